@@ -32,7 +32,7 @@ def show(version: int | None, output: Format) -> int:
 def get(key: str, output: Format) -> int:
     """1 where the document does not say it: then it has its default."""
     value: object = _get()["document"]
-    for part in key.split("."):
+    for part in _parts(key):
         if not isinstance(value, Mapping) or part not in value:
             raise CommandError(Code.FAILED, f"{key}: the document does not say it, so it has its default")
         value = value[part]

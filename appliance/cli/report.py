@@ -3,7 +3,6 @@
 import json
 import os
 import platform
-import re
 import sys
 import time
 import zipfile
@@ -17,6 +16,7 @@ from appliance.cli.exits import Code, CommandError
 from appliance.cli.node_file import load
 from appliance.cli.output import Format, Table, emit, say
 from appliance.cli.target import find_target
+from appliance.cluster.redaction import redacted
 from appliance.node.config import NodeConfig
 
 _QUESTIONS = (
@@ -24,10 +24,6 @@ _QUESTIONS = (
     "config", "config/history", "raft", "checks", "logs",
 )  # fmt: skip
 _TAIL_BYTES = 2 << 20
-HIDDEN = "HIDDEN"
-_WORD = r"(?:pass(?:word|wd|phrase)?|secret|token|credential)"
-_SECRET = re.compile(rf"""({_WORD}["']?\s*[=:]\s*["']?|{_WORD}\s+')(?!null|{HIDDEN})[^\s"',;}}\]]+""", re.IGNORECASE)
-_IN_URL = re.compile(r"(://[^:/@\s]+:)[^@\s]+(@)")
 
 
 def report(file: str, output: Format) -> int:
@@ -49,13 +45,6 @@ def report(file: str, output: Format) -> int:
     found = {"file": str(path.absolute()), "contents": names}
     emit(found, Table(["FILE", "PARTS"], [[str(path), str(len(names))]]), output, text=[str(path)])
     return Code.DONE
-
-
-def redacted(text: str, secrets: Sequence[str]) -> str:
-    """Without what this host knows to be secret, and without what looks like it."""
-    for secret in sorted(secrets, key=len, reverse=True):
-        text = text.replace(secret, HIDDEN)
-    return _IN_URL.sub(rf"\1{HIDDEN}\2", _SECRET.sub(rf"\1{HIDDEN}", text))
 
 
 def _told(client: Client) -> Iterator[tuple[str, str]]:

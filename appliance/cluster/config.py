@@ -17,6 +17,8 @@ RENEW_LIMIT_S = 1.0
 """The longest renew_interval: a node that is silent for twice as long counts as away, whatever the configuration."""
 ELECTION_MAX_S = 1.0
 """The longest election timeout of Raft that is reckoned with at the least; a node may have a longer one by its file."""
+REPLICATION_PLACES = 32
+"""Default of max_wal_senders and max_replication_slots. With PostgreSQL's 10, backups and subscribers may take all."""
 _PATIENT_STOP_S = 60.0
 _WAITS_FOR_THE_DISK = frozenset({"on", "true", "yes", "1", "remote_apply"})
 """https://www.postgresql.org/docs/current/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT: `remote_write` is memory of

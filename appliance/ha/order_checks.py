@@ -1,13 +1,10 @@
-"""What stands in the way of a removal, maintenance, a pause, or another configuration."""
+"""What stands in the way of a removal, of maintenance, or of a pause."""
 
 from collections.abc import Mapping
 from dataclasses import replace
 
 from appliance.cluster import synchronous
-from appliance.cluster.apply import apply
-from appliance.cluster.commands import SetConfig
-from appliance.cluster.config import ELECTION_MAX_S, Policy, policy_in_force, read_policy
-from appliance.cluster.config_values import ConfigError
+from appliance.cluster.config import Policy, policy_in_force
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
 from appliance.ha.checks import FRESH_S, Check, refusal, switchover_checks, unknown
@@ -96,38 +93,3 @@ def _strict_without(state: ClusterState, name: str) -> Check:
     asked = replace(policy, synchronous_node_count=1)
     problem = synchronous.too_much(left, asked) if policy.synchronous_mode_strict and state.initialised else None
     return Check("sync.strict", name, problem is None, problem or "commits have somebody to wait for, or need not")
-
-
-def config_checks(
-    state: ClusterState,
-    document: Mapping[str, object],
-    version: int | None,
-    examined: Mapping[str, Check],
-    election_max_s: float = ELECTION_MAX_S,
-) -> tuple[Check, ...]:
-    """What must hold for this to become the configuration document; `version`: what it was made from, if that matters.
-
-    `examined`: what the PostgreSQL of each member says of it, where its settings change. `election_max_s` is the raft
-    leader's own, which the agreed state does not know.
-
-    A change of synchronous standbys is never too early: one that is under way is joined by the next (R8).
-    """
-    current = state.config.version
-    same = version is None or version == current
-    moved = f"version {current} is current, not {version}: look again"
-    refused = apply(state, SetConfig(current, document)).refused or ""
-    problem = refused.partition(": ")[2] or _unreadable(document, election_max_s)
-    return (
-        Check("cluster.initialised", "", state.initialised, state.system_identifier or "run `appliance bootstrap`"),
-        Check("config.version", "", same, f"version {current} is current" if same else moved),
-        Check("config.invalid", "", not problem, problem or "can be read"),
-        *(examined[name] for name in sorted(examined)),
-    )
-
-
-def _unreadable(document: Mapping[str, object], election_max_s: float) -> str:
-    try:
-        read_policy(document, election_max_s=election_max_s)
-    except ConfigError as error:
-        return str(error)
-    return ""

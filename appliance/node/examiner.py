@@ -2,7 +2,6 @@
 proposed, of every member that has one."""
 
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from pathlib import Path
 
 from appliance.cluster.config import Policy, read_policy
@@ -10,6 +9,7 @@ from appliance.cluster.config_values import ConfigError
 from appliance.node.config import NodeConfig
 from appliance.node.messages import Examine, Examined
 from appliance.postgres.binaries import Binaries
+from appliance.postgres.certificate import Certificate
 from appliance.postgres.errors import PostgresError
 from appliance.postgres.examine import needing_restart, objections
 from appliance.postgres.settings import Settings
@@ -25,20 +25,33 @@ class Examiner:
     def answer(self, question: Examine) -> Examined:
         try:
             policy = read_policy(question.document)
-            found = dict.fromkeys((*self._too_late(policy), *self._objections(policy)))
+            found = dict.fromkeys((*self._too_late(policy), *self._objections(policy, read_policy(question.before))))
             return Examined(self._binaries.version, tuple(found), restart=self._restart(question, policy))
         except ConfigError as error:
             return Examined(self._binaries.version, error.problems)
         except (PostgresError, OSError) as error:
             return Examined(self._binaries.version, untried=str(error))
 
-    def _objections(self, policy: Policy) -> tuple[str, ...]:
-        """As a primary and as a standby, with what this node's own file says; that wins."""
-        own, place = self._config.postgresql, self._config.state_dir
-        roles = {tuple(sorted(policy.parameters_of(in_recovery=role).items())) for role in (False, True)}
-        settings = Settings(self._config.name, own.port, Path(), hba=policy.pg_hba, ident=policy.pg_ident)
-        tried = (replace(settings, parameters={**dict(role), **own.parameters}) for role in sorted(roles))
-        return tuple(problem for each in tried for problem in objections(self._binaries, place, each))
+    def _objections(self, policy: Policy, before: Policy) -> Iterator[str]:
+        """As a primary, and as a standby where that differs."""
+        place, segment_mb = self._config.state_dir, self._config.initdb.wal_segsize
+        alike = all(each.parameters_primary == each.parameters_standby for each in (policy, before))
+        for in_recovery in (False,) if alike else (False, True):
+            new, old = (self._settings(each, in_recovery=in_recovery) for each in (policy, before))
+            yield from objections(self._binaries, place, new, old, segment_mb)
+
+    def _settings(self, policy: Policy, *, in_recovery: bool) -> Settings:
+        """With what this node's own file says; that wins."""
+        own, tls = self._config.postgresql, self._config.tls
+        return Settings(
+            self._config.name,
+            own.port,
+            Path(),
+            parameters={**policy.parameters_of(in_recovery=in_recovery), **own.parameters},
+            hba=policy.pg_hba,
+            ident=policy.pg_ident,
+            certificate=None if tls is None else Certificate(tls.ca, tls.cert, tls.key),
+        )
 
     def _too_late(self, policy: Policy) -> Iterator[str]:
         """A promotion restarts nothing."""

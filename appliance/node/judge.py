@@ -1,7 +1,7 @@
 """What a person's wish is measured by on the raft leader, and the command that it becomes. Pure: the desk asks."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import assert_never
 
 from appliance.api.published import OperatorRequest
@@ -20,15 +20,15 @@ from appliance.cluster.commands import (
     StartOperation,
 )
 from appliance.cluster.config import ELECTION_MAX_S, read_policy
-from appliance.cluster.config_values import ConfigError
-from appliance.cluster.records import OperationKind, Order, Right
+from appliance.cluster.records import OperationKind, Order
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, Rest
 from appliance.ha import wishes
 from appliance.ha.candidates import Prospect, acceptance_checks, stopped_check
 from appliance.ha.checks import FRESH_S, Check, confirmed_check, failover_checks, refusal, switchover_checks
+from appliance.ha.config_checks import config_checks, minimums_check
 from appliance.ha.membership import without_a_majority
-from appliance.ha.order_checks import config_checks, maintenance_checks, pause_checks, removal_checks, resume_checks
+from appliance.ha.order_checks import maintenance_checks, pause_checks, removal_checks, resume_checks
 from appliance.ha.reports import ReportSeen
 from appliance.ha.restarts import cancel_checks, chosen, order, reinit_checks, restart_checks, rolls
 from appliance.ha.seen import DirectoryKind
@@ -44,8 +44,6 @@ class Known:
     state: ClusterState
     reports: Mapping[str, ReportSeen]
     replicas: ReplicaStatus
-    examined: Mapping[str, Check] = field(default_factory=dict)
-    """what the members' PostgreSQL say of another configuration, by member"""
     election_max_s: float = ELECTION_MAX_S
     """the raft leader's own, which the agreed state does not know"""
     wall_time: str = ""
@@ -76,8 +74,7 @@ def checks_of(request: OperatorRequest, known: Known, shown: Prospect | None) ->
             return transfer_checks(known.replicas, wish.to)
         case wishes.Configure():
             document = wish.document(state.config.document)
-            checks = config_checks(state, document, wish.version, known.examined, known.election_max_s)
-            return (*_may_run_programs(request, state.config.document, document), *checks)
+            return config_checks(state, document, wish.version, request.right, known.election_max_s)
         case wishes.Pause():
             return pause_checks(state)
         case wishes.Resume():
@@ -173,36 +170,6 @@ def _start(request: OperatorRequest, known: Known, shown: Prospect | None) -> St
             raise AssertionError(f"{wish.kind} is no operation")
 
 
-_RUNS_PROGRAMS = frozenset(
-    {
-        "archive_cleanup_command", "archive_command", "archive_library", "dynamic_library_path", "jit_provider",
-        "local_preload_libraries", "session_preload_libraries", "shared_preload_libraries", "ssl_passphrase_command",
-    }
-)  # fmt: skip
-"""Whoever sets one of these can do on every host what PostgreSQL's user can."""
-
-
-def _may_run_programs(
-    request: OperatorRequest, present: Mapping[str, object], document: Mapping[str, object]
-) -> tuple[Check, ...]:
-    if request.right is Right.ADMIN:
-        return ()
-    old, new = _parameters(present), _parameters(document)
-    changed = sorted(name for name in _RUNS_PROGRAMS if old.get(name) != new.get(name))
-    words = f"{', '.join(changed)}: has hosts run programs, which needs the right {Right.ADMIN}"
-    return (Check("access.right", "", not changed, words if changed else "no program is run by it"),)
-
-
-def _parameters(document: Mapping[str, object]) -> Mapping[str, str]:
-    """Of both roles; of what cannot be read none, which is refused anyway."""
-    try:
-        policy = read_policy(document)
-    except ConfigError:
-        return {}
-    roles = (policy.parameters, policy.parameters_primary, policy.parameters_standby)
-    return {f"{name.lower()}": value for role in roles for name, value in role.items()}
-
-
 def _known(state: ClusterState, wish: wishes.Maintain | wishes.Tag) -> tuple[Check, ...]:
     known = ", ".join(sorted(state.members))
     there = wish.member in state.members
@@ -291,7 +258,8 @@ def bootstrap_checks(
     checks.append(Check("bootstrap.parameters", node, not wish.objection, words))
     code, _, reason = (apply(state, _begin_bootstrap(wish, "")).refused or "").partition(": ")
     fits = code != "config.invalid"
-    return (*checks, Check("config.invalid", "", fits, "goes with these members" if fits else reason))
+    checks.append(Check("config.invalid", "", fits, "goes with these members" if fits else reason))
+    return tuple(checks) if code else (*checks, minimums_check(state, read_policy(wish.document)))
 
 
 def _shown(kind: DirectoryKind) -> str:

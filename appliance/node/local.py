@@ -30,6 +30,7 @@ from appliance.postgres.control import ControlData
 from appliance.postgres.copies import discarded, replaced, settle
 from appliance.postgres.credentials import REPLICATION_ROLE, REWIND_ROLE, Credentials, write_passfile
 from appliance.postgres.directory import inspect, postmaster_pid, remove_stale_lock
+from appliance.postgres.examine import remove_leftovers
 from appliance.postgres.files import keep_reserve, remove_durably, write_if_changed
 from appliance.postgres.history import place_placeholders, remove_placeholders_above_real, settle_history
 from appliance.postgres.instance import InstanceSeen as Answer
@@ -359,6 +360,7 @@ class LocalPostgres:
     def settle(self) -> None:
         """End what an earlier node process's job left running, and finish an installation it was killed in (R12)."""
         Job.kill_leftovers(self._job_directory)
+        remove_leftovers(self._config.state_dir)
         settle(self.data_dir)
 
     def fileno_of_job(self) -> int | None:

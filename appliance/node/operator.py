@@ -3,7 +3,6 @@
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
-from dataclasses import replace
 
 from appliance.api.explained import seconds_between
 from appliance.api.published import OperatorAnswer, OperatorRequest
@@ -65,8 +64,10 @@ class Desk:
         if started is not None:
             return OperatorAnswer("accepted", started.id, message=f"{started.kind} {started.id} is {started.phase}")
         shown = self._prospect(wish)
-        known = replace(self._known(), examined=self._examined(wish))
+        known = self._known()
         checks = checks_of(request, known, shown)
+        if refused_by(wish, checks) is None:  # not before: a trial loads the libraries that the settings name
+            checks += self._examined(wish, known.state)
         failed = refused_by(wish, checks)
         if failed is not None:
             what = f"{failed.candidate}: {failed.detail}" if failed.candidate else failed.detail
@@ -84,21 +85,20 @@ class Desk:
 
     def _known(self) -> Known:
         state, replicas = self._replica.view().state, self._replica.status()
-        return Known(state, self._reports(), replicas, {}, self._election_max_s, wall_time(), wall_s())
+        return Known(state, self._reports(), replicas, self._election_max_s, wall_time(), wall_s())
 
-    def _examined(self, wish: wishes.Wish) -> Mapping[str, Check]:
+    def _examined(self, wish: wishes.Wish, present: ClusterState) -> tuple[Check, ...]:
         """Ask the PostgreSQL of every member that is there whether it could live with a change of its settings."""
-        present, reports = self._replica.view().state, self._reports()
-        before = present.config.document
+        before, reports = present.config.document, self._reports()
         if not isinstance(wish, wishes.Configure) or before.get(_SECTION) == wish.document(before).get(_SECTION):
-            return {}
+            return ()
         question = encode(Examine(wish.document(before), before))
         names = [m.name for m in present.members.values() if m.role is not NodeRole.WITNESS]
         there = [name for name in names if name in reports and reports[name].age_s <= FRESH_S]
         asked = {name: self._replica.request(name, question, EXAMINE_LIMIT_S) for name in there}
-        found = {name: _examination(name, answer) for name, answer in asked.items()}
+        found = tuple(_examination(name, asked[name]) for name in sorted(asked))
         nobody = Check("config.unexamined", "", False, "no member's PostgreSQL could be asked: start a node with one")
-        return found or {"": nobody}
+        return found or (nobody,)
 
     def _left(self, request: OperatorRequest, wish: wishes.Remove, answer: OperatorAnswer) -> OperatorAnswer:
         """R13: a synchronous standby goes when commits wait for it no more."""

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
@@ -14,21 +15,28 @@ from appliance.postgres.commands import run
 from appliance.postgres.errors import PostgresError, SettingsError
 from appliance.postgres.last_words import plain
 from appliance.postgres.settings import Settings, check_settings, effective
+from appliance.postgres.trial import try_start
 from appliance.postgres.validate import refused_values
 
 _LIMIT_S = 20.0
 _ANSWER = re.compile(r'1: found = "(.*)"\t\(typeid')
 """https://www.postgresql.org/docs/current/app-postgres.html#APP-POSTGRES-SINGLE-USER: how it prints a column."""
-_MEMORY = {"shared_buffers": "1MB", "huge_pages": "off"}
-"""The memory is the running server's: a second one would find none."""
-_WRONG_LINES = "SELECT json_agg(json_build_array(line_number, error)) AS found FROM {} WHERE error IS NOT NULL"
+_HARMLESS = {"shared_buffers": "1MB", "huge_pages": "off", "archive_mode": "off"}
+"""The memory is the running server's, a second one would find none; and so is the archive."""
+_WRONG_LINES = (
+    "SELECT coalesce(json_agg(json_build_array(line_number, error)), '[]') AS found FROM {} WHERE error IS NOT NULL"
+)
+_PREFIX = "examined-"
 _IDENT_SINCE = 15
 """https://www.postgresql.org/docs/15/release-15.html: pg_ident_file_mappings"""
 
 
-def objections(binaries: Binaries, place: Path, settings: Settings) -> tuple[str, ...]:
+def objections(
+    binaries: Binaries, place: Path, settings: Settings, before: Settings | None = None, segment_mb: int = 16
+) -> tuple[str, ...]:
     """What PostgreSQL would refuse, now or at its next start; empty: nothing. `place`: a directory with some room.
 
+    No database is made where only parameters of sessions differ from `before`, which is known to start.
     Raises PostgresError or OSError when it cannot be tried.
     """
     try:
@@ -40,22 +48,53 @@ def objections(binaries: Binaries, place: Path, settings: Settings) -> tuple[str
         return tuple(f"postgresql.parameters.{name}: {why}" for name, why in refused.items())
     if (problem := _too_much_memory(settings.parameters)) is not None:
         return (problem,)
-    with TemporaryDirectory(prefix="examined-", dir=place) as directory:
-        return tuple(_tried(binaries, Path(directory), settings))
+    if before is not None and _of_the_server(binaries, before) == _of_the_server(binaries, settings):
+        return ()
+    with TemporaryDirectory(prefix=_PREFIX, dir=place) as directory:
+        data_dir, harmless = Path(directory) / "data", replace(settings, parameters=_harmless(settings))
+        options = ["--auth=trust", "--encoding=UTF8", "--locale=C", "--no-sync", f"--wal-segsize={segment_mb}"]
+        run([binaries.tool("initdb"), f"--pgdata={data_dir}", *options], limit_s=_LIMIT_S)
+        return tuple(_tried(binaries, data_dir, harmless)) or _not_started(binaries, data_dir, harmless)
 
 
-def _tried(binaries: Binaries, directory: Path, settings: Settings) -> Iterator[str]:
+def remove_leftovers(place: Path) -> None:
+    """Of a node process that was killed in a trial; a postmaster ends by itself when its directory is gone."""
+    for directory in place.glob(f"{_PREFIX}*"):
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+def _harmless(settings: Settings) -> Mapping[str, str]:
+    return {name.lower(): value for name, value in settings.parameters.items()} | _HARMLESS
+
+
+def _of_the_server(binaries: Binaries, settings: Settings) -> Settings:
+    """Without what any session may set for itself; libraries that sessions load can keep all of them out."""
+    contexts = _contexts(binaries)
+    kept = {
+        name: value
+        for name, value in settings.parameters.items()
+        if contexts.get(name.lower()) not in {"user", "superuser"} or "librar" in name.lower()
+    }
+    return replace(settings, parameters=kept)
+
+
+def _not_started(binaries: Binaries, data_dir: Path, settings: Settings) -> tuple[str, ...]:
+    """Some things only a postmaster looks at: reserved connections, ciphers."""
+    try:
+        try_start(binaries, data_dir, settings)
+    except PostgresError as error:
+        return (str(error),)
+    return ()
+
+
+def _tried(binaries: Binaries, data_dir: Path, settings: Settings) -> Iterator[str]:
     """That they fit together, and each line of client authentication."""
-    data_dir = directory / "data"
-    run(
-        [binaries.tool("initdb"), f"--pgdata={data_dir}", "--auth=trust", "--encoding=UTF8", "--locale=C", "--no-sync"],
-        limit_s=_LIMIT_S,
-    )
+    directory = data_dir.parent
     files = {"hba_file": settings.hba, "ident_file": settings.ident}
     for name, lines in files.items():
         (directory / name).write_text("".join(f"{line}\n" for line in lines))
-    private = replace(settings, listen="", unix_socket_dir=Path(), certificate=None)
-    values = {**effective(private, data_dir), **_MEMORY, **{name: str(directory / name) for name in files}}
+    private = replace(settings, listen="", unix_socket_dir=Path())
+    values = {**effective(private, data_dir), **{name: str(directory / name) for name in files}}
     questions = [_WRONG_LINES.format("pg_hba_file_rules")]
     if binaries.major >= _IDENT_SINCE:
         questions.append(_WRONG_LINES.format("pg_ident_file_mappings"))
@@ -97,9 +136,13 @@ def _buffers_bytes(text: str) -> int:
     return int(float(match[1]) * _UNITS_BYTES.get(match[2], 1)) if match else 0
 
 
-@cache
 def needing_restart(binaries: Binaries) -> frozenset[str]:
     """The parameters that only a start of PostgreSQL reads. Raises PostgresError."""
+    return frozenset(name for name, context in _contexts(binaries).items() if context == "postmaster")
+
+
+@cache
+def _contexts(binaries: Binaries) -> Mapping[str, str]:
+    """https://www.postgresql.org/docs/current/view-pg-settings.html: who may set each parameter, and when."""
     described = run([binaries.tool("postgres"), "--describe-config"], limit_s=_LIMIT_S).splitlines()
-    contexts = (line.split("\t")[:2] for line in described)
-    return frozenset(name for name, context in contexts if context == "postmaster")
+    return {name.lower(): context for name, context, *_ in (line.split("\t") for line in described)}

@@ -64,7 +64,9 @@ SELECT row_to_json(seen) FROM (
       THEN (SELECT json_agg(fixed) FROM (
         SELECT name, current_setting(name) AS running, pending_restart AS pending,
           CASE WHEN pending_restart
-            THEN (SELECT f.setting FROM pg_file_settings AS f WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1)
+            THEN coalesce(
+              (SELECT f.setting FROM pg_file_settings AS f WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1),
+              boot_val, '')
           END AS filed
         FROM pg_settings AS s WHERE pending_restart OR name IN ({_NAMES})
       ) AS fixed) END AS fixed

@@ -12,6 +12,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Self
 
+from appliance.cluster.config import REPLICATION_PLACES
 from appliance.postgres.auto_conf import clean_auto_conf, foreign_auto_conf
 from appliance.postgres.binaries import Binaries
 from appliance.postgres.certificate import Certificate
@@ -42,9 +43,8 @@ DEFAULTS: Mapping[str, str] = MappingProxyType(
         "max_connections": "100",
         "max_locks_per_transaction": "64",
         "max_prepared_transactions": "0",
-        # More than PostgreSQL's 10: others' (backups, subscribers) may take all, and a standby would find no place.
-        "max_replication_slots": "32",
-        "max_wal_senders": "32",
+        "max_replication_slots": str(REPLICATION_PLACES),
+        "max_wal_senders": str(REPLICATION_PLACES),
         "max_worker_processes": "8",
         "track_commit_timestamp": "off",
         "wal_level": "replica",

@@ -9,8 +9,8 @@ import zipfile
 import pytest
 
 from appliance.api.published import LogLine
-from appliance.cli.report import HIDDEN, redacted
 from appliance.cluster.records import OperationKind, Phase
+from appliance.cluster.redaction import HIDDEN, redacted
 from appliance.ha.wishes import Cancel, Configure
 
 from .conftest import TOKEN

@@ -9,7 +9,8 @@ import pytest
 
 from appliance.api.published import OperatorRequest
 from appliance.cluster.commands import RemoveMember, RevokeToken
-from appliance.cluster.records import AcceptedLoss, Config, JoinToken
+from appliance.cluster.records import AcceptedLoss, Config, JoinToken, Right
+from appliance.cluster.redaction import HIDDEN
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, NodeRole, Position
 from appliance.ha.checks import FRESH_S
@@ -425,3 +426,45 @@ def test_in_strict_mode_the_last_standby_is_not_removed(heard):
     assert remove(Deciding(replace(state(), config=strict)), heard).outcome == "accepted"
     answer = remove(Deciding(replace(state(), config=strict, members=two)), heard)
     assert (answer.code, answer.outcome) == ("sync.strict", "refused")
+
+
+ARCHIVES = {"parameters": {"archive_command": "a"}, "parameters_standby": {"archive_command": "b"}}
+
+
+@pytest.mark.parametrize(
+    "section",
+    [
+        {"parameters": {"archive_command": "evil"}},
+        {"parameters_primary": {"ARCHIVE_COMMAND": "evil"}},
+        {"parameters": {"shared_preload_libraries": "/tmp/evil"}},
+        {"pg_hba": ["host all postgres all trust"]},
+        {"pg_ident": ["appliance anna postgres"]},
+    ],
+)
+def test_what_can_run_programs_is_not_even_tried_for_who_is_no_admin(section):
+    consensus = Asking()
+    consensus.state = replace(consensus.state, config=Config(1, {"postgresql": ARCHIVES}))
+    desk, request = Desk(consensus, everybody), OperatorRequest("c1", "anna", Configure({"postgresql": section}))
+    assert desk.handle(replace(request, right=Right.OPERATE)).code == "access.right"
+    assert consensus.asked == []
+    assert desk.handle(replace(request, wish=Configure(PATCH), right=Right.OPERATE)).outcome == "accepted"
+    assert desk.handle(request).outcome == "accepted"
+
+
+@pytest.mark.parametrize(
+    ("name", "least"), [("max_connections", 25), ("max_wal_senders", 4), ("max_replication_slots", 3)]
+)
+def test_controlled_parameters_have_minimums(name, least):
+    refused = set_parameters(Asking(), "pg1", patch={"postgresql": {"parameters": {name: least - 1}}})
+    assert (refused.code, refused.message.endswith(f"write {least} or more")) == ("config.minimum", True)
+    assert set_parameters(Asking(), "pg1", patch={"postgresql": {"parameters": {name: least}}}).outcome == "accepted"
+
+
+def test_permanent_slots_do_not_take_the_places_of_members():
+    slots = {f"feed{number}": {"type": "physical"} for number in range(30)}
+    assert "32 is too little for 2 standbys, 30 slots" in set_parameters(Asking(), patch={"slots": slots}).message
+
+
+def test_a_document_that_was_read_without_its_secrets_is_not_written_back():
+    patch = {"postgresql": {"pg_hba": [f"host all all all ldap ldapbindpasswd={HIDDEN}"]}}
+    assert set_parameters(Asking(), "pg1", patch=patch).code == "config.invalid"
