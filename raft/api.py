@@ -254,6 +254,9 @@ class ReplicaStatus:
     """None without TLS."""
     removed_by: tuple[str, ...] = ()
     """Members by whose word this replica belongs to the group no more, if they are a majority of the other voters."""
+    commit_count: int = 0
+    commit_total_s: float = 0.0
+    """Of the commands that were proposed here and applied, from the one to the other."""
 
 
 @dataclass(frozen=True, slots=True)

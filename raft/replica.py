@@ -6,6 +6,7 @@ import itertools
 import random
 import secrets
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import replace
@@ -14,6 +15,7 @@ from typing import Generic, Literal, TypeVar
 from raft import address, standing
 from raft.api import (
     COMMAND_LIMIT_BYTES,
+    Applied,
     Event,
     Failed,
     Machine,
@@ -69,6 +71,7 @@ class Replica(Generic[S]):
     ) -> None:
         _check(config)
         self._config = config
+        self._commits = (0, 0.0)
         self._machine = machine
         self._on_event = on_event
         self._handlers = Handlers(on_request, config.name)
@@ -142,7 +145,15 @@ class Replica(Generic[S]):
         if not 0 < len(command_id) <= ID_LIMIT:
             return _done(Refused(f"command id of {len(command_id)} characters is not 1 to {ID_LIMIT}", None))
         key: Key = ("command", command_id)
-        return self._submit(key, lambda: self._engine.propose(command, command_id, term), timeout_s)
+        began_s = time.monotonic()
+        future = self._submit(key, lambda: self._engine.propose(command, command_id, term), timeout_s)
+        future.add_done_callback(lambda done: self._count_commit(done, time.monotonic() - began_s))
+        return future
+
+    def _count_commit(self, done: Future[Outcome], took_s: float) -> None:
+        if not done.cancelled() and isinstance(done.result(), Applied):
+            count, total_s = self._commits
+            self._commits = count + 1, total_s + took_s
 
     def barrier(self, timeout_s: float) -> Future[Outcome]:
         """Applied: `view()` from now on holds everything that was acknowledged before this call.
@@ -193,9 +204,11 @@ class Replica(Generic[S]):
         return self._requests.ask(peer, payload, timeout_s)
 
     def status(self) -> ReplicaStatus:
-        return standing.status(
+        found = standing.status(
             self._config, self._engine.facts, self._journal, self._ticks, self._transport, self._failure
         )
+        count, total_s = self._commits
+        return replace(found, commit_count=count, commit_total_s=total_s)
 
     def _make_engine(self) -> Engine[S]:
         config = self._config

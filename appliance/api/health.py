@@ -93,9 +93,11 @@ def _replica(present: Present, query: Mapping[str, str]) -> bool:
 
 
 def replication_state(present: Present) -> str | None:
-    """`streaming` for a standby whose WAL receiver works; None where Patroni leaves the word out."""
+    """Where a standby gets its WAL from; None where Patroni leaves the word out."""
     instance = present.instance
-    return "streaming" if present.standby and instance is not None and instance.streaming else None
+    if not present.standby or instance is None:
+        return None
+    return "streaming" if instance.streaming else "in archive recovery" if instance.restoring else None
 
 
 def _plays(present: Present, part: str) -> bool:

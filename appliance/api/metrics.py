@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import Any
 
 from appliance.api.exposition import Page
-from appliance.api.patroni import EMULATED_VERSION, patroni_document
+from appliance.api.patroni import EMULATED_VERSION, failsafe_document, patroni_document
 from appliance.api.present import Present
 from appliance.api.published import Published, RaftSeen
 from appliance.api.verdict import findings
@@ -14,6 +14,7 @@ from appliance.api.view import members_view
 from appliance.cluster.records import Change, Phase
 from appliance.cluster.state import HISTORY_LIMIT, OPERATIONS_LIMIT, ClusterState
 from appliance.cluster.values import NodeRole
+from appliance.ha.slots import owners
 
 _STATES = {
     "initializing new cluster": 0,
@@ -39,16 +40,17 @@ _SEVERITIES = ("degraded", "critical", "stale")
 def metrics(published: Published, now_s: float) -> str:
     present = Present.at(published, now_s)
     page = Page(scope=published.cluster, name=published.node)
-    _patroni(page, patroni_document(published, now_s), published.policy.failsafe_mode)
+    _patroni(page, patroni_document(published, now_s), present)
     _node(page, present)
+    _slots(page, present)
     _cluster(page, present)
     _agreed(page, published.state)
     _raft(page, published.raft)
     return page.text()
 
 
-def _patroni(page: Page, shown: Mapping[str, Any], enabled: bool) -> None:
-    """From the document that `/patroni` shows, as there. Patroni has pauses and standby clusters as well."""
+def _patroni(page: Page, shown: Mapping[str, Any], present: Present) -> None:
+    """From the document that `/patroni` shows, as there."""
     version = "".join(f"{int(part):02}" for part in EMULATED_VERSION.split("."))
     page.gauge("patroni_version", "Level of Patroni's API that is kept to, two digits a part.", int(version))
     page.gauge("patroni_postgres_running", "1 if PostgreSQL runs.", shown["state"] == "running")
@@ -63,18 +65,21 @@ def _patroni(page: Page, shown: Mapping[str, Any], enabled: bool) -> None:
     _patroni_wal(page, shown.get("xlog", {}))
     streaming = shown.get("replication_state") == "streaming"
     page.gauge("patroni_postgres_streaming", "1 if it is a standby that streams.", streaming)
-    page.gauge("patroni_postgres_in_archive_recovery", "Always 0: there is no archive.", 0)
+    restoring = shown.get("replication_state") == "in archive recovery"
+    page.gauge("patroni_postgres_in_archive_recovery", "1 if it takes WAL from the archive.", restoring)
     page.gauge("patroni_postgres_server_version", "Of the PostgreSQL that runs.", shown.get("server_version", 0))
     page.gauge("patroni_cluster_unlocked", "1 if nobody holds the lease.", "cluster_unlocked" in shown)
     active = "failsafe_mode_is_active" in shown
     page.gauge("patroni_failsafe_mode_is_active", "1 if it goes on, or lets the primary, without a quorum.", active)
-    page.gauge("patroni_failsafe_mode_enabled", "1 if failsafe_mode is on.", enabled)
+    page.gauge("patroni_failsafe_mode_enabled", "1 if failsafe_mode is on.", present.policy.failsafe_mode)
+    vouches = present.me in failsafe_document(present.published)
+    page.gauge("patroni_failsafe_member", "1 if it is among those that /failsafe names.", vouches)
     page.counter("patroni_postgres_timeline", "Timeline of the PostgreSQL that runs.", shown.get("timeline", 0))
     page.gauge("patroni_dcs_last_seen", "Wall clock of the last contact with a quorum.", shown["dcs_last_seen"])
     page.gauge("patroni_pending_restart", "1 if a setting waits for a restart.", "pending_restart" in shown)
     page.gauge("patroni_is_paused", "1 if automatic failover is off.", "pause" in shown)
     tags = shown.get("tags", {})
-    priority = 0 if tags.get("nofailover") is True else tags.get("failover_priority", 1)
+    priority = 0 if present.member.nofailover else tags.get("failover_priority", 1)
     page.gauge("patroni_failover_priority", "By the tags; 0: never becomes primary.", priority)
 
 
@@ -102,9 +107,28 @@ def _node(page: Page, present: Present) -> None:
     page.gauge(
         "appliance_lease_left_seconds", "Left of the lease that this node holds, else 0.", present.lease_left_s or 0
     )
+    seen, meter = present.published.seen, present.published.meter
+    page.gauge("appliance_guard_armed", "1 if the guard holds a deadline for PostgreSQL.", seen.guarded is True)
+    page.gauge("appliance_config_drift", "Settings and files changed here past the configuration.", len(seen.drift))
+    words = "For how long this node has known of no primary that takes writes."
+    page.counter("appliance_writes_blocked_seconds_total", words, meter.blocked_s)
+    page.summary("appliance_loop_seconds", "Rounds of the control loop.", total=meter.rounds_s, count=meter.rounds)
+    page.gauge("appliance_loop_longest_seconds", "Since the start.", meter.longest_s)
     _storage(page, present.published)
     problems = {severity: found[severity] for severity in _SEVERITIES}
     page.gauges("appliance_problems", "What `appliance status` finds wrong.", "severity", problems)
+
+
+def _slots(page: Page, present: Present) -> None:
+    """All of this node's PostgreSQL; somebody else's have no owner."""
+    instance, owner = present.instance, owners(present.state, present.policy)
+    kept, active = list[dict[str, object]](), list[dict[str, object]]()
+    if instance is not None:
+        for name in sorted(instance.slots):
+            kept.append({"slot": name, "owner": owner.get(name), "value": instance.slot_wal.get(name, 0)})
+            active.append(kept[-1] | {"value": name in instance.active_slots})
+    page.rows("appliance_slot_retained_bytes", "gauge", "WAL that a replication slot keeps.", kept)
+    page.rows("appliance_slot_active", "gauge", "1 if somebody uses the slot now.", active)
 
 
 def _storage(page: Page, published: Published) -> None:
@@ -169,6 +193,8 @@ def _raft(page: Page, raft: RaftSeen) -> None:
     page.gauge("appliance_raft_last_index", "End of the log here.", raft.last_index)
     page.gauge("appliance_raft_log_entries", "In the journal.", raft.log_entries)
     page.gauge("appliance_raft_log_bytes", "Size of the journal.", raft.log_bytes)
+    words = "From a proposal of this node until it was applied here."
+    page.summary("appliance_raft_commit_seconds", words, total=raft.commit_total_s, count=raft.commit_count)
     words = "How long the disk took to make the journal durable."
     page.summary("appliance_raft_fsync_seconds", words, total=raft.fsync_total_s, count=raft.fsync_count)
     page.gauge("appliance_raft_fsync_longest_seconds", "Since the start.", raft.fsync_longest_s)

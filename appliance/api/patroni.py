@@ -186,6 +186,8 @@ def member_state(heard: ReportSeen | None, *, leader: bool) -> str:
     """`streaming` for a standby that does, else PostgreSQL's own state; `unknown` without a recent report."""
     if heard is None:
         return UNKNOWN
+    if heard.report.restoring:
+        return "in archive recovery"
     streams = not leader and heard.report.running and heard.report.streaming
     return "streaming" if streams else heard.report.status
 

@@ -54,6 +54,9 @@ class RaftSeen:
     """the others count it as a voter"""
     commit_index: int = 0
     last_index: int = 0
+    commit_count: int = 0
+    commit_total_s: float = 0.0
+    """of what this node has proposed, until it was applied here"""
     fsync_count: int = 0
     fsync_total_s: float = 0.0
     fsync_longest_s: float = 0.0
@@ -79,6 +82,20 @@ class WalSenderSeen:
     state: str
     sync_state: str
     sync_priority: int
+
+
+@dataclass(frozen=True, slots=True)
+class Meter:
+    """Counted since this process began."""
+
+    rounds: int = 0
+    rounds_s: float = 0.0
+    longest_s: float = 0.0
+    """of the control loop's rounds"""
+    blocked_s: float = 0.0
+    """for how long this node has known of no primary that takes writes"""
+    accounted_s: float | None = None
+    """CLOCK_BOOTTIME until which that is counted; None: it has not known of one yet"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +130,7 @@ class Published:
     replay_paused: bool = False
     last_renewal_s: float | None = None
     """age of the last confirmed renewal or report round trip to the raft leader, as of `taken_s`"""
+    meter: Meter = field(default_factory=Meter)
 
 
 @dataclass(frozen=True, slots=True)

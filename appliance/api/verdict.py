@@ -16,6 +16,8 @@ _REMOVED = "removed, or not added yet"
 """what a replica is told that is no member, or none any more"""
 _BACK = "the others do not take {0} for a member: `appliance members add {0}` on one of them if it is to come back"
 
+_NOT_ARCHIVED_BYTES = 64 << 20
+"""An archive gets whole segments, and some time after their end."""
 Verdict = Literal["healthy", "degraded", "critical", "stale"]
 
 
@@ -244,6 +246,13 @@ def _postgres(present: Present, name: str, report: Report) -> Iterator[Finding]:
     elif report.in_recovery is False:
         message = f"{name} runs as a primary without being appointed"
         yield Finding("member.not_fenced", "degraded", name, message, "it ends before its lease does; see its log")
+    elif present.state.members[name].nostream and not present.policy.restore_command:
+        hint = "set postgresql.recovery_conf.restore_command, or take the tag away; until then it streams"
+        yield Finding("member.no_archive", "degraded", name, f"{name} has the tag nostream, and no archive", hint)
+    elif report.restoring:
+        if behind > limit + _NOT_ARCHIVED_BYTES:
+            hint = "see archive_command in the primary's log, and restore_command in its own"
+            yield Finding("member.lagging", "degraded", name, f"{name} restores, and is {behind} bytes behind", hint)
     elif present.state.primary is not None and not report.streaming:
         yield Finding("member.not_streaming", "degraded", name, f"{name} does not stream from the primary", doing)
     elif behind > limit:

@@ -3,7 +3,7 @@
 A pure function of the published value; every age in it already counts the time since that was taken.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from appliance.api.patroni import member_state
@@ -14,7 +14,8 @@ from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import HistoryEntry, Operation
 from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Scalar
 from appliance.ha.reports import CertificateSeen
-from appliance.ha.seen import Pending, WatchdogSeen
+from appliance.ha.seen import Drift, Pending, WatchdogSeen
+from appliance.ha.slots import owners
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +82,24 @@ class MemberView:
     raft: MemberReplica
     kind: str
     """data, witness or learner, as its node.yml says"""
+    server_version: int | None
+    """of the PostgreSQL that runs, as 150018"""
+    upstream: str | None
+    """the member that it streams from"""
+    drift: tuple[Drift, ...]
+    """what its files say past the configuration"""
+
+
+@dataclass(frozen=True, slots=True)
+class SlotView:
+    name: str
+    member: str
+    """where it is"""
+    owner: str | None
+    """a member, or `configuration`; null: somebody else's, which is left alone"""
+    active: bool
+    retained_bytes: int | None
+    """of WAL; null: it keeps none"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +141,8 @@ class ClusterView:
     lease: LeaseView
     sync: SyncView
     members: tuple[MemberView, ...]
+    slots: tuple[SlotView, ...]
+    """without those on standbys that only stand by for the primary's"""
     raft: RaftView
     config_version: int
     operation: Operation | None
@@ -160,6 +181,7 @@ def cluster_view(published: Published, now_s: float) -> ClusterView:
         lease=LeaseView(state.lease.value, rounded(present.lease_left_s)),
         sync=_sync(present),
         members=members_view(published, now_s),
+        slots=tuple(_slots(present)),
         raft=_raft(published),
         config_version=state.config.version,
         operation=state.running_operation(),
@@ -238,7 +260,18 @@ def _member(present: Present, member: Member) -> MemberView:
         watchdog=report.watchdog if report is not None else None,
         raft=_replica(present, member),
         kind=member.role.value,
+        server_version=(report.server_version or None) if report is not None else None,
+        upstream=(heard.report.upstream or None) if heard is not None else None,
+        drift=report.drift if report is not None else (),
     )
+
+
+def _slots(present: Present) -> Iterator[SlotView]:
+    owner = owners(present.state, present.policy)
+    for name in sorted(present.state.members):
+        seen = present.report(name)
+        for slot in seen.report.slots if seen is not None and seen.age_s <= present.policy.ttl_s else ():
+            yield SlotView(slot.name, name, owner.get(slot.name), slot.active, slot.retained_bytes)
 
 
 def _may_stop(present: Present, name: str) -> bool:

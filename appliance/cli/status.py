@@ -2,7 +2,7 @@
 
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
@@ -10,6 +10,7 @@ from appliance.cli.client import Client, Document, connect
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Format, Table, emit, painted, say, size
 
+_SLOTS_SHOWN = 8
 _MARKS: Mapping[str, tuple[str, str]] = {
     "healthy": ("✓", "good"),
     "degraded": ("!", "warn"),
@@ -159,6 +160,25 @@ def _watchdog(watchdog: Mapping[str, Any]) -> str:
     return f"{armed}{required}"
 
 
+def _slots(slots: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """Those that keep the most WAL."""
+    for slot in sorted(slots, key=lambda slot: -(slot["retained_bytes"] or 0))[:_SLOTS_SHOWN]:
+        owner = f"for {slot['owner']}" if slot["owner"] else "somebody else's"
+        use = "active" if slot["active"] else "idle"
+        yield f"{slot['name']} on {slot['member']} · {owner} · {use} · keeps {size(slot['retained_bytes'] or 0)}"
+    if len(slots) > _SLOTS_SHOWN:
+        yield f"and {len(slots) - _SLOTS_SHOWN} that keep no more: see `appliance status -o json`"
+
+
+def drift_words(drift: Mapping[str, Any]) -> str:
+    what = f"{drift['name']} = {drift['value']!r} in {drift['file']}" if drift["name"] else f"{drift['file']} is edited"
+    return what if drift["effective"] else f"{what}, to no effect"
+
+
+def _titled(title: str, lines: Iterable[str]) -> Iterator[str]:
+    return (f"{'' if number else title:<12}{line}" for number, line in enumerate(lines))
+
+
 def _age(seconds: float | None) -> str:
     return "-" if seconds is None else f"{seconds:.1f} s"
 
@@ -195,6 +215,8 @@ def _facts(view: Document) -> Iterator[str]:
     operation = view["operation"]
     if operation is not None:
         yield f"Under way   {operation['kind']} {operation['id']}: {operation['phase']}"
+    yield from _titled("Slots", _slots(view["slots"]))
+    yield from _titled("Drift", (f"{m['name']}: {drift_words(d)}" for m in view["members"] for d in m["drift"]))
     yield from _certificates(view["members"])
     yield from _watchdogs(view["members"])
     if view["waiting_for"]:

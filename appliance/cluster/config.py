@@ -54,6 +54,8 @@ class Policy:
     member_slots_ttl_s: float = math.inf
     """how long the WAL for a member that is away is kept at the most; room on the disk may end it before"""
     use_pg_rewind: bool = True
+    restore_command: str = ""
+    """how members with the tag nostream get their WAL"""
     parameters: Mapping[str, str] = field(default_factory=dict)
     parameters_primary: Mapping[str, str] = field(default_factory=dict)
     parameters_standby: Mapping[str, str] = field(default_factory=dict)
@@ -131,6 +133,7 @@ _POSTGRESQL: Mapping[str, tuple[str, _Reader]] = {
     "parameters_replica": ("parameters_standby", read.parameters),
     "pg_hba": ("pg_hba", read.lines),
     "pg_ident": ("pg_ident", read.lines),
+    "recovery_conf": ("restore_command", read.recovery_conf),
     "use_pg_rewind": ("use_pg_rewind", read.flag),
 }
 _SECTIONS = {"": _TOP, "failover": _FAILOVER, "postgresql": _POSTGRESQL}

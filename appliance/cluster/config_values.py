@@ -11,6 +11,8 @@ _QUANTITY = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z%]*)\s*")
 
 
 ZONE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
+ANY_SLOT = "*"
+"""Among the names of slots that are left alone: a pattern without a name."""
 _SLOT = re.compile(r"[a-z0-9_]{1,63}")
 """https://www.postgresql.org/docs/current/warm-standby.html#STREAMING-REPLICATION-SLOTS-MANIPULATION"""
 _TOLD = 5
@@ -116,7 +118,18 @@ def ignored(key: str, value: object) -> frozenset[str]:
         raise ConfigError(f"{key}: {value!r} is no list like [{{name: backup, type: physical}}]")
     if wrong := [slot for slot in value if slot.keys() - {"name", "type", "database", "plugin"}]:
         raise ConfigError(f"{key}: {wrong[0]!r}: a slot is told by name, type, database and plugin")
-    return frozenset(str(slot["name"]) for slot in value if "name" in slot and slot.get("type") != "logical")
+    physical = [slot for slot in value if slot.get("type") != "logical" and not slot.keys() & {"database", "plugin"}]
+    return frozenset(str(slot.get("name", ANY_SLOT)) for slot in physical)
+
+
+def recovery_conf(key: str, value: object) -> str:
+    """Of Patroni's section the one setting that is not the appliance's own, nor a parameter like any other."""
+    if not isinstance(value, Mapping) or value.keys() - {"restore_command"}:
+        raise ConfigError(f"{key}: takes restore_command alone; write other settings in postgresql.parameters_standby")
+    command = value.get("restore_command", "")
+    if not isinstance(command, str) or (command and not ("%f" in command and "%p" in command)) or "\0" in command:
+        raise ConfigError(f"{key}.restore_command: {command!r} does not copy %f to %p, like 'cp /archive/%f %p'")
+    return command
 
 
 def lines(key: str, value: object) -> tuple[str, ...]:

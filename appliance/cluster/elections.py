@@ -132,7 +132,7 @@ def excluded(state: ClusterState, node: str) -> str | None:
     member = state.members.get(node)
     if member is None:
         return f"member.unknown: {node}"
-    if member.tags.get("nofailover") is True:
+    if member.nofailover:
         return f"candidate.nofailover: {node} has the tag nofailover"
     if member.maintenance is not None:
         return f"candidate.maintenance: somebody works on {node}"

@@ -209,7 +209,7 @@ def _able(state: ClusterState) -> frozenset[str]:
 
 def confirms(member: Member) -> bool:
     """A member that would not become primary does not stand for a commit either: then nobody could go on from it."""
-    return member.tags.get("nosync") is not True and member.tags.get("nofailover") is not True
+    return not (member.nosync or member.nofailover)
 
 
 def _untagged(state: ClusterState, able: frozenset[str]) -> str:

@@ -69,6 +69,19 @@ class Member:
     leaving: bool = False
     """it is to be removed, and no new synchronous set names it; those that do have to be replaced first (R13)"""
 
+    @property
+    def nostream(self) -> bool:
+        return self.tags.get("nostream") is True
+
+    @property
+    def nofailover(self) -> bool:
+        """By that tag or by Patroni's other way to say it; and an archive never has the last commits."""
+        return self.tags.get("nofailover") is True or self.tags.get("failover_priority") == 0 or self.nostream
+
+    @property
+    def nosync(self) -> bool:
+        return self.tags.get("nosync") is True or self.tags.get("sync_priority") == 0
+
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:

@@ -25,9 +25,13 @@ def relay(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy
 
 
 def donor(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> str:
-    """A standby tagged `clonefrom` spares the primary the reading; empty: the primary."""
-    able = (m.name for m in state.members.values() if m.tags.get("clonefrom") is True and m.name != name)
-    return next((member for member in sorted(able) if _streams(state, reports, policy, member)), "")
+    """A standby tagged `clonefrom` spares the primary the reading; empty: the primary.
+
+    A copy of one that replays late would need WAL that nobody keeps for it.
+    """
+    offered = (m for m in state.members.values() if m.tags.get("clonefrom") is True and not m.tags.get("apply_delay"))
+    able = sorted(member.name for member in offered if member.name != name)
+    return next((member for member in able if _streams(state, reports, policy, member)), "")
 
 
 def _wish(state: ClusterState, name: str) -> str:

@@ -10,7 +10,7 @@ from appliance.cluster.values import LeaseStatus, Member, NodeRole
 from appliance.ha.reports import ReportSeen, flushed_lsn
 from appliance.ha.storage import NO_ROOM, disk_stalled_s, hung_after_s, lack, least_room, level, why_stalled
 
-_TAGGED = "has the tag nofailover: name another, or take the tag from its node.yml"
+_TAGGED = "has the tag nofailover (or nostream, or failover_priority 0): name another, or take the tag away"
 _REMEDY = "start those nodes, or accept the loss with --allow-data-loss"
 _WAIVED = frozenset(
     {"candidate.nofailover", "candidate.maintenance", "candidate.replay", "candidate.storage", "candidate.streaming"}
@@ -148,7 +148,7 @@ def tags(member: Member) -> Check:
     if member.maintenance is not None:
         words = f"somebody works on its host: name another, or `appliance maintenance off {member.name}`"
         return Check("candidate.maintenance", member.name, False, words)
-    ok = member.tags.get("nofailover") is not True
+    ok = not member.nofailover
     return Check("candidate.nofailover", member.name, ok, "may become primary" if ok else _TAGGED)
 
 

@@ -72,7 +72,7 @@ def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, 
 
 def _privileged(policy: Policy) -> Iterator[tuple[str, object]]:
     """For each role what is in force. A line of client authentication can let anybody in as superuser."""
-    yield from (("pg_hba", policy.pg_hba), ("pg_ident", policy.pg_ident))
+    yield from (("pg_hba", policy.pg_hba), ("pg_ident", policy.pg_ident), ("restore_command", policy.restore_command))
     for in_recovery in (False, True):
         given = {name.lower(): value for name, value in policy.parameters_of(in_recovery=in_recovery).items()}
         yield from ((name, (in_recovery, given[name])) for name in _RUNS_PROGRAMS & given.keys())

@@ -190,7 +190,8 @@ def discard_replaced(state: ClusterState, seen: Observation, policy: Policy) -> 
 
     One that has become the primary since has streamed before.
     """
-    in_use = seen.instance is not None and (seen.instance.streaming or not seen.instance.in_recovery)
+    instance = seen.instance
+    in_use = instance is not None and (instance.streaming or instance.restoring or not instance.in_recovery)
     if not in_use or seen.replaced_kept_s is None:
         return None
     if seen.replaced_kept_s < REPLACED_KEPT_S or seen.job is not None:
@@ -248,6 +249,7 @@ RULES: tuple[Rule, ...] = (
     mend_roles,
     sync.settle_sync,
     discard_replaced,
+    slots.advance_slots,
     gate.await_confirmation,
 )
 
@@ -273,7 +275,7 @@ def _at_rest(state: ClusterState, seen: Observation) -> str:
         return (
             f"primary of epoch {state.appointment.epoch}{failsafe.in_words(seen)}" if state.appointment else "primary"
         )
-    source = standby.source(state, seen)
+    source = seen.instance.upstream if seen.instance.restoring else standby.source(state, seen)
     return f"standby of {source}" if seen.instance.upstream else "standby without a source"
 
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from appliance.cluster.records import Standstill
 from appliance.cluster.values import Vote
-from appliance.ha.seen import DirectoryKind, Notes, Pending, SenderSeen, StorageSeen, WatchdogSeen
+from appliance.ha.seen import DirectoryKind, Drift, Notes, Pending, SenderSeen, StorageSeen, WatchdogSeen
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +21,14 @@ class CertificateSeen:
     """the authority that has signed it; empty when that cannot be read"""
     trusts: tuple[str, ...] = ()
     """the authorities whose certificates this node accepts"""
+
+
+@dataclass(frozen=True, slots=True)
+class SlotSeen:
+    name: str
+    active: bool
+    retained_bytes: int | None
+    """of WAL, before the `lsn` of its report; None: it keeps none"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,17 +85,22 @@ class Report:
     refuses: str = ""
     """what the operator's own program said when it refused this member's promotion a moment ago"""
     slots_problem: str = ""
+    """of a primary: for whom it keeps no WAL, and why, in words"""
     silent_s: float = 0.0
     """for how long its PostgreSQL, which runs, has answered its node nothing"""
     trouble: str = ""
     """what stands in its PostgreSQL's way, though that runs"""
-    """of a primary: for whom it keeps no WAL, and why, in words"""
     gate: str = ""
     """what a primary waits for before it lets applications in, in words; empty: it does, or is none (R5a)"""
     slot_wal: Mapping[str, int] = field(default_factory=dict, hash=False)
     """how many bytes of WAL its slots keep; those that keep much"""
-    slots: Mapping[str, int] = field(default_factory=dict, hash=False)
-    """of a primary: where the WAL begins that each slot keeps which its standbys are to have too"""
+    slots: tuple[SlotSeen, ...] = ()
+    """whoever they are of; of a standby without those that only stand by for the primary's"""
+    upstream: str = ""
+    """the member that it streams from"""
+    restoring: bool = False
+    """it takes WAL from the archive"""
+    drift: tuple[Drift, ...] = ()
     refuses_writes: bool = False
     """its disk is about to be full, and new transactions are read-only unless they ask for more"""
 

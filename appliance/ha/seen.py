@@ -9,6 +9,9 @@ from enum import StrEnum
 
 from appliance.cluster.values import Member, Position
 
+ARCHIVE = "the archive of timeline "
+"""With its number, in the place of an address that WAL comes from."""
+
 
 class DirectoryKind(StrEnum):
     MISSING = "missing"
@@ -31,6 +34,8 @@ class DirectorySeen:
     was_primary: bool = False
     """the control file was last written by a primary"""
     checkpoint_lsn: int = 0
+    redo_lsn: int = 0
+    """where a recovery from that checkpoint begins"""
     min_recovery_lsn: int = 0
     """a standby's, or a copy's that is not consistent yet: its pages may need the WAL up to here"""
     wal_end_lsn: int | None = None
@@ -102,7 +107,7 @@ class InstanceSeen:
     replayed_lsn: int
     receiver_running: bool
     upstream: str
-    """host:port in primary_conninfo, empty for none"""
+    """host:port in primary_conninfo, or ARCHIVE with a timeline; empty for none"""
     checkpoint_timeline: int
     slots: frozenset[str] = frozenset()
     streaming: bool = False
@@ -113,6 +118,8 @@ class InstanceSeen:
     """recovery waits for more WAL: all that is on this disk has been replayed"""
     pending: Mapping[str, Pending] = field(default_factory=dict)
     """parameters that wait for a restart"""
+    active_slots: frozenset[str] = frozenset()
+    """that somebody uses now, logical ones too"""
     idle_slots: frozenset[str] = frozenset()
     """physical slots that nobody streams through"""
     lost_slots: frozenset[str] = frozenset()
@@ -137,12 +144,30 @@ class InstanceSeen:
     conf_load_time: str = ""
     """when it last read its files"""
     other_source: bool = False
-    """somebody else has given it a source of WAL: an archive, or a server that is no member's address"""
+    """it has a source of WAL that is no member: an archive, or a server that is no member's address"""
     silent_s: float = 0.0
     """a standby: since it last streamed, or since it has its present source if that came later"""
     histories: frozenset[int] = frozenset()
     """a standby that has been silent for SILENT_LIMIT_S: the timelines above its own of which its PostgreSQL has a
     history that is no placeholder"""
+
+    @property
+    def restoring(self) -> bool:
+        """Its node has told it to take WAL from the archive."""
+        return self.in_recovery and self.upstream.startswith(ARCHIVE)
+
+
+@dataclass(frozen=True, slots=True)
+class Drift:
+    """What somebody has written into a file of one member, by hand or by ALTER SYSTEM: a failover leaves it behind."""
+
+    file: str
+    name: str
+    """of a parameter; empty: the file as a whole"""
+    value: str
+    """without what looks like a secret"""
+    effective: bool
+    """False: something else wins over it, or PostgreSQL does not read this file"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -367,7 +392,8 @@ class Observation:
     donor: str = ""
     """the standby to copy a new data directory from instead of the primary; empty: the primary"""
     slots_there: Mapping[str, int] = field(default_factory=dict)
-    """where the WAL begins that the open primary keeps for each slot, as it reported"""
+    """where the WAL begins that each slot has to keep, by the reports of the open primary and of its owner"""
+    drift: tuple[Drift, ...] = ()
     successors: frozenset[str] = frozenset()
     """the members that could take over from this node as primary now, by their reports"""
     promised_left_s: float = 0.0

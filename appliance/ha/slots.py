@@ -5,44 +5,56 @@ primary's moves: who was away during a failover finds its WAL at the new primary
 alone.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from appliance.cluster.config import Policy, permanent_slots
+from appliance.cluster.config_values import ANY_SLOT
 from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.actions import AdvanceSlots, CreateSlots, Decision, DropSlots
 from appliance.ha.facts import me
+from appliance.ha.reports import Report, ReportSeen, SlotSeen
 from appliance.ha.seen import Observation
 
 _PAUSE_S = 5.0
 """Slots that could not be made are tried again after this time: others may use all that there are."""
 _STEP_BYTES = 16 << 20
 """WAL is kept in whole segments: smaller steps would free nothing."""
+_AT_ONCE = 16
+"""Each slot that is made or dropped is several syncs, and a round of the control loop is to stay short."""
 
 
 def keep_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """A slot beyond its size limit keeps nothing any more, and PostgreSQL 18 refuses whoever comes with it: it is made
     anew. A standby acts while it streams: it may be the next primary before that."""
     instance = seen.instance
-    if instance is None or (instance.in_recovery and not instance.streaming):
+    if instance is None or (instance.in_recovery and not (instance.streaming or instance.restoring)):
         return None
     wanted = _wanted(state, seen, policy)
-    if lost := instance.lost_slots & wanted:
-        return Decision(f"the WAL of slots {_names(lost)} is gone: make them anew", (DropSlots(_sorted(lost)),))
-    if stale := (instance.idle_slots & _ours(state, policy)) - wanted:
-        return Decision(f"drop slots {_names(stale)}: nobody needs them here", (DropSlots(_sorted(stale)),))
+    if lost := _some(instance.lost_slots & wanted):
+        return Decision(f"the WAL of slots {_names(lost)} is gone: make them anew", (DropSlots(lost),))
+    if stale := _some((instance.idle_slots & _ours(state, policy)) - wanted):
+        return Decision(f"drop slots {_names(stale)}: nobody needs them here", (DropSlots(stale),))
     if missing := to_make(state, seen, policy):
         return Decision(f"create slots {_names(missing)}", (CreateSlots(missing),))
-    if behind := _behind(seen, wanted):
+    return None
+
+
+def advance_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """PostgreSQL moves only the slots that somebody streams through: any other would keep all WAL since it was made."""
+    instance = seen.instance
+    if instance is None or (instance.in_recovery and not instance.streaming):
+        return None
+    if behind := _behind(state, seen, _wanted(state, seen, policy)):
         return Decision(f"slots {_names(name for name, _ in behind)} move on", (AdvanceSlots(behind),))
     return None
 
 
 def to_make(state: ClusterState, seen: Observation, policy: Policy) -> tuple[str, ...]:
-    """Those that are missing, unless that failed just now."""
+    """The next of those that are missing, unless that failed just now."""
     waits = seen.failed_slots is not None and seen.failed_slots.seconds < _PAUSE_S
-    return () if waits else _missing(state, seen, policy)
+    return () if waits else _missing(state, seen, policy)[:_AT_ONCE]
 
 
 def slots_problem(state: ClusterState, seen: Observation, policy: Policy) -> str:
@@ -50,56 +62,82 @@ def slots_problem(state: ClusterState, seen: Observation, policy: Policy) -> str
     missing, failed = _missing(state, seen, policy), seen.failed_slots
     if failed is None or not missing or seen.instance is None or seen.instance.in_recovery:
         return ""
-    owners = {slot_name(name): name for name in state.members}
-    return f"has no replication slot for {', '.join(owners.get(name, name) for name in missing)}: {failed.error}"
+    members = {slot_name(name): name for name in state.members}
+    return f"has no replication slot for {', '.join(members.get(name, name) for name in missing)}: {failed.error}"
 
 
-def kept_from(state: ClusterState, seen: Observation, policy: Policy) -> dict[str, int]:
-    """Of a primary: where the WAL begins that each of these slots keeps, for the standbys' own."""
+def owners(state: ClusterState, policy: Policy) -> dict[str, str]:
+    """Whom the appliance keeps each of its slots for: a member, or the configuration."""
+    return dict.fromkeys(policy.slots, "configuration") | {slot_name(name): name for name in state.members}
+
+
+def reported(state: ClusterState, seen: Observation, policy: Policy) -> tuple[SlotSeen, ...]:
+    """Every member is told every report, so standbys leave out what follows from the primary's."""
     instance = seen.instance
-    if instance is None or instance.in_recovery:
+    if instance is None:
+        return ()
+    copies = instance.idle_slots & _wanted(state, seen, policy) if instance.in_recovery else frozenset()
+    names = sorted(instance.slots - copies)
+    return tuple(SlotSeen(name, name in instance.active_slots, instance.slot_wal.get(name)) for name in names)
+
+
+def needed_from(state: ClusterState, primary: Report | None, reports: Mapping[str, ReportSeen]) -> dict[str, int]:
+    """Where the WAL begins that each slot has to keep: as at the open primary, unless its member has got more from
+    elsewhere, through a cascade or the archive."""
+    if primary is None:
         return {}
-    wanted = _wanted(state, seen, policy)
-    return {name: instance.lsn - kept for name, kept in instance.slot_wal.items() if name in wanted}
+    found = {slot.name: primary.lsn - slot.retained_bytes for slot in primary.slots if slot.retained_bytes is not None}
+    for name in state.members.keys() & reports.keys():
+        report, slot = reports[name].report, slot_name(name)
+        same = (report.incarnation, report.timeline) == (state.members[name].incarnation, primary.timeline)
+        if same and (report.streaming or report.restoring):
+            found[slot] = max(found.get(slot, 0), report.lsn)
+    return found
 
 
 def _missing(state: ClusterState, seen: Observation, policy: Policy) -> tuple[str, ...]:
-    return () if seen.instance is None else _sorted(_wanted(state, seen, policy) - seen.instance.slots)
+    """Those of members first: commits may wait for them."""
+    missing = () if seen.instance is None else _wanted(state, seen, policy) - seen.instance.slots
+    return tuple(sorted(missing, key=lambda name: (name in policy.slots, name)))
 
 
 def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset[str]:
-    """What PostgreSQL is to have here."""
+    """What PostgreSQL is to have here. A standby that never becomes primary serves its own followers alone."""
     assert seen.instance is not None
-    if seen.instance.in_recovery and me(state, seen).tags.get("nofailover") is True:
-        return frozenset()
-    others = (m.name for m in state.members.values() if m.name != seen.me.name and m.role is not NodeRole.WITNESS)
-    here = (name for name in others if seen.away.get(name, 0.0) <= policy.member_slots_ttl_s)
-    return frozenset((*map(slot_name, here), *policy.slots))
+    others = (m for m in state.members.values() if m.name != seen.me.name and m.role is not NodeRole.WITNESS)
+    here = [m for m in others if seen.away.get(m.name, 0.0) <= policy.member_slots_ttl_s]
+    if seen.instance.in_recovery and me(state, seen).nofailover:
+        return frozenset(slot_name(m.name) for m in here if m.tags.get("replicatefrom") == seen.me.name)
+    return frozenset((*(slot_name(m.name) for m in here), *policy.slots))
 
 
 def _ours(state: ClusterState, policy: Policy) -> frozenset[str]:
     """What the appliance has made, as far as is known: for members of now and before, and by former documents."""
     former = (name for config in state.configs for name in permanent_slots(config.document))
     named = (*map(slot_name, (*state.members, *state.removed)), *former, *policy.slots)
-    return frozenset(named) - policy.ignore_slots
+    return frozenset() if ANY_SLOT in policy.ignore_slots else frozenset(named) - policy.ignore_slots
 
 
-def _behind(seen: Observation, wanted: frozenset[str]) -> tuple[tuple[str, int], ...]:
-    """Slots of a standby, and where the primary's are by now."""
+def _behind(state: ClusterState, seen: Observation, wanted: frozenset[str]) -> tuple[tuple[str, int], ...]:
+    """Idle slots, and where they may be by now.
+
+    The primary has no slot for itself. Were it replaced by this standby and rewound, it would replay from the last
+    checkpoint that both have.
+    """
     instance = seen.instance
     assert instance is not None
-    if not instance.in_recovery:
-        return ()
+    needed = {**seen.slots_there, slot_name(state.primary or ""): seen.directory.redo_lsn}
+    end_lsn = instance.replayed_lsn if instance.in_recovery else instance.lsn
     found = []
-    for name in sorted(wanted & instance.idle_slots & instance.slot_wal.keys() & seen.slots_there.keys()):
-        there_lsn = min(seen.slots_there[name], instance.replayed_lsn)
+    for name in sorted(wanted & instance.idle_slots & instance.slot_wal.keys() & needed.keys()):
+        there_lsn = min(needed[name], end_lsn)
         if there_lsn - (instance.lsn - instance.slot_wal[name]) >= _STEP_BYTES:
             found.append((name, there_lsn))
     return tuple(found)
 
 
-def _sorted(names: frozenset[str]) -> tuple[str, ...]:
-    return tuple(sorted(names))
+def _some(names: frozenset[str]) -> tuple[str, ...]:
+    return tuple(sorted(names))[:_AT_ONCE]
 
 
 def _names(names: Iterable[str]) -> str:

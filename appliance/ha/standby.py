@@ -7,7 +7,7 @@ from appliance.cluster.timelines import descent
 from appliance.cluster.values import LeaseStatus, NodeRole
 from appliance.ha.actions import Decision, Follow, FreeReplay, NoteNeedsClone, StopMode, StopPostgres
 from appliance.ha.facts import me
-from appliance.ha.seen import Observation
+from appliance.ha.seen import ARCHIVE, Observation
 
 SILENT_LIMIT_S = 3.0
 """A standby streams within milliseconds from a source that is there."""
@@ -35,6 +35,14 @@ def source(state: ClusterState, seen: Observation) -> str:
     return upstream(state, seen.me.name, seen.notes.pledge, seen.relay)
 
 
+def restores(state: ClusterState, policy: Policy, name: str) -> bool:
+    """Whether it takes WAL from the archive. Whom commits may still wait for goes on streaming (R8)."""
+    member = state.members.get(name)
+    if member is None or not member.nostream or not policy.restore_command:
+        return False
+    return not any(name in listed.wanted.members for listed in state.sync)
+
+
 def follow(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Point the standby at the present primary by reload, or at nobody (R6).
 
@@ -47,6 +55,8 @@ def follow(state: ClusterState, seen: Observation, policy: Policy) -> Decision |
         return None
     instance, wanted = seen.instance, source(state, seen)
     address = state.members[wanted].postgres if wanted in state.members else ""
+    if address and state.appointment is not None and restores(state, policy, seen.me.name):
+        address = f"{ARCHIVE}{state.appointment.timeline}"
     told = instance.upstream if instance is not None else seen.told_upstream
     receives = instance is not None and instance.receiver_running
     replays = instance is not None and not instance.replay_waits
@@ -78,9 +88,11 @@ def left_behind(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     """R15: the primary has the WAL no more that comes next here, so it can only be cloned.
 
     Only from an open primary: without one its data may be the best there are. And not from another standby, which is
-    left for the primary when it has nothing to send.
+    left for the primary when it has nothing to send, nor from the archive.
     """
-    there, ends_lsn = "" if seen.relay else source(state, seen), _waits_at(seen)
+    if seen.relay or restores(state, policy, seen.me.name):
+        return None
+    there, ends_lsn = source(state, seen), _waits_at(seen)
     if not there or state.lease is not LeaseStatus.HELD or ends_lsn is None or ends_lsn >= seen.source_oldest_lsn:
         return None
     ends, begins = format_lsn(ends_lsn), format_lsn(seen.source_oldest_lsn)

@@ -74,6 +74,7 @@ members:                           # all members with their raft addresses, the 
 #   noloadbalance: false           # true: not among /replica
 #   replicatefrom: pg2             # takes its WAL from that standby while it streams, else from the primary
 #   clonefrom: false               # true: new copies are made of this standby, not of the primary
+#   nostream: false                # true: takes WAL from the archive, by postgresql.recovery_conf.restore_command
 #   apply_delay: 1h                # replays so much later; needs nofailover
 #   zone: east                     # one of `zones` in bootstrap.config; mode on waits for another one too
 #   custom: {site: berlin}         # names of your own

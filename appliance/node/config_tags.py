@@ -9,9 +9,6 @@ from appliance.cluster.values import Scalar
 from appliance.node.config_problems import problems_of
 from appliance.node.config_values import ApplyDelay, NodeName, Priority, TagValue, Zone
 
-_PATRONIS = frozenset({"nostream"})
-"""tags that mean something there and nothing here: they must not pass for words of the operator's own"""
-
 
 class Section(BaseModel):
     model_config = ConfigDict(frozen=True, extra="forbid", populate_by_name=True)
@@ -22,14 +19,15 @@ class TagsSection(Section):
 
     nofailover: StrictBool = Field(False, description="true or false, without quotes")
     failover_priority: Priority | None = Field(
-        None, description="a whole number from 1 to 1000; `nofailover: true` keeps a member from becoming primary"
+        None, description="a whole number from 0 to 1000; 0 keeps a member from becoming primary"
     )
     nosync: StrictBool = Field(False, description="true or false, without quotes")
     sync_priority: Priority | None = Field(
-        None, description="a whole number from 1 to 1000; `nosync: true` keeps commits from waiting for a member"
+        None, description="a whole number from 0 to 1000; 0 keeps commits from waiting for a member"
     )
     noloadbalance: StrictBool = Field(False, description="true or false, without quotes")
     replicatefrom: NodeName | None = Field(None, description="the name of another member")
+    nostream: StrictBool = Field(False, description="true or false, without quotes")
     clonefrom: StrictBool = Field(False, description="true or false, without quotes")
     apply_delay: ApplyDelay | None = Field(None, description="a time with its unit, like 1h")
     zone: Zone | None = Field(None, description="a name like east")
@@ -48,17 +46,18 @@ class TagsSection(Section):
 
 
 def contradictions(tags: TagsSection) -> Iterator[str]:
-    if tags.nofailover and tags.failover_priority is not None:
+    nofailover = tags.nofailover or tags.nostream or tags.failover_priority == 0
+    if nofailover and tags.failover_priority:
         yield "tags.failover_priority: a member that never becomes primary (nofailover) has none; leave one of them out"
-    if (tags.nosync or tags.nofailover) and tags.sync_priority is not None:
+    if (tags.nosync or nofailover) and tags.sync_priority:
         yield "tags.sync_priority: no commit waits for a member with nosync or nofailover; leave one of them out"
-    if tags.apply_delay and not tags.nofailover:
+    if tags.nostream and tags.replicatefrom:
+        yield "tags.replicatefrom: with nostream its WAL comes from the archive; leave one of them out"
+    if tags.apply_delay and not nofailover:
         yield "tags.apply_delay: who replays so late cannot take over in time; write nofailover: true beside it"
     for name in tags.custom:
         if name in TagsSection.model_fields:
             yield f"tags.custom.{name}: means something of itself; write tags.{name}"
-        elif name in _PATRONIS:
-            yield f"tags.custom.{name}: is a tag of Patroni's that does nothing here; leave it out"
 
 
 def problem_of(tags: Mapping[str, Scalar]) -> str:

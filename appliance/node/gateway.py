@@ -189,7 +189,7 @@ class NodeGateway:
             return f"{leader}: {error}"
         if not isinstance(said, IndexAnswer) or said.problem:
             return f"{leader}: {said.problem if isinstance(said, IndexAnswer) else 'gave another answer'}"
-        while self._replica.view().index < said.index:
+        while self.published().raft.index < said.index:  # what answers are made of, not the replica
             if time.monotonic() > until_s or self._closed.wait(LEADER_LOOK_S / 10):
                 return f"this node has not applied entry {said.index} yet"
         return ""

@@ -15,6 +15,7 @@ from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, SyncSet
 from appliance.ha.seen import Pending, StorageSeen
+from appliance.ha.standby import restores
 from appliance.ha.storage import Room, is_full, may_hang
 from appliance.ha.sync import NOT_APPOINTED, to_load, waits_for
 from appliance.node.clock import boottime_s, wall_s
@@ -23,6 +24,7 @@ from appliance.node.config_values import split_address
 from appliance.node.guard_client import Deadline, GuardClient
 from appliance.node.guard_system import look_at
 from appliance.node.notes import new_incarnation
+from appliance.postgres import archive
 from appliance.postgres.binaries import Binaries
 from appliance.postgres.certificate import Certificate
 from appliance.postgres.conninfo import conninfo
@@ -132,6 +134,9 @@ class LocalPostgres:
         member = state.members.get(self._config.name)
         late = member.tags.get("apply_delay") if member is not None else None
         delay = {"recovery_min_apply_delay": str(late)} if late else {}
+        restore = ""
+        if upstream and state.appointment is not None and restores(state, policy, self._config.name):
+            upstream, restore = "", archive.filtered(policy.restore_command, state.appointment.timeline)
         return Settings(
             cluster_name=self._config.name,
             port=section.port,
@@ -142,6 +147,7 @@ class LocalPostgres:
             ident=policy.pg_ident,
             primary_conninfo=self._conninfo(state, upstream) if upstream else "",
             primary_slot_name=slot_name(self._config.name) if upstream else "",
+            restore_command=restore,
             synchronous_standby_names=_names(waits_for(state, self._config.name, in_recovery=in_recovery)),
             sync_version=sync.version if sync is not None else NOT_APPOINTED,
             votes=self._may_win(state),
@@ -154,7 +160,7 @@ class LocalPostgres:
     def _may_win(self, state: ClusterState) -> bool:
         """Or be asked for by a person."""
         member = state.members.get(self._config.name)
-        kept_out = member is not None and (member.tags.get("nofailover") is True or member.maintenance is not None)
+        kept_out = member is not None and (member.nofailover or member.maintenance is not None)
         return not kept_out or (state.election is not None and state.election.target == self._config.name)
 
     def _needs_logical(self, policy: Policy) -> tuple[str, ...]:
@@ -202,7 +208,7 @@ class LocalPostgres:
             return
         loaded = (answer.synchronous_standby_names, answer.primary_conninfo, answer.restore_command)
         shown = (answer.sync_version, answer.admits)
-        if loaded != (told.synchronous_standby_names, told.primary_conninfo, ""):
+        if loaded != (told.synchronous_standby_names, told.primary_conninfo, told.restore_command):
             self._loaded = None
         elif shown == (told.sync_version, told.admits):
             self._shown_in_vain = None
@@ -218,13 +224,19 @@ class LocalPostgres:
         return shown != (told.synchronous_standby_names, told.primary_conninfo)
 
     @property
-    def told_conninfo(self) -> str | None:
-        """The source of WAL in what PostgreSQL was last started or reloaded with; None: not in this process's life."""
-        return self._loaded.primary_conninfo if self._loaded is not None else None
+    def told(self) -> Settings | None:
+        """What PostgreSQL was last started or reloaded with; None: not in this process's life."""
+        return self._loaded
+
+    def _prepare_archive(self, state: ClusterState, settings: Settings) -> None:
+        timeline = archive.restored_timeline(settings.restore_command)
+        if timeline is not None and (control := self._floor()) is not None:
+            archive.prepare(self.data_dir, state.timelines, timeline, control.wal_segment_bytes)
 
     def apply_settings(self, state: ClusterState, policy: Policy, upstream: str) -> tuple[str, ...]:
         """Render and reload; what needs a restart shows as pending in PostgreSQL. Returns what had won over ours."""
         settings = self.settings(state, policy, upstream)
+        self._prepare_archive(state, settings)
         taken_back = overruled(self.data_dir, settings)
         changed = write_settings(self.data_dir, settings, self._floor())
         if changed or settings != self._loaded or boottime_s() - self._reloaded_s > RELOAD_AGAIN_S:
@@ -252,7 +264,9 @@ class LocalPostgres:
         """Placeholders of timelines that never came would keep it from becoming ready (R14)."""
         write_standby_signal(self.data_dir)
         remove_placeholders_above_real(self.data_dir / "pg_wal")
-        self._start(replace(self.settings(state, policy, upstream), admits=True), None, self._floor())
+        settings = replace(self.settings(state, policy, upstream), admits=True)
+        self._prepare_archive(state, settings)
+        self._start(settings, None, self._floor())
         return self._needs_logical(policy)
 
     def _start(self, settings: Settings, deadline: Deadline | None, floor: ControlData | None) -> None:
@@ -322,6 +336,7 @@ class LocalPostgres:
         )
 
     def clone(self, state: ClusterState, source: str, *, keep_present: bool) -> None:
+        """A standby may have no slot for this member: the primary's keeps the WAL that comes after the copy."""
         self._begin(
             Clone(
                 self.binaries,
@@ -329,7 +344,7 @@ class LocalPostgres:
                 self._conninfo(state, source),
                 self._conninfo(state, source, database=True),
                 self._config.postgresql.wal_dir,
-                slot_name(self._config.name),
+                slot_name(self._config.name) if source == state.primary else "",
                 new_incarnation(state.recovery.number),
                 keep_present,
             )

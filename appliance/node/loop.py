@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
-from appliance.api.published import Published
+from appliance.api.published import Meter, Published
 from appliance.cluster.config import Policy, policy_in_force
 from appliance.cluster.config_values import ConfigError
 from appliance.cluster.records import Config
@@ -32,6 +32,7 @@ from appliance.node.failsafe import Failsafe
 from appliance.node.guard_client import GuardClient
 from appliance.node.lease_keeper import LeaseKeeper
 from appliance.node.local import LocalPostgres
+from appliance.node.meter import counted, writable_age_s
 from appliance.node.notes import NotesFile
 from appliance.node.observe import Observer
 from appliance.node.publish import Heard, Round, published, renewed
@@ -125,6 +126,7 @@ class ControlLoop:
         self._said: tuple[str, str] = ("", "")
         self._report: Report | None = None
         self._shown: Published | None = None
+        self._meter = Meter()
         self._busy = True
         self._done_s = -SOON_S
         self._removed_by: tuple[str, ...] = ()
@@ -149,7 +151,7 @@ class ControlLoop:
 
     def step(self) -> float:
         """One round; answers how long to wait for an event before the next, in seconds."""
-        view = self._replica.view()
+        began_s, view = boottime_s(), self._replica.view()
         policy = self._policies.of(view.state)
         self._guard.watchdog = watchdog.asked(self._config, policy)
         self._keeper.hear_guard()
@@ -173,7 +175,10 @@ class ControlLoop:
         restarting = self.restarting or behind(view.state, seen) is not None
         self._report = report = replace(made, ending=self.ending, restarting=restarting)
         self._reporter.tell(report, policy.renew_interval_s)
-        self._show(self._published(view, policy, seen, report, decision, coordinating))
+        shown = self._published(view, policy, seen, report, decision, coordinating)
+        writable_s = writable_age_s(view.state, policy, shown.reports)
+        self._meter = counted(self._meter, began_s, shown.taken_s, writable_s=writable_s)
+        self._show(replace(shown, meter=self._meter))
         # a guard that is not asked again and again cannot be told from one that is stopped
         self._busy = self._keeper.guard_status is None or _in_progress(view.state, seen, decision)
         return self._pause_s(policy)

@@ -25,6 +25,7 @@ from appliance.ha.seen import (
     Observation,
     PostmasterSeen,
 )
+from appliance.ha.slots import needed_from
 from appliance.ha.standby import SILENT_LIMIT_S
 from appliance.ha.storage import AWAY_S, may_hang, refusing, successors
 from appliance.node import watchdog
@@ -156,7 +157,7 @@ class Observer:
         elif postmaster is not None and directory.standby_signal and self._signalled.stop_s is None:
             # while it is stopped for that, what was seen holds
             directory = self._replaying(directory, found.control, now_s)
-        told, primary = self._local.told_conninfo, primary_report(state, reports)
+        told, primary = self._local.told, primary_report(state, reports)
         seen = Observation(
             me=self._me,
             directory=directory,
@@ -180,12 +181,13 @@ class Observer:
             failed_checkpoint=self._failed_checkpoint(now_s),
             failed_slots=self._failed_slots(now_s),
             replaced_kept_s=self._replaced_kept_s(now_s),
-            told_upstream=upstream_address(told) if told is not None else None,
+            told_upstream=upstream_address(told.primary_conninfo, told.restore_command) if told is not None else None,
             source_oldest_lsn=primary.oldest_lsn if primary is not None else 0,
             not_promoted=self._not_promoted(now_s),
             relay=self._relay.look(state, policy, reports, instance, now_s),
             donor=donor(state, reports, policy, self._me.name),
-            slots_there=primary.slots if primary is not None else {},
+            slots_there=needed_from(state, primary, reports),
+            drift=self._troubles.drift,
             sync=self._signalled.sync,
             admitted=self._signalled.admitted,
             opened_lsn=self._signalled.opened_lsn,

@@ -103,6 +103,8 @@ def _raft_seen(view: View[ClusterState], status: ReplicaStatus, peers: list[Peer
         votes=status.votes,
         commit_index=status.commit_index,
         last_index=status.last_index,
+        commit_count=status.commit_count,
+        commit_total_s=status.commit_total_s,
         fsync_count=status.fsync_count,
         fsync_total_s=status.fsync_total_s,
         fsync_longest_s=status.fsync_longest_s,

@@ -14,7 +14,8 @@ from appliance.ha.facts import awaits_recovery, needs_rebuild, strange
 from appliance.ha.gate import why_closed
 from appliance.ha.reports import CertificateSeen, Report
 from appliance.ha.seen import DirectoryKind, Observation
-from appliance.ha.slots import kept_from, slots_problem
+from appliance.ha.slots import reported, slots_problem
+from appliance.ha.standby import source
 from appliance.ha.start import progress
 from appliance.ha.storage import hoards
 from appliance.node.translate import started_at
@@ -84,7 +85,10 @@ def make_report(
         slot_wal=hoards(seen.storage, instance.slot_wal) if instance is not None else {},
         refuses_writes=instance.refuses_writes if instance is not None else False,
         refuses=refused.error if refused is not None and refused.seconds < REFUSED_S else "",
-        slots=kept_from(state, seen, policy) if ours else {},
+        slots=reported(state, seen, policy) if ours else (),
+        upstream=source(state, seen) if instance is not None and instance.streaming else "",
+        restoring=instance is not None and instance.restoring,
+        drift=seen.drift,
         slots_problem=slots_problem(state, seen, policy),
         silent_s=seen.unseen_s,
         trouble=seen.trouble,
@@ -101,7 +105,7 @@ def alike(one: Report, other: Report) -> bool:
 def _lasting(report: Report) -> Report:
     senders = tuple(replace(sender, flushed_lsn=0) for sender in report.senders)
     moving = replace(report, lsn=0, received_lsn=0, replayed_lsn=0, doing="", progress="", senders=senders)
-    return replace(moving, storage=None, slot_wal={}, slots={}, silent_s=0.0)
+    return replace(moving, storage=None, slot_wal={}, slots=(), silent_s=0.0)
 
 
 def walsenders(answer: Answer | None) -> tuple[WalSenderSeen, ...]:

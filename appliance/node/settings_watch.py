@@ -38,6 +38,7 @@ class SettingsWatch:
             state.config.version,
             state.members.get(self._me),
             state.election,
+            state.sync,
             there,
             answer.in_recovery,
             answer.conf_load_time,

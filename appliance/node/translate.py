@@ -7,9 +7,10 @@ from pathlib import Path
 
 from appliance.cluster.state import ClusterState
 from appliance.ha.reports import Report, ReportSeen
-from appliance.ha.seen import DirectoryKind, DirectorySeen, InstanceSeen, PostmasterSeen, SenderSeen
+from appliance.ha.seen import ARCHIVE, DirectoryKind, DirectorySeen, InstanceSeen, PostmasterSeen, SenderSeen
 from appliance.node.config_values import join_address
 from appliance.node.guard_client import GuardStatus, Postmaster
+from appliance.postgres.archive import restored_timeline
 from appliance.postgres.control import ControlState
 from appliance.postgres.credentials import REPLICATION_ROLE
 from appliance.postgres.directory import Directory
@@ -70,6 +71,7 @@ def directory_seen(found: Directory, incarnation: Incarnation, stray_pid: int) -
         shut_down=control.cleanly_shut_down,
         was_primary=control.state in _PRIMARY_STATES,
         checkpoint_lsn=control.checkpoint_lsn,
+        redo_lsn=control.redo_lsn,
         min_recovery_lsn=control.min_recovery_lsn,
         standby_signal=found.standby_signal,
         incarnation="" if found.rewind_unfinished else incarnation.id,
@@ -83,7 +85,7 @@ def directory_seen(found: Directory, incarnation: Incarnation, stray_pid: int) -
 
 def instance_seen(answer: Answer) -> InstanceSeen:
     idle = [slot for slot in answer.slots if slot.physical and not slot.active]
-    upstream = upstream_address(answer.primary_conninfo)
+    upstream = upstream_address(answer.primary_conninfo, answer.restore_command)
     return InstanceSeen(
         in_recovery=answer.in_recovery,
         timeline=answer.timeline,
@@ -96,6 +98,7 @@ def instance_seen(answer: Answer) -> InstanceSeen:
         slots=frozenset(slot.name for slot in answer.slots),
         streaming=answer.streaming,
         replay_waits=answer.replay_waits,
+        active_slots=frozenset(slot.name for slot in answer.slots if slot.active),
         idle_slots=frozenset(slot.name for slot in idle),
         lost_slots=frozenset(slot.name for slot in idle if slot.wal_status == "lost"),
         doomed_slots=frozenset(slot.name for slot in answer.slots if slot.wal_status == "unreserved"),
@@ -116,8 +119,10 @@ def instance_seen(answer: Answer) -> InstanceSeen:
     )
 
 
-def upstream_address(conninfo: str) -> str:
-    """host:port of a connection string of ours; empty for none."""
+def upstream_address(conninfo: str, restore_command: str = "") -> str:
+    """host:port of a connection string of ours, or the archive that we have named; empty for none."""
+    if not conninfo and (timeline := restored_timeline(restore_command)) is not None:
+        return f"{ARCHIVE}{timeline}"
     words = dict(word.partition("=")[::2] for word in conninfo.split() if "=" in word)
     host, port = words.get("host", ""), words.get("port", "")
     return join_address(host, int(port)) if host and port.isdecimal() else ""

@@ -4,11 +4,13 @@ A reload that it refuses, a role that nobody can use any more: all connections t
 would find out.
 """
 
+from contextlib import suppress
 from pathlib import Path
 
-from appliance.ha.seen import InstanceSeen
+from appliance.ha.seen import Drift, InstanceSeen
 from appliance.ha.standby import SILENT_LIMIT_S
 from appliance.postgres.credentials import Credentials
+from appliance.postgres.drift import drift
 from appliance.postgres.errors import PostgresError
 from appliance.postgres.last_words import last_complaint
 from appliance.postgres.monitor import Monitor
@@ -27,6 +29,8 @@ class Troubles:
         """empty: nothing is known"""
         self.wrong_roles: tuple[str, ...] = ()
         """of the appliance's, on a primary: those that no standby could connect as"""
+        self.drift: tuple[Drift, ...] = ()
+        """as found last"""
 
     def look(self, seen: InstanceSeen | None, credentials: Credentials | None, now_s: float) -> None:
         if seen is None:
@@ -44,6 +48,10 @@ class Troubles:
             self.wrong_roles = self._monitor.wrong_roles(credentials) if has_roles and credentials else ()
         except PostgresError:  # it has just ended, say; asked no sooner for that, as each question may cost its limit
             self.words, self.wrong_roles = "", ()
+            return
+        if stands == of:  # else a failover may be under way, and this can wait
+            with suppress(PostgresError):
+                self.drift = drift(self._monitor)
 
     def _without_database(self) -> str:
         if self._monitor.go_home():
@@ -52,4 +60,4 @@ class Troubles:
 
     def _why_silent(self, seen: InstanceSeen) -> str:
         waits = seen.in_recovery and seen.upstream and not seen.streaming and seen.silent_s >= SILENT_LIMIT_S
-        return last_complaint(self._log_file) if waits else ""
+        return last_complaint(self._log_file) if waits and not seen.restoring else ""

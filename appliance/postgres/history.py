@@ -78,9 +78,20 @@ def settle_history(wal_dir: Path, timeline: int) -> bool:
     real = without_empty(history)
     if real == history:
         return False
-    lines = (f"{switch.timeline}\t{format_lsn(switch.switch_lsn)}\tsettled by pg-appliance\n" for switch in real)
-    write_atomically(history_path(wal_dir, timeline), "".join(lines))
+    _write(wal_dir, timeline, real)
     return True
+
+
+def tell_history(wal_dir: Path, timeline: int, history: tuple[TimelineSwitch, ...]) -> None:
+    """What a receiver would fetch, for a standby that has none: PostgreSQL counts up from file to file."""
+    if history and read_history(wal_dir, timeline) != history:
+        _write(wal_dir, timeline, history)
+    _fill_below(wal_dir, timeline)
+
+
+def _write(wal_dir: Path, timeline: int, history: tuple[TimelineSwitch, ...]) -> None:
+    lines = (f"{switch.timeline}\t{format_lsn(switch.switch_lsn)}\tsettled by pg-appliance\n" for switch in history)
+    write_atomically(history_path(wal_dir, timeline), "".join(lines))
 
 
 def begins_at(history: tuple[TimelineSwitch, ...], *, after: int | None = None) -> int | None:
@@ -112,7 +123,11 @@ def place_placeholders(wal_dir: Path, own: int, assigned: int) -> tuple[int, ...
         raise PostgresError(f"timeline {assigned} cannot be assigned to a node on timeline {own}")
     if history_path(wal_dir, assigned).exists():
         raise PostgresError(f"timeline {assigned} has a history file in {wal_dir} already: it was used before")
-    placed = tuple(n for n in range(2, assigned) if not history_path(wal_dir, n).exists())
+    return _fill_below(wal_dir, assigned)
+
+
+def _fill_below(wal_dir: Path, timeline: int) -> tuple[int, ...]:
+    placed = tuple(n for n in range(2, timeline) if not history_path(wal_dir, n).exists())
     for number in placed:  # after a thousand failovers a clone lacks as many, and clients wait: synced all at once
         write_unsynced(history_path(wal_dir, number), PLACEHOLDER)
     if placed:

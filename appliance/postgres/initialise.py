@@ -8,6 +8,7 @@ from appliance.postgres.commands import run
 from appliance.postgres.conninfo import keywords
 from appliance.postgres.control import read_control
 from appliance.postgres.copies import begin_copy, discard_attempt, install_copy, own_name
+from appliance.postgres.drift import keep_originals
 from appliance.postgres.errors import PostgresError
 from appliance.postgres.incarnation import write_incarnation
 from appliance.postgres.programs import run_program
@@ -50,6 +51,7 @@ def initialise(spec: Initialise, progress: Progress) -> None:
 def _grow(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Progress) -> None:
     progress.phase("initdb")
     _run_initdb(_initdb(spec, growing, wal_dir))
+    keep_originals(growing)
     progress.phase("creating roles")
     _execute(spec, growing)
     if spec.settings is not None:

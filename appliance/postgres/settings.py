@@ -146,6 +146,8 @@ class Settings:
     ident: tuple[str, ...] = ()
     primary_conninfo: str = ""
     primary_slot_name: str = ""
+    restore_command: str = ""
+    """instead of `primary_conninfo`"""
     synchronous_standby_names: str = ""
     sync_version: int = 0
     """of the agreed synchronous set that these names are; a session shows it as `appliance.sync_version`"""
@@ -207,6 +209,9 @@ def check_parameter(name: str, value: str) -> None:
     name = name.lower()
     if not _NAME.fullmatch(name):
         raise SettingsError(f"postgresql.parameters: {name!r} is no parameter name")
+    if name == "restore_command":
+        where = "for members with the tag nostream write postgresql.recovery_conf.restore_command"
+        raise SettingsError(f"postgresql.parameters.{name}: is set by the appliance; {where}")
     if name in _OWN | _FOREIGN:
         raise SettingsError(f"postgresql.parameters.{name}: is set by the appliance; remove it")
     if name in _REQUIRED and value.lower() not in SAME.get(_REQUIRED[name], {_REQUIRED[name]}):
@@ -223,8 +228,10 @@ def effective(settings: Settings, data_dir: Path, floor: ControlData | None = No
     """Every parameter that the appliance sets. `floor` is a standby's control data: with less it does not start."""
     check_settings(settings)
     fitted = {} if settings.slot_wal_mb is None else {"max_slot_wal_keep_size": f"{settings.slot_wal_mb}MB"}
+    has_source = settings.primary_conninfo or settings.restore_command
     values = {
         **DEFAULTS,
+        **({"wal_retrieve_retry_interval": "5s"} if settings.restore_command else {}),  # each try runs a program
         **fitted,
         **{name.lower(): value for name, value in settings.parameters.items()},
         **_REQUIRED,
@@ -233,11 +240,11 @@ def effective(settings: Settings, data_dir: Path, floor: ControlData | None = No
         "ident_file": str(data_dir / IDENT_FILE),
         "listen_addresses": settings.listen,
         "port": str(settings.port),
-        **({} if settings.primary_conninfo else _WITHOUT_SOURCE),
-        **({"recovery_min_apply_delay": "0"} if settings.votes and not settings.primary_conninfo else {}),
+        **({} if has_source else _WITHOUT_SOURCE),
+        **({"recovery_min_apply_delay": "0"} if settings.votes and not has_source else {}),
         "primary_conninfo": settings.primary_conninfo,
         "primary_slot_name": settings.primary_slot_name,
-        "restore_command": "",
+        "restore_command": settings.restore_command,
         "synchronous_standby_names": settings.synchronous_standby_names,
         SYNC_NAMES: settings.synchronous_standby_names,
         SYNC_VERSION: str(settings.sync_version),

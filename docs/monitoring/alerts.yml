@@ -99,3 +99,17 @@ groups:
         annotations:
           summary: "{{ $labels.name }}: a sync of the journal takes {{ $value | humanizeDuration }}"
           description: "Elections and changes wait for it; leases do not."
+      - alert: ApplianceSlotKeepsMuch
+        expr: appliance_slot_retained_bytes > on (scope, name) group_left 0.1 * min by (scope, name) (appliance_storage_size_bytes)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }}: slot {{ $labels.slot }} keeps {{ $value | humanize1024 }}B of WAL"
+          description: "Start whoever reads through it, or drop it; `appliance status` says whose it is."
+      - alert: ApplianceConfigurationDrift
+        expr: appliance_config_drift > 0
+        for: 1d
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.name }} has settings of its own, which a failover leaves behind"
+          description: "`appliance doctor` names them."

@@ -8,6 +8,7 @@ from appliance.cluster.names import slot_name
 from tests.harness.cluster import TTL_S, Cluster
 from tests.harness.ledger import Ledger, expect_same_everywhere
 from tests.harness.node import APPLICATION
+from tests.harness.operating import shown, tagged
 from tests.harness.shared import Shared
 
 FEED = {"slots": {"feed": {"type": "physical"}}}
@@ -57,7 +58,31 @@ def test_slots_of_standbys_move_on_with_the_primarys(cluster):
     before = places(standby, others)
     for _ in range(2):
         write_much(primary)
-    cluster.wait_until(lambda: places(standby, others) > before, 10, "its slots have moved on")
+
+    def all_moved():
+        standby.order("CHECKPOINT")
+        return min(places(standby, others)) > max(before)
+
+    cluster.wait_until(all_moved, 10, "each of its slots has moved on, that for the primary too")
+
+
+def test_the_primary_keeps_no_more_than_a_member_in_a_cascade_needs(cluster):
+    primary, (relay, far) = cluster.primary(), cluster.standbys()
+    with tagged(cluster, far, replicatefrom=relay.name):
+        cluster.wait_until(lambda: shown(far)["upstream"] == relay.name, 10, "it has gone over")
+        before = places(primary, {slot_name(far.name)})
+        write_much(primary)
+        cluster.wait_until(lambda: places(primary, {slot_name(far.name)}) > before, 10, "its slot has moved on")
+
+
+def test_slots_of_others_are_shown_and_outlive_a_change_of_roles(cluster):
+    old = cluster.primary()
+    old.order("SELECT pg_create_physical_replication_slot('theirs', true)")
+    assert old.command("switchover", "--yes").returncode == 0
+    new = cluster.wait_whole()
+    lines = (f"theirs on {old.name} · somebody else's · idle", f"feed on {new.name} · for configuration · idle")
+    cluster.wait_until(lambda: all(line in new.command("status").stdout for line in lines), 5, "both are shown")
+    old.order("SELECT pg_drop_replication_slot('theirs')")
 
 
 def test_a_slot_of_the_configuration_is_on_every_node_and_goes_with_it(cluster):

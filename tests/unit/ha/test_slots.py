@@ -2,11 +2,14 @@
 
 from dataclasses import replace
 
+from appliance.cluster.config import read_policy
 from appliance.cluster.names import slot_name
 from appliance.cluster.records import Config
 from appliance.ha.actions import AdvanceSlots, CreateSlots, DropSlots
 from appliance.ha.decide import decide
-from appliance.ha.slots import kept_from
+from appliance.ha.reports import ReportSeen, SlotSeen
+from appliance.ha.slots import needed_from, reported
+from appliance.node.report import make_report
 from tests.unit.cluster.building import member, state, vacant, with_members
 
 from .building import LSN, POLICY, SLOTS, instance, primary, slots_of, standby, voter
@@ -63,7 +66,7 @@ def test_a_standby_that_may_become_primary_has_them_too_and_moves_them_on():
     assert actions(state(), standby(instance=instance(slots=frozenset()))) == [CreateSlots(slots_of("pg1", "pg3"))]
     assert actions(state(), standby(instance=instance(slots=frozenset(), streaming=False))) == []
 
-    away, here = slots_of("pg3", "pg1")
+    away, here = slots_of("pg1", "pg3")
     behind = instance(
         lsn=LSN + 40 * MIB, replayed_lsn=LSN + 39 * MIB, idle_slots=mine, slot_wal={away: 40 * MIB, here: 40 * MIB}
     )
@@ -101,8 +104,50 @@ def test_slots_of_the_configuration_are_everywhere_and_go_with_it():
     assert actions(before, used) == [], "somebody streams through it"
 
 
-def test_the_primary_tells_where_the_wal_begins_that_it_keeps():
-    away, backup = slot_name("pg3"), "backup"
-    kept = instance(primary=True, slot_wal={away: MIB, backup: MIB})
-    assert kept_from(state(), primary(instance=kept), POLICY) == {away: LSN - MIB}
-    assert kept_from(state(), standby(), POLICY) == {}
+def test_the_primary_tells_of_all_slots_and_a_standby_of_those_that_are_no_copies():
+    away = slot_name("pg3")
+    both = frozenset({away, "backup"})
+    kept = {"slots": both, "idle_slots": both, "slot_wal": {away: MIB}}
+    told = reported(state(), primary(instance=instance(primary=True, **kept)), POLICY)
+    assert told == (SlotSeen(away, False, MIB), SlotSeen("backup", False, None))
+    assert reported(state(), standby(instance=instance(**kept)), POLICY) == told[1:]
+
+
+def test_the_primary_moves_on_the_slot_of_a_member_that_gets_its_wal_elsewhere():
+    far = slot_name("pg3")
+    seen = primary(instance=instance(primary=True, idle_slots=frozenset({far}), slot_wal={far: 20 * MIB}))
+    own, other = (make_report(state(), node, POLICY, None, "") for node in (seen, standby("pg3")))
+
+    def moved(report):
+        there = needed_from(state(), own, {"pg3": ReportSeen(report, 0.0)})
+        return actions(state(), replace(seen, slots_there=there))
+
+    assert moved(other) == [AdvanceSlots(((far, LSN),))]
+    for doubt in ({"timeline": 99}, {"incarnation": "another"}, {"streaming": False}):
+        assert moved(replace(other, **doubt)) == []
+
+
+def test_a_standby_keeps_for_the_primary_what_a_rewind_would_need():
+    slot = slot_name("pg1")
+    seen = standby(instance=instance(idle_slots=frozenset({slot}), slot_wal={slot: 20 * MIB}))
+    seen = replace(seen, directory=replace(seen.directory, redo_lsn=LSN - MIB))
+    assert actions(state(), seen) == [AdvanceSlots(((slot, LSN - MIB),))]
+
+
+def test_a_standby_that_never_becomes_primary_has_slots_for_its_own_followers():
+    relay = member("pg2", tags=KEPT_OUT, set_tags=KEPT_OUT, incarnation="inc-pg2")
+    present = with_members(state(), relay, member("pg3", tags={"replicatefrom": "pg2"}))
+    assert actions(present, standby(instance=instance(slots=frozenset()))) == [CreateSlots(slots_of("pg3"))]
+
+
+def test_many_slots_are_made_some_at_a_time_and_those_of_members_first():
+    many = replace(POLICY, slots=tuple(f"a{number:03}" for number in range(200)))
+    made = actions(state(), primary(instance=instance(primary=True, slots=frozenset())), many)
+    assert made == [CreateSlots((*slots_of("pg2", "pg3"), *many.slots[:14]))]
+
+
+def test_a_pattern_without_a_name_leaves_all_slots_of_its_type_alone():
+    left = primary(instance=instance(primary=True, slots=SLOTS, idle_slots=frozenset(slots_of("pg2"))))
+    for pattern, dropped in (({"type": "physical"}, False), ({"plugin": "pgoutput"}, True)):
+        policy = replace(POLICY, ignore_slots=read_policy({"ignore_slots": [pattern]}).ignore_slots)
+        assert bool(actions(REMOVED, left, policy)) is dropped

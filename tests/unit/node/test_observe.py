@@ -156,7 +156,7 @@ def nothing_there(directory):
         ),
         credentials=None,
         job=None,
-        told_conninfo=None,
+        told=None,
         room=Room(),
         replaced_kept_s=lambda: None,
     )

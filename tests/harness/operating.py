@@ -1,0 +1,38 @@
+"""What an operator changes for a while, and takes back."""
+
+import json
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+
+from tests.harness.cluster import Cluster
+from tests.harness.node import Document, Node
+
+
+def do(node: Node, *words: str) -> str:
+    """A command that changes something, and has to succeed; what it has printed."""
+    done = node.command(*words, "--yes")
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+def shown(node: Node) -> Document:
+    """The member, in its own view of the cluster."""
+    return next(member for member in node.view()["members"] if member["name"] == node.name)
+
+
+@contextmanager
+def tagged(cluster: Cluster, node: Node, **tags: object) -> Iterator[None]:
+    yield from _for_a_while(cluster, ("members", "tag", node.name), tags)
+
+
+@contextmanager
+def configured(cluster: Cluster, settings: Mapping[str, object]) -> Iterator[None]:
+    yield from _for_a_while(cluster, ("config", "set"), settings)
+
+
+def _for_a_while(cluster: Cluster, command: tuple[str, ...], values: Mapping[str, object]) -> Iterator[None]:
+    do(cluster.primary(), *command, *(f"{key}={json.dumps(value)}" for key, value in values.items()))
+    try:
+        yield
+    finally:
+        do(cluster.primary(), *command, *(f"{key}=null" for key in values))
