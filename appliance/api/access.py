@@ -1,6 +1,7 @@
-"""Who may do what: root and the node's own user over the unix socket, and whoever shows a token.
+"""Who may do what: root and the node's own user over the unix socket, and whoever shows a token, or a
+certificate of the cluster's authority.
 
-Reads are open. The front asks here before it reads a body.
+Reads are open unless node.yml closes them. The front asks here before it reads a body.
 """
 
 import base64
@@ -8,6 +9,7 @@ import binascii
 import os
 from dataclasses import dataclass
 from hmac import compare_digest
+from typing import Literal
 
 from starlette.datastructures import Headers
 from starlette.types import Scope
@@ -18,6 +20,16 @@ from appliance.cluster.state import ClusterState
 
 PEER_UID = "peer_uid"
 """Key of the connection's state where the protocol leaves the uid at the other end of a unix socket."""
+PEER_NAME = "peer_name"
+"""The same for the name in a client's certificate."""
+
+
+@dataclass(frozen=True, slots=True)
+class Admission:
+    """`http.open` and `http.rate_limit`."""
+
+    open: Literal["all", "health", "none"] = "all"
+    rate_limit: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +47,9 @@ def requester(scope: Scope, token: str, state: ClusterState, now_unix_s: float) 
     shown = _credential(Headers(scope=scope).get("authorization", ""))
     client = scope.get("client")
     address = client[0] if client else "the unix socket"
+    name = scope.get("state", {}).get(PEER_NAME)
+    if name and (name in state.members or name not in state.removed):
+        return Requester(f"certificate of {name} from {address}", Right.ADMIN)
     if token and compare_digest(shown.encode(), token.encode()):
         return Requester(f"token from {address}", Right.ADMIN)
     found = owner(state, shown, now_unix_s)

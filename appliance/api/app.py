@@ -7,7 +7,7 @@ from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
 
 from appliance import __version__
-from appliance.api import changes, operations, orders, problem, reads, tokens
+from appliance.api import changes, docs, operations, orders, problem, reads, tokens
 from appliance.api.desk import Desk
 from appliance.api.problem import ProblemError
 
@@ -27,7 +27,6 @@ class _App(FastAPI):
 
 
 def create(desk: Desk) -> FastAPI:
-    """No documentation page: FastAPI's own loads from another host."""
     app = _App(
         title="pg-appliance",
         version=__version__,
@@ -47,4 +46,5 @@ def create(desk: Desk) -> FastAPI:
     app.include_router(orders.router)
     app.include_router(tokens.router)
     app.include_router(changes.router)
+    app.include_router(docs.router)
     return app

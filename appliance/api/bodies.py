@@ -65,6 +65,7 @@ class ReloadBody(_Body):
 
 class ReinitBody(_Body):
     member: Annotated[_Name, Field(min_length=1, description="whose data directory is replaced by a new copy")]
+    source: Annotated[_Name, Field(alias="from", description="whom to copy; empty: by the tags, else the primary")] = ""
     reason: _Text = ""
 
 

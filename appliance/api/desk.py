@@ -106,6 +106,11 @@ class Desk:
         newer = lambda: self.gateway.published().state.config.version > version or None  # noqa: E731
         return await self._until(newer, limit_s) or False
 
+    async def paused(self, limit_s: float, *, wanted: bool) -> bool:
+        """Wait until this node has applied a pause, or its end."""
+        so = lambda: (self.gateway.published().state.pause is not None) is wanted or None  # noqa: E731
+        return await self._until(so, limit_s) or False
+
     def _ended(self, operation: str) -> Operation | None:
         found = find(self.gateway.published(), operation)
         return found if found is not None and found.phase.ended else None

@@ -6,6 +6,7 @@ HAProxy mark every node down. `/api/…` goes on to FastAPI, changes only for th
 
 import asyncio
 import json
+import math
 import time
 from urllib.parse import parse_qsl
 
@@ -14,7 +15,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from appliance.api.access import Requester, requester
+from appliance.api.access import Admission, Requester, requester
 from appliance.api.desk import Desk
 from appliance.api.exposition import MEDIA_TYPE
 from appliance.api.health import tidy
@@ -23,7 +24,9 @@ from appliance.api.metrics import metrics
 from appliance.api.patroni import read
 from appliance.api.present import Present
 from appliance.api.problem import Problem, problem, respond
+from appliance.api.rate import RateLimit
 from appliance.cluster.records import Right
+from appliance.cluster.redaction import redacted_setting
 
 BODY_LIMIT_BYTES = 64 << 10
 BODY_LIMIT_S = 5.0
@@ -31,6 +34,9 @@ BODY_LIMIT_S = 5.0
 _READS = {"GET", "HEAD", "OPTIONS"}
 _CLOSED = {"/api/v1/logs", "/api/v1/tokens"}
 """Reads that are not for everybody who reaches the port."""
+_DOCUMENTS = {"api", "openapi.json", "metrics", "patroni", "cluster", "history", "config", "failsafe"}
+"""A read of any other path is a health check, as in Patroni."""
+_COST_OF_A_CHANGE = 10
 
 
 class _BodyError(Exception):
@@ -40,7 +46,9 @@ class _BodyError(Exception):
 
 
 class Front:
-    def __init__(self, desk: Desk, app: ASGIApp, token: str) -> None:
+    def __init__(self, desk: Desk, app: ASGIApp, token: str, admission: Admission) -> None:
+        self._open = admission.open
+        self._rate = RateLimit(admission.rate_limit)
         self._desk = desk
         self._app = app
         self._token = token
@@ -48,19 +56,36 @@ class Front:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         assert scope["type"] == "http"
         path = tidy(scope["path"])
-        if path == "/openapi.json" or path.split("/")[1] == "api":
-            await self._own(dict(scope) | {"path": path}, receive, self._with_index(send))
+        name = path.split("/")[1]
+        health = scope["method"] in _READS and name not in _DOCUMENTS
+        if health and self._open == "all":
+            await self._read(scope, path, with_body=scope["method"] == "GET")(scope, receive, send)
+            return
+        who = requester(scope, self._token, self._desk.gateway.published().state, time.time())
+        scope = {**scope, "path": path, "state": {**scope.get("state", {}), "requester": who}}
+        if name in {"api", "openapi.json"}:
+            await (self._turned_away(scope) or self._own)(scope, receive, self._with_index(send))
+        elif health and (who is not None or self._open == "health"):
+            await self._read(scope, path, with_body=who is not None and scope["method"] == "GET")(scope, receive, send)
         else:
-            response = await self._patroni(scope, receive, path)
-            await response(scope, receive, send)
+            await (self._turned_away(scope) or await self._patroni(scope, receive, path))(scope, receive, send)
+
+    def _turned_away(self, scope: Scope) -> ASGIApp | None:
+        """Who asks too often, or may not read this. Strangers use up nothing of an operator behind the same proxy."""
+        client, reads, who = scope.get("client"), scope["method"] in _READS, scope["state"]["requester"]
+        cost = 1 if reads else _COST_OF_A_CHANGE
+        if client and (wait_s := self._rate.wait_s(who.name if who else client[0], cost, time.monotonic())):
+            often = problem(429, "api.rate", f"{client[0]} asks too often", hint="wait, or raise http.rate_limit")
+            return respond(often, {"retry-after": str(math.ceil(wait_s))})
+        closed = self._open != "all" or scope["path"] in _CLOSED
+        return _refused(_not_allowed(None)) if reads and closed and who is None else None
 
     async def _own(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["method"] == "HEAD":
             # The server drops the body; FastAPI knows no HEAD for a GET route.
             scope["method"] = "GET"
         if scope["method"] in _READS:
-            refusal = self._may_not_read(scope) if scope["path"] in _CLOSED else None
-            await (self._app if refusal is None else _refused(refusal))(scope, receive, send)
+            await self._app(scope, receive, send)
             return
         refusal, body = await self._let_in(scope, receive)
         if refusal is not None:
@@ -68,15 +93,10 @@ class Front:
             return
         await self._app(scope, _replay(body, receive), send)
 
-    def _may_not_read(self, scope: Scope) -> Problem | None:
-        who = requester(scope, self._token, self._desk.gateway.published().state, time.time())
-        return None if who is not None else _not_allowed(None)
-
     async def _let_in(self, scope: Scope, receive: Receive) -> tuple[Problem | None, bytes]:
-        who = requester(scope, self._token, self._desk.gateway.published().state, time.time())
+        who = scope["state"]["requester"]
         if who is None or not who.right.includes(Right.OPERATE):
             return _not_allowed(who), b""
-        scope["state"] = {**scope.get("state", {}), "requester": who}
         # Bodies are JSON whatever `curl -d` calls them.
         MutableHeaders(scope=scope)["content-type"] = "application/json"
         try:
@@ -101,6 +121,8 @@ class Front:
         status, document = read(gateway.published(), path, _query(scope), gateway.now_s())
         if not with_body or document is None:
             return Response(b"", status)
+        if path.split("/")[1] == "config" and scope["state"]["requester"] is None:
+            document = redacted_setting("", document)
         return Response(json.dumps(document), status, media_type="application/json")
 
     async def _manual(self, scope: Scope, receive: Receive, name: str) -> Response:

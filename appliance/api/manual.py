@@ -13,11 +13,11 @@ from typing import TypeGuard
 from appliance.api.access import Requester
 from appliance.api.bodies import NAME_LIMIT
 from appliance.api.desk import SEEN_LIMIT_S, Desk, new_id
+from appliance.api.patroni import config_document
 from appliance.api.published import OperatorAnswer, OperatorRequest
-from appliance.cluster.codec import to_json
 from appliance.cluster.config_values import ConfigError, duration_s
 from appliance.cluster.records import Operation, OperationKind, Phase, RestartWish
-from appliance.ha.wishes import Cancel, Configure, Failover, Reinit, Reload, Restart, Switchover, Wish
+from appliance.ha.wishes import Cancel, Configure, Failover, Pause, Reinit, Reload, Restart, Resume, Switchover, Wish
 
 RESULT_LIMIT_S = 20.0
 """Patroni's 2 x max(10, loop_wait)."""
@@ -132,28 +132,42 @@ async def _reload(caller: Caller, _body: Body) -> Text:
     return Text(202, "reload scheduled") if said.outcome == "accepted" else Text(503, said.message)
 
 
-async def _reinitialize(caller: Caller, _body: Body) -> Text:
-    _, said = await caller.ask(Reinit(caller.desk.gateway.published().node))
+async def _reinitialize(caller: Caller, body: Body) -> Text:
+    published = caller.desk.gateway.published()
+    source = published.state.primary if body.get("from_leader") or body.get("from-leader") else None
+    _, said = await caller.ask(Reinit(published.node, source or ""))
     return Text(200, "reinitialize started") if said.outcome == "accepted" else Text(503, said.message)
 
 
 async def _patch_config(caller: Caller, body: Body) -> Text:
-    return await _configure(caller, Configure(body))
+    return await _configure(caller, body, whole=False)
 
 
 async def _put_config(caller: Caller, body: Body) -> Text:
-    return await _configure(caller, Configure(body, whole=True))
+    return await _configure(caller, body, whole=True)
 
 
-async def _configure(caller: Caller, wish: Configure) -> Text:
-    held = caller.desk.gateway.published().state.config.version
-    _, said = await caller.ask(wish)
-    if said.outcome != "accepted":
-        raise _Refused(
-            409 if said.code == "config.version" else 503 if said.outcome != "refused" else 400, said.message
-        )
-    await caller.desk.configured(held, SEEN_LIMIT_S)
-    return Text(200, json.dumps(to_json(caller.desk.gateway.published().state.config.document)), json=True)
+async def _configure(caller: Caller, body: Body, *, whole: bool) -> Text:
+    """`pause` is a setting there and an order here: it follows when the settings were taken."""
+    desk, settings = caller.desk, {key: value for key, value in body.items() if key != "pause"}
+    if not isinstance(body.get("pause"), bool | None):
+        raise _Refused(400, "pause is true, false or null")
+    if whole or settings or "pause" not in body:
+        held = desk.gateway.published().state.config.version
+        _expect_taken((await caller.ask(Configure(settings, whole=whole)))[1])
+        await desk.configured(held, SEEN_LIMIT_S)
+    wanted, paused = bool(body.get("pause")), desk.gateway.published().state.pause is not None
+    # A document that was read and is written back must not take its end from a pause.
+    if (wanted != paused) if whole else ("pause" in body):
+        _expect_taken((await caller.ask(Pause() if wanted else Resume()))[1])
+        await desk.paused(SEEN_LIMIT_S, wanted=wanted)
+    return Text(200, json.dumps(config_document(desk.gateway.published().state)), json=True)
+
+
+def _expect_taken(said: OperatorAnswer) -> None:
+    if said.outcome != "accepted" and said.code != "cluster.not_paused":
+        status = {"config.version": 409, "access.right": 403}.get(said.code, 400)
+        raise _Refused(status if said.outcome == "refused" else 503, said.message)
 
 
 async def _delete_switchover(caller: Caller, _body: Body) -> Text:

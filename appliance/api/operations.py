@@ -65,8 +65,8 @@ async def reload(asked: Asked, body: ReloadBody = ReloadBody()) -> JSONResponse:
 
 @router.post("/reinits", status_code=202, response_model=None, responses=_BEGUN)
 async def reinit(asked: Asked, body: ReinitBody) -> JSONResponse:
-    """Replace a standby's data directory by a new copy of the primary's. The old one is kept until the copy streams."""
-    return await _begin(asked, wishes.Reinit(body.member), body.reason)
+    """Replace a standby's data directory by a new copy. The old one is kept until the copy streams."""
+    return await _begin(asked, wishes.Reinit(body.member, body.source), body.reason)
 
 
 @router.delete("/operations/{operation}", response_model=None, responses=_CANCELLED)

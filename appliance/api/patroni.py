@@ -12,7 +12,7 @@ from appliance.api.present import Present, split_address
 from appliance.api.published import Published
 from appliance.cluster.codec import to_json
 from appliance.cluster.lsn import format_lsn
-from appliance.cluster.records import HistoryEntry, OperationKind, Phase
+from appliance.cluster.records import HistoryEntry, Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import vouchers
 from appliance.cluster.values import Member, NodeRole
@@ -23,6 +23,8 @@ EMULATED_VERSION = "4.1.4"
 """The level of Patroni's API that is kept to; check_patroni reads it."""
 
 UNKNOWN = "unknown"
+_LAST_UNIX_S = 253402300799
+"""The end of the year 9999: a later time cannot be written, and health answers must not fail by it."""
 
 Document = dict[str, object]
 
@@ -37,8 +39,7 @@ def read(published: Published, path: str, query: Mapping[str, str], now_s: float
         case "history":
             return 200, history_document(published.state)
         case "config":
-            config = published.state.config
-            return (200, to_json(config.document)) if config.version else (502, None)
+            return (200, config_document(published.state)) if published.state.config.version else (502, None)
         case "failsafe":
             vouching = failsafe_document(published)
             return (200, vouching) if vouching else (502, None)
@@ -46,6 +47,11 @@ def read(published: Published, path: str, query: Mapping[str, str], now_s: float
             return health(published, path, query, now_s), None
         case _:
             return health(published, path, query, now_s), patroni_document(published, now_s)
+
+
+def config_document(state: ClusterState) -> Document:
+    """There a pause is a setting."""
+    return {**to_json(state.config.document), **({"pause": True} if state.pause is not None else {})}
 
 
 def failsafe_document(published: Published) -> Mapping[str, str]:
@@ -71,11 +77,13 @@ def patroni_document(published: Published, now_s: float) -> Document:
         "cluster_unlocked": state.primary is None or not present.in_contact(present.policy.ttl_s),
         "pending_restart": bool(report.pending),
         "pause": state.pause is not None,
+        "watchdog_failed": seen.watchdog is not None and seen.watchdog.keeps_from_promotion,
         "failsafe_mode_is_active": seen.vouched_by is not None or seen.promised_left_s > 0,
     }
     document |= {key: True for key, shown in optional.items() if shown}
     if report.pending:
         document["pending_restart_reason"] = to_json(report.pending)
+    document |= _scheduled_restart(state, present.me)
     document["dcs_last_seen"] = _last_contact(published)
     if present.member.tags:
         document["tags"] = dict(present.member.tags)
@@ -146,17 +154,32 @@ def cluster_document(published: Published, now_s: float) -> Document:
     members = sorted(published.state.members.values(), key=lambda member: member.name)
     shown = [_member(present, member) for member in members if member.role is not NodeRole.WITNESS]
     paused = {"pause": True} if published.state.pause is not None else {}
-    return {"members": shown, "scope": published.cluster, **paused, **_scheduled(published.state)}
+    return {"members": shown, "scope": published.cluster, **paused, **_scheduled_switchover(published.state)}
 
 
-def _scheduled(state: ClusterState) -> Document:
-    """The next switchover with a time of its own."""
-    later = (o for o in state.operations if o.phase is Phase.SCHEDULED and o.kind is OperationKind.SWITCHOVER)
-    found = min(later, key=lambda operation: operation.due_unix_s or 0.0, default=None)
-    if found is None:
-        return {}
-    at = datetime.fromtimestamp(found.due_unix_s or 0.0, UTC).isoformat()
-    return {"scheduled_switchover": {"at": at, **({"to": found.target} if found.target else {})}}
+def _scheduled(state: ClusterState, kind: OperationKind) -> Iterator[tuple[Operation, str]]:
+    """With their times, the next one first."""
+    later = (o for o in state.operations if o.phase is Phase.SCHEDULED and o.kind is kind)
+    for operation in sorted(later, key=lambda operation: operation.due_unix_s or 0.0):
+        yield operation, datetime.fromtimestamp(min(operation.due_unix_s or 0.0, _LAST_UNIX_S), UTC).isoformat()
+
+
+def _scheduled_switchover(state: ClusterState) -> Document:
+    for operation, at in _scheduled(state, OperationKind.SWITCHOVER):
+        shown = {"at": at, "from": state.primary, "to": operation.target}
+        return {"scheduled_switchover": {key: value for key, value in shown.items() if value}}
+    return {}
+
+
+def _scheduled_restart(state: ClusterState, member: str) -> Document:
+    for operation, at in _scheduled(state, OperationKind.RESTART):
+        wish = operation.wish
+        if wish is not None and member in (wish.members or state.members):
+            version = wish.below_version and "{}.{}".format(*divmod(wish.below_version, 10000))
+            role = wish.role.replace("standby", "replica")
+            shown = {"schedule": at, "role": role, "restart_pending": wish.pending, "postgres_version": version}
+            return {"scheduled_restart": {key: value for key, value in shown.items() if value}}
+    return {}
 
 
 def _member(present: Present, member: Member) -> Document:
@@ -179,6 +202,7 @@ def _member(present: Present, member: Member) -> Document:
         document["pending_restart_reason"] = to_json(heard.report.pending)
     if member.tags:
         document["tags"] = dict(member.tags)
+    document |= _scheduled_restart(present.state, member.name)
     return document if leader else document | _lags(present, heard)
 
 

@@ -8,7 +8,7 @@ import struct
 import h11
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
-from appliance.api.access import PEER_UID
+from appliance.api.access import PEER_NAME, PEER_UID
 
 CONNECTIONS_LIMIT = 500
 """More would eat the descriptors that the rest of the node needs."""
@@ -30,10 +30,8 @@ class Connection(H11Protocol):
         if len(self.connections) > CONNECTIONS_LIMIT:
             transport.abort()
             return
-        uid = _peer_uid(transport)
-        if uid is not None:
-            # The dictionary is shared by all connections; the one of a request is copied from this.
-            self.app_state = {**self.app_state, PEER_UID: uid}
+        # The dictionary is shared by all connections; the one of a request is copied from this.
+        self.app_state = {**self.app_state, PEER_UID: _peer_uid(transport), PEER_NAME: _peer_name(transport)}
         self._limit_head()
 
     def data_received(self, data: bytes) -> None:
@@ -75,3 +73,9 @@ def _peer_uid(transport: asyncio.Transport) -> int | None:
     raw = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     uid: int = _CREDENTIALS.unpack(raw)[1]
     return uid
+
+
+def _peer_name(transport: asyncio.Transport) -> str:
+    """In a client's certificate; Python shows only one that it has verified."""
+    subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
+    return next((str(value) for part in subject for key, value in part if key == "commonName"), "")

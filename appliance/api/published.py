@@ -230,7 +230,7 @@ class Gateway(Protocol):
         ...
 
     def host(self) -> tuple[HostCheck, ...]:
-        """This node's host as it is now. Reads a few small files of the kernel."""
+        """This node's host as it is now. Reads files of the kernel, and may wait a second for other hosts."""
         ...
 
     def now_s(self) -> float:

@@ -9,12 +9,14 @@ from fastapi import APIRouter, Depends, Header, Query
 from starlette.responses import JSONResponse, StreamingResponse
 
 from appliance.api.bodies import NAME_LIMIT, ConfigHistory, ConfigView, Events, History, HostView, Members, Operations
+from appliance.api.checkup import checkup
 from appliance.api.desk import SEEN_LIMIT_S, Desk
 from appliance.api.explained import ExplainView, explain_view
+from appliance.api.present import Present
 from appliance.api.problem import Problem, ProblemError, problem
 from appliance.api.published import Logs
 from appliance.api.raft_view import RaftView
-from appliance.api.routes import AtDesk, WaitS, answer, config_answer, config_view, fresh_enough
+from appliance.api.routes import AtDesk, Known, WaitS, answer, config_answer, config_view, fresh_enough
 from appliance.api.view import ClusterView, MemberView, cluster_view, members_view
 from appliance.cluster.codec import to_json
 from appliance.cluster.records import Event, Operation
@@ -64,16 +66,16 @@ async def explain(
 
 
 @router.get("/config", response_model=ConfigView)
-async def config(desk: AtDesk) -> JSONResponse:
-    """The configuration document; its version is the ETag."""
-    return config_answer(desk)
+async def config(desk: AtDesk, known: Known) -> JSONResponse:
+    """The configuration document; its version is the ETag. Without a token, what looks like a secret is hidden."""
+    return config_answer(desk, secrets=known)
 
 
 @router.get("/config/history", response_model=ConfigHistory)
-async def config_history(desk: AtDesk) -> JSONResponse:
+async def config_history(desk: AtDesk, known: Known) -> JSONResponse:
     """The last versions of the document: when each came into force, by whom, and why."""
     state = desk.gateway.published().state
-    return answer(ConfigHistory(tuple(map(config_view, (*state.configs, state.config)))))
+    return answer(ConfigHistory(tuple(config_view(config, secrets=known) for config in (*state.configs, state.config))))
 
 
 @router.get("/operations", response_model=Operations)
@@ -95,7 +97,8 @@ async def one_operation(operation: str, desk: AtDesk, wait_s: WaitS) -> JSONResp
 async def checks(desk: AtDesk) -> JSONResponse:
     """What of this node's host would make it slow, or a failover late."""
     published = desk.gateway.published()
-    return answer(HostView(published.node, published.version, desk.gateway.host()))
+    known = checkup(Present.at(published, desk.gateway.now_s()))
+    return answer(HostView(published.node, published.version, (*known, *await asyncio.to_thread(desk.gateway.host))))
 
 
 @router.get("/logs", response_model=Logs, responses={401: {"model": Problem}, 403: {"model": Problem}})

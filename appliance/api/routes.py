@@ -14,6 +14,7 @@ from appliance.api.published import OperatorRequest
 from appliance.cluster.codec import to_json
 from appliance.cluster.config_values import ConfigError, duration_s
 from appliance.cluster.records import Config, Right
+from appliance.cluster.redaction import redacted_setting
 from appliance.ha.wishes import Wish
 
 WAIT_LIMIT_S = 300.0
@@ -88,13 +89,22 @@ def _asking(
 Asked = Annotated[Asking, Depends(_asking)]
 
 
-def config_answer(desk: Desk, status: int = 200) -> JSONResponse:
+def _is_known(request: Request) -> bool:
+    return request.state.requester is not None
+
+
+Known = Annotated[bool, Depends(_is_known)]
+"""Whether whoever asks has any right at all."""
+
+
+def config_answer(desk: Desk, status: int = 200, *, secrets: bool = True) -> JSONResponse:
     held = desk.gateway.published().state.config
-    return answer(config_view(held), status, {"etag": f'"{held.version}"'})
+    return answer(config_view(held, secrets=secrets), status, {"etag": f'"{held.version}"'})
 
 
-def config_view(config: Config) -> ConfigView:
-    return ConfigView(config.version, config.document, config.at, config.requester, config.reason)
+def config_view(config: Config, *, secrets: bool) -> ConfigView:
+    document = config.document if secrets else redacted_setting("", config.document)
+    return ConfigView(config.version, document, config.at, config.requester, config.reason)
 
 
 def answer(value: object, status: int = 200, headers: dict[str, str] | None = None) -> JSONResponse:

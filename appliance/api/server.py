@@ -15,6 +15,7 @@ from threading import Thread
 
 import uvicorn
 
+from appliance.api.access import Admission
 from appliance.api.app import create
 from appliance.api.desk import Desk
 from appliance.api.encryption import Encryption
@@ -76,12 +77,13 @@ class ApiServer:
         socket_path: Path | None,
         token: str,
         encryption: Encryption | None = None,
+        admission: Admission | None = None,
     ) -> None:
         self._encryption = encryption
         self._listen = listen
         self._socket_path = socket_path
         self._desk = Desk(gateway)
-        self._front = Front(self._desk, create(self._desk), token)
+        self._front = Front(self._desk, create(self._desk), token, admission or Admission())
         self._server: _Server | None = None
         self._thread: Thread | None = None
         self.addresses: tuple[tuple[str, int], ...] = ()

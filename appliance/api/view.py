@@ -13,7 +13,7 @@ from appliance.api.verdict import Finding, Verdict, findings, verdict
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import HistoryEntry, Operation
 from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Scalar
-from appliance.ha.reports import CertificateSeen
+from appliance.ha.reports import CertificateSeen, Copying
 from appliance.ha.seen import Drift, Pending, WatchdogSeen
 from appliance.ha.slots import owners
 
@@ -67,6 +67,7 @@ class MemberView:
     tags: Mapping[str, Scalar]
     doing: str
     progress: str
+    copying: Copying | None
     pending_restart: Mapping[str, Pending]
     """parameters that wait for a restart, with what it has and what it would have"""
     rebuilding: bool
@@ -251,6 +252,7 @@ def _member(present: Present, member: Member) -> MemberView:
         tags=member.tags,
         doing=report.doing if report is not None else "",
         progress=report.progress if report is not None else "",
+        copying=report.copying if report is not None else None,
         pending_restart=report.pending if report is not None else {},
         rebuilding=member.rebuilding,
         maintenance=member.maintenance,

@@ -11,6 +11,7 @@ from appliance.cli.checks import check_lines, refused
 from appliance.cli.client import Answer, Client, Document, Method, connect, unknown
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Format, Table, emit, say
+from appliance.cli.progress import Bar, waiting
 
 LOOK_S = 0.1
 
@@ -38,8 +39,8 @@ class Change:
     method: Method = "POST"
 
 
-def switchover(to: str, reason: str, at: str | None, manner: Manner) -> int:
-    body = {"to": to, "reason": reason, "at": at}
+def switchover(to: str, source: str, reason: str, at: str | None, manner: Manner) -> int:
+    body = {"to": to, "from": source, "reason": reason, "at": at}
     when = f"At {at} stop" if at else "Stop"
     question = f"{when} writes for about a second and make {to or 'the best candidate'} the primary?"
     return carry_out(Change("switchover", "/api/v1/switchovers", body, question), manner)
@@ -150,25 +151,40 @@ def follow(client: Client, operation: str, timeout_s: float) -> dict[str, Any]:
     deadline_s = time.monotonic() + timeout_s
     shown = 0
     try:
-        while True:
-            document = _look(client, operation)
-            marks = document.get("marks", [])
-            say(sys.stderr, *(_phase_line(mark) for mark in marks[shown:]))
-            shown = max(shown, len(marks))
-            if document.get("phase") in {"done", "failed", "cancelled"}:
-                return document
-            if time.monotonic() > deadline_s:
-                raise unknown(operation, f"not ended within {timeout_s:g} s")
-            time.sleep(LOOK_S)
+        with waiting(operation) as bar:
+            while True:
+                document = _look(client, f"operations/{operation}")
+                marks = document.get("marks", [])
+                say(sys.stderr, *(_phase_line(mark) for mark in marks[shown:]))
+                shown = max(shown, len(marks))
+                if document.get("phase") in {"done", "failed", "cancelled"}:
+                    return document
+                if time.monotonic() > deadline_s:
+                    raise unknown(operation, f"not ended within {timeout_s:g} s")
+                if document and sys.stderr.isatty():
+                    _show_progress(bar, client, document)
+                time.sleep(LOOK_S)
     except KeyboardInterrupt:
         message = f"waiting was interrupted; the operation goes on: appliance operations show {operation}"
         raise CommandError(Code.INTERRUPTED, message) from None
 
 
-def _look(client: Client, operation: str) -> dict[str, Any]:
-    """The operation as the nodes know it; empty while none of them answers or knows it."""
+def _show_progress(bar: Bar, client: Client, operation: Document) -> None:
+    """By the bytes of a copy, else by the members that have had their turn."""
+    steps = operation["steps"]
+    to_come = [step["member"] for step in steps if not step["done"]]
+    member = _look(client, f"members/{to_come[0]}") if to_come else {}
+    bar.words = f"{member['name']}: {member['doing']}" if member else f"{operation['kind']}: {operation['phase']}"
+    if copy := member.get("copying"):
+        bar.share = copy["done_bytes"] / copy["total_bytes"]
+    elif len(steps) > 1:
+        bar.share = 1 - len(to_come) / len(steps)
+
+
+def _look(client: Client, what: str) -> dict[str, Any]:
+    """As the nodes know it; empty while none of them answers or knows it."""
     try:
-        answer = client.get(f"/api/v1/operations/{operation}")
+        answer = client.get(f"/api/v1/{what}")
     except CommandError:
         return {}
     return answer.body if answer.ok else {}
@@ -214,7 +230,8 @@ def bootstrap(timeout_s: float, wait: bool, output: Format, dry_run: bool = Fals
     if not wait:
         emit(answer.body, Table(["ID"], [[operation]]), output, text=[operation])
         return Code.UNKNOWN
-    view = wait_for_primary(client, timeout_s, operation)
+    with waiting("bootstrap"):
+        view = wait_for_primary(client, timeout_s, operation)
     if view is None:
         message = f"the cluster has no open primary after {timeout_s:g} s; see `appliance status`"
         raise CommandError(Code.UNKNOWN, message, [f"operation {operation}"])

@@ -7,6 +7,9 @@ from appliance.cli.client import Answer
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Table
 
+_CONFLICTS = frozenset({"cluster.primary_name", "config.version", "epoch.moved", "operation.running"})
+"""Somebody else was first: a script may look again, and ask again."""
+
 
 def check_lines(checks: Sequence[dict[str, Any]]) -> list[str]:
     """Nothing for no checks; else a table, those about the cluster first."""
@@ -23,6 +26,5 @@ def refused(what: str, answer: Answer) -> CommandError:
     """What the checks stand in the way of. Nothing was changed."""
     hint = f"; {answer.text('hint')}" if answer.text("hint") else ""
     checks = answer.body.get("checks", [])
-    return CommandError(
-        Code.REFUSED, f"{what} refused: {answer.text('detail')} ({answer.code}){hint}", check_lines(checks)
-    )
+    code = Code.CHANGED if answer.code in _CONFLICTS else Code.REFUSED
+    return CommandError(code, f"{what} refused: {answer.text('detail')} ({answer.code}){hint}", check_lines(checks))

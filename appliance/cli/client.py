@@ -14,6 +14,7 @@ from typing import Any, Literal
 import httpx2
 
 from appliance.cli.exits import Code, CommandError
+from appliance.cli.progress import waiting
 from appliance.cli.target import Endpoint, find_target
 
 CONNECT_LIMIT_S = 2.0
@@ -95,6 +96,7 @@ class Client:
             raise _unreachable(failures)
         return max(views, key=_applied_index)
 
+    @waiting("the cluster is asked")
     def change(
         self,
         path: str,
@@ -142,9 +144,14 @@ class Client:
     def _answers(self, path: str, failures: list[_Failure]) -> Iterator[Answer]:
         for endpoint in self.endpoints:
             try:
-                yield _call(endpoint, "GET", path)
+                answer = _call(endpoint, "GET", path)
             except httpx2.HTTPError as error:
                 failures.append(_failure(endpoint, error))
+                continue
+            if answer.status == HTTPStatus.UNAUTHORIZED:
+                failures.append(_Failure(f"{endpoint.shown}: {answer.text('detail')}", "denied"))
+            else:
+                yield answer
 
 
 def connect() -> Client:
@@ -232,7 +239,7 @@ def _unreachable(failures: Sequence[_Failure]) -> CommandError:
         what, would_do = "no quorum, nothing was changed", "start the missing nodes or mend the network"
     elif kinds == {"denied"}:
         code = Code.NOT_ALLOWED
-        what, would_do = "not allowed", "be root or the user whom the node runs as, or use --api http://HOST:8008"
+        what, would_do = "not allowed", "be root or the user whom the node runs as, or use --api URL and --token"
     else:
         what, would_do = "no node answers", "is the node running?" if one else "are the nodes running?"
     if one:
@@ -247,10 +254,10 @@ def unknown(operation: str, why: str) -> CommandError:
 
 
 def _passed(answer: Answer, operation: str) -> Answer:
-    """Refusals (409) and acceptance go back to the command; everything else ends it."""
+    """Refusals (409, 429) and acceptance go back to the command; everything else ends it."""
     detail = answer.text("detail") or f"HTTP {answer.status}"
     hint = f"; {answer.text('hint')}" if answer.text("hint") else ""
-    if answer.ok or answer.status == 409:
+    if answer.ok or answer.status in {409, 429}:
         return answer
     match answer.status:
         case 401 | 403:

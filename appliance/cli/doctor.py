@@ -6,6 +6,8 @@ from typing import Any
 from appliance.cli.client import Client, connect
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Format, Table, emit, painted
+from appliance.cli.progress import waiting
+from appliance.cli.status import drift_words
 from appliance.cli.target import Endpoint
 
 Found = Mapping[str, Any]
@@ -16,7 +18,8 @@ def doctor(output: Format) -> int:
     """10 and 11 as `status --exit-code`: degraded, critical."""
     client = connect()
     view = client.cluster()
-    found = [*_cluster(view), *_hosts(client, view)]
+    with waiting("asking every host"):
+        found = [*_cluster(view), *_hosts(client, view)]
     rows = [[f["member"] or "-", f["code"], f["severity"], f["detail"], f["remedy"]] for f in found]
     emit(found, Table(["MEMBER", "CODE", "SEVERITY", "FOUND", "REMEDY"], rows), output, text=_lines(found))
     worst = {f["severity"] for f in found}
@@ -33,6 +36,15 @@ def _cluster(view: Found) -> Iterator[Found]:
     if len(versions) > 1:
         words = f"the members run versions {', '.join(sorted(versions))}"
         yield _finding("", "version.mixed", "degraded", words, "finish the upgrade: install the newest on every host")
+    releases = sorted({member["server_version"] for member in view["members"] if member["server_version"]})
+    if releases:
+        words = f"PostgreSQL {', '.join(f'{number // 10000}.{number % 10000}' for number in releases)}"
+        remedy = "install the newest on every host, then `appliance restart --all --rolling`"
+        yield _finding("", "version.postgresql", "ok" if len(releases) == 1 else "advice", words, remedy)
+    for member in view["members"]:
+        for drift in member["drift"]:
+            remedy = "say it for all with `appliance config set`, and take it out there: a failover leaves it behind"
+            yield _finding(member["name"], "config.drift", "advice", drift_words(drift), remedy)
 
 
 def _hosts(client: Client, view: Found) -> Iterator[Found]:
@@ -44,9 +56,8 @@ def _hosts(client: Client, view: Found) -> Iterator[Found]:
         try:
             answer = asked.get("/api/v1/checks")
         except CommandError as error:
-            yield _finding(
-                member["name"], "host.unasked", "degraded", f"could not be asked: {error}", "see its network"
-            )
+            remedy = "pass --token: its http.open asks for one" if error.code is Code.NOT_ALLOWED else "see its network"
+            yield _finding(member["name"], "host.unasked", "degraded", f"could not be asked: {error}", remedy)
             continue
         for check in answer.body["checks"] if answer.ok else ():
             severity = "ok" if check["ok"] else "advice" if check["advice"] else "degraded"

@@ -83,7 +83,7 @@ def run(arguments: Sequence[str]) -> int:
 
         completion_init()
     try:
-        return int(app(hoisted(arguments), prog_name="appliance", standalone_mode=False) or 0)
+        return int(app(patronictl.translated(hoisted(arguments)), prog_name="appliance", standalone_mode=False) or 0)
     except CommandError as error:
         say(sys.stderr, f"appliance: {error}", *error.lines)
         return error.code

@@ -9,6 +9,7 @@ from appliance.cli.change import LOOK_S, Change, Manner, request
 from appliance.cli.client import Client, Document, connect
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Format, Table, emit
+from appliance.cli.progress import waiting
 
 
 def members(output: Format) -> int:
@@ -47,6 +48,7 @@ def remove(name: str, force: bool, reason: str, manner: Manner) -> int:
     return Code.DONE
 
 
+@waiting("it leaves")
 def _gone(client: Client, name: str, timeout_s: float) -> bool:
     until_s = time.monotonic() + timeout_s
     while time.monotonic() < until_s:

@@ -28,4 +28,4 @@ def run(path: Path, *, check: bool, sample: bool) -> int:
         return Code.DONE
     from appliance.node.run import run as run_node
 
-    return run_node(config)
+    return run_node(config, path.absolute())

@@ -26,6 +26,20 @@ ANYWHERE = ("--config", "--api", "--token")
 E = TypeVar("E", bound=StrEnum)
 
 
+def _expect_cluster(name: str) -> str:
+    if name:
+        from appliance.cli.client import connect
+
+        if name != (ours := connect().cluster()["name"]):
+            raise CommandError(Code.USAGE, f"{name!r} is not this cluster, {ours}; leave it out, and see --help")
+    return name
+
+
+Cluster = Annotated[
+    str, typer.Argument(metavar="[CLUSTER]", help="Only if this is its name.", callback=_expect_cluster)
+]
+
+
 def hoisted(arguments: Sequence[str]) -> list[str]:
     """Move the options that may stand anywhere to the front, where the parser wants them.
 
@@ -76,7 +90,7 @@ def bytes_of(option: str, text: str) -> int:
 
 def moment(option: str, text: str) -> str | None:
     """When something is to happen, in RFC 3339; None when the option is not there."""
-    if not text:
+    if text in {"", "now"}:
         return None
     if text.startswith("+"):
         found = datetime.now(UTC) + timedelta(seconds=seconds(option, text.removeprefix("+")))

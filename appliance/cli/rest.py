@@ -11,6 +11,7 @@ from appliance.cli.client import Client, Document, connect
 from appliance.cli.config import as_typed
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Table, emit
+from appliance.cli.progress import waiting
 
 
 def pause(for_: str, reason: str, manner: Manner) -> int:
@@ -86,6 +87,7 @@ def _path(member: str, what: str) -> str:
     return f"/api/v1/members/{member}/{what}"
 
 
+@waiting("it hands over what it has")
 def _may_stop(client: Client, member: str, timeout_s: float) -> bool:
     until_s = time.monotonic() + timeout_s
     while time.monotonic() < until_s:

@@ -2,7 +2,7 @@
 
 import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
@@ -19,32 +19,35 @@ _MARKS: Mapping[str, tuple[str, str]] = {
 }
 
 
-def status(output: Format, *, exit_code: bool) -> int:
+Screen = Callable[[Document], Iterable[str]]
+
+
+def status(output: Format, *, exit_code: bool, draw: Screen | None = None) -> int:
     """Print the view; 3 when it is only the last known one, 10 or 11 if asked for."""
     view = connect().cluster()
-    emit(view, members_table(view), output, text=list(screen(view)))
+    emit(view, members_table(view), output, text=list((draw or screen)(view)))
     return _code(view, exit_code)
 
 
-def watch(output: Format, interval_s: float) -> int:
+def watch(output: Format, interval_s: float, draw: Screen | None = None) -> int:
     """Print the view again and again until interrupted."""
     client = connect()
     try:
         while True:
-            _draw(client, output)
+            _draw(client, output, draw or screen)
             time.sleep(interval_s)
     except KeyboardInterrupt:
         return Code.DONE
 
 
-def _draw(client: Client, output: Format) -> None:
+def _draw(client: Client, output: Format, draw: Screen) -> None:
     try:
         view = client.cluster()
     except CommandError as error:
         lines: list[str] = [str(error), *error.lines]
         view = {}
     else:
-        lines = list(screen(view))
+        lines = list(draw(view))
     if sys.stdout.isatty():
         sys.stdout.write("\x1b[H\x1b[2J")
     if view:
@@ -72,6 +75,22 @@ def screen(view: Document) -> Iterator[str]:
         yield painted(f"{mark} {problem['code']}  {problem['message']}", colour)
         if problem["hint"]:
             yield f"    {problem['hint']}"
+
+
+def topology(view: Document) -> list[str]:
+    upstream = {member["name"]: member["upstream"] for member in view["members"]}
+
+    def path(name: str) -> list[str]:
+        above = [name]
+        while (source := upstream.get(above[0])) and source not in above:
+            above.insert(0, source)
+        return above
+
+    table = members_table(view)
+    rows = sorted(table.rows, key=lambda row: (path(row[0])[0] != view["primary"], path(row[0])))
+    depths = (len(path(row[0])) - 1 for row in rows)
+    drawn = [["  " * (n - 1) + "+ " * bool(n) + row[0], *row[1:]] for n, row in zip(depths, rows, strict=True)]
+    return [_headline(view), "", *Table(table.header, drawn).lines()]
 
 
 def _headline(view: Document) -> str:

@@ -30,7 +30,7 @@ def restart(chosen: Chosen, rolling: bool, reason: str, at: str | None, manner: 
         raise CommandError(Code.USAGE, "--all and names of members contradict each other")
     body = {
         "members": list(chosen.members),
-        "role": chosen.role,
+        "role": {"leader": "primary", "replica": "standby", "any": ""}.get(chosen.role, chosen.role),
         "pending": chosen.pending,
         "below_version": _version(chosen.below_version),
         "rolling": rolling,
@@ -57,10 +57,17 @@ def reload(members: Sequence[str], reason: str, manner: Manner) -> int:
     return carry_out(Change("reload", "/api/v1/reloads", body, question), manner)
 
 
-def reinit(member: str, reason: str, manner: Manner) -> int:
-    question = f"Replace the data directory of {member} by a new copy of the primary's?"
-    body = {"member": member, "reason": reason}
+def reinit(member: str, source: str, reason: str, manner: Manner) -> int:
+    question = f"Replace the data directory of {member} by a new copy{f' of {source}' if source else ''}?"
+    body = {"member": member, "from": source, "reason": reason}
     return carry_out(Change("reinit", "/api/v1/reinits", body, question), manner)
+
+
+def without_cluster(names: Sequence[str]) -> Sequence[str]:
+    """patronictl has the cluster's name before those of members."""
+    view = connect().cluster() if names else {}
+    named = names and names[0] == view["name"] and all(member["name"] != names[0] for member in view["members"])
+    return names[1:] if named else names
 
 
 def cancel(operation: str, manner: Manner) -> int:

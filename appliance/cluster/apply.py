@@ -219,7 +219,9 @@ def _begin_bootstrap(state: ClusterState, command: BeginBootstrap) -> ClusterSta
         name=command.cluster,
         bootstrap=Bootstrap(command.node, command.operation),
         failed_bootstrap=None,
-        config=Config(version=state.config.version + 1, document=command.document),
+        config=Config(
+            state.config.version + 1, command.document, command.order.at, command.order.requester, "bootstrap"
+        ),
     )
 
 

@@ -3,8 +3,10 @@
 Looks, renewals and positions are no events; neither is what was refused.
 """
 
-from collections.abc import Iterator
+import json
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from datetime import datetime
 
 from appliance.cluster.commands import (
     AddApiToken,
@@ -33,18 +35,71 @@ from appliance.cluster.commands import (
     SetTags,
     StartOperation,
 )
-from appliance.cluster.records import Event, Order
+from appliance.cluster.records import Event, Order, Phase
+from appliance.cluster.redaction import redacted_setting
 from appliance.cluster.state import EVENTS_KEPT, ClusterState
-from appliance.cluster.values import SyncSet
+from appliance.cluster.values import Scalar, SyncSet
 
 _OPERATIONS = StartOperation | AdvanceOperation | BeginScheduled | BeginStep | EndStep | CancelOperation
+_CHANGES_TOLD = 16
+_VALUE_CHARACTERS = 120
+"""Every snapshot holds the events; `config history` has whole documents."""
 
 
 def chronicled(before: ClusterState, command: Command, after: ClusterState) -> ClusterState:
     """The state with what there is to tell of this command."""
     number = before.events[-1].number if before.events else 0
-    told = tuple(replace(event, number=number + n) for n, event in enumerate(_told(before, command, after), 1))
+    events = (_with_changes(event, before, after) for event in _told(before, command, after))
+    told = tuple(replace(event, number=number + n) for n, event in enumerate(events, 1))
     return replace(after, events=(*before.events, *told)[-EVENTS_KEPT:]) if told else after
+
+
+def _with_changes(event: Event, before: ClusterState, after: ClusterState) -> Event:
+    old, new = _about(event, before), _about(event, after)
+    changed = sorted(key for key in old.keys() | new.keys() if old.get(key) != new.get(key))[:_CHANGES_TOLD]
+    was, now = ({key: _short(key, side[key]) for key in changed if key in side} for side in (old, new))
+    return replace(event, before=was, after=now)
+
+
+def _about(event: Event, state: ClusterState) -> Mapping[str, object]:
+    """The part of the state that it tells of."""
+    held, member = state.appointment, state.members.get(event.subject)
+    match event.kind:
+        case "config.changed":
+            return dict(_leaves(state.config.document))
+        case "primary.appointed" if held is not None:
+            return {"primary": held.node, "epoch": held.epoch, "timeline": held.timeline}
+        case "sync.changed" if state.sync:
+            return {"waits_for": whom(state.sync[0].wanted)}
+        case "member.changed" | "member.tagged" if member is not None:
+            return dict(_leaves({"postgres": member.postgres, "api_url": member.api_url, "tags": member.tags}))
+        case "operation":
+            return {"phase": o.phase.value for o in state.operations if o.id == event.subject}  # noqa: B035
+        case _:
+            return {}
+
+
+def _leaves(document: Mapping[str, object], above: str = "") -> Iterator[tuple[str, object]]:
+    for key, value in document.items():
+        if isinstance(value, Mapping) and above.count(".") < 2:
+            yield from _leaves(value, f"{above}{key}.")
+        else:
+            yield f"{above}{key}", value
+
+
+def _short(key: str, value: object) -> Scalar:
+    if isinstance(value, int | float):
+        return value
+    shown = redacted_setting(key, value)
+    return (shown if isinstance(shown, str) else json.dumps(shown, sort_keys=True))[:_VALUE_CHARACTERS]
+
+
+def _since(began: str, event: Event) -> Event:
+    try:
+        took = datetime.fromisoformat(event.at) - datetime.fromisoformat(began)
+    except (ValueError, TypeError):
+        return event
+    return replace(event, seconds=round(took.total_seconds(), 3))
 
 
 def _event(kind: str, subject: str, text: str, order: Order) -> Event:
@@ -90,9 +145,10 @@ def _primary(
         case Appoint(node=node, at=at):
             entry = after.history[-1]
             words = f"{node} is primary of epoch {entry.epoch} ({entry.change}), before it {entry.previous or 'nobody'}"
-            yield _event("primary.appointed", node, words, Order("", entry.reason, at))
+            yield _since(entry.election_at, _event("primary.appointed", node, words, Order("", entry.reason, at)))
         case Promoted(node=node, timeline=timeline, at=at):
-            yield _event("primary.opened", node, f"{node} takes writes on timeline {timeline}", Order(at=at))
+            opened = _event("primary.opened", node, f"{node} takes writes on timeline {timeline}", Order(at=at))
+            yield _since(after.history[-1].election_at if after.history else "", opened)
         case Depose() | Release():
             held = before.appointment
             node = held.node if held is not None else ""
@@ -104,7 +160,8 @@ def _operation(command: _OPERATIONS, after: ClusterState) -> Iterator[Event]:
     if found is not None:
         mark = found.marks[-1]
         text = f"{found.kind} {found.id}: {mark.phase}{f', {mark.detail}' if mark.detail else ''}"
-        yield _event("operation", found.id, text, Order(found.requester, found.reason, mark.at))
+        began = next((earlier.at for earlier in found.marks if earlier.phase is Phase.REQUESTED), "")
+        yield _since(began, _event("operation", found.id, text, Order(found.requester, found.reason, mark.at)))
 
 
 def _member(before: ClusterState, command: Command) -> Iterator[Event]:

@@ -5,7 +5,7 @@ names what its proposer believed (epoch, election, version), and `apply` refuses
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
 from appliance.cluster.records import (
@@ -50,6 +50,7 @@ class BeginBootstrap:
     document: Mapping[str, object]
     operation: str = ""
     """id of the request, by which whoever asked recognises a failure"""
+    order: Order = field(default_factory=Order)
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,6 +224,8 @@ class StartOperation:
     """when it is to begin; None: at once"""
     wish: RestartWish | None = None
     """of a restart or reload: with `due_unix_s` instead of `members`, which are chosen then"""
+    source: str = ""
+    """of a rebuild: whom to copy; empty: as the tags say"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,7 @@ def start(state: ClusterState, command: StartOperation) -> ClusterState | str:
         kind=command.kind,
         requester=command.requester,
         reason=command.reason,
-        source="",
+        source=command.source if command.kind is OperationKind.REINIT else "",
         target=command.target,
         epoch=command.epoch,
         phase=Phase.SCHEDULED,
@@ -65,7 +65,7 @@ def _begin(state: ClusterState, operation: Operation, at: str) -> Operation | st
     refused = _move_refused(state, operation) if operation.kind.moves_primary else _steps_refused(state, operation)
     if refused is not None:
         return refused
-    source = state.primary or "" if operation.kind.moves_primary else ""
+    source = state.primary or "" if operation.kind.moves_primary else operation.source
     marks = (*operation.marks, PhaseMark(Phase.REQUESTED, at))
     return replace(operation, phase=Phase.REQUESTED, source=source, marks=marks)
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from appliance.cluster.values import NodeRole, Position
+from appliance.cluster.values import NodeRole, Position, Scalar
 
 
 class OperationKind(StrEnum):
@@ -106,7 +106,7 @@ class Operation:
     requester: str
     reason: str
     source: str
-    """the primary when it was requested; empty when there was none"""
+    """the primary when it was requested, empty when there was none; of a rebuild whom to copy, if that was said"""
     target: str
     """the wanted primary; empty: the best candidate"""
     epoch: int
@@ -260,6 +260,11 @@ class Event:
     requester: str = ""
     """empty: it happened by itself"""
     reason: str = ""
+    before: Mapping[str, Scalar] = field(default_factory=dict)
+    after: Mapping[str, Scalar] = field(default_factory=dict)
+    """what has changed, by name; without secrets, and cut where it is much"""
+    seconds: float | None = None
+    """since the operation or the election began, by wall clocks"""
 
 
 class Right(StrEnum):

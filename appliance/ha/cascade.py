@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from appliance.cluster.config import Policy
+from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.reports import ReportSeen
@@ -25,13 +26,16 @@ def relay(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy
 
 
 def donor(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> str:
-    """A standby tagged `clonefrom` spares the primary the reading; empty: the primary.
+    """The standby that a person has named, else one tagged `clonefrom`, while it can be copied; empty: the primary."""
+    turn = state.turn(name, OperationKind.REINIT)
+    tagged = sorted(m.name for m in state.members.values() if m.tags.get("clonefrom") is True and m.name != name)
+    wanted = [turn[0].source] if turn is not None and turn[0].source else tagged
+    return next((member for member in wanted if can_be_copied(state, reports, policy, member)), "")
 
-    A copy of one that replays late would need WAL that nobody keeps for it.
-    """
-    offered = (m for m in state.members.values() if m.tags.get("clonefrom") is True and not m.tags.get("apply_delay"))
-    able = sorted(member.name for member in offered if member.name != name)
-    return next((member for member in able if _streams(state, reports, policy, member)), "")
+
+def can_be_copied(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, standby: str) -> bool:
+    """A copy of one that replays late would need WAL that nobody keeps for it."""
+    return _streams(state, reports, policy, standby) and not state.members[standby].tags.get("apply_delay")
 
 
 def _wish(state: ClusterState, name: str) -> str:

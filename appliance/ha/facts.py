@@ -167,7 +167,9 @@ def needs_rebuild(state: ClusterState, seen: Observation) -> str | None:
     if directory.kind is not DirectoryKind.CLUSTER:
         return "there is no data directory"
     if not same_cluster(state, seen):
-        return None
+        # Whose it is cannot be told of a damaged one: only a person has it replaced.
+        asked = seen.notes.needs_clone and state.turn(member.name, OperationKind.REINIT) is not None
+        return directory.problem if asked and directory.problem else None
     if seen.notes.needs_clone:
         return "only a clone helps"
     if promoted_by_hand(state, seen):

@@ -76,7 +76,7 @@ def held_back(state: ClusterState, seen: Observation, decision: Decision) -> Dec
 
 def _asked_for(state: ClusterState, seen: Observation) -> bool:
     """An operation is under way that this node has a part in, or has left it to come back as a standby."""
-    if state.running_operation() is not None or seen.me.name in state.about_to_stop:
+    if state.running_operation() is not None or seen.me.name in state.worked_on:
         return True
     was_primary = seen.directory.was_primary and appointed(state, seen) is None
     return seen.postmaster is None and was_primary

@@ -4,6 +4,7 @@ It runs on the raft leader only and is a suggestion: `apply` checks every condit
 Reports are what the nodes sent; a node that has not reported is absent, not dead.
 """
 
+import zlib
 from dataclasses import replace
 
 from appliance.cluster import elections, synchronous
@@ -19,7 +20,7 @@ from appliance.cluster.commands import (
     SetPause,
     StartOperation,
 )
-from appliance.cluster.records import OperationKind, Order
+from appliance.cluster.records import OperationKind, Order, Phase
 from appliance.cluster.values import LeaseStatus, Rest, SyncSet
 from appliance.ha.checks import refusal, switchover_checks
 from appliance.ha.electing import appoint, depose_silent_primary, drop_target, open_election
@@ -124,14 +125,16 @@ def _is_over(rest: Rest | None, now: Situation) -> bool:
 
 
 def relieve(now: Situation) -> Plan | None:
-    """A primary whose host somebody wants to work on hands over, once somebody can take over."""
+    """A primary whose host somebody wants to work on hands over, once somebody can take over; three tries."""
     held = now.state.appointment
     rest = now.state.members[held.node].maintenance if held is not None and held.node in now.state.members else None
     if held is None or rest is None or now.state.primary is None:
         return None
-    name = f"maintenance-{held.node}-{held.epoch}"
-    if any(o.id == name for o in now.state.operations) or now.state.running_operation() is not None:
+    series = f"maintenance-{held.node}-{held.epoch}-{zlib.crc32(rest.at.encode()):08x}"
+    tried = [o.phase for o in now.state.operations if o.id.startswith(series)]
+    if len(tried) >= 3 or Phase.CANCELLED in tried or now.state.running_operation() is not None:
         return None
+    name = f"{series}-{len(tried) + 1}"
     if refusal(switchover_checks(now.state, now.reports, now.policy, "")) is not None:
         return None
     why = f"maintenance of {held.node}{f': {rest.reason}' if rest.reason else ''}"

@@ -24,6 +24,16 @@ class CertificateSeen:
 
 
 @dataclass(frozen=True, slots=True)
+class Copying:
+    """How far a clone or a rewind has come."""
+
+    done_bytes: int
+    total_bytes: int
+    left_s: float
+    """at the rate so far"""
+
+
+@dataclass(frozen=True, slots=True)
 class SlotSeen:
     name: str
     active: bool
@@ -98,6 +108,9 @@ class Report:
     """whoever they are of; of a standby without those that only stand by for the primary's"""
     upstream: str = ""
     """the member that it streams from"""
+    copying: Copying | None = None
+    damaged: bool = False
+    """its data directory is one of PostgreSQL's, and cannot be used"""
     restoring: bool = False
     """it takes WAL from the archive"""
     drift: tuple[Drift, ...] = ()

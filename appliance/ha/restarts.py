@@ -3,9 +3,11 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from appliance.cluster.config import Policy
 from appliance.cluster.records import RestartWish
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
+from appliance.ha.cascade import can_be_copied
 from appliance.ha.checks import FRESH_S, Check, reachable
 from appliance.ha.reports import ReportSeen
 from appliance.ha.seen import Pending
@@ -79,8 +81,20 @@ def restart_checks(state: ClusterState, reports: Mapping[str, ReportSeen], wish:
         Check("cluster.initialised", "", state.initialised, state.system_identifier or "run `appliance bootstrap`"),
         Check("restart.nobody", "", bool(names), f"in this order: {', '.join(names)}" if names else _nobody(wish)),
     ]
-    there = (replace(reachable(reports.get(name), name), code="member.unreachable") for name in dict.fromkeys(names))
-    return (*checks, *there)
+    return (*checks, *(_there(state, reports.get(name), name) for name in dict.fromkeys(names)))
+
+
+def _there(state: ClusterState, seen: ReportSeen | None, name: str) -> Check:
+    """In a pause nothing else would start a PostgreSQL that is stopped."""
+    if state.pause is not None and seen is not None and seen.age_s <= FRESH_S and not seen.report.running:
+        return Check("member.unreachable", name, True, f"PostgreSQL is {seen.report.status}")
+    return replace(reachable(seen, name), code="member.unreachable")
+
+
+def schedule_checks(state: ClusterState, wish: RestartWish) -> tuple[Check, ...]:
+    """Whom it is for, and whether they are there, is seen when it is due."""
+    checks = restart_checks(state, {}, wish)
+    return tuple(check for check in checks if check.code in {"member.unknown", "cluster.initialised"})
 
 
 def _nobody(wish: RestartWish) -> str:
@@ -108,11 +122,20 @@ def reinit_checks(state: ClusterState, reports: Mapping[str, ReportSeen], name: 
     heard = seen is not None and seen.age_s <= FRESH_S
     age = "has not reported" if seen is None else f"reported {seen.age_s:.1f} s ago"
     return (
-        Check("cluster.primary", "", bool(source), f"{source} is copied" if source else "no primary is open: wait"),
+        Check("cluster.primary", "", bool(source), f"{source} is open" if source else "no primary is open: wait"),
         Check("member.primary", name, name != source, "is a standby" if name != source else "is the primary"),
         Check("member.unreachable", name, heard, age if heard else f"{age}: is its node process running?"),
         Check("member.rebuilding", name, not member.rebuilding, "is copied already" if member.rebuilding else "is not"),
     )
+
+
+def source_check(
+    state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str, source: str
+) -> Check:
+    others = state.members.keys() - {name}
+    able = {other for other in others if other == state.primary or can_be_copied(state, reports, policy, other)}
+    words = "is copied" if source in able else f"cannot be copied now; these can: {_names(able) or 'none'}"
+    return Check("member.source", source, source in able, words)
 
 
 def cancel_checks(state: ClusterState, name: str) -> tuple[Check, ...]:

@@ -34,8 +34,6 @@ class DirectorySeen:
     was_primary: bool = False
     """the control file was last written by a primary"""
     checkpoint_lsn: int = 0
-    redo_lsn: int = 0
-    """where a recovery from that checkpoint begins"""
     min_recovery_lsn: int = 0
     """a standby's, or a copy's that is not consistent yet: its pages may need the WAL up to here"""
     wal_end_lsn: int | None = None
@@ -118,6 +116,8 @@ class InstanceSeen:
     """recovery waits for more WAL: all that is on this disk has been replayed"""
     pending: Mapping[str, Pending] = field(default_factory=dict)
     """parameters that wait for a restart"""
+    redo_lsn: int = 0
+    """where a recovery from its last checkpoint or restartpoint would begin"""
     active_slots: frozenset[str] = frozenset()
     """that somebody uses now, logical ones too"""
     idle_slots: frozenset[str] = frozenset()

@@ -126,7 +126,7 @@ def _behind(state: ClusterState, seen: Observation, wanted: frozenset[str]) -> t
     """
     instance = seen.instance
     assert instance is not None
-    needed = {**seen.slots_there, slot_name(state.primary or ""): seen.directory.redo_lsn}
+    needed = {**seen.slots_there, slot_name(state.primary or ""): instance.redo_lsn}
     end_lsn = instance.replayed_lsn if instance.in_recovery else instance.lsn
     found = []
     for name in sorted(wanted & instance.idle_slots & instance.slot_wal.keys() & needed.keys()):

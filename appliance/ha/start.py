@@ -36,6 +36,7 @@ from appliance.ha.facts import (
     wal_standing,
 )
 from appliance.ha.history import Standing, switch_point
+from appliance.ha.reports import Copying
 from appliance.ha.seen import DirectoryKind, JobSeen, Observation
 from appliance.ha.standby import source
 
@@ -56,10 +57,19 @@ def retry_after_s(job: JobSeen) -> float:
     return _SOURCE_AWAY_RETRY_S if job.source_away else _RETRY_S.get(job.kind, 5.0)
 
 
+def copying(job: JobSeen | None) -> Copying | None:
+    """None before the first byte. The total is the source's estimate."""
+    if job is None or not job.running or not job.done_bytes or not job.total_bytes:
+        return None
+    left_bytes = max(0, job.total_bytes - job.done_bytes)
+    return Copying(job.done_bytes, job.total_bytes, round(job.seconds * left_bytes / job.done_bytes, 1))
+
+
 def progress(job: JobSeen) -> str:
     share = ""
-    if job.done_bytes is not None and job.total_bytes:
-        share = f", {100 * job.done_bytes / job.total_bytes:.0f} % of {job.total_bytes / 2**20:.0f} MiB"
+    if (copy := copying(job)) is not None:
+        left = f"{copy.left_s:.0f} s" if copy.left_s < 120 else f"{copy.left_s / 60:.0f} min"
+        share = f", {100 * copy.done_bytes / copy.total_bytes:.0f} % of {copy.total_bytes / 2**20:.0f} MiB, {left} left"
     again = f"; the last one failed: {job.earlier_error}" if job.earlier_error else ""
     return f"{job.kind} for {job.seconds:.0f} s{', ' + job.phase if job.phase else ''}{share}{again}"
 

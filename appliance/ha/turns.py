@@ -15,7 +15,7 @@ from appliance.ha.facts import is_writable, may_resume
 from appliance.ha.fences import stop_primary
 from appliance.ha.reports import Report
 from appliance.ha.restarts import chosen, order, restart_checks, rolls
-from appliance.ha.seen import Observation
+from appliance.ha.seen import DirectoryKind, Observation
 from appliance.ha.situation import Plan, Situation, fresh
 from appliance.ha.standbys import wanted_now
 from appliance.ha.start import stop_for
@@ -26,6 +26,10 @@ RELOAD_LIMIT_S = 5.0
 """PostgreSQL reads its files within milliseconds, or finds a mistake in them and takes nothing."""
 MISSED_S = 60.0
 """An operation that is later than this does not begin any more."""
+PATIENCE_S = 10.0
+"""For whose turn comes: a new raft leader has heard nobody yet, and one look without an answer is no end."""
+NOTHING = "nothing"
+"""What a turn replaces where PostgreSQL is stopped, or the data directory is gone or damaged."""
 
 
 def restart(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -60,7 +64,7 @@ def reload(state: ClusterState, seen: Observation, policy: Policy) -> Decision |
 def rebuild_on_request(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Note that the data directory is to be replaced by a copy; only while there is a primary to copy from (R13)."""
     found = state.turn(seen.me.name, OperationKind.REINIT)
-    if found is None or seen.notes.needs_clone or seen.directory.incarnation != found[1].replaces:
+    if found is None or seen.notes.needs_clone or (seen.directory.incarnation or NOTHING) != found[1].replaces:
         return None
     if state.lease is not LeaseStatus.HELD or not state.has_source:
         return None
@@ -120,20 +124,32 @@ def _pass_on(now: Situation, operation: Operation, member: str) -> Plan | None:
         return None
     seen = fresh(now, member)
     if seen is None:
-        return _end(now, operation, Phase.FAILED, f"{member} is silent: is its node process running?")
+        return _give_up(now, operation, PATIENCE_S, f"{member} is silent: is its node process running?")
     if operation.kind is not OperationKind.RELOAD and _could_be_spared(now, member):
         return None
-    has = _has(operation, seen.report)
+    has = NOTHING if _has_nothing(now, operation, seen.report) else _has(operation, seen.report)
     if not has:
-        return _end(now, operation, Phase.FAILED, f"{member}: PostgreSQL is {seen.report.status}, {seen.report.doing}")
+        return _give_up(
+            now, operation, PATIENCE_S, f"{member}: PostgreSQL is {seen.report.status}, {seen.report.doing}"
+        )
     if operation.rolling and now.state.primary == member:
         failed = refusal(switchover_checks(now.state, now.reports, now.policy, ""))
         if failed is not None:
             why = f"{member} cannot hand over: {failed.code}: {failed.candidate} {failed.detail}"
-            late = now.leader.waits_s.get(operation.id, 0.0) > HAND_OVER_WAIT_S
-            return _end(now, operation, Phase.FAILED, why) if late else None
+            return _give_up(now, operation, HAND_OVER_WAIT_S, why)
     command = BeginStep(operation.id, member, has, now.wall_time)
     return Plan(f"{operation.kind} {operation.id}: it is the turn of {member}", (command,))
+
+
+def _give_up(now: Situation, operation: Operation, after_s: float, why: str) -> Plan | None:
+    return _end(now, operation, Phase.FAILED, why) if now.leader.waits_s.get(operation.id, 0.0) > after_s else None
+
+
+def _has_nothing(now: Situation, operation: Operation, report: Report) -> bool:
+    """And would get nothing by itself."""
+    if operation.kind is OperationKind.REINIT:
+        return report.damaged or report.directory in {DirectoryKind.MISSING, DirectoryKind.EMPTY}
+    return operation.kind is OperationKind.RESTART and now.state.pause is not None and not report.running
 
 
 def _could_be_spared(now: Situation, member: str) -> bool:

@@ -63,6 +63,8 @@ class Reload:
 @dataclass(frozen=True, slots=True)
 class Reinit:
     member: str
+    source: str = ""
+    """whom to copy; empty: a standby with the tag clonefrom, else the primary"""
     kind: Literal["reinit"] = "reinit"
 
 

@@ -24,6 +24,8 @@ members:                           # all members with their raft addresses, the 
 
 # http:
 #   tls: false                     # true: https, with the certificate below `tls`
+#   open: all                      # what is read without a token: all, health (status codes alone) or none
+#   rate_limit: 200                # requests a second from one address, health checks aside; 0: no limit
 #   queries:                       # a file of your own SQL, whose answers are metrics
 #   listen: 0.0.0.0:8008
 #   advertise:                     # default: the listen host, or the host in members

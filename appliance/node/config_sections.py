@@ -40,6 +40,8 @@ class HttpSection(Section):
     socket: AbsolutePath = Field(description="an absolute path")
     token_file: AbsolutePath = Field(description="an absolute path")
     tls: StrictBool = Field(False, description="true or false, without quotes")
+    open: Literal["all", "health", "none"] = Field("all", description="all, health or none")
+    rate_limit: int = Field(200, strict=True, ge=0, description="requests a second from one address; 0: no limit")
     queries: AbsolutePath | None = Field(None, description="an absolute path, like /etc/appliance/queries.yml")
 
 

@@ -33,6 +33,8 @@ CATALOGUE = frozenset(
         "log.lost",
         "loop.failed",
         "node.began",
+        "node.not_reloaded",
+        "node.reloaded",
         "node.stopped",
         "peer.refused",
         "postgres.exited",

@@ -100,6 +100,8 @@ class Executor:
         self._replica = replica
         self._local = local
         self._guard = guard
+        self.reread: Callable[[ClusterState, Policy], bool] = lambda _state, _policy: True
+        """takes node.yml anew, and says whether that could be done"""
         self._notes = notes
         self._signalled = signalled
         self._events = events
@@ -249,6 +251,8 @@ class Executor:
                 self._guard.set_deadline(self._deadline(epoch, policy))
                 self._note(replace(self._notes.value, unguarded_epoch=0))
             case Reload():
+                if not self.reread(state, policy):
+                    return False
                 self._guard.reload()
             case ApplySettings():
                 self._obey_sync(state)

@@ -26,7 +26,7 @@ from appliance.node.coordinator import BARRIER_LIMIT_S, Coordinator
 from appliance.node.events import Events
 from appliance.node.examiner import Examiner
 from appliance.node.failsafe import Failsafe
-from appliance.node.host import host_checks
+from appliance.node.host import host_checks, ports_check
 from appliance.node.messages import (
     Admit,
     AskCredentials,
@@ -149,7 +149,11 @@ class NodeGateway:
         return self.queries.text(scope=self._config.cluster, name=self._config.name)
 
     def host(self) -> tuple[HostCheck, ...]:
-        return host_checks(self._replica.status())
+        checks, members = host_checks(self._replica.status()), self.published().state.members.values()
+        others = {
+            m.name: m.postgres for m in members if m.postgres and m.name != self._config.name and not m.maintenance
+        }
+        return checks if self._config.role is NodeRole.WITNESS else (*checks, ports_check(others))
 
     def now_s(self) -> float:
         return boottime_s()

@@ -1,23 +1,44 @@
 """What of this host's set-up would make a database slow, or a failover late: looked at when somebody asks.
 
-Only what /proc and /sys tell; each finding says what would do. Paths are below `root`, so that a test can be one host.
+Each finding says what would do. Paths are below `root`, so that a test can be one host.
 """
 
 import re
-from collections.abc import Iterator
+import socket
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from appliance.api.present import split_address
 from appliance.api.published import HostCheck
 from raft import ReplicaStatus
 
 SLOW_SYNC_S = 0.05
 LATE_TICK_S = 0.1
+CONNECT_LIMIT_S = 1.0
 _SOUND_CLOCKS = frozenset({"tsc", "kvm-clock", "hyperv_clocksource_tsc_page", "arch_sys_counter", "xen"})
 _CHOSEN = re.compile(r"\[(\w+)\]")
 
 
 def host_checks(status: ReplicaStatus, root: Path = Path("/")) -> tuple[HostCheck, ...]:
     return (*_system(root), *_replica(status))
+
+
+def ports_check(addresses: Mapping[str, str]) -> HostCheck:
+    """Of the others' PostgreSQL, by member: a firewall that knows only today's primary shows at the next failover."""
+    with ThreadPoolExecutor(max_workers=len(addresses) + 1) as pool:
+        problems = dict(zip(addresses, pool.map(_why_unreachable, addresses.values()), strict=True))
+    closed = "; ".join(f"{name} at {addresses[name]}: {why}" for name, why in problems.items() if why)
+    words = f"it does not reach PostgreSQL of {closed}" if closed else "it reaches the PostgreSQL of all others"
+    return HostCheck("host.ports", not closed, words, "open that port between all members, and see postgresql.listen")
+
+
+def _why_unreachable(address: str) -> str:
+    try:
+        socket.create_connection(split_address(address) or (address, 0), CONNECT_LIMIT_S).close()
+    except OSError as error:
+        return (error.strerror or str(error)).lower()
+    return ""
 
 
 def _system(root: Path) -> Iterator[HostCheck]:

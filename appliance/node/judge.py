@@ -30,7 +30,16 @@ from appliance.ha.config_checks import config_checks, minimums_check
 from appliance.ha.membership import without_a_majority
 from appliance.ha.order_checks import maintenance_checks, pause_checks, removal_checks, resume_checks
 from appliance.ha.reports import ReportSeen
-from appliance.ha.restarts import cancel_checks, chosen, order, reinit_checks, restart_checks, rolls
+from appliance.ha.restarts import (
+    cancel_checks,
+    chosen,
+    order,
+    reinit_checks,
+    restart_checks,
+    rolls,
+    schedule_checks,
+    source_check,
+)
 from appliance.ha.seen import DirectoryKind
 from appliance.node.config_tags import problem_of
 from appliance.node.coordinator import replicas_of
@@ -64,10 +73,13 @@ def checks_of(request: OperatorRequest, known: Known, shown: Prospect | None) ->
             loss = wish.allow_data_loss
             checks = failover_checks(state, reports, policy, wish.to, wish.source, allow_data_loss=loss)
             return (*checks, *_loss_checks(known, wish, shown, dry_run=request.dry_run))
+        case wishes.Restart() if wish.due_unix_s is not None:
+            return schedule_checks(state, wish.whose)
         case wishes.Restart() | wishes.Reload():
             return restart_checks(state, reports, wish.whose)
         case wishes.Reinit():
-            return reinit_checks(state, reports, wish.member)
+            named = (source_check(state, reports, policy, wish.member, wish.source),) if wish.source else ()
+            return (*reinit_checks(state, reports, wish.member), *named)
         case wishes.Cancel():
             return cancel_checks(state, wish.operation)
         case wishes.TransferRaft():
@@ -110,7 +122,7 @@ def command_of(request: OperatorRequest, known: Known, shown: Prospect | None) -
     order = Order(request.requester, request.reason, known.wall_time)
     match wish:
         case wishes.Bootstrap():
-            return _begin_bootstrap(wish, request.id)
+            return replace(_begin_bootstrap(wish, request.id), order=order)
         case wishes.Remove():
             return RemoveMember(wish.member, order)
         case wishes.Configure():
@@ -158,7 +170,7 @@ def _start(request: OperatorRequest, known: Known, shown: Prospect | None) -> St
             accepted = None if shown is None else wish.accepts or shown.accepts
             return replace(start, target=wish.to, allow_data_loss=wish.allow_data_loss, accepted=accepted)
         case wishes.Reinit():
-            return replace(start, target=wish.member, members=(wish.member,))
+            return replace(start, target=wish.member, members=(wish.member,), source=wish.source)
         case wishes.Reload():
             return replace(start, members=tuple(sorted(chosen(state, reports, wish.whose))), wish=wish.whose)
         case wishes.Restart() if wish.due_unix_s is not None:

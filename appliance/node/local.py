@@ -79,6 +79,8 @@ class LocalPostgres:
 
     def __init__(self, config: NodeConfig, binaries: Binaries, guard: GuardClient, monitor: Monitor) -> None:
         self._config = config
+        self.parameters: Mapping[str, str] = config.postgresql.parameters
+        """this node's own, above the cluster's"""
         self._guard = guard
         self._job_directory = config.state_dir / "job"
         self._credentials_file = config.state_dir / "credentials.json"
@@ -142,7 +144,7 @@ class LocalPostgres:
             port=section.port,
             unix_socket_dir=section.socket_dir,
             listen=",".join(section.listen_hosts),
-            parameters={**policy.parameters_of(in_recovery=in_recovery), **section.parameters, **kept, **delay},
+            parameters={**policy.parameters_of(in_recovery=in_recovery), **self.parameters, **kept, **delay},
             hba=policy.pg_hba,
             ident=policy.pg_ident,
             primary_conninfo=self._conninfo(state, upstream) if upstream else "",
@@ -157,6 +159,12 @@ class LocalPostgres:
             admits=self.admits,
         )
 
+    def take_parameters(self, parameters: Mapping[str, str], state: ClusterState, policy: Policy) -> None:
+        """Raises SettingsError and keeps the old ones: one unknown name would keep every reload from taking effect."""
+        if parameters != self.parameters:
+            check_values(self.binaries, self.data_dir, replace(self.settings(state, policy, ""), parameters=parameters))
+            self.parameters = parameters
+
     def _may_win(self, state: ClusterState) -> bool:
         """Or be asked for by a person."""
         member = state.members.get(self._config.name)
@@ -165,7 +173,7 @@ class LocalPostgres:
 
     def _needs_logical(self, policy: Policy) -> tuple[str, ...]:
         """The logical slots that PostgreSQL would not start with, by the wal_level that is configured."""
-        configured = {**policy.parameters, **self._config.postgresql.parameters}
+        configured = {**policy.parameters, **self.parameters}
         levels = [value.lower() for name, value in configured.items() if name.lower() == "wal_level"]
         return () if levels[-1:] == ["logical"] else logical_slots(self.data_dir)
 

@@ -79,7 +79,9 @@ class Observer:
         section: WatchdogSection = NO_WATCHDOG,
         probe: ProbeClient | None = None,
     ) -> None:
-        self._me = me
+        self.me = me
+        self.file_problem = ""
+        """why node.yml was not taken the last time"""
         self._local = local
         self._signalled = signalled
         self._watchdog = section
@@ -159,7 +161,7 @@ class Observer:
             directory = self._replaying(directory, found.control, now_s)
         told, primary = self._local.told, primary_report(state, reports)
         seen = Observation(
-            me=self._me,
+            me=self.me,
             directory=directory,
             notes=notes,
             lease=lease,
@@ -185,7 +187,7 @@ class Observer:
             source_oldest_lsn=primary.oldest_lsn if primary is not None else 0,
             not_promoted=self._not_promoted(now_s),
             relay=self._relay.look(state, policy, reports, instance, now_s),
-            donor=donor(state, reports, policy, self._me.name),
+            donor=donor(state, reports, policy, self.me.name),
             slots_there=needed_from(state, primary, reports),
             drift=self._troubles.drift,
             sync=self._signalled.sync,
@@ -196,10 +198,10 @@ class Observer:
             watchdog=watchdog.seen(self._watchdog, guard),
             storage=storage,
             replay_still_s=self._replay.still_s,
-            trouble=(directory.problem if postmaster else "") or self._troubles.words,
+            trouble=(directory.problem if postmaster else "") or self._troubles.words or self.file_problem,
             wrong_roles=self._troubles.wrong_roles,
             away=self._away(state, reports, now_s),
-            successors=successors(state, reports, policy, self._me.name),
+            successors=successors(state, reports, policy, self.me.name),
         )
         self._local.admits = admits(state, seen)
         return self._with_settings(seen, state, policy)
@@ -213,7 +215,7 @@ class Observer:
 
     def _away(self, state: ClusterState, reports: Mapping[str, ReportSeen], now_s: float) -> Mapping[str, float]:
         """A raft leader that is new tells of nobody whom it has not heard yet: what was told before holds on."""
-        others = state.members.keys() - {self._me.name}
+        others = state.members.keys() - {self.me.name}
         for name in others:
             last_s = now_s - reports[name].age_s if name in reports else 0.0
             self._heard_s[name] = max(self._heard_s.get(name, now_s), last_s)
@@ -372,7 +374,7 @@ class Observer:
     def _switch(self, state: ClusterState, directory: DirectorySeen) -> Mapping[int, Position]:
         """Only while this node's own promotion is not recorded yet: where its timeline left its parent."""
         held = state.appointment
-        if held is None or held.opened or held.node != self._me.name or directory.kind is not DirectoryKind.CLUSTER:
+        if held is None or held.opened or held.node != self.me.name or directory.kind is not DirectoryKind.CLUSTER:
             return {}
         try:
             history = read_history(self._local.data_dir / "pg_wal", held.timeline)

@@ -16,7 +16,7 @@ from appliance.ha.reports import CertificateSeen, Report
 from appliance.ha.seen import DirectoryKind, Observation
 from appliance.ha.slots import reported, slots_problem
 from appliance.ha.standby import source
-from appliance.ha.start import progress
+from appliance.ha.start import copying, progress
 from appliance.ha.storage import hoards
 from appliance.node.translate import started_at
 from appliance.postgres.instance import InstanceSeen as Answer
@@ -87,6 +87,8 @@ def make_report(
         refuses=refused.error if refused is not None and refused.seconds < REFUSED_S else "",
         slots=reported(state, seen, policy) if ours else (),
         upstream=source(state, seen) if instance is not None and instance.streaming else "",
+        copying=copying(seen.job),
+        damaged=directory.kind is DirectoryKind.CLUSTER and bool(directory.problem),
         restoring=instance is not None and instance.restoring,
         drift=seen.drift,
         slots_problem=slots_problem(state, seen, policy),
@@ -105,7 +107,7 @@ def alike(one: Report, other: Report) -> bool:
 def _lasting(report: Report) -> Report:
     senders = tuple(replace(sender, flushed_lsn=0) for sender in report.senders)
     moving = replace(report, lsn=0, received_lsn=0, replayed_lsn=0, doing="", progress="", senders=senders)
-    return replace(moving, storage=None, slot_wal={}, slots=(), silent_s=0.0)
+    return replace(moving, storage=None, slot_wal={}, slots=(), copying=None, silent_s=0.0)
 
 
 def walsenders(answer: Answer | None) -> tuple[WalSenderSeen, ...]:

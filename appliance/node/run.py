@@ -1,5 +1,6 @@
 """The composition root: one node process, put together from its file, run until a signal or a dead thread ends it.
 
+SIGHUP has the file read again (reread.py).
 SIGTERM ends the node process and leaves PostgreSQL to the guard: a new node process adopts it, within its lease.
 SIGINT ends everything of this node: a primary hands over, PostgreSQL stops, the lease is given back, the guard goes.
 """
@@ -9,6 +10,7 @@ import signal
 import traceback
 from collections import deque
 from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 
 from appliance import __version__
@@ -46,6 +48,7 @@ from appliance.node.probe_client import ProbeClient
 from appliance.node.registrar import Registrar
 from appliance.node.renewal import Renewal
 from appliance.node.reporter import ANSWER_LIMIT_S, Reporter
+from appliance.node.reread import Reread
 from appliance.node.signalled import Signalled
 from appliance.node.witness import NoGuard, NoPostgres
 from appliance.postgres.errors import PostgresError
@@ -95,13 +98,13 @@ def timings(election_timeout: tuple[float, float]) -> Timings:
     }
 
 
-def run(config: NodeConfig) -> int:
+def run(config: NodeConfig, path: Path) -> int:
     """Run a node until it is told to end. 0: told to; 1: it could not start or go on, the reason is on stderr."""
     try:
         drop()
         make_directories(config)
         with starting(config):
-            node = _Node(config)
+            node = _Node(config, path)
         return node.run()
     except (PrivilegeError, StartError, NotesError, ReplicaError, GuardError, PostgresError) as error:
         _complain(str(error))
@@ -139,8 +142,9 @@ def _probe_of(config: NodeConfig) -> ProbeClient | None:
 
 
 class _Node:
-    def __init__(self, config: NodeConfig) -> None:
+    def __init__(self, config: NodeConfig, path: Path) -> None:
         self._config = config
+        self._hung_up = False
         self._events = Events(config.name, config.log.level, config.log.format)
         self._alarm, answers = Alarm(), Alarm()
         self._stop_signal = 0
@@ -203,25 +207,20 @@ class _Node:
         signalled = Signalled()
         self._probe = _probe_of(config)
         self._reporter = Reporter(self._replica, answers.ring, max(ANSWER_LIMIT_S, config.raft.election_timeout[1]))
+        observer = Observer(member_of(config), local, signalled, watchdog.section_of(config), self._probe)
+        hooks = self._hook(config.postgresql.pre_promote), self._hook(config.postgresql.before_stop)
+        executor = Executor(
+            config.name, self._replica, local, self._guard, self._notes, signalled, self._events, wake, *hooks
+        )
+        self._reread = executor.reread = Reread(path, config, local, observer, self._events)
         self._loop = ControlLoop(
             config,
             replica=self._replica,
             guard=self._guard,
             local=local,
             notes=self._notes,
-            observer=Observer(member_of(config), local, signalled, watchdog.section_of(config), self._probe),
-            executor=Executor(
-                config.name,
-                self._replica,
-                local,
-                self._guard,
-                self._notes,
-                signalled,
-                self._events,
-                wake,
-                self._hook(config.postgresql.pre_promote),
-                self._hook(config.postgresql.before_stop),
-            ),
+            observer=observer,
+            executor=executor,
             reporter=self._reporter,
             failsafe=failsafe,
             coordinator=self._coordinator,
@@ -249,7 +248,7 @@ class _Node:
         return Hook(program or (), self._config.postgresql.callbacks.timeout, self._events.emit)
 
     def run(self) -> int:
-        for number in (signal.SIGTERM, signal.SIGINT):
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, self._on_signal)
         self._loop.find_guard()
         if self._renewal is not None:
@@ -290,12 +289,15 @@ class _Node:
         self._callbacks.see(shown)
 
     def _make_api(self) -> "ApiServer":
+        from appliance.api.access import Admission
         from appliance.api.encryption import Encryption
         from appliance.api.server import ApiServer
 
         http, tls = self._config.http, self._config.tls
-        encryption = Encryption(tls.cert, tls.key) if http.tls and tls is not None else None
-        return ApiServer(self._gateway, http.listen, http.socket, self._token, encryption)
+        encryption = Encryption(tls.cert, tls.key, tls.ca) if http.tls and tls is not None else None
+        return ApiServer(
+            self._gateway, http.listen, http.socket, self._token, encryption, Admission(http.open, http.rate_limit)
+        )
 
     def _tell_begun(self) -> None:
         self._began = True
@@ -310,6 +312,9 @@ class _Node:
         """Rounds until a signal, or until a thread has ended that nobody asked to."""
         while not self._stop_signal and not self._failure:
             self._round()
+            if self._hung_up:
+                self._hung_up, shown = False, self._gateway.published()
+                self._reread(shown.state, shown.policy)
             if self._api.serves and not self._began:
                 self._tell_begun()
             if self._api.problem or self._api.ended:
@@ -356,7 +361,9 @@ class _Node:
         """Who was told to end everything does so, whatever comes after it."""
         if number == signal.SIGINT:
             self._interrupts += 1
-        if self._stop_signal != signal.SIGINT:
+        if number == signal.SIGHUP:
+            self._hung_up = True
+        elif self._stop_signal != signal.SIGINT:
             self._stop_signal = number
         self._alarm.ring()
 

@@ -44,6 +44,7 @@ class SettingsWatch:
             answer.conf_load_time,
             waited_for,
             self._local.certificate(),
+            self._local.parameters,
             self._local.room,
             self._local.admits,
         )

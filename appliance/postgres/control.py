@@ -44,8 +44,6 @@ class ControlData:
     max_wal_senders: int
     max_prepared_xacts: int
     max_locks_per_xact: int
-    redo_lsn: int = 0
-    """where a recovery from the last checkpoint begins"""
 
     @property
     def cleanly_shut_down(self) -> bool:
@@ -86,7 +84,6 @@ def _control(value: dict[str, str]) -> ControlData:
         system_identifier=value["Database system identifier"],
         state=ControlState(value["Database cluster state"]),
         checkpoint_lsn=parse_lsn(value["Latest checkpoint location"]),
-        redo_lsn=parse_lsn(value["Latest checkpoint's REDO location"]),
         timeline=int(value["Latest checkpoint's TimeLineID"]),
         min_recovery_lsn=parse_lsn(value["Minimum recovery ending location"]),
         min_recovery_timeline=int(value["Min recovery ending loc's timeline"]),

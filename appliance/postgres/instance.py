@@ -50,6 +50,7 @@ SELECT row_to_json(seen) FROM (
     current_setting('{ADMITS}', true) AS admits,
     CASE WHEN current_setting('{ADMITS}', true) = 'off' THEN (SELECT count(*) {APPLICATIONS}) END AS applications,
     c.timeline_id AS checkpoint_timeline,
+    c.redo_lsn,
     v.min_recovery_end_timeline AS recovery_timeline,
     (SELECT row_to_json(receiver) FROM (SELECT status, received_tli FROM pg_stat_wal_receiver) AS receiver) AS receiver,
     (SELECT json_agg(sender) FROM (
@@ -136,6 +137,8 @@ class InstanceSeen:
     fixed: tuple[FixedParameter, ...]
     """parameters that only a restart changes: those on the command line, and whatever waits for one"""
     primary_conninfo: str
+    redo_lsn: int = 0
+    """of the last checkpoint or restartpoint"""
     sync_version: int
     """of the synchronous set that it has loaded; UNKNOWN_SYNC_VERSION: none that the appliance wrote"""
     checkpoint_timeline: int
@@ -201,6 +204,7 @@ def read_answer(answer: str, known: Known, server_version: int) -> tuple[Instanc
         paused_with=said.get("paused_with") or {},
         restore_command=said.get("restore_command") or "",
         synchronous_standby_names=said.get("synchronous_standby_names") or "",
+        redo_lsn=parse_lsn(said["redo_lsn"]),
         conf_load_time=said["conf_load_time"],
     )
     return seen, known

@@ -7,7 +7,21 @@ from typing import Annotated
 import typer
 
 from appliance.cli.exits import Code, CommandError
-from appliance.cli.options import At, DryRun, For, Interval, Output, Reason, Timeout, Wait, Yes, moment, named, seconds
+from appliance.cli.options import (
+    At,
+    Cluster,
+    DryRun,
+    For,
+    Interval,
+    Output,
+    Reason,
+    Timeout,
+    Wait,
+    Yes,
+    moment,
+    named,
+    seconds,
+)
 from appliance.cli.output import Format
 
 app = typer.Typer()
@@ -75,6 +89,10 @@ def status(
 
 @app.command()
 def switchover(
+    _cluster: Cluster = "",
+    source: Annotated[
+        str | None, typer.Option("--from", metavar="MEMBER", help="Only if it is primary, else 7.")
+    ] = None,
     to: Annotated[
         str | None, typer.Option(metavar="MEMBER", help="The new primary. Default: the best candidate.")
     ] = None,
@@ -90,7 +108,7 @@ def switchover(
     from appliance.cli.change import Manner, switchover
 
     manner = Manner(yes, dry_run, wait, seconds("--timeout", timeout), output)
-    return switchover(named("--to", to), reason, moment("--at", at), manner)
+    return switchover(named("--to", to), named("--from", source), reason, moment("--at", at), manner)
 
 
 @app.command()
@@ -115,9 +133,10 @@ def restart(
 ) -> int:
     """Restart PostgreSQL, one member after the other: standbys first, and each is back before the next one goes."""
     from appliance.cli.change import Manner
-    from appliance.cli.work import Chosen, restart
+    from appliance.cli.work import Chosen, restart, without_cluster
 
-    chosen = Chosen([named("MEMBER", name) for name in members or ()], everybody, role, pending, below_version)
+    names = without_cluster([named("MEMBER", name) for name in members or ()])
+    chosen = Chosen(names, everybody or bool(members and not names), role, pending, below_version)
     manner = Manner(yes, dry_run, wait, seconds("--timeout", timeout), output)
     return restart(chosen, rolling, reason, moment("--at", at), manner)
 
@@ -132,17 +151,21 @@ def reload(
     timeout: Timeout = "60s",
     output: Output = Format.TABLE,
 ) -> int:
-    """Have PostgreSQL read its files again, after a change by hand. `appliance config` needs no reload."""
+    """Have PostgreSQL's files, and the tags and parameters of node.yml, read again. `config` needs no reload."""
     from appliance.cli.change import Manner
-    from appliance.cli.work import reload
+    from appliance.cli.work import reload, without_cluster
 
-    names = [named("MEMBER", name) for name in members or ()]
+    names = without_cluster([named("MEMBER", name) for name in members or ()])
     return reload(names, reason, Manner(yes, dry_run, wait, seconds("--timeout", timeout), output))
 
 
 @app.command()
 def reinit(
-    member: Annotated[str, typer.Argument(metavar="MEMBER")],
+    members: Annotated[list[str], typer.Argument(metavar="MEMBER")],
+    source: Annotated[
+        str | None,
+        typer.Option("--from", metavar="MEMBER", help="Whom to copy. Default: by clonefrom, else the primary."),
+    ] = None,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -152,14 +175,19 @@ def reinit(
 ) -> int:
     """Replace a standby's data directory by a new copy. The old one is kept until the copy streams."""
     from appliance.cli.change import Manner
-    from appliance.cli.work import reinit
+    from appliance.cli.work import reinit, without_cluster
 
-    return reinit(named("MEMBER", member), reason, Manner(yes, dry_run, wait, seconds("--timeout", timeout), output))
+    names = without_cluster([named("MEMBER", name) for name in members])
+    if len(names) != 1:
+        raise CommandError(Code.USAGE, "reinit whom? Name one member")
+    manner = Manner(yes, dry_run, wait, seconds("--timeout", timeout), output)
+    return reinit(names[0], named("--from", source), reason, manner)
 
 
 @app.command()
 def failover(
     to: Annotated[str, typer.Option(metavar="MEMBER", help="The new primary.")],
+    _cluster: Cluster = "",
     allow_data_loss: Annotated[
         bool,
         typer.Option("--allow-data-loss", help="Even if commits that it lacks are lost: shows how much, and asks."),
@@ -203,6 +231,7 @@ def failover(
 
 @app.command()
 def pause(
+    _cluster: Cluster = "",
     for_: For = "",
     reason: Reason = "",
     yes: Yes = False,
@@ -217,7 +246,7 @@ def pause(
 
 
 @app.command()
-def resume(yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE) -> int:
+def resume(_cluster: Cluster = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE) -> int:
     """End a pause."""
     from appliance.cli.change import Manner
     from appliance.cli.rest import resume
@@ -265,7 +294,9 @@ def explain(
 
 @app.command()
 def history(
-    limit: Annotated[int, typer.Option(min=1, help="How many, newest first.")] = 20, output: Output = Format.TABLE
+    _cluster: Cluster = "",
+    limit: Annotated[int, typer.Option(min=1, help="How many, newest first.")] = 20,
+    output: Output = Format.TABLE,
 ) -> int:
     """Who was primary when, and why it changed."""
     from appliance.cli import reads

@@ -1,45 +1,69 @@
 """Names that fingers know from patronictl; not in the help. The cluster's name, which it asks for, may stand or not."""
 
+from collections.abc import Sequence
 from typing import Annotated
 
 import typer
 
-from appliance.cli.options import Output
+from appliance.cli.options import ANYWHERE, Cluster, Output
 from appliance.cli.output import Format
 
 app = typer.Typer()
 
-_Cluster = Annotated[str, typer.Argument(metavar="[CLUSTER]")]
+_FORCE = {"--force": "--yes"}
+_FORMAT = {"-f": "--output", "--format": "--output"}
+_OPTIONS = {
+    "switchover": {**_FORCE, "--candidate": "--to", "--leader": "--from", "--primary": "--from"},
+    "failover": {**_FORCE, "--candidate": "--to"},
+    "restart": {**_FORCE, "-r": "--role", "--pg-version": "--below-version"},
+    "reload": _FORCE,
+    "reinit": _FORCE,
+    "pause": {"--wait": "--yes"},
+    "resume": {"--wait": "--yes"},
+    "history": _FORMAT,
+    "list": _FORMAT,
+}
 
 
-def _show(watch: bool, output: Format) -> int:
+def translated(arguments: Sequence[str]) -> list[str]:
+    """With patronictl's options in our words; those that may stand anywhere come first."""
+    at = 0
+    while at < len(arguments) and arguments[at].startswith(ANYWHERE):
+        at += 1 if "=" in arguments[at] else 2
+    ours = _OPTIONS.get("".join(arguments[at : at + 1]), {})
+    parts = (argument.partition("=") for argument in arguments[at:])
+    return [*arguments[:at], *(ours.get(name, name) + sign + value for name, sign, value in parts)]
+
+
+@app.command("list", hidden=True)
+def list_members(
+    _cluster: Cluster = "",
+    watch: Annotated[bool, typer.Option("-W")] = False,
+    _extended: Annotated[bool, typer.Option("--extended", "-e")] = False,
+    output: Output = Format.TABLE,
+) -> int:
+    """`appliance status`."""
     from appliance.cli import status
 
     return status.watch(output, 2.0) if watch else status.status(output, exit_code=False)
 
 
-@app.command("list", hidden=True)
-def list_members(
-    _cluster: _Cluster = "",
-    watch: Annotated[bool, typer.Option("-W")] = False,
-    output: Output = Format.TABLE,
-) -> int:
-    """`appliance status`."""
-    return _show(watch, output)
-
-
 @app.command(hidden=True)
 def topology(
-    _cluster: _Cluster = "",
+    _cluster: Cluster = "",
     watch: Annotated[bool, typer.Option("-W")] = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """`appliance status`."""
-    return _show(watch, output)
+    """Each member below the one that it streams from."""
+    from appliance.cli import status
+
+    if watch:
+        return status.watch(output, 2.0, status.topology)
+    return status.status(output, exit_code=False, draw=status.topology)
 
 
 @app.command("show-config", hidden=True)
-def show_config(_cluster: _Cluster = "", output: Output = Format.YAML) -> int:
+def show_config(_cluster: Cluster = "", output: Output = Format.YAML) -> int:
     """`appliance config show`."""
     from appliance.cli import config
 
@@ -48,7 +72,7 @@ def show_config(_cluster: _Cluster = "", output: Output = Format.YAML) -> int:
 
 @app.command("edit-config", hidden=True)
 def edit_config(
-    _cluster: _Cluster = "",
+    _cluster: Cluster = "",
     settings: Annotated[list[str] | None, typer.Option("--set", "-s", metavar="KEY=VALUE")] = None,
     parameters: Annotated[list[str] | None, typer.Option("--pg", "-p", metavar="PARAMETER=VALUE")] = None,
     apply: Annotated[str, typer.Option(metavar="FILE")] = "",

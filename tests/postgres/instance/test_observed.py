@@ -55,6 +55,7 @@ def observed(primary, probe=None):
         refuses_reload=lambda answer: False,
         credentials=None,
         room=Room(),
+        parameters={},
         settings_differ=lambda state, policy, source: settings_differ(primary.data_dir, primary.settings),
         pending=lambda state, policy, answer: {},
     )

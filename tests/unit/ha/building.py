@@ -284,6 +284,7 @@ def some_observation(present, tape):
         idle_slots=tape.pick(frozenset(), frozenset(), SLOTS),
         lost_slots=tape.pick(*[frozenset()] * 7, SLOTS),
         slot_wal=tape.pick({}, dict.fromkeys(SLOTS, 1 << 40)),
+        redo_lsn=LSN,
         senders=tape.pick(senders("pg2", "pg3"), senders("pg2"), senders("pg2", "pg3", flushed_lsn=LSN - 9), ()),
         sync_version=tape.pick(present.sync_now.version, present.sync_now.version, 0),
         refuses_writes=tape.pick(False, False, True),

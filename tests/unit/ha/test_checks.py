@@ -88,7 +88,7 @@ def test_the_first_failure_ends_a_candidates_list_and_says_the_numbers():
         (heard(report("pg2"), age_s=2.1), {}, "silent for 2.1 s, the limit is 2 s: is its node process running"),
         (heard(report("pg2", running=False, status="crashed", doing="no room")), {}, "PostgreSQL crashed: no room"),
         (heard(report("pg2", streaming=False, doing="clone for 3 s")), {}, "from the primary: clone for 3 s"),
-        ({}, {"nofailover": True}, "tag nofailover: name another, or take the tag from its node.yml"),
+        ({}, {"nofailover": True}, "name another, or take the tag away"),
     ],
 )
 def test_a_check_that_fails_says_what_would_change_it(reports, tags, words):

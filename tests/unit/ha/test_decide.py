@@ -22,6 +22,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Bootstrap, LeaseStatus, NodeRole, Position, Timeline
 from appliance.ha import start
 from appliance.ha.actions import (
+    AdvanceSlots,
     ApplySettings,
     BeginNotes,
     Checkpoint,
@@ -67,6 +68,7 @@ from appliance.ha.seen import (
 )
 from appliance.node.report import make_report
 from tests.unit.cluster.building import AT, LSN, REST, SWITCH, member, state, sync, synchronous, vacant, with_members
+from tests.unit.ha.building import SLOTS
 
 from .building import (
     APPOINTED,
@@ -247,6 +249,15 @@ CASES = {
     "mend_roles": (state(), primary(wrong_roles=("appliance_rewind",)), [MendRoles()]),
     "settle_sync": (JOINT, primary(), [ShowSync(2)]),
     "discard_replaced": (state(), standby(replaced_kept_s=4000.0), [DiscardReplaced()]),
+    "advance_slots": (
+        state(),
+        standby(
+            instance=instance(
+                idle_slots=SLOTS - set(slots_of("pg2")), slot_wal=dict.fromkeys(SLOTS, 1 << 25), redo_lsn=LSN
+            )
+        ),
+        [AdvanceSlots(((*slots_of("pg1"), LSN),))],
+    ),
     "await_confirmation": (
         synchronous(),
         primary(instance=instance(primary=True, admits=False, senders=senders("pg3")), opened_lsn=LSN + 1),

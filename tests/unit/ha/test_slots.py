@@ -129,8 +129,7 @@ def test_the_primary_moves_on_the_slot_of_a_member_that_gets_its_wal_elsewhere()
 
 def test_a_standby_keeps_for_the_primary_what_a_rewind_would_need():
     slot = slot_name("pg1")
-    seen = standby(instance=instance(idle_slots=frozenset({slot}), slot_wal={slot: 20 * MIB}))
-    seen = replace(seen, directory=replace(seen.directory, redo_lsn=LSN - MIB))
+    seen = standby(instance=instance(idle_slots=frozenset({slot}), slot_wal={slot: 20 * MIB}, redo_lsn=LSN - MIB))
     assert actions(state(), seen) == [AdvanceSlots(((slot, LSN - MIB),))]
 
 

@@ -13,7 +13,7 @@ from appliance.ha.decide import decide
 from appliance.ha.plan import plan
 from appliance.ha.restarts import order, restart_checks
 from appliance.ha.seen import Pending, PostmasterSeen
-from appliance.ha.turns import HAND_OVER_WAIT_S, MISSED_S, RELOAD_LIMIT_S
+from appliance.ha.turns import HAND_OVER_WAIT_S, MISSED_S, RELOAD_LIMIT_S, take_turns
 from tests.unit.cluster.building import AT, state, synchronous
 
 from .building import (
@@ -112,7 +112,8 @@ def test_a_copy_takes_as_long_as_it_takes():
     ],
 )
 def test_nobodys_turn_comes_who_is_not_there(reports, words):
-    command, _ = proposed(situation(asked(), reports))
+    assert take_turns(situation(asked(), reports)) is None, "it may be heard in a moment"
+    command, _ = proposed(situation(asked(), reports, waits_s={"r1": 11.0}))
     assert command.phase is Phase.FAILED
     assert command.detail.startswith(words)
 

@@ -51,7 +51,7 @@ class Consensus:
         return View(self.state, self.index, self.term, self.leader, self.leads, leading, self.contact_s)
 
     def status(self):
-        figures = dict.fromkeys(("log_bytes", "fsync_count", "ticks_late"), 0)
+        figures = dict.fromkeys(("log_bytes", "fsync_count", "ticks_late", "commit_count", "commit_total_s"), 0)
         figures |= dict.fromkeys(("fsync_total_s", "fsync_longest_s", "tick_late_longest_s"), 0.0)
         return SimpleNamespace(
             name="pg1",

@@ -158,6 +158,7 @@ def nothing_there(directory):
         job=None,
         told=None,
         room=Room(),
+        parameters={},
         replaced_kept_s=lambda: None,
     )
 

@@ -1,0 +1,64 @@
+"""What `doctor` says of a node by its published value: advice, well before the verdict calls it a problem."""
+
+from collections.abc import Iterator
+
+from appliance.api.present import Present
+from appliance.api.published import HostCheck
+from appliance.cluster.values import NodeRole
+from appliance.ha.storage import places
+
+_CLOCK_S = 0.5
+_FREE_SHARE = 0.2
+_CERTIFICATE_DAYS = 14
+
+
+def checkup(present: Present) -> Iterator[HostCheck]:
+    found = [*_time(present), *_certificate(present)]
+    if present.member.role is not NodeRole.WITNESS:
+        found += [*_disks(present), *_watchdog(present), *_slots(present)]
+    return (HostCheck(*check, advice=True) for check in found)
+
+
+_Found = Iterator[tuple[str, bool, str, str]]
+
+
+def _time(present: Present) -> _Found:
+    seen = present.report(present.me)
+    if seen is not None and seen.clock is not None:
+        ahead_s = seen.clock.wall_ahead_s
+        remedy = "run chrony or systemd-timesyncd: schedules, certificates and merged logs go by the wall clock"
+        yield "host.time", abs(ahead_s) <= _CLOCK_S, f"its clock is {ahead_s:+.3f} s from the members'", remedy
+
+
+def _certificate(present: Present) -> _Found:
+    expires_s = present.published.raft.certificate_expires_s
+    if expires_s is None:
+        yield "host.certificate", False, "it has no certificate", "see `appliance certs --help`, and `tls` in node.yml"
+        return
+    days = (expires_s - present.published.wall_time) / 86400
+    remedy = "`appliance certs show` says why it was not renewed"
+    yield "host.certificate", days > _CERTIFICATE_DAYS, f"its certificate has {days:.0f} days left", remedy
+
+
+def _disks(present: Present) -> _Found:
+    for name, place in places(present.published.seen.storage):
+        if place.free_bytes is not None and place.total_bytes:
+            share = place.free_bytes / place.total_bytes
+            words = f"{name}: {place.free_bytes >> 20} MiB are free, {100 * share:.0f} %"
+            yield "host.disk", share >= _FREE_SHARE, words, "make room: WAL for absent members and new copies need it"
+
+
+def _watchdog(present: Present) -> _Found:
+    seen = present.published.seen.watchdog
+    words = "it has no watchdog" if seen is None else f"watchdog {seen.device}: {seen.problem or 'usable'}"
+    remedy = "modprobe softdog, give the device to PostgreSQL's user, and set watchdog.mode in node.yml"
+    yield "host.watchdog", seen is not None and not seen.problem, words, remedy
+
+
+def _slots(present: Present) -> _Found:
+    instance, hoards = present.instance, present.published.report.slot_wal
+    if instance is not None:
+        idle = sorted(hoards.keys() - instance.active_slots)
+        words = f"{len(instance.slots)} slots keep {max([0, *instance.slot_wal.values()]) >> 20} MiB of WAL"
+        unread = f"; nobody reads {', '.join(idle)}" if idle else ""
+        yield "host.slots", not idle, words + unread, "start whoever reads through such a slot, or drop it"

@@ -1,0 +1,23 @@
+"""How often one address may ask: this process also renews a lease. The generic cell rate algorithm; time comes in."""
+
+_BURST_S = 2.0
+_ADDRESSES = 4096
+
+
+class RateLimit:
+    def __init__(self, per_second: int) -> None:
+        """0: no limit."""
+        self._per_second = per_second
+        self._paid_s: dict[str, float] = {}
+        """until when each address has used its share up; who asked last comes last"""
+
+    def wait_s(self, address: str, cost: int, now_s: float) -> float:
+        """0: go ahead, and it counts as `cost` requests."""
+        if not self._per_second:
+            return 0.0
+        paid_s = max(self._paid_s.pop(address, now_s), now_s)
+        wait_s = max(0.0, paid_s - now_s - _BURST_S)
+        self._paid_s[address] = paid_s if wait_s else paid_s + cost / self._per_second
+        if len(self._paid_s) > _ADDRESSES:
+            del self._paid_s[next(iter(self._paid_s))]
+        return wait_s

@@ -1,0 +1,49 @@
+"""A bar on a terminal for whatever takes longer than a second. It leaves nothing behind, and a pipe sees none of it."""
+
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+AFTER_S = 1.0
+_DRAW_S = 0.1
+
+
+@dataclass(slots=True)
+class Bar:
+    """Whoever waits sets what it knows."""
+
+    words: str
+    share: float | None = None
+    """of one; None: not known"""
+
+
+@contextmanager
+def waiting(words: str) -> Iterator[Bar]:
+    bar, over = Bar(words), threading.Event()
+    if not sys.stderr.isatty():
+        yield bar
+        return
+    drawing = threading.Thread(target=_draw, args=(bar, over), daemon=True)
+    drawing.start()
+    try:
+        yield bar
+    finally:
+        over.set()
+        drawing.join(AFTER_S)
+
+
+def _draw(bar: Bar, over: threading.Event) -> None:
+    if over.wait(AFTER_S):
+        return
+    from rich.console import Console
+    from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn
+
+    columns = SpinnerColumn(), BarColumn(20), TextColumn("{task.description}", markup=False)
+    with Progress(*columns, console=Console(stderr=True), transient=True, redirect_stdout=False) as shown:
+        task = shown.add_task("", total=None)
+        while not over.is_set():
+            words = "".join(filter(str.isprintable, bar.words))
+            shown.update(task, description=words, completed=bar.share, total=None if bar.share is None else 1)
+            over.wait(_DRAW_S)
