@@ -7,7 +7,7 @@ from appliance.cli.client import Answer
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Table
 
-_CONFLICTS = frozenset({"cluster.primary_name", "config.version", "epoch.moved", "operation.running"})
+_CONFLICTS = frozenset({"cluster.primary_name", "config.version", "epoch.moved"})
 """Somebody else was first: a script may look again, and ask again."""
 
 

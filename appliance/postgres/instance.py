@@ -137,12 +137,12 @@ class InstanceSeen:
     fixed: tuple[FixedParameter, ...]
     """parameters that only a restart changes: those on the command line, and whatever waits for one"""
     primary_conninfo: str
-    redo_lsn: int = 0
-    """of the last checkpoint or restartpoint"""
     sync_version: int
     """of the synchronous set that it has loaded; UNKNOWN_SYNC_VERSION: none that the appliance wrote"""
     checkpoint_timeline: int
     """of the last checkpoint; pg_rewind from here needs it to be `timeline` (R15)"""
+    redo_lsn: int = 0
+    """of the last checkpoint or restartpoint"""
     refuses_writes: bool = False
     """`appliance.refuses_writes` as it is loaded"""
     admits: bool = True

@@ -19,6 +19,7 @@ from tests.bench.events import EVENTS, PARTITIONS, Seen, form, host_lost
 from tests.bench.health import health
 from tests.bench.idle import idle
 from tests.bench.load import load
+from tests.bench.operating import commands, configuration, scale
 from tests.bench.result import Result
 from tests.harness.cluster import Cluster
 from tests.harness.network import Network
@@ -26,11 +27,12 @@ from tests.raft import measure as raft
 
 SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
-NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", "health", "load")
+AT_REST = {"health": health, "cli": commands, "config": configuration}
+NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, "load", "scale")
 
 
 def measure(options: argparse.Namespace) -> Iterator[Result]:
-    runs, wanted = options.runs, options.only or [name for name in NAMES if name != "load"]
+    runs, wanted = options.runs, options.only or [name for name in NAMES if name not in {"load", "scale"}]
     settings = {"synchronous_mode": options.mode}
     config = {"tls": None} if options.clear else {}
     make = partial(Cluster, settings=settings, config=config)
@@ -38,13 +40,13 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         yield from raft.measure(runs)
     if "form" in wanted:
         yield Result("form", "three nodes from nothing to two streaming standbys", "s", tuple(_formed(make, runs)))
-    if not {"idle", "health", "load", *EVENTS}.isdisjoint(wanted):
+    if not {"idle", "load", *AT_REST, *EVENTS}.isdisjoint(wanted):
         with make() as cluster:
             cluster.up()
             if "idle" in wanted:
                 yield from idle(cluster)
-            if "health" in wanted:
-                yield from health(cluster, runs)
+            for name in [name for name in AT_REST if name in wanted]:
+                yield from AT_REST[name](cluster, runs)
             for name in [name for name in EVENTS if name in wanted]:
                 event, rows = EVENTS[name]
                 yield from repeated(cluster, lambda event=event: event(cluster), runs, rows)  # type: ignore[misc]
@@ -55,6 +57,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         with Cluster(settings=settings | SHORTEST, config=config) as cluster:
             cluster.up()
             yield from repeated(cluster, lambda: host_lost(cluster), runs, HOST_LOST_FAST)
+    yield from scale(runs) if "scale" in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:
         yield from _partitions(cuts, runs, settings, config)
 

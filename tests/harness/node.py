@@ -172,6 +172,10 @@ class Node:
         """`POST /api/v1/WHAT`."""
         return self._ask("POST", f"/api/v1/{what}", body or {}, query)
 
+    def patch(self, what: str, body: Mapping[str, object]) -> Answer:
+        """`PATCH /api/v1/WHAT`."""
+        return self._ask("PATCH", f"/api/v1/{what}", body)
+
     def health(self, path: str) -> int:
         """The status code of a health route."""
         return self._ask("GET", path).status

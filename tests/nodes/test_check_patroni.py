@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.operating import configured, do
+
 PLUGIN = Path(sys.executable).with_name("check_patroni")
 OK, WARNING, CRITICAL = 0, 1, 2
 
@@ -69,8 +71,21 @@ def test_what_has_changed_is_seen(cluster):
     cluster.wait_until(
         lambda: check([primary], "cluster_node_count", "--healthy-warning", "3:")[0] == WARNING, 20, "it is missed"
     )
+    assert check([primary], "cluster_has_replica", "--warning", "2:")[0] == WARNING
+    assert check([lost], "node_is_alive")[0] != OK
     lost.start()
     cluster.wait_whole()
     assert primary.command("switchover", "--yes").returncode == 0
     new = cluster.wait_whole()
     assert check([new], "node_tl_has_changed", "--timeline", timeline)[0] == CRITICAL
+
+
+def test_a_restart_that_is_pending_or_scheduled_and_the_version_are_seen(cluster):
+    node = cluster.standbys()[0]
+    with configured(cluster, {"postgresql.parameters.max_connections": 150}):
+        cluster.wait_until(lambda: check([node], "node_is_pending_restart")[0] == CRITICAL, 5, "it is seen")
+    do(node, "restart", node.name, "--at", "+1h")
+    assert check([node], "cluster_has_scheduled_action")[0] == CRITICAL
+    do(node, "flush", "restart")
+    versions = [check([node], "node_patroni_version", "--patroni-version", v)[0] for v in ("4.1.4", "3.0.0")]
+    assert versions == [OK, CRITICAL]

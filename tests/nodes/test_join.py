@@ -3,34 +3,8 @@
 In the clear, and each refusal: tests/raft/test_registrar.py.
 """
 
-from dataclasses import replace
-
-import yaml
-
 from tests.harness.cluster import Cluster
-from tests.harness.node import Node
-from tests.harness.places import free_ports, give
-
-
-def newcomer(cluster, name):
-    """A node with nothing but a file that says where things go."""
-    like, (raft, http, postgres) = cluster["n1"], free_ports(3)
-    place = replace(like.place, raft_port=raft, http_port=http, postgres_port=postgres)
-    directory = cluster.directory / name
-    text = yaml.safe_dump(like.config)
-    for old, new in (
-        (str(like.directory), str(directory)),
-        (f":{like.place.raft_port}", f":{raft}"),
-        (f":{like.place.http_port}", f":{http}"),
-        (f":{like.place.postgres_port}", f":{postgres}"),
-    ):
-        text = text.replace(old, new)
-    members = {**like.config["members"], name: f"{place.host}:{raft}"}
-    tls = {what: str(directory / "tls" / f"{what}.pem") for what in ("ca", "cert", "key")}
-    node = Node(directory, place, yaml.safe_load(text) | {"name": name, "members": members, "tls": tls})
-    node.config_file.write_text(yaml.safe_dump(node.config))
-    give(node.config_file)
-    return node
+from tests.harness.newcomer import newcomer
 
 
 def test_a_node_joins_a_running_cluster_and_carries_on_for_it():

@@ -6,10 +6,12 @@ Each ends, done or failed with a reason, the cluster is whole again, and nothing
 import os
 import signal
 import time
+from itertools import product
 
 import pytest
 
 from tests.harness.ledger import Ledger, expect_same_everywhere
+from tests.harness.operating import do
 from tests.harness.processes import send
 
 END_LIMIT_S = 60
@@ -28,15 +30,15 @@ def lose_host(node):
     node.lose_host()
 
 
-def when(cluster, node, operation, phase):
-    """The operation, once it has come to this phase, or beyond."""
+def when(cluster, node, operation, reached):
+    """The operation, once the phases that it has been in are enough."""
     until_s = time.monotonic() + END_LIMIT_S
     while time.monotonic() < until_s:
         found = next((o for o in node.get("operations")["operations"] if o["id"] == operation), None)
-        if found is not None and phase in {mark["phase"] for mark in found["marks"]}:
+        if found is not None and reached([mark["phase"] for mark in found["marks"]]):
             return found
         time.sleep(0.005)
-    raise AssertionError(f"{operation} never was {phase}: {found}\n{cluster.evidence()}")
+    raise AssertionError(f"{operation} never came so far: {found}\n{cluster.evidence()}")
 
 
 def ended(cluster, node, operation):
@@ -49,6 +51,7 @@ def _phase(node, operation):
 
 
 PHASES = ("requested", "stopping", "electing", "promoting")
+KILLS = (kill_node, kill_postgres, lose_host)
 DEATHS = (("source", kill_node), ("source", lose_host), ("target", kill_postgres), ("target", lose_host))
 WHOLE = "APPLIANCE_TEST_WHOLE" in os.environ
 """`./dev test operations`: every death in every phase; else each once."""
@@ -56,7 +59,7 @@ WHOLE = "APPLIANCE_TEST_WHOLE" in os.environ
 
 @pytest.mark.parametrize(
     ("phase", "victim", "kill"),
-    [(phase, *death) for phase in PHASES for death in DEATHS]
+    list(product(PHASES, ("source", "target"), KILLS))
     if WHOLE
     else [(phase, *death) for phase, death in zip(PHASES, DEATHS, strict=True)],
 )
@@ -64,7 +67,7 @@ def test_a_switchover_ends_whoever_dies(cluster, phase, victim, kill):
     source, (target, witness) = cluster.primary(), cluster.standbys()
     with Ledger(cluster) as ledger:
         begun = witness.post("switchovers", {"to": target.name})
-        when(cluster, witness, begun.body["id"], phase)
+        when(cluster, witness, begun.body["id"], lambda phases: phase in phases)
         dead = {"source": source, "target": target}[victim]
         kill(dead)
         operation = ended(cluster, witness, begun.body["id"])
@@ -77,35 +80,63 @@ def test_a_switchover_ends_whoever_dies(cluster, phase, victim, kill):
     expect_same_everywhere(cluster)
 
 
-@pytest.mark.parametrize("kill", [kill_node, kill_postgres, lose_host] if WHOLE else [lose_host])
-def test_a_rolling_restart_ends_whoever_dies(cluster, kill):
-    """Whose turn it is dies in it."""
-    primary, standbys = cluster.primary(), cluster.standbys()
+WORKS = {
+    "rolling restart": ("restarts", lambda _: {"rolling": True}, 7),
+    "restart in place": ("restarts", lambda _: {"role": "primary"}, 3),
+    "reload": ("reloads", lambda standby: {"members": [standby]}, 2),
+    "reinit": ("reinits", lambda standby: {"member": standby}, 3),
+    "failover": ("failovers", lambda standby: {"to": standby}, 4),
+}
+"""Route, body, and how many steps of it are written to the log before its end."""
+
+
+@pytest.mark.parametrize(
+    ("work", "steps", "kill"),
+    [(work, steps + 1, kill) for work in WORKS for steps in range(WORKS[work][2]) for kill in KILLS]
+    if WHOLE
+    else [("rolling restart", 2, lose_host), ("reinit", 2, kill_node), ("restart in place", 2, kill_node)],
+)
+def test_other_operations_end_though_the_member_dies_that_they_are_at(cluster, work, steps, kill):
+    """It leads Raft as well, where that is known beforehand: then somebody else has to go on with it."""
+    (route, body, _), primary, (standby, other) = WORKS[work], cluster.primary(), cluster.standbys()
+    cluster.lead(primary if work == "restart in place" else standby)
     with Ledger(cluster) as ledger:
-        begun = primary.post("restarts", {"rolling": True})
-        found = when(cluster, standbys[1], begun.body["id"], "running")
-        turn = next(step["member"] for step in found["steps"] if step["replaces"] and not step["done"])
-        dead = cluster[turn]
+        begun = other.post(route, body(standby.name))
+        assert begun.status in {200, 202}, begun.body
+        found = when(cluster, other, begun.body["id"], lambda phases: len(phases) >= steps or "done" in phases)
+        turns = [step["member"] for step in found["steps"] if step["replaces"]] or [
+            s["member"] for s in found["steps"][:1]
+        ]
+        dead = cluster[turns[-1] if turns else found["target"]]
         kill(dead)
         time.sleep(1.0)
         if not dead.running:
             dead.start()
-        operation = ended(cluster, standbys[1], begun.body["id"])
-        assert operation["phase"] == "done" or operation["message"]
-        new = cluster.wait_whole()
-        ledger.audit(new).expect_no_loss()
+        operation = ended(cluster, other, begun.body["id"])
+        assert operation["phase"] == "done" or (work in {"failover", "rolling restart"} and operation["message"]), (
+            operation
+        )
+        ledger.audit(cluster.wait_whole()).expect_no_loss()
     expect_same_everywhere(cluster)
 
 
-@pytest.mark.parametrize("kill", [kill_node, lose_host] if WHOLE else [kill_node])
-def test_a_new_copy_ends_whoever_dies(cluster, kill):
-    primary, (copied, other) = cluster.primary(), cluster.standbys()
+@pytest.mark.parametrize(
+    ("order", "kill"), list(product(("pause", "maintenance"), KILLS)) if WHOLE else [("maintenance", lose_host)]
+)
+def test_an_order_holds_and_is_taken_back_though_the_primary_dies(cluster, order, kill):
+    primary, other = cluster.primary(), cluster.standbys()[0]
     with Ledger(cluster) as ledger:
-        begun = primary.post("reinits", {"member": copied.name})
-        when(cluster, other, begun.body["id"], "running")
-        kill(copied)
-        copied.start()
-        assert ended(cluster, other, begun.body["id"])["phase"] == "done"
-        new = cluster.wait_whole()
-        ledger.audit(new).expect_no_loss()
+        words = ("pause",) if order == "pause" else ("maintenance", "on", primary.name, "--no-wait")
+        assert other.command(*words, "--yes").returncode in {0, 5}
+        kill(primary)
+        if not primary.running:
+            primary.start()
+        cluster.wait_until(lambda: primary.view()["quorum"], END_LIMIT_S, "its node is back")
+        if order == "pause":
+            assert primary.view()["pause"] is not None
+            do(other, "resume")
+        else:
+            cluster.wait_until(lambda: cluster.primary() is not primary, END_LIMIT_S, "another one is primary")
+            do(other, "maintenance", "off", primary.name)
+        ledger.audit(cluster.wait_whole()).expect_no_loss()
     expect_same_everywhere(cluster)
