@@ -152,7 +152,8 @@ def cluster_document(published: Published, now_s: float) -> Document:
     """What `/cluster` shows: every member with PostgreSQL, by name."""
     present = Present.at(published, now_s)
     members = sorted(published.state.members.values(), key=lambda member: member.name)
-    shown = [_member(present, member) for member in members if member.role is not NodeRole.WITNESS]
+    gone = published.seen.away  # Patroni forgets a silent member, and monitoring counts the list
+    shown = [_member(present, m) for m in members if m.role is not NodeRole.WITNESS and m.name not in gone]
     paused = {"pause": True} if published.state.pause is not None else {}
     return {"members": shown, "scope": published.cluster, **paused, **_scheduled_switchover(published.state)}
 
@@ -195,8 +196,7 @@ def _member(present: Present, member: Member) -> Document:
     address = split_address(member.postgres)
     if address is not None:
         document["host"], document["port"] = address
-    if heard is not None and heard.report.timeline:
-        document["timeline"] = heard.report.timeline
+    document["timeline"] = seen.report.timeline if seen is not None else 0  # without one check_patroni gives up
     if heard is not None and heard.report.pending:
         document["pending_restart"] = True
         document["pending_restart_reason"] = to_json(heard.report.pending)

@@ -104,7 +104,7 @@ class SlotView:
 
 
 @dataclass(frozen=True, slots=True)
-class RaftView:
+class RaftSummary:
     role: str
     leader: str | None
     term: int
@@ -144,7 +144,7 @@ class ClusterView:
     members: tuple[MemberView, ...]
     slots: tuple[SlotView, ...]
     """without those on standbys that only stand by for the primary's"""
-    raft: RaftView
+    raft: RaftSummary
     config_version: int
     operation: Operation | None
     """the one under way"""
@@ -214,9 +214,9 @@ def _sync(present: Present) -> SyncView:
     return SyncView(present.policy.synchronous_mode, wanted.k, members, settled, wanted.failsafe)
 
 
-def _raft(published: Published) -> RaftView:
+def _raft(published: Published) -> RaftSummary:
     seen = published.raft
-    return RaftView(
+    return RaftSummary(
         role=seen.role,
         leader=seen.leader,
         term=seen.term,

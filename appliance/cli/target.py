@@ -2,10 +2,12 @@
 
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from appliance.cli.exits import Code, CommandError
+from appliance.node.places import DEFAULT_STATE_DIR, SOCKET
 
 SYSTEM_CONFIG = Path("/etc/appliance/node.yml")
 
@@ -107,6 +109,17 @@ def _is_directory(path: Path) -> bool:
 
 
 def _endpoint(path: Path) -> Endpoint:
+    """A node that runs is found without a check of its whole file, which takes a third of `status`, and fails just
+    when somebody needs to be told of a mistake in it."""
+    import yaml
+
+    with suppress(OSError, ValueError, yaml.YAMLError, AttributeError, TypeError):
+        said = yaml.safe_load(path.read_bytes())
+        socket = Path(
+            (said.get("http") or {}).get("socket") or Path(said.get("state_dir") or DEFAULT_STATE_DIR) / SOCKET
+        )
+        if "cluster" in said and socket.is_socket():
+            return Endpoint("", socket, ca=str((said.get("tls") or {}).get("ca", "")))
     from appliance.cli.node_file import load
 
     config = load(path)

@@ -21,6 +21,10 @@ class OperationKind(StrEnum):
         return self in {OperationKind.SWITCHOVER, OperationKind.FAILOVER}
 
 
+NOTHING = "nothing"
+"""What a step replaces where PostgreSQL is stopped, or the data directory is gone or damaged."""
+
+
 class Phase(StrEnum):
     """Phases of an operation, in order; the last three are ends."""
 

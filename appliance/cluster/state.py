@@ -152,15 +152,11 @@ class ClusterState:
         return tuple(o for o in self.operations if not o.phase.ended and o.phase is not Phase.SCHEDULED)
 
     @property
-    def worked_on(self) -> frozenset[str]:
-        """Whose turn it is, or comes next, in a restart or a rebuild."""
-        works = (o.next_step for o in self.under_way if o.kind in {OperationKind.RESTART, OperationKind.REINIT})
-        return frozenset(step.member for step in works if step is not None)
-
-    @property
     def about_to_stop(self) -> frozenset[str]:
         """Whose PostgreSQL somebody is to end next, or has ended and not yet brought back."""
-        return self.worked_on | {member.name for member in self.members.values() if member.maintenance is not None}
+        works = (o.next_step for o in self.under_way if o.kind in {OperationKind.RESTART, OperationKind.REINIT})
+        resting = (member.name for member in self.members.values() if member.maintenance is not None)
+        return frozenset((*(step.member for step in works if step is not None), *resting))
 
     def turn(self, member: str, kind: OperationKind) -> tuple[Operation, Step] | None:
         """The operation of this kind in which it is this member's turn; there is at most one."""

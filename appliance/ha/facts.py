@@ -3,7 +3,7 @@
 from appliance.cluster import synchronous
 from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
-from appliance.cluster.records import OperationKind
+from appliance.cluster.records import NOTHING, OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent, parted_at
 from appliance.cluster.values import Appointment, LeaseStatus, Member
@@ -58,6 +58,12 @@ def restarts_in_place(state: ClusterState, seen: Observation) -> bool:
     """A person has this primary restarted: it has stopped cleanly, and nothing kept it from starting again so far."""
     found = state.turn(seen.me.name, OperationKind.RESTART)
     return found is not None and not found[1].by_switchover and seen.directory.shut_down and seen.failed_start is None
+
+
+def started_on_request(state: ClusterState, seen: Observation) -> bool:
+    """R17: it was down in a pause, however long, and a person has it started; that operation has its own limit."""
+    found = state.turn(seen.me.name, OperationKind.RESTART)
+    return found is not None and found[1].replaces == NOTHING and state.pause is not None
 
 
 def wait_after_failed_checkpoint(seen: Observation) -> bool:

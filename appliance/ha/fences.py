@@ -21,6 +21,7 @@ from appliance.ha.facts import (
     may_resume,
     needs_lease,
     restarts_in_place,
+    started_on_request,
     wait_after_failed_checkpoint,
     was_given,
 )
@@ -107,7 +108,7 @@ def crashed(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
         return None
     if not state.synchronous or state.sync_now.wanted.k == 0 or state.running_operation() is not None:
         return None
-    if restarts_in_place(state, seen):
+    if restarts_in_place(state, seen) or started_on_request(state, seen):
         return None
     reason = f"PostgreSQL ended on {held.node}"
     return let_go(held, reason) if postmaster is None else Decision(f"{reason}: {_HANGS}", (NoteFenced(held.epoch),))
@@ -174,7 +175,8 @@ def give_up(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     problem = cannot_be_primary(state, seen) if seen.postmaster is None else None
     if held.opened and seen.instance is not None and seen.instance.in_recovery:
         return let_go(held, f"{held.node} opened in epoch {held.epoch} and runs as a standby now")
-    if problem is None and (seen.instance is not None or seen.answer_age_s <= policy.primary_start_timeout_s):
+    in_time = seen.answer_age_s <= policy.primary_start_timeout_s or started_on_request(state, seen)
+    if problem is None and (seen.instance is not None or in_time):
         return None
     reason = problem or f"PostgreSQL has not answered for {seen.answer_age_s:.0f} s"
     if seen.postmaster is not None:

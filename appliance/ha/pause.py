@@ -5,6 +5,7 @@ What people ask for is done all the same, and so is what keeps a second primary 
 
 from appliance.cluster.commands import SetGuarded
 from appliance.cluster.config import Policy
+from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.ha.actions import (
     Arm,
@@ -76,7 +77,8 @@ def held_back(state: ClusterState, seen: Observation, decision: Decision) -> Dec
 
 def _asked_for(state: ClusterState, seen: Observation) -> bool:
     """An operation is under way that this node has a part in, or has left it to come back as a standby."""
-    if state.running_operation() is not None or seen.me.name in state.worked_on:
+    turns = (state.turn(seen.me.name, kind) for kind in (OperationKind.RESTART, OperationKind.REINIT))
+    if state.running_operation() is not None or any(turns):
         return True
     was_primary = seen.directory.was_primary and appointed(state, seen) is None
     return seen.postmaster is None and was_primary

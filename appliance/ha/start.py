@@ -32,6 +32,7 @@ from appliance.ha.facts import (
     needs_rebuild,
     promoted_by_hand,
     same_cluster,
+    started_on_request,
     strange,
     wal_standing,
 )
@@ -162,7 +163,9 @@ def await_lease(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     held = may_resume(state, seen)
     if held is None or seen.postmaster is not None or seen.directory.standby_signal:
         return None
-    if holds_lease(state, seen, policy) or seen.answer_age_s > 2 * policy.ttl_s:
+    if holds_lease(state, seen, policy) or (
+        seen.answer_age_s > 2 * policy.ttl_s and not started_on_request(state, seen)
+    ):
         return None
     return Decision(f"waits for the lease of epoch {held.epoch}")
 

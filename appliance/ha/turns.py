@@ -6,7 +6,7 @@ done twice, whoever is killed in between.
 
 from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginStep, EndStep, StartOperation
 from appliance.cluster.config import Policy
-from appliance.cluster.records import Operation, OperationKind, Phase, Step
+from appliance.cluster.records import NOTHING, Operation, OperationKind, Phase, Step
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
 from appliance.ha.actions import Checkpoint, Decision, NoteNeedsClone, Reload
@@ -28,8 +28,6 @@ MISSED_S = 60.0
 """An operation that is later than this does not begin any more."""
 PATIENCE_S = 10.0
 """For whose turn comes: a new raft leader has heard nobody yet, and one look without an answer is no end."""
-NOTHING = "nothing"
-"""What a turn replaces where PostgreSQL is stopped, or the data directory is gone or damaged."""
 
 
 def restart(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -120,14 +118,15 @@ _DONE = {OperationKind.RESTART: "restarted", OperationKind.RELOAD: "reloaded", O
 
 def _pass_on(now: Situation, operation: Operation, member: str) -> Plan | None:
     """To one after the other: commits wait for whoever had the turn before as they did, before the next one goes."""
-    if not now.state.settled or now.state.election is not None:
-        return None
     seen = fresh(now, member)
+    nothing = seen is not None and _has_nothing(now, operation, seen.report)
+    if not (now.state.settled or nothing) or now.state.election is not None:
+        return None
     if seen is None:
         return _give_up(now, operation, PATIENCE_S, f"{member} is silent: is its node process running?")
-    if operation.kind is not OperationKind.RELOAD and _could_be_spared(now, member):
+    if operation.kind is not OperationKind.RELOAD and not nothing and _could_be_spared(now, member):
         return None
-    has = NOTHING if _has_nothing(now, operation, seen.report) else _has(operation, seen.report)
+    has = NOTHING if nothing else _has(operation, seen.report)
     if not has:
         return _give_up(
             now, operation, PATIENCE_S, f"{member}: PostgreSQL is {seen.report.status}, {seen.report.doing}"

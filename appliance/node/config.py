@@ -38,12 +38,12 @@ from appliance.node.config_values import (
     join_address,
     split_address,
 )
+from appliance.node.places import DEFAULT_STATE_DIR, SOCKET
 from appliance.postgres.unix_socket import PATH_LIMIT_BYTES
 
-DEFAULT_STATE_DIR = Path("/var/lib/appliance")
 _PATHS: Mapping[str, Mapping[str, str]] = {
     "raft": {"dir": "raft"},
-    "http": {"socket": "run/api.sock", "token_file": "api.token"},
+    "http": {"socket": SOCKET, "token_file": "api.token"},
     "postgresql": {"data_dir": "data", "socket_dir": "run"},
 }
 """below state_dir unless the file says otherwise"""

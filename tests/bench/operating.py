@@ -35,7 +35,7 @@ def _changed_s(cluster: Cluster, value: str) -> float:
     node = cluster.standbys()[0]
     time.sleep(1.0)
     began_s = time.perf_counter()
-    answer = node.patch("config", {"postgresql": {"parameters": {"work_mem": value}}})
+    answer = node.configure({"postgresql": {"parameters": {"work_mem": value}}})
     assert answer.status == 200, answer.body
     cluster.wait_until(lambda: all(n.order("SHOW work_mem") == [(value,)] for n in cluster), 10, "all show it")
     return time.perf_counter() - began_s
@@ -67,7 +67,7 @@ def _add_learner(cluster: Cluster, name: str) -> None:
     assert invited.returncode == 0, invited
     node = cluster.nodes[name] = newcomer(cluster, name, role="learner")
     joined = node.command("join", "--token", invited.stdout.split()[3])
-    assert joined.returncode == 0, joined
+    assert joined.returncode == 0, joined.stderr
     node.start()
     cluster.wait_until(lambda: node.health("/replica") == 200, 120, f"{name} has its copy")
 

@@ -22,7 +22,7 @@ def newcomer(cluster: Cluster, name: str, **more: object) -> Node:
         (f":{like.place.postgres_port}", f":{postgres}"),
     ):
         text = text.replace(old, new)
-    members = {**like.config["members"], name: f"{place.host}:{raft}"}
+    members = {**{n.name: n.config["members"][n.name] for n in cluster}, name: f"{place.host}:{raft}"}
     tls = {what: str(directory / "tls" / f"{what}.pem") for what in ("ca", "cert", "key")}
     node = Node(directory, place, yaml.safe_load(text) | {"name": name, "members": members, "tls": tls} | more)
     node.config_file.write_text(yaml.safe_dump(node.config))

@@ -172,9 +172,9 @@ class Node:
         """`POST /api/v1/WHAT`."""
         return self._ask("POST", f"/api/v1/{what}", body or {}, query)
 
-    def patch(self, what: str, body: Mapping[str, object]) -> Answer:
-        """`PATCH /api/v1/WHAT`."""
-        return self._ask("PATCH", f"/api/v1/{what}", body)
+    def configure(self, patch: Mapping[str, object]) -> Answer:
+        """`PATCH /config`, whatever version is current."""
+        return self._ask("PATCH", "/config", patch)
 
     def health(self, path: str) -> int:
         """The status code of a health route."""

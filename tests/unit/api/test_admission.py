@@ -82,7 +82,7 @@ def pause(url, ca, own=None):
 def test_a_certificate_of_the_cluster_is_a_right_unless_its_member_was_removed(node, tmp_path):
     issued = Certificates(tmp_path)
     tls = issued.member("pg1")
-    node.value = replace(node.value, state=state(removed=("pg9",)))
+    node.value = replace(node.value, state=state(removed=frozenset({"pg9"})))
     with serving(node, encryption=Encryption(tls.cert, tls.key, tls.ca)) as url:
         assert [pause(url, tls.ca, own) for own in (None, issued.member("pg9"), issued.member("ann"))] == [
             401,

@@ -148,9 +148,14 @@ def test_a_member_that_is_silent_for_a_lease_is_unknown():
     members = {m["name"]: m for m in cluster_document(late, TAKEN_S)["members"]}
     for name in ("pg2", "pg3"):
         assert members[name]["state"] == "unknown"
-        assert "timeline" not in members[name]
+        assert members[name]["timeline"] == {"pg2": 2, "pg3": 0}[name]
         for key in ("receive_lsn", "receive_lag", "replay_lsn", "replay_lag", "lsn", "lag"):
             assert members[name][key] == "unknown"
+
+
+def test_a_member_that_is_silent_for_long_is_not_counted():
+    away = seen(published(), away={"pg3": 61.0})
+    assert [member["name"] for member in cluster_document(away, TAKEN_S)["members"]] == ["pg1", "pg2"]
 
 
 def test_lag_is_never_negative():

@@ -439,7 +439,7 @@ def test_the_schema_is_complete(http):
         assert list(refused) == ["application/problem+json"]
         assert schema["paths"][path]["post"]["security"]
     assert "verdict" in schema["components"]["schemas"]["ClusterView"]["properties"]
-    is_problem(http.get("/api/docs"), 404, "path.unknown")
+    is_problem(http.get("/api/docs/other.js"), 404, "path.unknown")
 
 
 def test_a_body_of_thousands_of_keys_costs_one_sentence(trusted, node):

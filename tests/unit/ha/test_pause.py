@@ -88,7 +88,7 @@ def test_r17_nobody_is_suspected_or_deposed_who_has_no_deadline():
     assert plan(situation(synchronous(appointment=held), streaming("pg2", "pg3"), WAITING, **silent)).commands == ()
 
 
-def test_a_primary_whose_host_is_worked_on_hands_over_once():
+def test_a_primary_whose_host_is_worked_on_tries_three_times_to_hand_over():
     resting = with_members(state(), replace(state().members["pg1"], maintenance=REST))
     (command,) = plan(situation(resting)).commands
     assert isinstance(command, StartOperation)
@@ -97,5 +97,9 @@ def test_a_primary_whose_host_is_worked_on_hands_over_once():
         "anna",
         "maintenance of pg1: SAN move",
     )
-    tried = replace(operation(Phase.FAILED), id=command.id)
-    assert plan(situation(replace(resting, operations=(tried,)))).commands == ()
+    cancelled = replace(operation(Phase.CANCELLED), id=command.id)
+    assert plan(situation(replace(resting, operations=(cancelled,)))).commands == ()
+    for _ in range(3):
+        (command,) = plan(situation(resting)).commands
+        resting = replace(resting, operations=(*resting.operations, replace(operation(Phase.FAILED), id=command.id)))
+    assert plan(situation(resting)).commands == ()
