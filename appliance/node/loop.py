@@ -47,7 +47,8 @@ SOON_LOOK_S = 0.01
 SOON_S = 0.1
 """So long after something was done looks are that dense: a reload, a vote or a promotion shows within some of them, and
 a switchover is a dozen such steps while nobody can write."""
-AT_REST = {"at_rest"}
+AT_REST = {"at_rest", "advance_slots"}
+"""Slots move on with every segment of WAL, and nobody waits for that."""
 
 
 class Policies:
@@ -164,7 +165,7 @@ class ControlLoop:
         decision = decide(view.state, seen, policy)
         self._say(decision)
         self._executor.lease, self._executor.index = self._keeper.lease, view.index
-        if self._executor.run(decision, view.state, seen, policy):
+        if self._executor.run(decision, view.state, seen, policy) and decision.rule not in AT_REST:
             self._done_s = boottime_s()
         self._local.keep_reserves(seen.storage)
         self._failsafe.tell(view.state, seen, policy)
@@ -276,6 +277,8 @@ class ControlLoop:
 
     def _say(self, decision: Decision) -> None:
         """Log a decision when its rule changes, not at every look."""
+        if {decision.rule, self._said[0]} <= AT_REST:
+            return
         said = (decision.rule, decision.because if decision.actions else "")
         if said != self._said and (decision.rule != self._said[0] or decision.actions):
             self._events.emit("decision.changed", rule=decision.rule, because=decision.because)

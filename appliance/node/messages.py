@@ -5,7 +5,8 @@ JSON through the one codec; a message that does not fit is a `MessageError`, nev
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields, replace
+from functools import lru_cache
 from typing import Any
 
 from appliance.api.published import LogLine, OperatorAnswer, OperatorRequest
@@ -207,7 +208,35 @@ KINDS: Mapping[str, type] = {
 
 
 def encode(message: object) -> bytes:
-    return json.dumps({"type": type(message).__name__, "body": to_json(message)}, separators=(",", ":")).encode()
+    body = _answer_text(message) if isinstance(message, ReportAnswer) else _text(message)
+    return _joined({"type": _text(type(message).__name__), "body": body}).encode()
+
+
+def _answer_text(answer: ReportAnswer) -> str:
+    """Every member is told every report: made anew for each, they would be most of what a raft leader does."""
+    reports = {
+        name: _joined({"report": _report_text(seen.report), "age_s": repr(seen.age_s), "clock": _text(seen.clock)})
+        for name, seen in answer.reports.items()
+    }
+    rest = {name: _text(value) for name, value in to_json(replace(answer, reports={})).items()}
+    return _joined(rest | {"reports": _joined(reports)})
+
+
+@lru_cache(maxsize=128)
+def _report_text(report: Report) -> str:
+    """Without what the reader takes for granted."""
+    return _text({f.name: value for f in fields(report) if (value := getattr(report, f.name)) != f.default})
+
+
+_JSON = json.JSONEncoder(separators=(",", ":"))
+
+
+def _text(value: object) -> str:
+    return _JSON.encode(to_json(value))
+
+
+def _joined(texts: Mapping[str, str]) -> str:
+    return "{" + ",".join(f"{_JSON.encode(name)}:{text}" for name, text in texts.items()) + "}"
 
 
 def decode(raw: bytes) -> Any:

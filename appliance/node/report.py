@@ -1,7 +1,8 @@
 """What this node tells the raft leader and its API, made of one observation. Pure."""
 
-from dataclasses import replace
+from dataclasses import fields, replace
 from datetime import UTC, datetime
+from operator import attrgetter
 
 from appliance import __version__
 from appliance.api.published import WalSenderSeen
@@ -24,6 +25,19 @@ from appliance.postgres.instance import InstanceSeen as Answer
 REFUSED_S = 30.0
 """For so long it is not asked again, or a program that always refuses would be asked ten times a second."""
 _JOB_STATUS = {"initialise": "initializing new cluster", "clone": "creating replica"}
+_MOVING = {
+    "lsn",
+    "received_lsn",
+    "replayed_lsn",
+    "doing",
+    "progress",
+    "copying",
+    "storage",
+    "slot_wal",
+    "slots",
+    "silent_s",
+}
+_STILL = attrgetter(*(field.name for field in fields(Report) if field.name not in {*_MOVING, "senders"}))
 
 
 def status(seen: Observation) -> str:
@@ -101,13 +115,11 @@ def make_report(
 
 def alike(one: Report, other: Report) -> bool:
     """But for what changes all the time: any other difference is worth a plan, or a look, at once."""
-    return one == other or _lasting(one) == _lasting(other)
+    return _lasting(one) == _lasting(other)
 
 
-def _lasting(report: Report) -> Report:
-    senders = tuple(replace(sender, flushed_lsn=0) for sender in report.senders)
-    moving = replace(report, lsn=0, received_lsn=0, replayed_lsn=0, doing="", progress="", senders=senders)
-    return replace(moving, storage=None, slot_wal={}, slots=(), copying=None, silent_s=0.0)
+def _lasting(report: Report) -> object:
+    return _STILL(report), [(sender.member, sender.streaming, sender.pid) for sender in report.senders]
 
 
 def walsenders(answer: Answer | None) -> tuple[WalSenderSeen, ...]:

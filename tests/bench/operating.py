@@ -42,13 +42,21 @@ def _changed_s(cluster: Cluster, value: str) -> float:
 
 
 def scale(runs: int) -> Iterator[Result]:
-    """All of them real, and on this one machine: a round's time is mostly that of waiting for a core."""
+    """All of them real, and on this one machine: a round's time is mostly that of waiting for a core.
+
+    With timings as patient as Patroni's: at the defaults two cores carry about 15 members.
+    """
     parameters = {"max_replication_slots": 2 * MEMBERS + SLOTS, "max_wal_senders": 64, "shared_buffers": "16MB"}
     settings = {
+        "ttl": "30s",
+        "failure_timeout": "10s",
         "slots": {f"feed_{number}": {"type": "physical"} for number in range(SLOTS)},
         "postgresql": {"parameters": parameters},
     }
-    with Cluster(VOTERS, settings=settings).up() as cluster:
+    with Cluster(VOTERS, settings=settings) as cluster:
+        for node in cluster:
+            node.config["raft"]["election_timeout"] = ["2s", "4s"]
+        cluster.up()
         cluster.entrust(cluster["n1"])
         for number in range(VOTERS + 1, MEMBERS + 1):
             _add_learner(cluster, f"n{number}")

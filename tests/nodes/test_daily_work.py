@@ -2,10 +2,12 @@
 
 import json
 import signal
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 
 import httpx2
+import psycopg
 import yaml
 
 from tests.harness.operating import configured, do, shown, tagged
@@ -134,6 +136,22 @@ def test_the_higher_sync_priority_is_waited_for_and_zero_never(cluster):
         waits_for(cluster, first)
         assert first.command("members", "tag", first.name, "nosync=true", "--yes").returncode == 4
     cluster.wait_whole()
+
+
+def test_in_strict_mode_a_commit_waits_until_a_standby_is_back(cluster):
+    primary, standbys = cluster.primary(), cluster.standbys()
+    with (
+        configured(cluster, {"synchronous_mode_strict": True}),
+        psycopg.connect(cluster.dsn([primary]), autocommit=True) as session,
+        ThreadPoolExecutor() as pool,
+    ):
+        with paused(cluster):  # or their nodes would start them at once
+            for node in standbys:
+                crash(cluster, node)
+            commit = pool.submit(session.execute, "CREATE TABLE strictly AS SELECT 1")
+            assert not wait([commit], timeout=4).done
+        commit.result(20)
+    assert cluster.wait_whole() is primary
 
 
 def waits_for(cluster, node):

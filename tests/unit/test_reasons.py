@@ -31,3 +31,9 @@ def test_every_code_is_explained():
     explained = set(re.findall(r"`([a-z]+\.[a-z_]+)`", (ROOT / "docs" / "reasons.md").read_text()))
     assert len(found) > 100
     assert found - explained == set()
+
+
+def test_every_test_that_stands_for_a_scenario_of_patroni_is_there():
+    cited = re.findall(r"`(\S+\.py)::(\w+)`", (ROOT / "docs" / "patroni.md").read_text())
+    assert len(cited) > 30
+    assert [name for file, name in cited if f"def {name}" not in (ROOT / "tests" / file).read_text()] == []
