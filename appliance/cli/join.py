@@ -16,11 +16,12 @@ from appliance.cli.output import Format, Table, emit, say
 from appliance.cli.target import SYSTEM_CONFIG
 from appliance.node import joining
 from appliance.node.certificates import write_readable
-from appliance.node.config import DEFAULT_STATE_DIR, NodeConfig
+from appliance.node.config import NodeConfig
 from appliance.node.config_sections import TlsSection
 from appliance.node.invitation import Invitation, InvitationError, decode
 from appliance.node.joining import JoinProblem
 from appliance.node.messages import Joined
+from appliance.node.places import DEFAULT_STATE_DIR
 
 FROM_INPUT = "-"
 """Instead of a token: it is the first line of standard input, and no list of processes shows it."""

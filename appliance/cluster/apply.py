@@ -237,8 +237,9 @@ def _finish_bootstrap(state: ClusterState, command: FinishBootstrap) -> ClusterS
         return f"bootstrap.done: cluster {state.name!r} has system identifier {state.system_identifier}"
     if state.bootstrap is None or state.bootstrap.node != command.node:
         return f"bootstrap.not_yours: {command.node} is not initialising the cluster"
-    if not command.system_identifier or not command.incarnation or command.position.timeline != 1:
-        return "bootstrap.incomplete: a new cluster has a system identifier, an incarnation, and starts on timeline 1"
+    timeline = command.position.timeline  # 1, unless it was restored from a backup
+    if not command.system_identifier or not command.incarnation or timeline < 1:
+        return "bootstrap.incomplete: a new cluster has a system identifier, an incarnation, and a timeline"
     policy = read_policy(state.config.document)
     member = replace(state.members[command.node], incarnation=command.incarnation, rebuilding=False)
     return replace(
@@ -251,7 +252,7 @@ def _finish_bootstrap(state: ClusterState, command: FinishBootstrap) -> ClusterS
             epoch=1,
             node=command.node,
             incarnation=command.incarnation,
-            timeline=1,
+            timeline=timeline,
             start=command.position,
             opened=True,
             holders=frozenset({command.node}),
@@ -261,7 +262,7 @@ def _finish_bootstrap(state: ClusterState, command: FinishBootstrap) -> ClusterS
         ),
         lease=LeaseStatus.HELD,
         sync=(SyncVersion(1, 1, synchronous.first(policy)),),
-        timelines=(Timeline(number=1, epoch=1, node=command.node, parent=0, switch_lsn=0),),
+        timelines=(Timeline(number=timeline, epoch=1, node=command.node, parent=0, switch_lsn=0),),
         last_known=command.position,
         last_known_at=command.at,
         history=(
@@ -269,7 +270,7 @@ def _finish_bootstrap(state: ClusterState, command: FinishBootstrap) -> ClusterS
                 at=command.at,
                 change=Change.BOOTSTRAP,
                 epoch=1,
-                timeline=1,
+                timeline=timeline,
                 lsn=0,
                 previous="",
                 primary=command.node,

@@ -23,6 +23,8 @@ def issue(state: ClusterState, command: IssueToken) -> ClusterState | str:
         return f"token.lifetime: a token is valid for {LONGEST_S // 86400} days at most"
     if any(other.id == token.id for other in kept):
         return f"token.exists: there is a token {token.id}"
+    if len(kept) >= TOKENS_LIMIT:  # who has become a member has had its answer
+        kept = tuple(other for other in kept if not (other.used_by and other.member in state.members))
     if len(kept) >= TOKENS_LIMIT:
         return f"token.too_many: {TOKENS_LIMIT} tokens are valid; use them, or wait until they expire"
     return replace(state, tokens=(*kept, token))

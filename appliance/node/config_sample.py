@@ -66,6 +66,7 @@ members:                           # all members with their raft addresses, the 
 #   application:                   # a role and its database; the password is generated, see `appliance dsn`
 #     user: app
 #     database: app
+#   restore:                       # a command line; gets a directory and fills it from a backup, instead of initdb
 #   post_bootstrap:                # a command line; gets a connection string, and ends the bootstrap if it fails
 
 # tags:

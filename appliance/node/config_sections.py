@@ -111,6 +111,7 @@ class ApplicationSection(Section):
 class BootstrapSection(Section):
     config: Mapping[str, object] = Field({}, description="settings of the configuration document")
     application: ApplicationSection | None = Field(None, description="user and database")
+    restore: Program | None = Field(None, description="a command line that begins with an absolute path")
     post_bootstrap: Program | None = Field(None, description="a command line that begins with an absolute path")
 
     @field_validator("config", mode="before")

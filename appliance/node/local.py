@@ -340,6 +340,7 @@ class LocalPostgres:
                 settings=replace(self.settings(state, policy, ""), refuses_writes=False),
                 incarnation=new_incarnation(state.recovery.number),
                 post_bootstrap=self._config.bootstrap.post_bootstrap or (),
+                restore=self._config.bootstrap.restore or (),
             )
         )
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from appliance.cluster.timelines import descent
 from appliance.cluster.values import Timeline
 from appliance.postgres.files import write_if_changed
-from appliance.postgres.history import TimelineSwitch, tell_history, without_empty
+from appliance.postgres.history import TimelineSwitch, read_history, tell_history, without_empty
 
 FILTER = "appliance_history.sh"
 _FILTERED = re.compile(rf"sh {re.escape(FILTER)} %f (\d+) \|\| exit 1; ")
@@ -30,10 +30,13 @@ def restored_timeline(restore_command: str) -> int | None:
 
 def prepare(data_dir: Path, timelines: tuple[Timeline, ...], timeline: int, segment_bytes: int) -> None:
     """Before PostgreSQL is told to restore that timeline."""
-    steps = reversed(descent(timelines, timeline, 1))
+    first, wal_dir = timelines[0].number, data_dir / "pg_wal"
+    steps = descent(timelines, timeline, first)[::-1]
     history = without_empty(tuple(TimelineSwitch(s.parent, s.switch_lsn) for s in steps if s.switch_lsn is not None))
     write_if_changed(data_dir / FILTER, _filter(timeline, history, segment_bytes))
-    tell_history(data_dir / "pg_wal", timeline, history)
+    # What came before a bootstrap from a backup only the files know; pg_rewind compares histories from their beginning.
+    known = next(filter(None, (read_history(wal_dir, n) for n in (first, *(s.number for s in steps)))), ())
+    tell_history(wal_dir, timeline, (*(switch for switch in known if switch.timeline < first), *history))
 
 
 def _filter(timeline: int, history: tuple[TimelineSwitch, ...], segment_bytes: int) -> str:

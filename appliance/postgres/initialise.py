@@ -8,11 +8,13 @@ from appliance.postgres.commands import run
 from appliance.postgres.conninfo import keywords
 from appliance.postgres.control import read_control
 from appliance.postgres.copies import begin_copy, discard_attempt, install_copy, own_name
+from appliance.postgres.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.drift import keep_originals
 from appliance.postgres.errors import PostgresError
 from appliance.postgres.incarnation import write_incarnation
 from appliance.postgres.programs import run_program
 from appliance.postgres.progress import Progress
+from appliance.postgres.restore import restore
 from appliance.postgres.roles import make_roles
 from appliance.postgres.scram import verifier
 from appliance.postgres.settings import SUPERUSER
@@ -30,6 +32,7 @@ _SINGLE_USER = (
     "log_min_error_statement=panic",  # a failed statement would show its verifier
     "log_checkpoints=off",
     "logging_collector=off",
+    "synchronous_standby_names=",
 )
 
 
@@ -49,9 +52,12 @@ def initialise(spec: Initialise, progress: Progress) -> None:
 
 
 def _grow(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Progress) -> None:
-    progress.phase("initdb")
-    _run_initdb(_initdb(spec, growing, wal_dir))
-    keep_originals(growing)
+    if spec.restore:
+        restore(spec, growing, wal_dir, progress)
+    else:
+        progress.phase("initdb")
+        _run_initdb(_initdb(spec, growing, wal_dir))
+        keep_originals(growing)
     progress.phase("creating roles")
     _execute(spec, growing)
     if spec.settings is not None:
@@ -110,7 +116,11 @@ def _execute(spec: Initialise, growing: Path) -> None:
 
 def _statements(spec: Initialise) -> Iterator[str]:
     """What is done to `postgres` keeps it from being dropped: its node connects to it."""
-    yield from make_roles(spec.credentials, spec.binaries.major)
+    roles = (SUPERUSER, REPLICATION_ROLE, REWIND_ROLE) if spec.restore else ()
+    for role in roles:  # a backup may have them
+        yield f"DO $$BEGIN CREATE ROLE {role}; EXCEPTION WHEN duplicate_object THEN NULL; END$$"
+    yield f"ALTER ROLE {SUPERUSER} SUPERUSER LOGIN"
+    yield from make_roles(spec.credentials, spec.binaries.major, roles)
     yield "ALTER DATABASE postgres IS_TEMPLATE true"
     yield from _application(spec)
 
@@ -121,8 +131,9 @@ def _application(spec: Initialise) -> Iterator[str]:
     if spec.credentials.application is None:
         raise ValueError(f"no password for the application role {spec.application_role}: generate one with it")
     role = _identifier(spec.application_role)
-    yield f"CREATE ROLE {role} LOGIN PASSWORD '{verifier(spec.credentials.application)}'"
-    if spec.application_database:
+    verb = "ALTER" if spec.restore else "CREATE"
+    yield f"{verb} ROLE {role} LOGIN PASSWORD '{verifier(spec.credentials.application)}'"
+    if spec.application_database and not spec.restore:
         yield f"CREATE DATABASE {_identifier(spec.application_database)} OWNER {role}"
 
 

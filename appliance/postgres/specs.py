@@ -43,6 +43,8 @@ class Initialise:
     """given to the directory before it is in place (R13)"""
     post_bootstrap: tuple[str, ...] = ()
     """the operator's program, run with a connection string while it is tried: if that fails so does all of it"""
+    restore: tuple[str, ...] = ()
+    """the operator's program that fills the directory from a backup, instead of initdb"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +109,7 @@ _READERS: Mapping[str, Callable[[Any], Any]] = {
     "options": lambda value: InitdbOptions(**value),
     "settings": lambda value: Settings.from_json(value) if value else None,
     "post_bootstrap": tuple,
+    "restore": tuple,
     "wal_dir": lambda value: Path(value) if value else None,
 }
 

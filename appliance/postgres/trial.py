@@ -34,14 +34,19 @@ def try_start(
     # meanwhile has no standby to wait for.
     private = replace(settings, listen="", unix_socket_dir=Path(), synchronous_standby_names="")
     write_settings(data_dir, private)
+    run_once(server_argv(binaries, data_dir, private), data_dir, _START_LIMIT_S, meanwhile)
+
+
+def run_once(argv: list[str], data_dir: Path, limit_s: float, meanwhile: Callable[[], None] = lambda: None) -> None:
+    """A postmaster until it is ready, and then stopped. Raises PostgresError."""
     log = data_dir / "trial.log"
     with log.open("wb") as output:
         process = subprocess.Popen(
-            [*server_argv(binaries, data_dir, private), *_OPTIONS],
+            [*argv, *_OPTIONS],
             stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=server_environment(),
         )  # fmt: skip
     try:
-        _await_ready(process, data_dir, log)
+        _await_ready(process, data_dir, log, limit_s)
         meanwhile()
         process.send_signal(signal.SIGINT)
         if _ended(process, _STOP_LIMIT_S) != 0:
@@ -52,14 +57,14 @@ def try_start(
         log.unlink()
 
 
-def _await_ready(process: subprocess.Popen[bytes], data_dir: Path, log: Path) -> None:
-    until_s = time.monotonic() + _START_LIMIT_S
+def _await_ready(process: subprocess.Popen[bytes], data_dir: Path, log: Path, limit_s: float) -> None:
+    until_s = time.monotonic() + limit_s
     while process.poll() is None:
         lines = (read_text(data_dir / "postmaster.pid") or "").split("\n")
         if len(lines) > _STATUS_LINE and lines[_STATUS_LINE].strip() == "ready":
             return
         if time.monotonic() > until_s:
-            raise PostgresError(f"PostgreSQL is not ready after {_START_LIMIT_S:g} s: {_reason(log)}")
+            raise PostgresError(f"PostgreSQL is not ready after {limit_s:g} s: {_reason(log)}")
         time.sleep(_LOOK_S)
     raise PostgresError(f"PostgreSQL does not start with these settings: {_reason(log)}")
 
