@@ -4,9 +4,10 @@ Looks, renewals and positions are no events; neither is what was refused.
 """
 
 import json
+import re
+from calendar import timegm
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from datetime import datetime
 
 from appliance.cluster.commands import (
     AddApiToken,
@@ -41,6 +42,7 @@ from appliance.cluster.state import EVENTS_KEPT, ClusterState
 from appliance.cluster.values import Scalar, SyncSet
 
 _OPERATIONS = StartOperation | AdvanceOperation | BeginScheduled | BeginStep | EndStep | CancelOperation
+_UTC = re.compile(r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d(?:\.\d+)?)(?:Z|\+00:00)", re.ASCII)
 _CHANGES_TOLD = 16
 _VALUE_CHARACTERS = 120
 """Every snapshot holds the events; `config history` has whole documents."""
@@ -96,10 +98,17 @@ def _short(key: str, value: object) -> Scalar:
 
 def _since(began: str, event: Event) -> Event:
     try:
-        took = datetime.fromisoformat(event.at) - datetime.fromisoformat(began)
-    except (ValueError, TypeError):
+        return replace(event, seconds=round(_unix_s(event.at) - _unix_s(began), 3))
+    except ValueError:
         return event
-    return replace(event, seconds=round(took.total_seconds(), 3))
+
+
+def _unix_s(at: str) -> float:
+    """As nodes write it, and no other form: what Python's own parser takes differs between the members' versions."""
+    found = _UTC.fullmatch(at)
+    if found is None:
+        raise ValueError(at)
+    return timegm((*map(int, found.groups()[:5]), 0)) + float(found[6])
 
 
 def _event(kind: str, subject: str, text: str, order: Order) -> Event:

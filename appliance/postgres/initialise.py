@@ -118,7 +118,7 @@ def _statements(spec: Initialise) -> Iterator[str]:
     """What is done to `postgres` keeps it from being dropped: its node connects to it."""
     roles = (SUPERUSER, REPLICATION_ROLE, REWIND_ROLE) if spec.restore else ()
     for role in roles:  # a backup may have them
-        yield f"DO $$BEGIN CREATE ROLE {role}; EXCEPTION WHEN duplicate_object THEN NULL; END$$"
+        yield f"DO $$BEGIN IF to_regrole('{role}') IS NULL THEN CREATE ROLE {role}; END IF; END$$"
     yield f"ALTER ROLE {SUPERUSER} SUPERUSER LOGIN"
     yield from make_roles(spec.credentials, spec.binaries.major, roles)
     yield "ALTER DATABASE postgres IS_TEMPLATE true"

@@ -345,7 +345,7 @@ def test_a_bootstrap_that_is_given_up_can_begin_elsewhere():
         (done(ANNOUNCED, BEGIN), AbandonBootstrap("pg2", ""), "bootstrap.not_yours"),
         (done(ANNOUNCED, BEGIN), replace(FINISH, system_identifier=""), "bootstrap.incomplete"),
         (done(ANNOUNCED, BEGIN), replace(FINISH, incarnation=""), "bootstrap.incomplete"),
-        (done(ANNOUNCED, BEGIN), replace(FINISH, position=Position(2, 0)), "bootstrap.incomplete"),
+        (done(ANNOUNCED, BEGIN), replace(FINISH, position=Position(0, 0)), "bootstrap.incomplete"),
     ],
 )
 def test_a_bootstrap_step_is_refused(before, command, code):
