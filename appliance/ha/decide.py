@@ -190,8 +190,7 @@ def discard_replaced(state: ClusterState, seen: Observation, policy: Policy) -> 
 
     One that has become the primary since has streamed before.
     """
-    instance = seen.instance
-    in_use = instance is not None and (instance.streaming or instance.restoring or not instance.in_recovery)
+    in_use = seen.instance is not None and seen.instance.gets_wal
     if not in_use or seen.replaced_kept_s is None:
         return None
     if seen.replaced_kept_s < REPLACED_KEPT_S or seen.job is not None:

@@ -156,6 +156,11 @@ class InstanceSeen:
         """Its node has told it to take WAL from the archive."""
         return self.in_recovery and self.upstream.startswith(ARCHIVE)
 
+    @property
+    def gets_wal(self) -> bool:
+        """By writing it, from a member, or from the archive."""
+        return not self.in_recovery or self.streaming or self.restoring
+
 
 @dataclass(frozen=True, slots=True)
 class Drift:

@@ -29,7 +29,7 @@ def keep_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
     """A slot beyond its size limit keeps nothing any more, and PostgreSQL 18 refuses whoever comes with it: it is made
     anew. A standby acts while it streams: it may be the next primary before that."""
     instance = seen.instance
-    if instance is None or (instance.in_recovery and not (instance.streaming or instance.restoring)):
+    if instance is None or not instance.gets_wal:
         return None
     wanted = _wanted(state, seen, policy)
     if lost := _some(instance.lost_slots & wanted):
@@ -44,7 +44,7 @@ def keep_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
 def advance_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """PostgreSQL moves only the slots that somebody streams through: any other would keep all WAL since it was made."""
     instance = seen.instance
-    if instance is None or (instance.in_recovery and not instance.streaming):
+    if instance is None or not instance.gets_wal:
         return None
     if behind := _behind(state, seen, _wanted(state, seen, policy)):
         return Decision(f"slots {_names(name for name, _ in behind)} move on", (AdvanceSlots(behind),))

@@ -1,7 +1,7 @@
 """Whether this node's PostgreSQL could live with another configuration document: asked by the raft leader before it is
 proposed, of every member that has one."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 from appliance.cluster.config import Policy, read_policy
@@ -18,7 +18,9 @@ from appliance.postgres.settings import Settings
 class Examiner:
     """From any thread; an answer takes a second or two, and touches nothing that runs."""
 
-    def __init__(self, config: NodeConfig, binaries: Binaries) -> None:
+    def __init__(self, config: NodeConfig, binaries: Binaries, own: Callable[[], Mapping[str, str]]) -> None:
+        """`own`: this node's parameters, as of the last reload."""
+        self._own = own
         self._config = config
         self._binaries = binaries
 
@@ -47,7 +49,7 @@ class Examiner:
             self._config.name,
             own.port,
             Path(),
-            parameters={**policy.parameters_of(in_recovery=in_recovery), **own.parameters},
+            parameters={**policy.parameters_of(in_recovery=in_recovery), **self._own()},
             hba=policy.pg_hba,
             ident=policy.pg_ident,
             certificate=None if tls is None else Certificate(tls.ca, tls.cert, tls.key),
@@ -66,7 +68,7 @@ class Examiner:
     def _restart(self, question: Examine, policy: Policy) -> tuple[str, ...]:
         """Of what changes, the parameters that only a start reads."""
         before = read_policy(question.before)
-        changed = _changed(before.parameters, policy.parameters) - self._config.postgresql.parameters.keys()
+        changed = _changed(before.parameters, policy.parameters) - self._own().keys()
         return tuple(sorted(changed & needing_restart(self._binaries)))
 
 

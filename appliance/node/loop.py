@@ -176,10 +176,7 @@ class ControlLoop:
         restarting = self.restarting or behind(view.state, seen) is not None
         self._report = report = replace(made, ending=self.ending, restarting=restarting)
         self._reporter.tell(report, policy.renew_interval_s)
-        shown = self._published(view, policy, seen, report, decision, coordinating)
-        writable_s = writable_age_s(view.state, policy, shown.reports)
-        self._meter = counted(self._meter, began_s, shown.taken_s, writable_s=writable_s)
-        self._show(replace(shown, meter=self._meter))
+        self._show(self._published(began_s, view, policy, seen, report, decision, coordinating))
         # a guard that is not asked again and again cannot be told from one that is stopped
         self._busy = self._keeper.guard_status is None or _in_progress(view.state, seen, decision)
         return self._pause_s(policy)
@@ -296,6 +293,7 @@ class ControlLoop:
 
     def _published(
         self,
+        began_s: float,
         view: View[ClusterState],
         policy: Policy,
         seen: Observation,
@@ -307,7 +305,10 @@ class ControlLoop:
         self._say_removed(status.removed_by)
         answer = self._observer.answer
         done = Round(taken_s, wall_s(), view, policy, seen, answer, report, decision, coordinating)
-        return published(self._config, done, self._heard(taken_s), status)
+        shown = published(self._config, done, self._heard(taken_s), status)
+        writable_s = writable_age_s(view.state, policy, shown.reports)
+        self._meter = counted(self._meter, began_s, taken_s, writable_s=writable_s)
+        return replace(shown, meter=self._meter)
 
     def _heard(self, at_s: float) -> Heard:
         reporter = self._reporter

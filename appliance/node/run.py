@@ -186,7 +186,7 @@ class _Node:
         except ValueError as error:
             raise StartError(f"{config.state_dir}/credentials.json: {error}; copy it from another node") from error
         failsafe = Failsafe(config.name, self._replica, self._notes, wake)
-        examiner = Examiner(config, self._binaries)
+        examiner = Examiner(config, self._binaries, lambda: local.parameters)
         self._door = PeerDoor(
             self._coordinator,
             desk,

@@ -3,8 +3,11 @@
 Nothing is started and nothing is written for PostgreSQL, so its programs need not be on that host.
 """
 
+from collections.abc import Mapping
 from pathlib import Path
 
+from appliance.cluster.config import Policy
+from appliance.cluster.state import ClusterState
 from appliance.ha.seen import DirectoryKind
 from appliance.node.config import NodeConfig
 from appliance.node.guard import PROTOCOL
@@ -43,6 +46,9 @@ class NoGuard(GuardClient):
 
 class NoPostgres(LocalPostgres):
     """No rule asks a witness for PostgreSQL (appliance.ha), so there are no leftovers either."""
+
+    def take_parameters(self, parameters: Mapping[str, str], state: ClusterState, policy: Policy) -> None:  # noqa: ARG002
+        return
 
     def settle(self) -> None:
         return

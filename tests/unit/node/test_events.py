@@ -119,7 +119,7 @@ def test_the_end_does_not_wait_for_who_reads_either(pipe):
 def test_a_node_process_that_fails_unexpectedly_ends_whoever_reads_why(pipe):
     """It is given no configuration at all. Another one can only be started in its place when it has ended."""
     pipe.fill()
-    code = "import sys; from appliance.node.run import run; sys.exit(run(None))"
+    code = "import sys; from appliance.node.run import run; sys.exit(run(None, None))"
     with subprocess.Popen([sys.executable, "-c", code], stdout=pipe.into, stderr=pipe.into) as failed:
         try:
             assert failed.wait(20) == FAILED

@@ -39,7 +39,7 @@ LOOKED = """{"in_recovery": true, "wal_file": null, "flushed_lsn": null, "receiv
  "replayed_lsn": "0/3000028", "replay_timestamp": null, "replay_pause": "not paused",
  "replay_waits_for": "RecoveryWalStream", "postmaster_start_time": 1700000000.5,
  "primary_conninfo": "user=x host=10.0.0.1 port=5432", "sync_version": null,
- "checkpoint_timeline": 1, "recovery_timeline": 1,
+ "redo_lsn": "0/1000000", "checkpoint_timeline": 1, "recovery_timeline": 1,
  "receiver": {"status": "streaming", "received_tli": 2}, "walsenders": null, "slots": [
   {"slot_name": "appliance_pg2", "slot_type": "physical", "active": true, "wal_status": "reserved",
    "restart_lsn": "0/2000060"},
