@@ -21,8 +21,8 @@ from appliance.cluster.commands import SetConfig
 from tests.simulation.cluster.profiles import FAULTS, PROFILES, Profile
 from tests.simulation.cluster.world import World, lines
 
-SEEDS = 30
-"""Of each profile."""
+SEEDS = 15
+"""Of each profile, for the hour that all tests have; more: `./dev simulate --cluster --seeds A..B`."""
 PORTION = 5
 
 
