@@ -58,7 +58,7 @@ class Front:
         path = tidy(scope["path"])
         name = path.split("/")[1]
         health = scope["method"] in _READS and name not in _DOCUMENTS
-        if health and self._open == "all":
+        if self._open == "all" and (health or (name == "patroni" and scope["method"] in _READS)):  # used as one
             await self._read(scope, path, with_body=scope["method"] == "GET")(scope, receive, send)
             return
         who = requester(scope, self._token, self._desk.gateway.published().state, time.time())

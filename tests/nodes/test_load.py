@@ -4,8 +4,9 @@ import threading
 import time
 
 import psutil
+import pytest
 
-from tests.harness.cluster import TTL_S
+from tests.harness.cluster import TTL_S, Cluster
 from tests.harness.load import Load
 
 SECONDS = 8.0
@@ -40,6 +41,15 @@ class Watch:
             now_s = time.monotonic()
             self.longest_s = max(self.longest_s, now_s - due_s)
             due_s = now_s + 0.05
+
+
+@pytest.fixture
+def cluster():
+    """Without the limit for one address, which would spare the node most of this load."""
+    with Cluster() as cluster:
+        for node in cluster:
+            node.config["http"]["rate_limit"] = 0
+        yield cluster.up()
 
 
 def cpu_s(node):
