@@ -158,6 +158,10 @@ class ClusterState:
         resting = (member.name for member in self.members.values() if member.maintenance is not None)
         return frozenset((*(step.member for step in works if step is not None), *resting))
 
+    def may_wait_for(self, member: str) -> bool:
+        """Whether any synchronous set that may be in force names it (R8)."""
+        return any(member in listed.wanted.members for listed in self.sync)
+
     def turn(self, member: str, kind: OperationKind) -> tuple[Operation, Step] | None:
         """The operation of this kind in which it is this member's turn; there is at most one."""
         found = ((o, o.step) for o in self.under_way if o.kind is kind)

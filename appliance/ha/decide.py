@@ -248,8 +248,8 @@ RULES: tuple[Rule, ...] = (
     mend_roles,
     sync.settle_sync,
     discard_replaced,
-    slots.advance_slots,
     gate.await_confirmation,
+    slots.advance_slots,
 )
 
 

@@ -40,7 +40,7 @@ def restores(state: ClusterState, policy: Policy, name: str) -> bool:
     member = state.members.get(name)
     if member is None or not member.nostream or not policy.restore_command:
         return False
-    return not any(name in listed.wanted.members for listed in state.sync)
+    return not state.may_wait_for(name)
 
 
 def follow(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

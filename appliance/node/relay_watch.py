@@ -30,7 +30,7 @@ class RelayWatch:
     ) -> str:
         """The standby to take WAL from; empty: the primary. Whom commits wait for follows the primary."""
         wanted = relay(state, reports, policy, self._me)
-        if not wanted or any(self._me in listed.wanted.members for listed in state.sync):
+        if not wanted or state.may_wait_for(self._me):
             return ""
         follows = instance is not None and instance.upstream == state.members[wanted].postgres
         if follows and instance is not None and not instance.streaming and instance.silent_s > _PATIENCE_S:

@@ -92,7 +92,7 @@ def test_a_pause_as_a_setting_and_a_switchover_in_it(cluster):
     assert 0 <= appointed["seconds"] < 10
 
 
-def test_in_a_pause_a_restart_starts_what_is_stopped(cluster):
+def test_r17_in_a_pause_a_restart_starts_what_is_stopped(cluster):
     primary, standby = cluster.primary(), cluster.standbys()[0]
     with paused(cluster):
         for node, route in ((standby, "/replica"), (primary, "/primary")):

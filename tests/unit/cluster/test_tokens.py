@@ -88,3 +88,14 @@ def test_a_removed_member_comes_back_with_a_new_token_only():
     back = after(ISSUE, USE, before=removed)
     assert back.removed == frozenset()
     assert code(back, Announce(member("pg4"))) == ""
+
+
+def test_a_used_token_makes_room_once_its_node_is_a_member():
+    many = [replace(ISSUE, token=replace(TOKEN, id=f"t{number}")) for number in range(TOKENS_LIMIT)]
+    used, more = after(*many, USE), replace(ISSUE, token=replace(TOKEN, id="more"))
+    assert code(replace(used, members={}), more) == "token.too_many", "its answer may have been lost"
+    joined = replace(used, members={TOKEN.member: member(TOKEN.member)})
+    assert {token.id for token in used.tokens} ^ {token.id for token in after(more, before=joined).tokens} == {
+        USE.id,
+        "more",
+    }

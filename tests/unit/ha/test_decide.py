@@ -249,6 +249,11 @@ CASES = {
     "mend_roles": (state(), primary(wrong_roles=("appliance_rewind",)), [MendRoles()]),
     "settle_sync": (JOINT, primary(), [ShowSync(2)]),
     "discard_replaced": (state(), standby(replaced_kept_s=4000.0), [DiscardReplaced()]),
+    "await_confirmation": (
+        synchronous(),
+        primary(instance=instance(primary=True, admits=False, senders=senders("pg3")), opened_lsn=LSN + 1),
+        [],
+    ),
     "advance_slots": (
         state(),
         standby(
@@ -257,11 +262,6 @@ CASES = {
             )
         ),
         [AdvanceSlots(((*slots_of("pg1"), LSN),))],
-    ),
-    "await_confirmation": (
-        synchronous(),
-        primary(instance=instance(primary=True, admits=False, senders=senders("pg3")), opened_lsn=LSN + 1),
-        [],
     ),
 }
 
