@@ -239,6 +239,8 @@ class ReplicaStatus:
     fsync_count: int
     fsync_last_s: float
     fsync_longest_s: float
+    fsync_p99_s: float
+    """Of the last 200."""
     fsync_total_s: float
     tick_late_s: float
     """How late the last tick of the raft thread was."""

@@ -6,6 +6,7 @@ Everything here raises OSError as it comes; what an error means is the journal's
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import fcntl
 import os
 from collections.abc import Iterator
@@ -16,6 +17,10 @@ from raft.api import DirectoryInUse, ReplicaError
 
 _LOCK_NAME = "lock"
 _READ_BYTES = 1024 * 1024
+_FALLOC_FL_KEEP_SIZE = 1
+_LIBC = ctypes.CDLL(None)
+_fallocate = getattr(_LIBC, "fallocate64", None) or _LIBC.fallocate  # musl has only the one, with offsets of 64 bits
+_fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
 
 
 class File(Protocol):
@@ -27,6 +32,10 @@ class File(Protocol):
 
     def write(self, data: bytes, offset: int) -> None:
         """All of it, or an OSError and any part of it."""
+        ...
+
+    def keep_room(self, size_bytes: int) -> None:
+        """Have the blocks to grow to this size, as far as the file system gives any. Changes nothing that is read."""
         ...
 
     def sync(self) -> None:
@@ -145,6 +154,9 @@ class OsFile:
             written = os.pwrite(self._descriptor, left, offset)
             offset += written
             left = left[written:]
+
+    def keep_room(self, size_bytes: int) -> None:
+        _fallocate(self._descriptor, _FALLOC_FL_KEEP_SIZE, 0, size_bytes)
 
     def sync(self) -> None:
         os.fdatasync(self._descriptor)

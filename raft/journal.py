@@ -11,8 +11,9 @@ import errno
 import hashlib
 import json
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from raft.api import JournalDamaged, NewerVersionNeeded, ReplicaError, ReplicaFailed
@@ -28,6 +29,8 @@ FILE_NAME = "journal"
 NEW_NAME = "journal.new"
 RESERVE_NAME = "reserve"
 FAILED_NAME = "failed"
+ROOM_BYTES = 512 * 1024
+"""At least so much can be appended after somebody else has filled the disk: a failover needs this replica's vote."""
 
 # Bytes that no file system can store in fewer, so that the room they take is really there when they go.
 _RESERVE = hashlib.shake_128(b"room for last words").digest(64 * 1024)
@@ -41,12 +44,17 @@ class SyncTimes:
     last_s: float = 0.0
     longest_s: float = 0.0
     total_s: float = 0.0
+    p99_s: float = 0.0
+    """of the recent ones"""
+    recent_s: deque[float] = field(default_factory=lambda: deque(maxlen=200))
 
     def note(self, took_s: float) -> None:
         self.count += 1
         self.last_s = took_s
         self.longest_s = max(self.longest_s, took_s)
         self.total_s += took_s
+        self.recent_s.append(took_s)
+        self.p99_s = sorted(self.recent_s)[-1 - len(self.recent_s) // 100]
 
 
 class Journal(Log):
@@ -86,6 +94,7 @@ class Journal(Log):
         self._hint: list[Record] = []
         """The newest commit index, until a write takes it along."""
         self._failure: str | None = None
+        self._room_end = 0
         try:
             header = self._read(cluster, name) or Header(Identity(cluster, name, draw_id()))
             self.identity = header.identity
@@ -204,6 +213,12 @@ class Journal(Log):
         self._file.write(batch, self._end)
         self._file.sync()
         self._end += len(batch)
+        if self._end + ROOM_BYTES > self._room_end:
+            self._keep_room(self._file)
+
+    def _keep_room(self, file: File) -> None:
+        self._room_end = self._end + 2 * ROOM_BYTES
+        file.keep_room(self._room_end)
 
     def _replace(self) -> None:
         old, self._file = self._file, self._write_anew()
@@ -226,6 +241,7 @@ class Journal(Log):
             raise
         self._generation += 1
         self._seed, self._end = seed, len(data)
+        self._keep_room(file)
         return file
 
     def _read(self, cluster: str, name: str) -> Header | None:

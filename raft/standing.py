@@ -39,6 +39,7 @@ def status(
         fsync_count=journal.sync_times.count,
         fsync_last_s=journal.sync_times.last_s,
         fsync_longest_s=journal.sync_times.longest_s,
+        fsync_p99_s=journal.sync_times.p99_s,
         fsync_total_s=journal.sync_times.total_s,
         tick_late_s=ticks.late_s,
         tick_late_longest_s=ticks.late_longest_s,

@@ -30,10 +30,7 @@ class Disk:
         self._image = place.with_suffix(".img")
         self._filling = place / "filling"
         place.mkdir(exist_ok=True)
-        with self._image.open("wb") as image:
-            image.truncate(size_mib * _MIB)
-        # without blocks reserved for root: what is free is free for PostgreSQL
-        _run("mkfs.ext4", "-q", "-F", "-m", "0", self._image)
+        make_image(self._image, size_mib)
         self.mount()
         give(place)
 
@@ -49,12 +46,8 @@ class Disk:
         """All but this much is taken at once; with 0 not a block is left."""
         if leave_mib:
             _run("fallocate", "-l", f"{self.free_mib - leave_mib}M", self._filling)
-            return
-        with self._filling.open("ab") as file:
-            for chunk_bytes in _CHUNKS_BYTES:
-                with suppress(OSError):
-                    while True:
-                        os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, chunk_bytes)
+        else:
+            take_all_room(self._filling)
 
     def empty(self) -> None:
         """Of what `fill` took."""
@@ -83,8 +76,27 @@ class Disk:
         thaw(str(self.place))
 
     def break_down(self) -> None:
-        """Every access fails with an I/O error from now on, and what was not written is lost."""
-        _order(self.place, _SHUTDOWN, _NO_LOG_FLUSH)
+        break_down(self.place)
+
+
+def make_image(path: Path, size_mib: int) -> None:
+    with path.open("wb") as image:
+        image.truncate(size_mib * _MIB)
+    # without blocks reserved for root: what is free is free for PostgreSQL
+    _run("mkfs.ext4", "-q", "-F", "-m", "0", path)
+
+
+def take_all_room(filling: Path) -> None:
+    with filling.open("ab") as file:
+        for chunk_bytes in _CHUNKS_BYTES:
+            with suppress(OSError):
+                while True:
+                    os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, chunk_bytes)
+
+
+def break_down(mount: Path) -> None:
+    """Every access fails with an I/O error from now on, and what was not written is lost."""
+    _order(mount, _SHUTDOWN, _NO_LOG_FLUSH)
 
 
 def thaw(mount: str) -> None:

@@ -278,6 +278,9 @@ class VirtualFile:
         self._check()
         self._disk.write(self._name, self._inode, data, offset)
 
+    def keep_room(self, size_bytes):
+        """Gives none, like a file system that copies on write."""
+
     def sync(self):
         self._check()
         self._disk.sync(self._name, self._inode)
