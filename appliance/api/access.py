@@ -41,10 +41,13 @@ class Requester:
 
 def requester(scope: Scope, token: str, state: ClusterState, now_unix_s: float) -> Requester | None:
     """None: nobody who may change anything. `token`: this node's own; an empty one lets nobody in."""
+    headers = Headers(scope=scope)
+    if "origin" in headers and not headers.get("authorization", "").lower().startswith("bearer "):
+        return None  # a browser adds certificates and passwords by itself, also for a stranger's page
     uid = scope.get("state", {}).get(PEER_UID)
     if uid is not None and uid in {0, os.geteuid()}:
         return Requester(f"uid {uid} on the unix socket", Right.ADMIN)
-    shown = _credential(Headers(scope=scope).get("authorization", ""))
+    shown = _credential(headers.get("authorization", ""))
     client = scope.get("client")
     address = client[0] if client else "the unix socket"
     name = scope.get("state", {}).get(PEER_NAME)

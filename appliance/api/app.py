@@ -9,6 +9,7 @@ from starlette.exceptions import HTTPException
 from appliance import __version__
 from appliance.api import changes, docs, operations, orders, problem, reads, tokens
 from appliance.api.desk import Desk
+from appliance.api.page import feed
 from appliance.api.problem import ProblemError
 
 
@@ -41,6 +42,8 @@ def create(desk: Desk) -> FastAPI:
         },
     )
     app.state.desk = desk
+    app.state.feed = feed.Feed(desk)
+    app.include_router(feed.router)
     app.include_router(reads.router)
     app.include_router(operations.router)
     app.include_router(orders.router)

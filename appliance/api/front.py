@@ -8,6 +8,7 @@ import asyncio
 import json
 import math
 import time
+from collections.abc import Mapping
 from urllib.parse import parse_qsl
 
 from starlette.datastructures import Headers, MutableHeaders
@@ -21,6 +22,7 @@ from appliance.api.exposition import MEDIA_TYPE
 from appliance.api.health import tidy
 from appliance.api.manual import ROUTES, WITHOUT_A_BODY, manual
 from appliance.api.metrics import metrics
+from appliance.api.page.serving import across_origins, is_browser, page_file
 from appliance.api.patroni import read
 from appliance.api.present import Present
 from appliance.api.problem import Problem, problem, respond
@@ -58,13 +60,20 @@ class Front:
         path = tidy(scope["path"])
         name = path.split("/")[1]
         health = scope["method"] in _READS and name not in _DOCUMENTS
+        if health and (name == "ui" or (not name and is_browser(scope))):
+            await page_file(scope["path"], self._desk.gateway.published(), public=self._open == "all")(
+                scope, receive, send
+            )
+            return
         if self._open == "all" and (health or (name == "patroni" and scope["method"] in _READS)):  # used as one
             await self._read(scope, path, with_body=scope["method"] == "GET")(scope, receive, send)
             return
         who = requester(scope, self._token, self._desk.gateway.published().state, time.time())
         scope = {**scope, "path": path, "state": {**scope.get("state", {}), "requester": who}}
         if name in {"api", "openapi.json"}:
-            await (self._turned_away(scope) or self._own)(scope, receive, self._with_index(send))
+            across = across_origins(scope, self._desk.gateway.published())
+            preflight = Response(status_code=204) if across and scope["method"] == "OPTIONS" else None
+            await (preflight or self._turned_away(scope) or self._own)(scope, receive, self._with_index(send, across))
         elif health and (who is not None or self._open == "health"):
             await self._read(scope, path, with_body=who is not None and scope["method"] == "GET")(scope, receive, send)
         else:
@@ -139,7 +148,7 @@ class Front:
             return Response(said.body, said.status, media_type="application/json")
         return _text(said.status, said.body)
 
-    def _with_index(self, send: Send) -> Send:
+    def _with_index(self, send: Send, more: Mapping[str, str]) -> Send:
         """Say with every answer how far this node has applied the log, and how old that knowledge is."""
 
         async def sending(message: Message) -> None:
@@ -151,6 +160,7 @@ class Front:
                 headers["x-applied-index"] = str(present.published.raft.index)
                 headers["x-applied-age"] = "unknown" if age_s is None else f"{age_s:.3f}"
                 headers["cache-control"] = "no-store"
+                headers.update(more)
             await send(message)
 
         return sending

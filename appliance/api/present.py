@@ -108,6 +108,11 @@ class Present:
             return ReportSeen(self.published.report, self.age_s, None if seen is None else seen.clock)
         return None if seen is None else replace(seen, age_s=seen.age_s + self.age_s)
 
+    def heard(self) -> dict[str, ReportSeen]:
+        """Of the members that are not silent."""
+        found = {name: self.report(name) for name in self.state.members}
+        return {name: seen for name, seen in found.items() if seen and seen.age_s <= self.policy.failure_timeout_s}
+
     @property
     def primary_lsn(self) -> int:
         """The highest position known of the appointed primary, 0 when none is; never the present one for sure."""

@@ -4,9 +4,10 @@ import asyncio
 import re
 import socket
 import struct
+import sys
 
-import h11
-from uvicorn.protocols.http.h11_impl import H11Protocol
+from httptools import HttpParserInvalidMethodError
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
 from appliance.api.access import PEER_NAME, PEER_UID
 
@@ -15,15 +16,22 @@ CONNECTIONS_LIMIT = 500
 HEAD_LIMIT_S = 5.0
 """For a request's first line and headers; without a limit a slow sender holds its connection for ever."""
 
-_HEAD = re.compile(rb"([^\r\n]+ HTTP/1\.1\r?\n)((?:[^\r\n]+\r?\n)*)\r?\n")
-_HOST = re.compile(rb"^host[ \t]*:", re.IGNORECASE | re.MULTILINE)
+HEAD_LIMIT_BYTES = 16 << 10
+
+_REQUEST_LINE = re.compile(rb"[A-Z]+ \S+ HTTP/1")
+_HEAD_END = re.compile(rb"\n\r?\n")
 
 _CREDENTIALS = struct.Struct("3i")
 """struct ucred: pid, uid, gid"""
 
 
-class Connection(H11Protocol):
+class Connection(HttpToolsProtocol):
     _head_limit: asyncio.TimerHandle | None = None
+    _in_body = False
+    _request_line = False
+    """what came last began with one"""
+    _unfinished_bytes = 0
+    """of headers or trailers: the parser would keep any amount"""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as uvicorn's own
         super().connection_made(transport)
@@ -35,18 +43,46 @@ class Connection(H11Protocol):
         self._limit_head()
 
     def data_received(self, data: bytes) -> None:
-        begins = self.conn.their_state is h11.IDLE and not self.conn.trailing_data[0]
-        super().data_received(_with_host(data) if begins else data)
-        self._limit_head()
+        self._request_line = not self._in_body and _REQUEST_LINE.match(data) is not None
+        self._unfinished_bytes += len(data)
+        super().data_received(_mended(data) if self._request_line else data)
+        if self.transport.is_closing():
+            return
+        if self._unfinished_bytes > HEAD_LIMIT_BYTES:
+            self.send_400_response(f"headers of more than {HEAD_LIMIT_BYTES} bytes")
+        elif self._unfinished_bytes or self.cycle.response_complete:
+            self._limit_head()
+
+    def send_400_response(self, msg: str) -> None:
+        """A method that the parser has never heard of is a 501 like those that only the API lacks."""
+        if self._request_line and isinstance(sys.exception(), HttpParserInvalidMethodError):
+            self.transport.write(b"HTTP/1.1 501 Not Implemented\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
+            self.transport.close()
+        else:
+            super().send_400_response(msg)
+
+    def on_headers_complete(self) -> None:
+        if self.parser.should_upgrade() or sum(name == b"host" for name, _ in self.headers) > 1:
+            raise ValueError("another protocol, or two hosts")  # a 400; see _mended
+        self._in_body, self._unfinished_bytes = True, 0
+        self._forget_limit()
+        super().on_headers_complete()
+
+    def on_body(self, body: bytes) -> None:
+        self._unfinished_bytes = 0
+        super().on_body(body)
+
+    def on_message_complete(self) -> None:
+        self._in_body, self._unfinished_bytes = False, 0
+        self._forget_limit()
+        super().on_message_complete()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._forget_limit()
         super().connection_lost(exc)
 
     def _limit_head(self) -> None:
-        if self.conn.their_state is not h11.IDLE or self.transport.is_closing():
-            self._forget_limit()
-        elif self._head_limit is None:
+        if self._head_limit is None:
             self._head_limit = self.loop.call_later(HEAD_LIMIT_S, self.transport.abort)
 
     def _forget_limit(self) -> None:
@@ -55,15 +91,17 @@ class Connection(H11Protocol):
             self._head_limit = None
 
 
-def _with_host(data: bytes) -> bytes:
-    """HAProxy's checks in HTTP/1.1 have no Host unless one is configured. Patroni answers them, h11 does not.
+def _mended(data: bytes) -> bytes:
+    """What Patroni takes and the parser would not, where a request's head comes in one part.
 
-    A request whose headers come in several parts goes on as it came.
+    Lines may end without CR (`echo … | nc`). And Java's client offers HTTP/2 with every request: the parser would take
+    the body for that protocol, and a switchover without its body is one to anybody.
     """
-    head = _HEAD.match(data)
-    if head is None or _HOST.search(head[2]):
+    end = _HEAD_END.search(data)
+    if end is None:
         return data
-    return head[1] + b"Host:\r\n" + data[head.end(1) :]
+    lines = (line.removesuffix(b"\r") for line in data[: end.end()].split(b"\n"))
+    return b"\r\n".join(line for line in lines if not line.lower().startswith(b"upgrade:")) + data[end.end() :]
 
 
 def _peer_uid(transport: asyncio.Transport) -> int | None:

@@ -60,6 +60,10 @@ class RaftSeen:
     fsync_count: int = 0
     fsync_total_s: float = 0.0
     fsync_longest_s: float = 0.0
+    fsync_p99_s: float = 0.0
+    """of the last 200"""
+    cluster_id: str = ""
+    """drawn when the group was founded; empty before"""
     tick_late_longest_s: float = 0.0
     """of the last minute"""
     ticks_late: int = 0
@@ -98,6 +102,34 @@ class Meter:
     """CLOCK_BOOTTIME until which that is counted; None: it has not known of one yet"""
 
 
+SAMPLE_S = 5.0
+SAMPLES_KEPT = 180
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """How busy the cluster was since the sample before; None: this node did not know."""
+
+    lag_bytes: int | None = None
+    """of the standby that is furthest behind"""
+    wal_bytes_per_s: float | None = None
+    commits_per_s: float | None = None
+    connections: int | None = None
+    """of applications, to all members"""
+
+
+@dataclass(frozen=True, slots=True)
+class Recent:
+    """What this process remembers for people to look at; it ends with it."""
+
+    samples: tuple[Sample, ...] = ()
+    """one for every SAMPLE_S, the newest last"""
+    term_since_s: float | None = None
+    """CLOCK_BOOTTIME since which it knows of a raft leader in the present term"""
+    saw_election: bool = False
+    """False: that is the first raft leader whom it has known"""
+
+
 @dataclass(frozen=True, slots=True)
 class Published:
     """Everything this node knows at one moment; the control loop replaces it, anybody reads it."""
@@ -131,6 +163,7 @@ class Published:
     last_renewal_s: float | None = None
     """age of the last confirmed renewal or report round trip to the raft leader, as of `taken_s`"""
     meter: Meter = field(default_factory=Meter)
+    recent: Recent = field(default_factory=Recent)
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,7 +25,6 @@ from appliance.api.protocol import Connection
 from appliance.api.published import Gateway
 
 START_LIMIT_S = 10.0
-HEADERS_LIMIT_BYTES = 16 << 10
 _BACKLOG = 256
 _TICK_S = 1.0
 
@@ -150,7 +149,6 @@ def _configuration(front: Front) -> uvicorn.Config:
         proxy_headers=False,
         backlog=_BACKLOG,
         timeout_graceful_shutdown=1,
-        h11_max_incomplete_event_size=HEADERS_LIMIT_BYTES,
     )
 
 

@@ -10,14 +10,13 @@ from typing import Literal
 from appliance.api.present import Present
 from appliance.cluster.values import Member, NodeRole
 from appliance.ha import clocks, storage
-from appliance.ha.reports import Report
+from appliance.ha.reports import NOT_ARCHIVED_BYTES, Report
 
 _REMOVED = "removed, or not added yet"
 """what a replica is told that is no member, or none any more"""
 _BACK = "the others do not take {0} for a member: `appliance members add {0}` on one of them if it is to come back"
 
-_NOT_ARCHIVED_BYTES = 64 << 20
-"""An archive gets whole segments, and some time after their end."""
+
 Verdict = Literal["healthy", "degraded", "critical", "stale"]
 
 
@@ -250,7 +249,7 @@ def _postgres(present: Present, name: str, report: Report) -> Iterator[Finding]:
         hint = "set postgresql.recovery_conf.restore_command, or take the tag away; until then it streams"
         yield Finding("member.no_archive", "degraded", name, f"{name} has the tag nostream, and no archive", hint)
     elif report.restoring:
-        if behind > limit + _NOT_ARCHIVED_BYTES:
+        if behind > limit + NOT_ARCHIVED_BYTES:
             hint = "see archive_command in the primary's log, and restore_command in its own"
             yield Finding("member.lagging", "degraded", name, f"{name} restores, and is {behind} bytes behind", hint)
     elif present.state.primary is not None and not report.streaming:
@@ -387,6 +386,9 @@ def _troubles(present: Present) -> Iterator[Finding]:
             message = f"PostgreSQL of {name}: {seen.report.trouble}"
             hint = f"mend that on {name}; its log (`postgres.log` in the state directory) says more"
             yield Finding("postgresql.trouble", "degraded", name, message, hint)
+        if seen is not None and seen.report.routing_problem:
+            hint = f"clients that come that way do not arrive; see `vip` and `pgbouncer` in the node.yml of {name}"
+            yield Finding("routing.failed", "degraded", name, f"{name} {seen.report.routing_problem}", hint)
 
 
 def _certificate_remedy(name: str, problem: str) -> str:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from appliance.api.patroni import member_state
 from appliance.api.present import Present, split_address
 from appliance.api.published import Published, ReplicaSeen
+from appliance.api.tolerance import can_lose, summary
 from appliance.api.verdict import Finding, Verdict, findings, verdict
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import HistoryEntry, Operation
@@ -89,6 +90,10 @@ class MemberView:
     """the member that it streams from"""
     drift: tuple[Drift, ...]
     """what its files say past the configuration"""
+    addresses: tuple[str, ...]
+    """the virtual IPs that its host has"""
+    passwords_at: str
+    """when the passwords that it has were rotated; empty: never, or not known"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +138,10 @@ class ClusterView:
     """which node answers"""
     version: str
     verdict: Verdict
+    summary: str
+    """verdict, `can_lose` and what commits wait for, in one line"""
+    can_lose: int
+    """how many nodes, whichever they are, may fail at the same moment while writes go on by themselves"""
     problems: tuple[Finding, ...]
     system_identifier: str
     primary: str | None
@@ -146,6 +155,8 @@ class ClusterView:
     """without those on standbys that only stand by for the primary's"""
     raft: RaftSummary
     config_version: int
+    format: int
+    """of log and state: only a version that knows it can take part"""
     operation: Operation | None
     """the one under way"""
     last_change: HistoryEntry | None
@@ -169,11 +180,15 @@ class ClusterView:
 def cluster_view(published: Published, now_s: float) -> ClusterView:
     present, state = Present.at(published, now_s), published.state
     held, found = state.appointment, findings(present)
+    judged = verdict(found)
+    spare = can_lose(present) if judged in {"healthy", "degraded"} else 0
     return ClusterView(
         name=published.cluster,
         node=published.node,
         version=published.version,
-        verdict=verdict(found),
+        verdict=judged,
+        summary=summary(present, judged, spare),
+        can_lose=spare,
         problems=found,
         system_identifier=state.system_identifier,
         primary=state.primary,
@@ -185,6 +200,7 @@ def cluster_view(published: Published, now_s: float) -> ClusterView:
         slots=tuple(_slots(present)),
         raft=_raft(published),
         config_version=state.config.version,
+        format=state.format,
         operation=state.running_operation(),
         last_change=state.history[-1] if state.history else None,
         pause=state.pause,
@@ -265,6 +281,8 @@ def _member(present: Present, member: Member) -> MemberView:
         server_version=(report.server_version or None) if report is not None else None,
         upstream=(heard.report.upstream or None) if heard is not None else None,
         drift=report.drift if report is not None else (),
+        addresses=heard.report.addresses if heard is not None else (),
+        passwords_at=report.passwords_at if report is not None else "",
     )
 
 
@@ -277,7 +295,9 @@ def _slots(present: Present) -> Iterator[SlotView]:
 
 
 def _may_stop(present: Present, name: str) -> bool:
-    """Whose confirmation every commit needs is waited for, if only for a moment."""
+    """Whose confirmation every commit needs is waited for, if only for a moment; so is who hands over."""
+    if (operation := present.state.running_operation()) is not None and operation.source == name:
+        return False
     wanted, held = present.state.sync_now.wanted, present.state.appointment
     needed = name in wanted.members and len(wanted.members) <= wanted.k
     return held is None or (held.node != name and not needed)

@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from appliance.cli.checks import check_lines, refused
-from appliance.cli.client import Answer, Client, Document, Method, connect, unknown
+from appliance.cli.client import Client, Document, Method, connect, unknown
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Format, Table, emit, say
 from appliance.cli.progress import Bar, waiting
+from appliance.cli.wire import Answer
 
 LOOK_S = 0.1
 

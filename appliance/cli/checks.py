@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Any
 
-from appliance.cli.client import Answer
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Table
+from appliance.cli.wire import Answer
 
 _CONFLICTS = frozenset({"cluster.primary_name", "config.version", "epoch.moved"})
 """Somebody else was first: a script may look again, and ask again."""

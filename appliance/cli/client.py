@@ -3,21 +3,16 @@
 A request that may have reached a node is never sent to another one: its outcome is unknown, and said to be.
 """
 
-import json
-import re
-import ssl
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import Any, Literal
-
-import httpx2
 
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.progress import waiting
 from appliance.cli.target import Endpoint, find_target
+from appliance.cli.wire import Answer, NoAnswerError, call
 
-CONNECT_LIMIT_S = 2.0
 READ_LIMIT_S = 4.0
 CHANGE_LIMIT_S = 25.0
 """the API itself answers a change within about eight seconds, one of PostgreSQL's settings within 23"""
@@ -27,28 +22,6 @@ AWAKE_LIMIT_S = 1.0
 
 Document = Mapping[str, Any]
 Method = Literal["POST", "PUT", "PATCH", "DELETE"]
-
-_ERRNO = re.compile(r"\[Errno -?\d+\] ", re.IGNORECASE)
-_NEVER_SENT = (httpx2.ConnectError, httpx2.ConnectTimeout, httpx2.UnsupportedProtocol)
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    status: int
-    body: Any
-    endpoint: Endpoint
-
-    @property
-    def ok(self) -> bool:
-        return self.status < 400
-
-    @property
-    def code(self) -> str:
-        """The problem's stable code; empty when there is none."""
-        return str(self.body.get("code", "")) if isinstance(self.body, Mapping) else ""
-
-    def text(self, key: str) -> str:
-        return str(self.body.get(key, "")) if isinstance(self.body, Mapping) else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,9 +52,13 @@ class Client:
         return self.view("/api/v1/cluster")
 
     def view(self, path: str) -> Document:
+        document: Document = self.best(path).body
+        return document
+
+    def best(self, path: str) -> Answer:
         """What a node with a quorum sees, else the view with the most applied (stale)."""
         failures: list[_Failure] = []
-        views: list[Document] = []
+        views: list[Answer] = []
         for answer in self._answers(path, failures):
             if answer.status == HTTPStatus.NOT_FOUND and answer.code:
                 raise CommandError(Code.FAILED, f"{answer.text('detail')} ({answer.code})")
@@ -89,7 +66,7 @@ class Client:
                 said = f"{answer.endpoint.shown}: HTTP {answer.status} {answer.text('detail')}"
                 failures.append(_Failure(said, "away"))
                 continue
-            views.append(answer.body)
+            views.append(answer)
             if answer.body["quorum"]:
                 return views[-1]
         if not views:
@@ -112,27 +89,23 @@ class Client:
         Refusals are answers; what cannot go on raises CommandError.
         """
         failures: list[_Failure] = []
+        target = f"{path.partition('?')[0]}?dry_run=true" if dry_run else path
+        sent = None if method == "DELETE" else body
         for endpoint in self.endpoints:
             try:
                 if len(self.endpoints) > 1:
                     # A node that hangs takes the connection all the same, and what it got could go nowhere else.
-                    _call(endpoint, "GET", "/liveness", limit_s=AWAKE_LIMIT_S)
-            except httpx2.HTTPError as error:
+                    call(endpoint, "GET", "/liveness", limit_s=AWAKE_LIMIT_S)
+            except NoAnswerError as error:
                 failures.append(_failure(endpoint, error))
                 continue
             try:
-                answer = _call(
-                    endpoint,
-                    method,
-                    path,
-                    body=None if method == "DELETE" else body,
-                    operation=operation,
-                    dry_run=dry_run,
-                    based_on=based_on,
+                answer = call(
+                    endpoint, method, target, CHANGE_LIMIT_S, sent, idempotency_key=operation, if_match=based_on
                 )
-            except httpx2.HTTPError as error:
-                if not (dry_run or isinstance(error, _NEVER_SENT)):
-                    raise unknown(operation, f"{endpoint.shown} did not answer: {_because(error)}") from None
+            except NoAnswerError as error:
+                if error.sent and not dry_run:
+                    raise unknown(operation, f"{endpoint.shown} did not answer: {error}") from None
                 failures.append(_failure(endpoint, error))
                 continue
             if answer.status == 503 and answer.code == "quorum.none":
@@ -144,9 +117,12 @@ class Client:
     def _answers(self, path: str, failures: list[_Failure]) -> Iterator[Answer]:
         for endpoint in self.endpoints:
             try:
-                answer = _call(endpoint, "GET", path)
-            except httpx2.HTTPError as error:
+                answer = call(endpoint, "GET", path, READ_LIMIT_S)
+            except NoAnswerError as error:
                 failures.append(_failure(endpoint, error))
+                if error.denied and endpoint.socket is not None and endpoint.url:
+                    # Another user of the host reads what everybody on the network may.
+                    yield from Client([replace(endpoint, socket=None)])._answers(path, [])
                 continue
             if answer.status == HTTPStatus.UNAUTHORIZED:
                 failures.append(_Failure(f"{endpoint.shown}: {answer.text('detail')}", "denied"))
@@ -163,72 +139,18 @@ def quick_view() -> list[str]:
     """The members' names, if the first node answers at once."""
     try:
         (endpoint, *_) = find_target().endpoints
-        answer = _call(endpoint, "GET", "/api/v1/members", limit_s=QUICK_LIMIT_S)
+        answer = call(endpoint, "GET", "/api/v1/members", limit_s=QUICK_LIMIT_S)
         return [member["name"] for member in answer.body["members"]]
-    except (CommandError, httpx2.HTTPError, KeyError, TypeError):
+    except (CommandError, NoAnswerError, KeyError, TypeError):
         return []
 
 
-def _applied_index(view: Document) -> int:
-    return int(view["applied"]["index"])
+def _applied_index(view: Answer) -> int:
+    return int(view.body["applied"]["index"])
 
 
-def _call(
-    endpoint: Endpoint,
-    method: str,
-    path: str,
-    *,
-    body: Document | None = None,
-    operation: str = "",
-    dry_run: bool = False,
-    based_on: str = "",
-    limit_s: float = 0.0,
-) -> Answer:
-    headers = {"Idempotency-Key": operation} if operation else {}
-    if based_on:
-        headers["If-Match"] = based_on
-    if endpoint.token:
-        headers["Authorization"] = f"Bearer {endpoint.token}"
-    # Reading the certificates of the machine takes 30 ms, so only where they are looked at.
-    over_socket = endpoint.socket is not None
-    base = "http://node" if over_socket else endpoint.url
-    transport = httpx2.HTTPTransport(
-        uds=str(endpoint.socket) if over_socket else None, verify=False if over_socket else _verification(endpoint)
-    )
-    limit_s = limit_s or (READ_LIMIT_S if method == "GET" else CHANGE_LIMIT_S)
-    limits = httpx2.Timeout(limit_s, connect=CONNECT_LIMIT_S)
-    with httpx2.Client(transport=transport, base_url=base, timeout=limits, headers=headers) as client:
-        response = client.request(method, path, json=body, params={"dry_run": "true"} if dry_run else None)
-    if response.is_success and "x-applied-index" not in response.headers:
-        # Every answer of the API has it.
-        return Answer(HTTPStatus.BAD_GATEWAY, {"detail": "this is not the API of a node"}, endpoint)
-    try:
-        return Answer(response.status_code, response.json(), endpoint)
-    except json.JSONDecodeError:
-        return Answer(response.status_code, {"detail": response.text.strip()[:200]}, endpoint)
-
-
-def _verification(endpoint: Endpoint) -> ssl.SSLContext | bool:
-    """Raises CommandError 2 for a file of authorities that cannot be used."""
-    if not endpoint.url.startswith("https"):
-        return False
-    if not endpoint.ca:
-        return True
-    try:
-        return ssl.create_default_context(cafile=endpoint.ca)
-    except OSError as error:
-        raise CommandError(Code.USAGE, f"{endpoint.ca}: {error.strerror or error}") from None
-
-
-def _because(error: Exception) -> str:
-    said = _ERRNO.sub("", str(error)).rstrip(".")
-    return (said or type(error).__name__).lower()
-
-
-def _failure(endpoint: Endpoint, error: Exception) -> _Failure:
-    # The client wraps the system's error: only its argument tells which one it was.
-    denied = any(isinstance(inner, PermissionError) for inner in getattr(error.__cause__, "args", ()))
-    return _Failure(f"{endpoint.shown}: {_because(error)}", "denied" if denied else "away")
+def _failure(endpoint: Endpoint, error: NoAnswerError) -> _Failure:
+    return _Failure(f"{endpoint.shown}: {error}", "denied" if error.denied else "away")
 
 
 def _unreachable(failures: Sequence[_Failure]) -> CommandError:

@@ -9,8 +9,9 @@ from enum import StrEnum
 from pathlib import Path
 
 from appliance.cli.client import Client
+from appliance.cli.dsn_drivers import SPELLINGS
 from appliance.cli.exits import Code, CommandError
-from appliance.cli.node_file import load
+from appliance.cli.node_file import load, own_file
 from appliance.cli.output import Format, Table, emit, say
 from appliance.cli.target import find_target
 from appliance.node.config import NodeConfig
@@ -28,6 +29,17 @@ class Form(StrEnum):
     URI = "uri"
     KV = "kv"
     ENV = "env"
+    SERVICE = "service"
+    JDBC = "jdbc"
+    NPGSQL = "npgsql"
+    SQLALCHEMY = "sqlalchemy"
+    DJANGO = "django"
+
+
+class Via(StrEnum):
+    MEMBERS = "members"
+    VIP = "vip"
+    PGBOUNCER = "pgbouncer"
 
 
 _SESSION: Mapping[Role, str] = {Role.RW: "read-write", Role.RO: "prefer-standby", Role.ANY: "any"}
@@ -62,10 +74,12 @@ class Application:
         return {"sslmode": "verify-full", "sslrootcert": self.ca} if self.ca else {}
 
 
-def dsn(role: Role, form: Form, output: Format, ca: str = "") -> int:
+def dsn(role: Role, form: Form, output: Format, ca: str = "", via: Via = Via.MEMBERS) -> int:
     """`ca` is a path at the client."""
     target = find_target()
     hosts = member_hosts(Client(target.endpoints))
+    if via is not Via.MEMBERS:
+        hosts = _by_way_of(via, role, hosts, own_file(f"--via {via}"))
     application = read_application(target.configs)
     if application.hint:
         say(sys.stderr, f"appliance: {application.hint}")
@@ -77,6 +91,18 @@ def dsn(role: Role, form: Form, output: Format, ca: str = "") -> int:
     table = Table([key.upper() for key in document], [list(document.values())])
     emit(document, table, output, text=render(hosts, application, role, form))
     return Code.DONE
+
+
+def _by_way_of(via: Via, role: Role, hosts: list[tuple[str, int]], config: NodeConfig) -> list[tuple[str, int]]:
+    if via is Via.PGBOUNCER and config.pgbouncer is not None:
+        return [(host, config.pgbouncer.port) for host, _ in hosts]
+    key = "replica" if role is Role.RO else "primary"
+    if via is Via.VIP and config.vip is not None and key in config.vip.addresses:
+        return [(config.vip.addresses[key], config.postgresql.port)]
+    missing = f"vip.{key}" if via is Via.VIP else via
+    raise CommandError(
+        Code.REFUSED, f"--via {via}: the node.yml of {config.name} has no {missing}; see docs/routing.md"
+    )
 
 
 def member_hosts(client: Client) -> list[tuple[str, int]]:
@@ -115,6 +141,8 @@ def render(hosts: Sequence[tuple[str, int]], application: Application, role: Rol
     if form is Form.URI:
         return [write_uri(hosts, application, role)]
     pairs = _pairs(hosts, application, role)
+    if form in SPELLINGS:
+        return SPELLINGS[form](pairs)
     if form is Form.ENV:
         known = ((_ENVIRONMENT[key], value) for key, value in pairs.items() if key in _ENVIRONMENT)
         return [f"{name}={shlex.quote(value)}" for name, value in known]

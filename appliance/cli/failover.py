@@ -10,9 +10,10 @@ from typing import Any
 
 from appliance.cli.change import Change, Manner, carry_out, conclude, emit_checks, expect_terminal, typed
 from appliance.cli.checks import check_lines, refused
-from appliance.cli.client import Answer, Document, connect
+from appliance.cli.client import Document, connect
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Format, Table, emit, say
+from appliance.cli.wire import Answer
 from appliance.cluster.lsn import format_lsn
 
 _PATH = "/api/v1/failovers"

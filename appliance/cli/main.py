@@ -24,6 +24,7 @@ from appliance.cli.commands import (
     schedule,
     tokens,
     tools,
+    upkeep,
 )
 from appliance.cli.commands import config as configuration
 from appliance.cli.completion import VARIABLE as COMPLETION
@@ -50,6 +51,8 @@ app.add_typer(members.app, name="members")
 app.add_typer(configuration.app, name="config")
 app.add_typer(tokens.app, name="tokens")
 app.add_typer(certs.app, name="certs")
+app.add_typer(upkeep.passwords, name="passwords")
+app.add_typer(upkeep.upgrade, name="upgrade")
 app.add_typer(raft.app, name="raft")
 app.add_typer(contexts.app, name="contexts")
 app.add_typer(demo.app, name="demo")

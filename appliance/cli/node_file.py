@@ -5,6 +5,7 @@ from pathlib import Path
 
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import say
+from appliance.cli.target import find_target
 from appliance.cluster.values import NodeRole
 from appliance.node.config import NodeConfig
 from appliance.node.config_problems import ConfigProblem
@@ -53,3 +54,10 @@ def ask_postgresql(path: Path, config: NodeConfig) -> None:
         return
     if refused:
         raise CommandError(Code.USAGE, f"{path}: {refused[0]}", [f"{path}: {line}" for line in refused[1:]])
+
+
+def own_file(command: str) -> NodeConfig:
+    """For what is done on a member's host; of a demo, that of its first node."""
+    if not (configs := find_target().configs):
+        raise CommandError(Code.USAGE, f"{command} needs a node's file: run it on a member's host, without --api")
+    return load(configs[0])

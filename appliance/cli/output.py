@@ -73,13 +73,32 @@ def say(stream: TextIO, *lines: str) -> None:
         raise OutputError(f"the output cannot be written: {(error.strerror or str(error)).lower()}") from error
 
 
+def redraw(lines: Sequence[str]) -> None:
+    """Over what a terminal shows, in one write: nothing is blank in between, and nothing scrolls."""
+    columns, rows = os.get_terminal_size()
+    kept, room = list[str](), (rows or 24) - 1
+    for line in "\n".join(lines).split("\n"):
+        room -= 1 + len(_STEERING.sub("", line)) // (columns or 80)
+        if room < 0:
+            break
+        kept.append(f"{harmless(line)} \x1b[K\n")  # at the right margin the erasure would take the last sign
+    _encoded(sys.stdout, f"\x1b[H{''.join(kept)}{'…' * (room < 0)}\x1b[J")
+    sys.stdout.flush()
+
+
 def _write(stream: TextIO, line: str) -> None:
-    if stream.isatty():
-        line = _STEERING.sub(lambda found: found[1] or "\N{REPLACEMENT CHARACTER}", line)
+    _encoded(stream, (harmless(line) if stream.isatty() else line) + "\n")
+
+
+def harmless(line: str) -> str:
+    return _STEERING.sub(lambda found: found[1] or "\N{REPLACEMENT CHARACTER}", line)
+
+
+def _encoded(stream: TextIO, text: str) -> None:
     try:
-        stream.write(line + "\n")
+        stream.write(text)
     except UnicodeEncodeError:
-        stream.write(line.translate(_PLAIN).encode("ascii", "replace").decode() + "\n")
+        stream.write(text.translate(_PLAIN).encode("ascii", "replace").decode())
 
 
 _STEERING = re.compile(r"(\x1b\[[0-9]{1,2}m)|[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
@@ -92,15 +111,3 @@ def painted(text: str, colour: str) -> str:
     """Colour only for a terminal, and never as the only carrier of a meaning."""
     plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb" or not sys.stdout.isatty()
     return text if plain else f"\x1b[{_COLOURS[colour]}m{text}\x1b[0m"
-
-
-def size(count: object) -> str:
-    """Bytes for people: `0 B`, `96 kB`, `1.4 GB`; a dash for what is not known."""
-    if not isinstance(count, int | float):
-        return "-"
-    number = float(count)
-    for unit in ("B", "kB", "MB", "GB"):
-        if number < 1024:
-            return f"{number:.0f} {unit}" if unit == "B" or number >= 10 else f"{number:.1f} {unit}"
-        number /= 1024
-    return f"{number:.1f} TB"

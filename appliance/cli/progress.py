@@ -22,7 +22,7 @@ class Bar:
 @contextmanager
 def waiting(words: str) -> Iterator[Bar]:
     bar, over = Bar(words), threading.Event()
-    if not sys.stderr.isatty():
+    if not sys.stderr.isatty() or threading.current_thread() is not threading.main_thread():  # which owns the screen
         yield bar
         return
     drawing = threading.Thread(target=_draw, args=(bar, over), daemon=True)

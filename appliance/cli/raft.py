@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from appliance.cli.change import Change, Manner, request
 from appliance.cli.client import Document, connect
 from appliance.cli.exits import Code, CommandError
-from appliance.cli.output import Format, Table, emit, size
+from appliance.cli.output import Format, Table, emit
 from appliance.cli.reads import read
+from appliance.words import size
 
 
 def status(output: Format) -> int:

@@ -7,9 +7,10 @@ from itertools import pairwise
 
 from appliance import __version__
 from appliance.cli.change import operation_table
-from appliance.cli.client import Answer, Document, connect
+from appliance.cli.client import Document, connect
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Format, Table, emit
+from appliance.cli.wire import Answer
 
 _OPERATION_ID = re.compile(r"[A-Za-z0-9._:-]{1,128}")
 

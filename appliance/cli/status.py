@@ -8,10 +8,11 @@ from typing import Any
 
 from appliance.cli.client import Client, Document, connect
 from appliance.cli.exits import Code, CommandError
-from appliance.cli.output import Format, Table, emit, painted, say, size
+from appliance.cli.output import Format, Table, emit, painted, redraw, rendered, say
+from appliance.words import size
 
 _SLOTS_SHOWN = 8
-_MARKS: Mapping[str, tuple[str, str]] = {
+MARKS: Mapping[str, tuple[str, str]] = {
     "healthy": ("✓", "good"),
     "degraded": ("!", "warn"),
     "critical": ("✗", "bad"),
@@ -43,15 +44,11 @@ def watch(output: Format, interval_s: float, draw: Screen | None = None) -> int:
 def _draw(client: Client, output: Format, draw: Screen) -> None:
     try:
         view = client.cluster()
+        lines = rendered(view, members_table(view), output, text=list(draw(view)))
     except CommandError as error:
-        lines: list[str] = [str(error), *error.lines]
-        view = {}
-    else:
-        lines = list(draw(view))
+        lines = [str(error), *error.lines]
     if sys.stdout.isatty():
-        sys.stdout.write("\x1b[H\x1b[2J")
-    if view:
-        emit(view, members_table(view), output, text=lines)
+        redraw(lines)
     else:
         say(sys.stdout, *lines)
 
@@ -71,7 +68,7 @@ def screen(view: Document) -> Iterator[str]:
     yield ""
     yield from _facts(view)
     for problem in view["problems"]:
-        mark, colour = _MARKS[problem["severity"]]
+        mark, colour = MARKS[problem["severity"]]
         yield painted(f"{mark} {problem['code']}  {problem['message']}", colour)
         if problem["hint"]:
             yield f"    {problem['hint']}"
@@ -94,7 +91,7 @@ def topology(view: Document) -> list[str]:
 
 
 def _headline(view: Document) -> str:
-    mark, colour = _MARKS[view["verdict"]]
+    mark, colour = MARKS[view["verdict"]]
     verdict = painted(f"{mark} {view['verdict'].upper()}", colour)
     system = f" · system {view['system_identifier']}" if view["system_identifier"] else " · not initialised"
     age_s = view["applied"]["age_s"]
@@ -228,6 +225,7 @@ def _facts(view: Document) -> Iterator[str]:
     left = "" if lease["left_s"] is None else f", {lease['left_s']:.1f} s left"
     yield f"Primary     {view['primary'] or 'none'} · epoch {view['epoch']} · lease {lease['status']}{left}"
     yield f"Durability  {_durability(view['sync'])}{_vouching(view)}"
+    yield f"Verdict     {view['summary']}"
     change = view["last_change"]
     if change is not None:
         yield f"Last change {change['at']} {change['change']} to {change['primary']}: {change['reason']}"
@@ -238,5 +236,7 @@ def _facts(view: Document) -> Iterator[str]:
     yield from _titled("Drift", (f"{m['name']}: {drift_words(d)}" for m in view["members"] for d in m["drift"]))
     yield from _certificates(view["members"])
     yield from _watchdogs(view["members"])
+    if held := [f"{vip} on {member['name']}" for member in view["members"] for vip in member.get("addresses", ())]:
+        yield f"Addresses   {' · '.join(held)}"
     if view["waiting_for"]:
         yield f"Waiting for {view['waiting_for']}"

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from appliance.cli.exits import Code, CommandError
 from appliance.node.places import DEFAULT_STATE_DIR, SOCKET
@@ -43,8 +44,6 @@ def find_target() -> Target:
     api = os.environ.get("APPLIANCE_API", "")
     if api:
         token = os.environ.get("APPLIANCE_TOKEN", "")
-        if not (token.isascii() and token.isprintable()):
-            raise CommandError(Code.USAGE, "--token: holds a character that no token has; copy it from api.token again")
         ca = os.environ.get("APPLIANCE_CA", "")
         return Target([Endpoint(_url(part), token=token, ca=ca) for part in api.split(",")])
     named = os.environ.get("APPLIANCE_CONFIG", "")
@@ -77,18 +76,17 @@ def _token(context: Mapping[str, str]) -> str:
 
 
 def _url(text: str) -> str:
-    from httpx2 import URL, InvalidURL
-
     url = text.strip().rstrip("/")
     url = url if "://" in url else f"http://{url}"
-    wrong = f"--api: {text.strip()!r} is no URL of a node; write for example http://10.0.0.11:8008"
-    try:
-        parsed = URL(url)
-    except InvalidURL:
-        raise CommandError(Code.USAGE, wrong) from None
-    if parsed.scheme not in {"http", "https"} or not parsed.host or not 0 < (parsed.port or 1) < 65536:
-        raise CommandError(Code.USAGE, wrong)
-    return url
+    with suppress(ValueError):
+        parsed = urlsplit(url)
+        if parsed.username is not None:
+            raise CommandError(Code.USAGE, "--api: a URL with a user in it; give the secret as --token")
+        if parsed.scheme in {"http", "https"} and parsed.hostname and parsed.port != 0 and url.split() == [url]:
+            return url
+    raise CommandError(
+        Code.USAGE, f"--api: {text.strip()!r} is no URL of a node; write for example http://10.0.0.11:8008"
+    )
 
 
 def _local(path: Path) -> Target:

@@ -118,6 +118,7 @@ class Appoint:
     """what its commits will wait for, from the first one on (R7a)"""
     reason: str
     at: str
+    wrote_at: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -288,6 +288,7 @@ def appoint(state: ClusterState, command: Appoint) -> ClusterState | str:
         start=own.position,
         votes={v.node: v.position for v in command.votes},
         election_at=state.election.at,
+        wrote_at=command.wrote_at,
         lost=loss.lost(state, own, command.votes, given_up),
         recovery=state.recovery.number,
     )

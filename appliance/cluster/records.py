@@ -196,6 +196,8 @@ class HistoryEntry:
     """None: nothing that was acknowledged, by the rules and by what the log knows"""
     recovery: int = 0
     """the last recovery before it (R13a): the log may know nothing of what was acknowledged just before that"""
+    wrote_at: str = ""
+    """when the raft leader had last heard that a primary takes writes, by its wall clock; empty: it never had"""
 
 
 @dataclass(frozen=True, slots=True)

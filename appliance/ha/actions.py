@@ -233,6 +233,8 @@ class Arm:
 class Reload:
     """Have PostgreSQL read its files again, whether or not the appliance has changed any."""
 
+    operation: str
+
 
 Action = (
     StopPostgres

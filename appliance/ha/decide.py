@@ -39,6 +39,7 @@ from appliance.ha.facts import (
     strange,
     wait_after_failed_checkpoint,
 )
+from appliance.ha.reports import NOT_ARCHIVED_BYTES
 from appliance.ha.seen import DirectoryKind, Observation
 from appliance.ha.start import REPLACED_KEPT_S
 
@@ -188,10 +189,12 @@ def checkpoint_after_promotion(state: ClusterState, seen: Observation, policy: P
 def discard_replaced(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """R12: what a clone replaced is kept until the new copy streams, and an hour at least, for people to look at.
 
-    One that has become the primary since has streamed before.
+    One that has become the primary since has streamed before. That an archive delivers is seen by the position alone.
     """
-    in_use = seen.instance is not None and seen.instance.gets_wal
-    if not in_use or seen.replaced_kept_s is None:
+    instance = seen.instance
+    if instance is None or not instance.gets_wal or seen.replaced_kept_s is None:
+        return None
+    if instance.restoring and (state.last_known is None or instance.lsn < state.last_known.lsn - NOT_ARCHIVED_BYTES):
         return None
     if seen.replaced_kept_s < REPLACED_KEPT_S or seen.job is not None:
         return None

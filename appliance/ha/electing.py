@@ -145,7 +145,9 @@ def appoint(now: Situation) -> Plan | None:
     followers = (v.node for v in votes if v.position <= choice.position and not ends(now, v.node))
     wanted = wanted_next(state, now.policy, choice.node, followers)
     timeline = _free_timeline(now)
-    return Plan(reason, (Appoint(election.number, choice.node, votes, timeline, wanted, reason, now.wall_time),))
+    return Plan(
+        reason, (Appoint(election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at),)
+    )
 
 
 def _free_timeline(now: Situation) -> int:

@@ -7,6 +7,9 @@ from appliance.cluster.records import Standstill
 from appliance.cluster.values import Vote
 from appliance.ha.seen import DirectoryKind, Drift, Notes, Pending, SenderSeen, StorageSeen, WatchdogSeen
 
+NOT_ARCHIVED_BYTES = 64 << 20
+"""How far a member that restores may be behind: an archive gets whole segments, and some time after their end."""
+
 
 @dataclass(frozen=True, slots=True)
 class CertificateSeen:
@@ -39,6 +42,19 @@ class SlotSeen:
     active: bool
     retained_bytes: int | None
     """of WAL, before the `lsn` of its report; None: it keeps none"""
+
+
+@dataclass(frozen=True, slots=True)
+class Vitals:
+    """For people; no rule reads it."""
+
+    index: int = 0
+    """of the log, applied"""
+    config_version: int = 0
+    transactions: int = 0
+    """that have written and ended, ever"""
+    connections: int = 0
+    """of applications"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +132,13 @@ class Report:
     drift: tuple[Drift, ...] = ()
     refuses_writes: bool = False
     """its disk is about to be full, and new transactions are read-only unless they ask for more"""
+    vitals: Vitals = field(default_factory=Vitals)
+    addresses: tuple[str, ...] = ()
+    """the virtual IPs that its host has"""
+    routing_problem: str = ""
+    """what it cannot do for a virtual IP or its PgBouncer"""
+    passwords_at: str = ""
+    """when the passwords that it has were rotated; empty: never"""
 
 
 def flushed_lsn(standby: Report, primary: Report | None) -> int:

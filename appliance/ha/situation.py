@@ -26,6 +26,8 @@ class Situation:
     """the same, of the last report of the appointed primary"""
     wall_s: float = 0.0
     """since 1970, as the members together see it; for what a person wants at a certain time, and nothing else"""
+    wrote_at: str = ""
+    """as `wall_time`: when a primary was last known to take writes"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,7 +56,7 @@ def reload(state: ClusterState, seen: Observation, policy: Policy) -> Decision |
     found = state.turn(seen.me.name, OperationKind.RELOAD)
     if found is None or seen.instance is None or seen.instance.conf_load_time != found[1].replaces:
         return None
-    return Decision(f"reload {found[0].id}", (Reload(),))
+    return Decision(f"reload {found[0].id}", (Reload(found[0].id),))
 
 
 def rebuild_on_request(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -177,7 +177,8 @@ def _watch(now: Situation, operation: Operation, step: Step) -> Plan | None:
         return Plan(f"{operation.kind} {operation.id}: {step.member} is back", (command,))
     if step.by_switchover:
         return _hand_over(now, operation, step)
-    late_s, limit_s = now.leader.waits_s.get(operation.id, 0.0), _limit_s(now, operation)
+    unmoved = seen is not None and _has(operation, seen.report) == step.replaces
+    late_s, limit_s = now.leader.waits_s.get(operation.id, 0.0), _limit_s(now, operation, unmoved=unmoved)
     if limit_s is None or late_s <= limit_s:
         return None
     doing = "it is silent" if seen is None else seen.report.trouble or seen.report.doing
@@ -185,12 +186,12 @@ def _watch(now: Situation, operation: Operation, step: Step) -> Plan | None:
     return _end(now, operation, Phase.FAILED, f"{step.member} {what} after {late_s:.0f} s: {doing}")
 
 
-def _limit_s(now: Situation, operation: Operation) -> float | None:
-    """How long one member may take. A copy takes as long as it takes."""
+def _limit_s(now: Situation, operation: Operation, *, unmoved: bool) -> float | None:
+    """How long one member may take. A copy takes as long as it takes; who dies in a reload reads all at its start."""
     match operation.kind:
         case OperationKind.REINIT:
             return None
-        case OperationKind.RELOAD:
+        case OperationKind.RELOAD if unmoved:
             return RELOAD_LIMIT_S
         case _:
             asked_s = operation.wish.timeout_s if operation.wish is not None else 0.0

@@ -303,6 +303,11 @@ def write_key(path: Path, key: PrivateKey) -> None:
     _write(path, certificates.key_to_pem(key), _KEY_MODE)
 
 
+def write_secret(path: Path, text: str) -> None:
+    """Readable by its owner only, who stays the same."""
+    _write(path, text.encode(), _KEY_MODE)
+
+
 def write_readable(path: Path, text: str) -> None:
     """Readable by everybody."""
     _write(path, text.encode(), _CERTIFICATE_MODE)

@@ -23,9 +23,11 @@ from appliance.node.config_sections import (
     HttpSection,
     InitdbSection,
     LogSection,
+    PgbouncerSection,
     PostgresqlSection,
     RaftSection,
     TlsSection,
+    VipSection,
     WatchdogSection,
     WebhooksSection,
 )
@@ -65,6 +67,8 @@ class NodeConfig(Section):
     tls: TlsSection | None = Field(None, description="ca, cert, key, ca_key; without it nothing is encrypted")
     tags: TagsSection = Field(description="the tags that mean something, and `custom` ones")
     webhooks: WebhooksSection = Field(NO_WEBHOOKS, description="urls, secret_file and timeout")
+    vip: VipSection | None = Field(None, description="primary, replica, interface")
+    pgbouncer: PgbouncerSection | None = Field(None, description="port, drain_timeout, pause_timeout")
     log: LogSection = Field(description="level, format")
     watchdog: WatchdogSection = Field(description="off, automatic or required; or mode, device")
 
@@ -126,6 +130,15 @@ class NodeConfig(Section):
     def application_password_file(self) -> Path:
         """The node writes the generated password of `bootstrap.application` there, mode 0600."""
         return self.state_dir / "application.password"
+
+    @property
+    def credentials_file(self) -> Path:
+        return self.state_dir / "credentials.json"
+
+    @property
+    def pgbouncer_dir(self) -> Path:
+        """Its socket, and the files that the node writes for it."""
+        return self.state_dir / "pgbouncer"
 
     def advice(self) -> tuple[str, ...]:
         """What is allowed but hardly meant."""
@@ -287,11 +300,29 @@ def _paths_fit(config: NodeConfig) -> Iterator[str]:
             yield f"{key}: {str(inner)!r} lies in postgresql.data_dir, which clones replace; choose a path outside it"
 
 
+def _routes_fit(config: NodeConfig) -> Iterator[str]:
+    if config.role is NodeRole.WITNESS:
+        yield from (
+            f"{key}: a witness has no clients; remove it" for key in ("vip", "pgbouncer") if getattr(config, key)
+        )
+    if (pooler := config.pgbouncer) is not None and pooler.pause_timeout <= pooler.drain_timeout:
+        yield f"pgbouncer.pause_timeout: {pooler.pause_timeout:g}s would end within drain_timeout; give it more"
+    taken = {split_address(address)[0]: name for name, address in config.members.items()}
+    for key, address in config.vip.addresses.items() if config.vip is not None else ():
+        if address in taken:
+            yield f"vip.{key}: {address} is the address of {taken[address]}; choose one that nobody has"
+        taken[address] = f"vip.{key}"
+        everywhere = "::" if ":" in address else "0.0.0.0"  # noqa: S104
+        if not {"*", everywhere} & set(config.postgresql.listen_hosts):
+            yield f"vip.{key}: PostgreSQL would not answer at {address}; let postgresql.listen name {everywhere}"
+
+
 def _ports_differ(config: NodeConfig) -> Iterator[str]:
     ports = {
         "raft.listen": split_address(config.raft.listen)[1],
         "http.listen": split_address(config.http.listen)[1],
         "postgresql.listen": config.postgresql.port,
+        **({} if config.pgbouncer is None else {"pgbouncer.port": config.pgbouncer.port}),
     }
     for port, count in Counter(ports.values()).items():
         if count > 1:
@@ -306,5 +337,6 @@ _CHECKS = (
     _tls_is_one,
     _tags_fit,
     _paths_fit,
+    _routes_fit,
     _ports_differ,
 )

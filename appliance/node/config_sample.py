@@ -82,6 +82,16 @@ members:                           # all members with their raft addresses, the 
 #   zone: east                     # one of `zones` in bootstrap.config; mode on waits for another one too
 #   custom: {site: berlin}         # names of your own
 
+# vip:                             # addresses that move; the node needs CAP_NET_ADMIN and CAP_NET_RAW at its start
+#   primary:                       # for writes, like 10.0.0.10
+#   replica:                       # for reads: on a standby, or on the primary where there is none
+#   interface: ""                  # default: the one whose network the address lies in
+
+# pgbouncer:                       # one runs on this host, with what `appliance config pgbouncer` prints
+#   port: 6432
+#   drain_timeout: 3s              # a switchover waits so long for its transactions
+#   pause_timeout: 15s             # it is resumed after so long, whatever happens
+
 # webhooks:                        # who is told of the cluster's events; the same on every node
 #   urls: []                       # like [https://hooks.example.com/shop]
 #   secret_file:                   # bodies are signed with what it holds

@@ -19,6 +19,7 @@ from appliance.node.config_values import (
     SegmentMb,
     SqlName,
     Url,
+    Vip,
     WatchdogMode,
 )
 from appliance.postgres.unix_socket import socket_file
@@ -149,6 +150,27 @@ class WebhooksSection(Section):
 
 
 NO_WEBHOOKS = WebhooksSection.model_validate({})
+
+
+class VipSection(Section):
+    """Addresses that move between the hosts of one Ethernet; the same on every node with PostgreSQL."""
+
+    primary: Vip | None = Field(None, description="a free address of the hosts' network, like 10.0.0.10")
+    replica: Vip | None = Field(None, description="a free address of the hosts' network, like 10.0.0.9")
+    interface: str = Field("", pattern=r"^[^\s/]{0,15}$", description="a network interface, like eth0")
+    """empty: the one whose network the address lies in"""
+
+    @property
+    def addresses(self) -> Mapping[str, str]:
+        return self.model_dump(include={"primary", "replica"}, exclude_none=True)
+
+
+class PgbouncerSection(Section):
+    """A PgBouncer runs on this host as the node's user, with what `appliance config pgbouncer` prints."""
+
+    port: int = Field(6432, strict=True, ge=1, le=65535, description="a port, like 6432")
+    drain_timeout: Seconds = Field(3.0, description="a duration, like 3s")
+    pause_timeout: Seconds = Field(15.0, description="a duration, like 15s")
 
 
 class LogSection(Section):

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from ipaddress import ip_interface
 from pathlib import Path
 from typing import Annotated, Literal
 from urllib.parse import urlsplit
@@ -106,6 +107,17 @@ def _url(text: str) -> str:
     return text
 
 
+def _virtual_ip(text: str) -> str:
+    """A prefix length is of no use here, and other tools want one."""
+    try:
+        address = ip_interface(text).ip
+    except ValueError:
+        address = None
+    if address is None or address.is_loopback or address.is_multicast or address.is_unspecified:
+        raise ValueError(f"{text!r} is no address that a host could take; write for example 10.0.0.10")
+    return str(address)
+
+
 def _tag(value: object) -> object:
     if not isinstance(value, str | int | float | bool):
         raise ValueError(f"{value!r} is not a single value; write text, a number, true or false")
@@ -157,6 +169,7 @@ SegmentMb = Annotated[int, BeforeValidator(_segment_mb)]
 Priority = Annotated[int, Field(strict=True, ge=0, le=1000)]
 ApplyDelay = Annotated[str, BeforeValidator(_apply_delay)]
 Url = Annotated[str, AfterValidator(_url)]
+Vip = Annotated[str, AfterValidator(_virtual_ip)]
 Zone = Annotated[str, AfterValidator(_zone)]
 Program = Annotated[tuple[str, ...], BeforeValidator(_program)]
 TagValue = Annotated[Scalar, BeforeValidator(_tag)]

@@ -35,6 +35,7 @@ from appliance.ha.situation import Plan, Situation, silence_s
 from appliance.ha.standbys import standing
 from appliance.node.clock import boottime_s, wall_s, wall_time
 from appliance.node.messages import ReportAnswer, SendReport
+from appliance.node.meter import writable_age_s
 from appliance.node.report import alike
 from appliance.node.standstills import Standstills
 from raft import Applied, Members, Outcome, Refused, Replica, ReplicaStatus, Unknown, View
@@ -150,6 +151,7 @@ class Coordinator:
         self._change_again_s = 0.0
         self._change_said = ""
         self._noted_s = 0.0
+        self._wrote_s = 0.0
         self._proposed: Future[Outcome] | None = None
         self._said = ""
         self._settled_index = 0
@@ -331,7 +333,14 @@ class Coordinator:
         heard_at = wall_time(primary.age_s) if primary is not None else ""
         own = reports.get(consensus.name)
         ahead_s = own.clock.wall_ahead_s if own is not None and own.clock is not None else 0.0
-        return Situation(state, reports, leader, policy, wall_time(), heard_at, wall_s() - ahead_s)
+        self.saw_writes(writable_age_s(state, policy, reports))
+        wrote_at = wall_time(now_s - self._wrote_s) if self._wrote_s else ""
+        return Situation(state, reports, leader, policy, wall_time(), heard_at, wall_s() - ahead_s, wrote_at)
+
+    def saw_writes(self, age_s: float | None) -> None:
+        """Also while another node leads: that one may be lost with the primary."""
+        if age_s is not None:
+            self._wrote_s = max(self._wrote_s, boottime_s() - age_s)
 
     def _waits_s(self, view: View[ClusterState], now_s: float) -> Mapping[str, float]:
         """Counted anew in each term, and whenever there is news of the operation."""

@@ -37,6 +37,7 @@ CATALOGUE = frozenset(
         "node.reloaded",
         "node.stopped",
         "peer.refused",
+        "pgbouncer.paused",
         "postgres.exited",
         "primary.fenced",
         "proposal.refused",
@@ -46,8 +47,10 @@ CATALOGUE = frozenset(
         "raft.members_changed",
         "raft.removed",
         "raft.unencrypted",
+        "routing.failed",
         "settings.kept",
         "settings.taken_back",
+        "vip.changed",
         "webhook.failed",
     }
 )

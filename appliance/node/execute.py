@@ -100,8 +100,10 @@ class Executor:
         self._replica = replica
         self._local = local
         self._guard = guard
-        self.reread: Callable[[ClusterState, Policy], bool] = lambda _state, _policy: True
-        """takes node.yml anew, and says whether that could be done"""
+        self.reread: Callable[[str, ClusterState, Policy], bool] = lambda _operation, _state, _policy: True
+        """takes node.yml anew, and says whether that is done"""
+        self.drained: Callable[[ClusterState], bool] = lambda _state: True
+        """has the poolers paused where that is due, and says whether that is done"""
         self._notes = notes
         self._signalled = signalled
         self._events = events
@@ -161,7 +163,7 @@ class Executor:
                 return self._propose(command, state)
             case StopPostgres(mode):
                 running = None if seen.postmaster is None else seen.postmaster.started
-                if mode is StopMode.FAST and self._before_stop.run(running) is None:
+                if mode is StopMode.FAST and (self._before_stop.run(running) is None or not self.drained(state)):
                     return False
                 self._stop(mode)
                 self._signalled.stop_s = self._signalled.stop_s or boottime_s()
@@ -250,8 +252,8 @@ class Executor:
             case Arm(epoch):
                 self._guard.set_deadline(self._deadline(epoch, policy))
                 self._note(replace(self._notes.value, unguarded_epoch=0))
-            case Reload():
-                if not self.reread(state, policy):
+            case Reload(operation):
+                if not self.reread(operation, state, policy):
                     return False
                 self._guard.reload()
             case ApplySettings():

@@ -26,6 +26,7 @@ from appliance.node.guard_client import GuardClient
 from appliance.node.guard_connection import GuardError
 from appliance.node.loop import ControlLoop
 from appliance.node.notes import NotesFile
+from appliance.node.notify import notify
 from raft import Replica
 
 ASK_LIMIT_S = 3.0
@@ -56,6 +57,7 @@ class Ending:
     """the raft leader, wherever it is"""
     go_on: Callable[[], None]
     """one round of the control loop, as ever"""
+    pooler_paused: Callable[[], bool]
     hurried: Callable[[], bool]
 
     @property
@@ -80,7 +82,7 @@ def stop_everything(node: Ending) -> None:
     """
     node.loop.ending = True
     _hand_over(node)
-    node.wait(LEAVE_LIMIT_S, lambda: not _is_waited_for(node))
+    node.wait(LEAVE_LIMIT_S, lambda: not _is_waited_for(node) and not node.pooler_paused())
     _hand_raft_over(node)
     if _stop_postgres(node):
         _give_lease_back(node)
@@ -185,6 +187,7 @@ def _ends_within(node: Ending, limit_s: float, hurried: Callable[[], bool]) -> b
         if time.monotonic() > until_s or hurried():
             return False
         node.loop.keep_lease()
+        notify("WATCHDOG=1")  # a shutdown checkpoint may take longer than WatchdogSec
         time.sleep(_LOOK_S)
     return True
 

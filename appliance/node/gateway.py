@@ -39,6 +39,7 @@ from appliance.node.messages import (
     IndexAnswer,
     LogAnswer,
     MessageError,
+    PausePooler,
     SendReport,
     decode,
     encode,
@@ -79,7 +80,9 @@ class PeerDoor:
         examiner: Examiner,
         replica: Replica[ClusterState],
         events: Events,
+        pause_pooler: Callable[[int], bytes],
     ) -> None:
+        self._pause_pooler = pause_pooler
         self._replica = replica
         self._events = events
         self._examiner = examiner
@@ -102,6 +105,8 @@ class PeerDoor:
                 return lambda: encode(_index_now(self._replica))
             case AskLog(after):
                 return lambda: encode(LogAnswer(self._events.recent(after)))
+            case PausePooler(epoch):
+                return lambda: self._pause_pooler(epoch)
             case AskCredentials():
                 known = self._credentials()
                 return encode(CredentialsAnswer(known.to_json() if known is not None else {}))

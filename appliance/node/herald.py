@@ -1,7 +1,7 @@
 """Tells the cluster's events to the log, and to the operator's webhooks: whoever leads Raft does, each of them once.
 
-How far that has come is agreed, so the next raft leader goes on from there. One that dies between telling and noting
-tells the last ones twice, with the same delivery number.
+How far that has come is agreed, so the next raft leader goes on from there. When one dies between telling and noting,
+or a webhook keeps it for longer than HANDOVER_S, the last ones are told twice, with the same delivery number.
 """
 
 import hmac
@@ -15,11 +15,14 @@ from appliance.cluster.codec import encode_command, to_json
 from appliance.cluster.commands import NoteTold
 from appliance.cluster.records import Event
 from appliance.cluster.state import ClusterState
+from appliance.node.clock import boottime_s
 from appliance.node.config_sections import WebhooksSection
 from appliance.node.events import Events
 from raft import Replica
 
 _LOOK_S = 1.0
+HANDOVER_S = 3.0
+"""A new raft leader is silent for so long: the old one has half of it to finish telling, and the rest to note that."""
 _PROPOSE_LIMIT_S = 5.0
 TRIES = 5
 """The pause between them doubles, from a second on."""
@@ -46,22 +49,27 @@ class Herald:
             self.look()
 
     def look(self) -> None:
-        """Tell what is new, if this node leads."""
+        """Tell what is new, if this node leads; note what it has told, also if it leads no more."""
         view = self._replica.view()
         news = [event for event in view.state.events if event.number > max(view.state.told, self._told)]
-        if not view.is_leader:
-            return
+        if news and view.leading_since_s is not None and boottime_s() - view.leading_since_s >= HANDOVER_S:
+            self._tell(news)
+        if self._told > view.state.told:
+            command = encode_command(NoteTold(self._told))
+            self._replica.propose(command, f"told-{self._told}", _PROPOSE_LIMIT_S).result()
+
+    def _tell(self, news: list[Event]) -> None:
+        led_s = boottime_s()
         for event in news:  # a webhook that is away must not hold up the log
             self._events.emit("cluster.event", **{name: text for name, text in to_json(event).items() if text != ""})
         for event in news:
-            if not self._replica.view().is_leader:
+            if self._replica.view().is_leader:
+                led_s = boottime_s()
+            elif boottime_s() - led_s > HANDOVER_S / 2:
                 break  # its successor goes on from here
             for url in self._hooks.urls:
                 self._send(url, event)
             self._told = event.number
-        if self._told > view.state.told:
-            command = encode_command(NoteTold(self._told))
-            self._replica.propose(command, f"told-{self._told}", _PROPOSE_LIMIT_S).result()
 
     def _send(self, url: str, event: Event) -> None:
         """Tried again with longer and longer pauses; then it is left out, and the log says so."""

@@ -83,7 +83,7 @@ class LocalPostgres:
         """this node's own, above the cluster's"""
         self._guard = guard
         self._job_directory = config.state_dir / "job"
-        self._credentials_file = config.state_dir / "credentials.json"
+        self._credentials_file = config.credentials_file
         self._passfile = config.state_dir / "pgpass"
         self.binaries = binaries
         self.monitor = monitor
@@ -116,6 +116,10 @@ class LocalPostgres:
         if credentials.application is not None:
             write_if_changed(self._config.application_password_file, credentials.application + "\n")
         self.credentials = credentials
+
+    def take_newer(self, credentials: Credentials | None) -> None:
+        if credentials and self.credentials and credentials.rotated_at > self.credentials.rotated_at:
+            self.keep_credentials(credentials)
 
     def keep_reserves(self, storage: StorageSeen | None) -> None:
         """Once a minute, and not while the disk is full or hangs; nothing of ours in an empty data directory, where a
@@ -159,11 +163,10 @@ class LocalPostgres:
             admits=self.admits,
         )
 
-    def take_parameters(self, parameters: Mapping[str, str], state: ClusterState, policy: Policy) -> None:
-        """Raises SettingsError and keeps the old ones: one unknown name would keep every reload from taking effect."""
+    def check_parameters(self, parameters: Mapping[str, str], state: ClusterState, policy: Policy) -> None:
+        """Raises SettingsError: one unknown name would keep every reload from taking effect. For any thread."""
         if parameters != self.parameters:
             check_values(self.binaries, self.data_dir, replace(self.settings(state, policy, ""), parameters=parameters))
-            self.parameters = parameters
 
     def _may_win(self, state: ClusterState) -> bool:
         """Or be asked for by a person."""

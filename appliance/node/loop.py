@@ -36,7 +36,8 @@ from appliance.node.meter import counted, writable_age_s
 from appliance.node.notes import NotesFile
 from appliance.node.observe import Observer
 from appliance.node.publish import Heard, Round, published, renewed
-from appliance.node.report import make_report
+from appliance.node.recorder import Recorder
+from appliance.node.report import make_report, vitals
 from appliance.node.reporter import Reporter
 from appliance.postgres.directory import postmaster_pid
 from raft import Replica, View
@@ -104,8 +105,10 @@ class ControlLoop:
         events: Events,
         publish: Callable[[Published], None],
         certificate: Callable[[], CertificateSeen | None] = lambda: None,
+        amend: Callable[[Report], Report] = lambda report: report,
     ) -> None:
-        """`answers` rings when the raft leader has answered the reporter, `alarm` for all the rest."""
+        """`answers` rings when the raft leader has answered the reporter, `alarm` for all the rest. `amend` adds to a
+        report what no decision rests on."""
         self._config = config
         self._replica = replica
         self._guard = guard
@@ -122,12 +125,14 @@ class ControlLoop:
         self._events = events
         self._publish = publish
         self._certificate = certificate
+        self._amend = amend
         self._keeper = LeaseKeeper(guard, notes, reporter, failsafe, events)
         executor.between = self.keep_lease
         self._said: tuple[str, str] = ("", "")
         self._report: Report | None = None
         self._shown: Published | None = None
         self._meter = Meter()
+        self._recorder = Recorder()
         self._busy = True
         self._done_s = -SOON_S
         self._removed_by: tuple[str, ...] = ()
@@ -171,10 +176,12 @@ class ControlLoop:
         self._failsafe.tell(view.state, seen, policy)
         coordinating = self._coordinator.step(view, policy)
         answer, certificate = self._observer.answer, self._certificate()
-        made = make_report(view.state, seen, policy, answer, decision.because, certificate)
+        made = self._amend(make_report(view.state, seen, policy, answer, decision.because, certificate))
         # A new process that has not read its log yet asks for no lease, and is no less on its way back for that.
         restarting = self.restarting or behind(view.state, seen) is not None
-        self._report = report = replace(made, ending=self.ending, restarting=restarting)
+        self._report = report = replace(
+            made, ending=self.ending, restarting=restarting, vitals=vitals(view.index, view.state, answer)
+        )
         self._reporter.tell(report, policy.renew_interval_s)
         self._show(self._published(began_s, view, policy, seen, report, decision, coordinating))
         # a guard that is not asked again and again cannot be told from one that is stopped
@@ -308,7 +315,8 @@ class ControlLoop:
         shown = published(self._config, done, self._heard(taken_s), status)
         writable_s = writable_age_s(view.state, policy, shown.reports)
         self._meter = counted(self._meter, began_s, taken_s, writable_s=writable_s)
-        return replace(shown, meter=self._meter)
+        self._coordinator.saw_writes(writable_s)
+        return replace(shown, meter=self._meter, recent=self._recorder.see(shown))
 
     def _heard(self, at_s: float) -> Heard:
         reporter = self._reporter

@@ -84,8 +84,15 @@ class LogAnswer:
 
 
 @dataclass(frozen=True, slots=True)
+class PausePooler:
+    """The primary of this epoch is about to hand over; answered, with nothing, when no transaction is left."""
+
+    epoch: int
+
+
+@dataclass(frozen=True, slots=True)
 class AskCredentials:
-    """For a member that is about to clone; answered with the replication and rewind roles' passwords."""
+    """For a member that is about to clone, or has heard of newer ones; answered with the roles' passwords."""
 
     node: str
 
@@ -194,6 +201,7 @@ KINDS: Mapping[str, type] = {
         LogAnswer,
         AskCredentials,
         CredentialsAnswer,
+        PausePooler,
         AskPromise,
         Promise,
         Join,

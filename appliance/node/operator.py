@@ -59,7 +59,8 @@ class Desk:
                 "no_quorum", request.id, "quorum.none", f"the raft leader has no quorum: {barrier.reason}"
             )
         wish = request.wish
-        self._hear(wish)
+        if not isinstance(wish, _JUDGED_BY_THE_LOG):
+            self._hear(wish)
         started = next((o for o in self._replica.view().state.operations if o.id == request.id), None)
         if started is not None:
             return OperatorAnswer("accepted", started.id, message=f"{started.kind} {started.id} is {started.phase}")
@@ -89,10 +90,11 @@ class Desk:
 
     def _examined(self, wish: wishes.Wish, present: ClusterState) -> tuple[Check, ...]:
         """Ask the PostgreSQL of every member that is there whether it could live with a change of its settings."""
-        before, reports = present.config.document, self._reports()
+        before = present.config.document
         if not isinstance(wish, wishes.Configure) or before.get(_SECTION) == wish.document(before).get(_SECTION):
             return ()
-        question = encode(Examine(wish.document(before), before))
+        self._hear(wish)
+        question, reports = encode(Examine(wish.document(before), before)), self._reports()
         names = [m.name for m in present.members.values() if m.role is not NodeRole.WITNESS]
         there = [name for name in names if name in reports and reports[name].age_s <= FRESH_S]
         asked = {name: self._replica.request(name, question, EXAMINE_LIMIT_S) for name in there}
@@ -116,7 +118,7 @@ class Desk:
         And one that was ended a moment ago passes for alive until its last report is old.
         """
         until_s = time.monotonic() + HEAR_LIMIT_S
-        while not isinstance(wish, _JUDGED_BY_THE_LOG) and time.monotonic() < until_s:
+        while time.monotonic() < until_s:
             status, known = self._replica.status(), set(self._replica.view().state.members)
             up = {status.name, *(peer.name for peer in status.peers if peer.connected)}
             heard = {name for name, seen in self._reports().items() if seen.age_s <= FRESH_S}

@@ -14,6 +14,8 @@ from appliance.node.config import NodeConfig
 from appliance.node.config_parameters import refused_locally
 from appliance.node.local import state_directories
 from appliance.node.notes import NotesFile
+from appliance.node.privileges import drop, network_capabilities
+from appliance.node.routing.vip import VirtualIp
 from appliance.node.witness import NO_PROGRAMS, objection
 from appliance.postgres.binaries import Binaries, find
 from appliance.postgres.files import write_atomically
@@ -89,3 +91,12 @@ def api_token(path: Path) -> str:
     if not token:
         raise StartError(f"http.token_file: {path}: is empty; write a token into it, or remove it: a new one is made")
     return token
+
+
+def give_privileges_up(config: NodeConfig) -> dict[str, VirtualIp]:
+    """What the virtual IPs need of them goes to their helpers, which are returned by their key in node.yml."""
+    if config.vip is None:
+        drop()
+        return {}
+    with network_capabilities():
+        return {key: VirtualIp(address, config.vip.interface) for key, address in config.vip.addresses.items()}

@@ -1,9 +1,16 @@
 """Started as root, a node becomes an ordinary user before it does anything: PostgreSQL refuses root, and so do we."""
 
+import ctypes
 import os
 import pwd
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 RUN_USERS = ("postgres", "nobody")
+_NETWORK = (12, 13)
+"""CAP_NET_ADMIN and CAP_NET_RAW; these numbers and the next are of capabilities(7) and prctl(2)"""
+_VERSION, _KEEP, _AMBIENT, _RAISE = 0x20080522, 8, 47, 2
 
 
 class PrivilegeError(Exception):
@@ -34,3 +41,23 @@ def drop() -> pwd.struct_passwd:
         os.environ["HOME"] = user.pw_dir  # libpq looks for certificates there, and gives up where it may not look
     os.umask(0o077)
     return user
+
+
+@contextmanager
+def network_capabilities() -> Iterator[None]:
+    """As `drop`; programs started inside get CAP_NET_ADMIN and CAP_NET_RAW, and afterwards nobody gets or has any.
+
+    Capabilities belong to threads: there must be no other one yet.
+    """
+    libc = ctypes.CDLL(None)
+
+    def have(mask: int) -> bool:
+        return bool(libc.capset(struct.pack("Ii", _VERSION, 0), struct.pack("3I12x", mask, mask, mask)) == 0)
+
+    libc.prctl(_KEEP, 1, 0, 0, 0)
+    drop()
+    if not have(sum(1 << bit for bit in _NETWORK)) or any(libc.prctl(_AMBIENT, _RAISE, bit, 0, 0) for bit in _NETWORK):
+        raise PrivilegeError("vip: needs CAP_NET_ADMIN and CAP_NET_RAW; give the unit both as AmbientCapabilities")
+    yield
+    if not have(0):
+        raise PrivilegeError("vip: the node could not give its capabilities up")

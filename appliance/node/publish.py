@@ -108,6 +108,8 @@ def _raft_seen(view: View[ClusterState], status: ReplicaStatus, peers: list[Peer
         fsync_count=status.fsync_count,
         fsync_total_s=status.fsync_total_s,
         fsync_longest_s=status.fsync_longest_s,
+        fsync_p99_s=status.fsync_p99_s,
+        cluster_id=status.cluster_id,
         tick_late_longest_s=status.tick_late_longest_s,
         ticks_late=status.ticks_late,
         refused=dict[str, int](status.refusals.items()),

@@ -13,7 +13,7 @@ from appliance.cluster.values import NodeRole
 from appliance.ha.decide import cast_vote, wants_lease
 from appliance.ha.facts import awaits_recovery, needs_rebuild, strange
 from appliance.ha.gate import why_closed
-from appliance.ha.reports import CertificateSeen, Report
+from appliance.ha.reports import CertificateSeen, Report, Vitals
 from appliance.ha.seen import DirectoryKind, Observation
 from appliance.ha.slots import reported, slots_problem
 from appliance.ha.standby import source
@@ -36,6 +36,7 @@ _MOVING = {
     "slot_wal",
     "slots",
     "silent_s",
+    "vitals",
 }
 _STILL = attrgetter(*(field.name for field in fields(Report) if field.name not in {*_MOVING, "senders"}))
 
@@ -111,6 +112,11 @@ def make_report(
         gate=why_closed(state, seen) if instance is not None else "",
         objection=objection(state, seen.me) or "",
     )
+
+
+def vitals(index: int, state: ClusterState, answer: Answer | None) -> Vitals:
+    counts = () if answer is None else (answer.transactions, answer.connections)
+    return Vitals(index, state.config.version, *counts)
 
 
 def alike(one: Report, other: Report) -> bool:

@@ -10,6 +10,7 @@ import signal
 import traceback
 from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 
@@ -42,13 +43,24 @@ from appliance.node.notify import notify
 from appliance.node.observe import Observer
 from appliance.node.operator import Desk
 from appliance.node.own_metrics import OwnMetrics
-from appliance.node.prepare import StartError, api_token, find_programs, make_directories, open_notes, starting
-from appliance.node.privileges import PrivilegeError, drop
+from appliance.node.passwords import Passwords
+from appliance.node.prepare import (
+    StartError,
+    api_token,
+    find_programs,
+    give_privileges_up,
+    make_directories,
+    open_notes,
+    starting,
+)
+from appliance.node.privileges import PrivilegeError
 from appliance.node.probe_client import ProbeClient
 from appliance.node.registrar import Registrar
 from appliance.node.renewal import Renewal
 from appliance.node.reporter import ANSWER_LIMIT_S, Reporter
 from appliance.node.reread import Reread
+from appliance.node.routing.router import Router
+from appliance.node.routing.vip import VirtualIp
 from appliance.node.signalled import Signalled
 from appliance.node.witness import NoGuard, NoPostgres
 from appliance.postgres.errors import PostgresError
@@ -101,10 +113,10 @@ def timings(election_timeout: tuple[float, float]) -> Timings:
 def run(config: NodeConfig, path: Path) -> int:
     """Run a node until it is told to end. 0: told to; 1: it could not start or go on, the reason is on stderr."""
     try:
-        drop()
+        vips = give_privileges_up(config)
         make_directories(config)
         with starting(config):
-            node = _Node(config, path)
+            node = _Node(config, path, vips)
         return node.run()
     except (PrivilegeError, StartError, NotesError, ReplicaError, GuardError, PostgresError) as error:
         _complain(str(error))
@@ -142,7 +154,7 @@ def _probe_of(config: NodeConfig) -> ProbeClient | None:
 
 
 class _Node:
-    def __init__(self, config: NodeConfig, path: Path) -> None:
+    def __init__(self, config: NodeConfig, path: Path, vips: dict[str, VirtualIp]) -> None:
         self._config = config
         self._hung_up = False
         self._events = Events(config.name, config.log.level, config.log.format)
@@ -184,9 +196,11 @@ class _Node:
         try:
             local = make_local(config, self._binaries, self._guard, monitor)
         except ValueError as error:
-            raise StartError(f"{config.state_dir}/credentials.json: {error}; copy it from another node") from error
+            raise StartError(f"{config.credentials_file}: {error}; copy it from another node") from error
         failsafe = Failsafe(config.name, self._replica, self._notes, wake)
         examiner = Examiner(config, self._binaries, lambda: local.parameters)
+        self._router = Router(config, vips, self._binaries, self._replica, self._events)
+        self._passwords = Passwords(local, self._replica, self._events)
         self._door = PeerDoor(
             self._coordinator,
             desk,
@@ -196,6 +210,7 @@ class _Node:
             examiner,
             self._replica,
             self._events,
+            self._router.pause,
         )
         self._gateway = NodeGateway(config, self._replica, self._registrar, self._binaries)
         self._herald = Herald(config.cluster, config.webhooks, self._replica, self._events)
@@ -212,7 +227,8 @@ class _Node:
         executor = Executor(
             config.name, self._replica, local, self._guard, self._notes, signalled, self._events, wake, *hooks
         )
-        self._reread = executor.reread = Reread(path, config, local, observer, self._events)
+        self._reread = Reread(path, config, local, observer, self._events, wake)
+        executor.reread, executor.drained = self._reread.ask, self._router.drained
         self._loop = ControlLoop(
             config,
             replica=self._replica,
@@ -230,6 +246,7 @@ class _Node:
             events=self._events,
             publish=self._show,
             certificate=lambda: None if self._renewal is None else self._renewal.seen,
+            amend=lambda report: replace(self._router.amend(report), passwords_at=self._passwords.rotated_at),
         )
         self._state: ClusterState | None = None
 
@@ -285,7 +302,9 @@ class _Node:
         self._api.start()
 
     def _show(self, shown: Published) -> None:
+        self._router.see(shown)
         self._gateway.publish(shown)
+        self._passwords.see(shown)
         self._callbacks.see(shown)
 
     def _make_api(self) -> "ApiServer":
@@ -310,17 +329,19 @@ class _Node:
 
     def _go_on(self) -> None:
         """Rounds until a signal, or until a thread has ended that nobody asked to."""
-        while not self._stop_signal and not self._failure:
+        while not (self._stop_signal or self._failure or self._router.failure):
             self._round()
             if self._hung_up:
                 self._hung_up, shown = False, self._gateway.published()
-                self._reread(shown.state, shown.policy)
+                self._reread.ask(shown.taken_s, shown.state, shown.policy)
+            self._reread.take()
             if self._api.serves and not self._began:
                 self._tell_begun()
             if self._api.problem or self._api.ended:
                 self._failure = self._api.problem or "the API's thread has ended"
             if self._renewal is not None and not self._renewal.alive:
                 self._failure = "the thread that renews the certificate has ended"
+
             self._tell_certificate()
 
     def _round(self) -> None:
@@ -333,12 +354,16 @@ class _Node:
         notify("WATCHDOG=1")
 
     def _end(self) -> int:
+        if not (self._stop_signal or self._failure):  # it is the router alone, which is not worth a failover
+            announce_restart(self._ending())
+            self._failure = self._router.failure
         if self._failure:
             _complain(self._failure)
             return FAILED
         notify("STOPPING=1")
         if self._stop_signal == signal.SIGINT:
             stop_everything(self._ending())
+            self._router.leave()
         elif self._stop_signal == signal.SIGTERM:
             announce_restart(self._ending())
         self._events.emit("node.stopped", signal=signal.Signals(self._stop_signal).name)
@@ -354,6 +379,7 @@ class _Node:
             events=self._events,
             ask=self._gateway.submit,
             go_on=self._round,
+            pooler_paused=lambda: self._router.paused,
             hurried=lambda: self._interrupts > 1 or bool(self._failure),
         )
 

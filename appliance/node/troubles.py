@@ -37,7 +37,7 @@ class Troubles:
             self.words, self.wrong_roles = self._monitor.refusal, ()
             return
         looked_s, of = self._looked
-        stands = (seen.in_recovery, seen.timeline, seen.upstream, seen.streaming)
+        stands = (seen.in_recovery, seen.timeline, seen.upstream, seen.streaming, credentials)
         if stands == of and now_s - looked_s < LOOK_AGAIN_S:
             self.wrong_roles = ()  # told once: they are mended by then, or that is refused
             return

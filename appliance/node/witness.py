@@ -47,7 +47,7 @@ class NoGuard(GuardClient):
 class NoPostgres(LocalPostgres):
     """No rule asks a witness for PostgreSQL (appliance.ha), so there are no leftovers either."""
 
-    def take_parameters(self, parameters: Mapping[str, str], state: ClusterState, policy: Policy) -> None:  # noqa: ARG002
+    def check_parameters(self, parameters: Mapping[str, str], state: ClusterState, policy: Policy) -> None:  # noqa: ARG002
         return
 
     def settle(self) -> None:

@@ -21,6 +21,8 @@ class Credentials:
     replication: str = field(repr=False)
     rewind: str = field(repr=False)
     application: str | None = field(default=None, repr=False)
+    rotated_at: str = field(default="", repr=False)
+    """RFC 3339 in UTC, and the later ones count; empty: they are the first"""
 
     @classmethod
     def generate(cls, *, application: bool = False) -> Self:
@@ -52,8 +54,13 @@ class Credentials:
     def from_json(cls, document: object) -> Self:
         """Raises ValueError: nothing that a peer or a file says is taken for a password unseen."""
         match document:
-            case {"replication": str(replication), "rewind": str(rewind), "application": str() | None as application}:
-                return cls(replication, rewind, application)
+            case {
+                "replication": str(replication),
+                "rewind": str(rewind),
+                "application": str() | None as application,
+                **more,
+            }:
+                return cls(replication, rewind, application, str(more.get("rotated_at", "")))
             case _:
                 raise ValueError("no credentials: 'replication', 'rewind' and 'application' are expected as text")
 

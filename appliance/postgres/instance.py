@@ -48,7 +48,8 @@ SELECT row_to_json(seen) FROM (
     {SHOWN_SYNC_VERSION} AS sync_version,
     current_setting('appliance.refuses_writes', true) AS refuses_writes,
     current_setting('{ADMITS}', true) AS admits,
-    CASE WHEN current_setting('{ADMITS}', true) = 'off' THEN (SELECT count(*) {APPLICATIONS}) END AS applications,
+    (SELECT count(*) {APPLICATIONS}) AS applications,
+    pg_snapshot_xmax(pg_current_snapshot()) AS transactions,
     c.timeline_id AS checkpoint_timeline,
     c.redo_lsn,
     v.min_recovery_end_timeline AS recovery_timeline,
@@ -155,6 +156,10 @@ class InstanceSeen:
     synchronous_standby_names: str = ""
     conf_load_time: str = ""
     """when it last read its files"""
+    connections: int = 0
+    """sessions of applications"""
+    transactions: int = 0
+    """that have written and ended, ever. By their ids: in release 14 pg_stat_database may keep a look waiting"""
 
     @property
     def position_lsn(self) -> int:
@@ -199,7 +204,9 @@ def read_answer(answer: str, known: Known, server_version: int) -> tuple[Instanc
         sync_version=read_sync_version(said["sync_version"]),
         refuses_writes=said.get("refuses_writes") == "on",
         admits=said.get("admits") != "off",
-        applications=said.get("applications") or 0,
+        applications=said.get("applications", 0) if said.get("admits") == "off" else 0,
+        connections=said.get("applications", 0),
+        transactions=int(said.get("transactions", 0)),
         checkpoint_timeline=said["checkpoint_timeline"],
         paused_with=said.get("paused_with") or {},
         restore_command=said.get("restore_command") or "",

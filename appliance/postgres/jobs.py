@@ -103,8 +103,9 @@ class Job:
         until_s = time.monotonic() + _KILL_LIMIT_S
         # Again until none is seen: one may fork while the list is read.
         while left := {pid for pid in _processes() if _is_marked(pid, mark)}:
-            for pid in left:
-                _kill(pid)
+            # All stand still first: who sees its child die would begin to remove files.
+            _tell(left, signal.SIGSTOP)
+            _tell(left, signal.SIGKILL)
             killed |= left
             if time.monotonic() > until_s:  # in an uninterruptible wait for its disk: it ends before it writes again
                 break
@@ -137,11 +138,10 @@ class Job:
             self._pidfd = None
 
 
-def _kill(pid: int) -> None:
-    try:
-        os.kill(pid, signal.SIGKILL)
-    except (ProcessLookupError, PermissionError):
-        return
+def _tell(pids: set[int], number: signal.Signals) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, number)
 
 
 def _processes() -> list[int]:

@@ -287,7 +287,8 @@ def server_argv(binaries: Binaries, data_dir: Path, settings: Settings, floor: C
 def server_environment() -> dict[str, str]:
     """How the guard starts the postmaster: nothing of the node's own environment that PostgreSQL would act on."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("PG", "LC_", "LANG", "NOTIFY_"))}
-    return {**kept, "LC_ALL": "C.UTF-8"}
+    # The unit keeps the kernel from killing the postmaster for memory; sessions are not to inherit that.
+    return {**kept, "LC_ALL": "C.UTF-8", "PG_OOM_ADJUST_FILE": "/proc/self/oom_score_adj"}
 
 
 def write_settings(data_dir: Path, settings: Settings, floor: ControlData | None = None) -> bool:

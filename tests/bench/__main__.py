@@ -20,6 +20,7 @@ from tests.bench.health import health
 from tests.bench.idle import idle
 from tests.bench.load import load
 from tests.bench.operating import commands, configuration, scale
+from tests.bench.page import page
 from tests.bench.result import Result
 from tests.harness.cluster import Cluster
 from tests.harness.network import Network
@@ -27,7 +28,7 @@ from tests.raft import measure as raft
 
 SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
-AT_REST = {"health": health, "cli": commands, "config": configuration}
+AT_REST = {"health": health, "cli": commands, "config": configuration, "page": page}
 NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, "load", "scale")
 
 

@@ -13,7 +13,7 @@ from tests.harness.node import Node
 from tests.harness.processes import send
 
 AWAY_S = 0.1
-"""How long a node process that is started again was away: RestartSec of the unit in docs/operations.md."""
+"""How long a node process that is started again was away: RestartSec of appliance.service."""
 LATE_S = 2.0
 """failure_timeout: too long, however quick its start."""
 BACK_LIMIT_S = 60.0

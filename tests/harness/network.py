@@ -5,6 +5,7 @@ import ctypes
 import os
 import subprocess
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.harness.node import Place
 
@@ -90,6 +91,17 @@ class Network:
                 os.close(descriptor)
 
         return move
+
+    def at(self, host: str, work: Callable[[], object]) -> object:
+        """A socket that it makes stays there."""
+        with ThreadPoolExecutor(1, initializer=self.enter(host)) as there:
+            return there.submit(work).result()
+
+    def address(self, host: str) -> str:
+        return self._addresses[host]
+
+    def ip(self, host: str, *words: str) -> None:
+        _ip("-n", self.namespace(host), *words)
 
     def _tables(self, host: str, *words: str) -> None:
         net = f"--net=/run/netns/{self.namespace(host)}"

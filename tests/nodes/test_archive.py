@@ -28,7 +28,8 @@ def test_r14_it_follows_the_agreed_history_through_the_archive_and_streams_again
             cluster.wait_until(lambda: shown(far)["state"] == "in archive recovery", 10, "it restores")
             arrives(old, 1)
             assert far.metrics()["patroni_postgres_in_archive_recovery"] == 1
-            assert old.view()["problems"] == []
+            # Until its next report the standby that streams seems to lack the segment that was switched.
+            cluster.wait_until(lambda: old.view()["problems"] == [], 5, "nothing is wrong")
             assert old.command("switchover", "--to", far.name, "--yes").returncode == 4
 
             far.mark_log()

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.operating import configured, do
+from tests.harness.operating import configured, do, tagged
 
 PLUGIN = Path(sys.executable).with_name("check_patroni")
 OK, WARNING, CRITICAL = 0, 1, 2
@@ -89,3 +89,13 @@ def test_a_restart_that_is_pending_or_scheduled_and_the_version_are_seen(cluster
     do(node, "flush", "restart")
     versions = [check([node], "node_patroni_version", "--patroni-version", v)[0] for v in ("4.1.4", "3.0.0")]
     assert versions == [OK, CRITICAL]
+
+
+def test_a_cluster_without_a_leader_is_seen(cluster):
+    primary, (one, other) = cluster.primary(), cluster.standbys()
+    with tagged(cluster, one, nofailover=True), tagged(cluster, other, nofailover=True):
+        primary.lose_host()
+        cluster.wait_until(lambda: check([one], "cluster_has_leader")[0] == CRITICAL, 20, "it is missed")
+        primary.start()
+    cluster.wait_whole()
+    assert check(cluster, "cluster_has_leader")[0] == OK

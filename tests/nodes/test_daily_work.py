@@ -1,6 +1,7 @@
 """What operators of Patroni do every day, with its words and its routes (docs/patroni.md has the whole list)."""
 
 import json
+import os
 import signal
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
@@ -179,3 +180,18 @@ def test_doctor_looks_at_every_host_and_tells_of_drift(cluster):
             "ok"
         }
         assert {(node.name, "host.disk"), (node.name, "host.watchdog")} <= found.keys()
+
+
+def test_a_node_yml_that_hangs_does_not_hold_the_primary_up(cluster):
+    node = cluster.primary()
+    file, rounds = node.config_file, lambda: node.metrics()["appliance_loop_seconds_count"]
+    kept = file.rename(file.with_suffix(".kept"))
+    os.mkfifo(file)
+    try:
+        node.tell(signal.SIGHUP)
+        with file.open("w") as pipe:  # opens when the node has
+            before = rounds()
+            cluster.wait_until(lambda: rounds() >= before + 3, 5, "the control loop goes on")
+            pipe.write(kept.read_text())
+    finally:
+        kept.replace(file)

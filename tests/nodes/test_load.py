@@ -6,6 +6,7 @@ import time
 import psutil
 import pytest
 
+from tests.bench.page import PAGES, serving
 from tests.harness.cluster import TTL_S, Cluster
 from tests.harness.load import Load
 
@@ -85,3 +86,13 @@ def test_the_largest_load_on_the_api_holds_up_neither_raft_nor_the_lease(cluster
     assert longest_s <= LATE_LIMIT_S + watch.longest_s, (
         f"{late:g} ticks late, {longest_s:.3f} s; {watch.longest_s=:.3f}"
     )
+
+
+def test_fifty_open_pages_cost_a_tenth_of_a_core_and_no_tick(cluster, record_property):
+    node = cluster.primary()
+    serving(node, 1, 1)  # whatever is loaded at the first request
+    idle, late = serving(node, 0, 3), node.metrics()["appliance_raft_ticks_late_total"]
+    more = serving(node, PAGES, 8) - idle
+    record_property("figure", f"{PAGES} open pages: {more:.1f} % of a core")
+    assert more <= 10
+    assert node.metrics()["appliance_raft_ticks_late_total"] == late

@@ -59,7 +59,8 @@ def test_who_is_worked_on_hands_over_and_is_missed_by_nobody(cluster):
         asked(old, "maintenance", "on", old.name, "--reason", "memory")
         new = cluster.primary()
         assert new is not old
-        assert (old.health("/replica"), new.health("/primary")) == (503, 200)
+        assert (old.health("/replica"), old.view()["operation"]) == (503, None)
+        cluster.wait_until(lambda: new.health("/primary") == 200, 2, "its node has seen that it takes writes")
         assert old.end(signal.SIGINT) == 0
         cluster.wait_until(lambda: new.view()["verdict"] == "healthy", 10, "nobody misses it")
         old.start()

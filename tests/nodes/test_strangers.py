@@ -122,7 +122,8 @@ def test_another_user_of_the_host_is_told_that_it_may_not_and_how_else(cluster):
     node, place = cluster["n1"], fresh_directory()
     place.chmod(0o755)
     readable = shutil.copy(node.config_file, place)
-    for words in (["status"], ["switchover", "--yes"]):
+    assert node.command("status", "--config", readable, user="nobody").returncode == 0  # as open as over the network
+    for words in (["tokens", "list"], ["switchover", "--yes"]):
         found = node.command(*words, "--config", readable, user="nobody")
         assert found.returncode == 6, found
         assert "api.sock: permission denied; be root or the user whom the node runs as" in found.stderr

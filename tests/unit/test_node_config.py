@@ -302,7 +302,7 @@ def test_the_sample_loads_and_shows_every_key(tmp_path):
     path.write_text(SAMPLE)
     assert NodeConfig.load(path).cluster == "shop"
 
-    shown = SAMPLE
+    shown = SAMPLE.split()
     hidden = {key for key in known_keys(NodeConfig) if f"{key.rpartition('.')[2]}:" not in shown}
     assert hidden == {"tls.ca", "tls.cert", "tls.key", "tls.ca_key"}
 
@@ -315,6 +315,9 @@ def test_the_commented_part_of_the_sample_is_what_stands_without_it():
     document["http"] = {key: value for key, value in document["http"].items() if value is not None}
     document["postgresql"] = {key: value for key, value in document["postgresql"].items() if value is not None}
     document["tags"] = {}
+    for section in ("vip", "pgbouncer"):  # without them there are none
+        shown = NodeConfig.read(MINIMAL | {section: document.pop(section)})
+        assert shown == NodeConfig.read(MINIMAL | {section: {}})
 
     assert NodeConfig.read(document) == NodeConfig.read({k: document[k] for k in ("name", "cluster", "members")})
 
@@ -324,3 +327,20 @@ def test_the_documentation_explains_every_key(key):
     sections = {"raft", "http", "postgresql", "initdb", "bootstrap", "tls", "tags", "log", "watchdog", "webhooks"}
 
     assert key in sections or f"`{key}`" in DOCUMENTATION.read_text()
+
+
+@pytest.mark.parametrize(
+    ("changes", "words"),
+    [
+        ({"vip": {"primary": "db.example"}}, "no address that a host could take"),
+        ({"vip": {"primary": "10.0.0.11/24"}}, "is the address of pg1"),
+        ({"vip": {"primary": "10.0.0.9", "replica": "10.0.0.9"}}, "is the address of vip.primary"),
+        ({"vip": {"primary": "fd00::9"}}, "let postgresql.listen name ::"),
+        ({"vip": {"primary": "10.0.0.9"}, "role": "witness"}, "a witness has no clients"),
+        ({"pgbouncer": {"port": 5432}}, "also that of postgresql.listen"),
+        ({"pgbouncer": {"pause_timeout": "1s"}}, "within drain_timeout"),
+    ],
+)
+def test_routes_that_could_not_work(changes, words):
+    (problem,) = problems(**changes)
+    assert words in problem

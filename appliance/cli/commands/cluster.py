@@ -88,6 +88,14 @@ def status(
 
 
 @app.command()
+def top(interval: Interval = "1s") -> int:
+    """The cluster on a full screen, live. Keys: s switchover, e explain, c connect, q quit."""
+    from appliance.cli.top.screens import top
+
+    return top(seconds("--interval", interval, at_least_s=0.1))
+
+
+@app.command()
 def switchover(
     _cluster: Cluster = "",
     source: Annotated[
@@ -327,7 +335,10 @@ def events(
 @app.command()
 def dsn(
     role: Annotated[str, typer.Option(help="rw, ro or any.")] = "rw",
-    form: Annotated[str, typer.Option("--format", "-f", help="uri, kv or env.")] = "uri",
+    form: Annotated[
+        str, typer.Option("--format", "-f", help="uri, kv, env, service, jdbc, npgsql, sqlalchemy or django.")
+    ] = "uri",
+    via: Annotated[str, typer.Option(help="members, vip or pgbouncer.")] = "members",
     ca: Annotated[str, typer.Option(help="Where the client has the cluster's ca.crt, if not at its place here.")] = "",
     output: Output = Format.TABLE,
 ) -> int:
@@ -335,7 +346,8 @@ def dsn(
     from appliance.cli import dsn
     from appliance.cli.options import one_of
 
-    return dsn.dsn(one_of("--role", dsn.Role, role), one_of("--format", dsn.Form, form), output, ca)
+    way = one_of("--via", dsn.Via, via)
+    return dsn.dsn(one_of("--role", dsn.Role, role), one_of("--format", dsn.Form, form), output, ca, way)
 
 
 @app.command()

@@ -109,3 +109,23 @@ def rollback(
     from appliance.cli.change import Manner
 
     return config.rollback(version, reason, Manner(yes, dry_run, True, 0.0, output))
+
+
+@app.command()
+def haproxy(
+    primary_port: Annotated[int, typer.Option(min=1, max=65535, help="For writes.")] = 5000,
+    replica_port: Annotated[int, typer.Option(min=1, max=65535, help="For reads.")] = 5001,
+    ca: Annotated[str, typer.Option(metavar="FILE", help="Where HAProxy has ca.crt; for `http.tls`.")] = "",
+) -> int:
+    """Print a whole haproxy.cfg for this cluster."""
+    from appliance.cli import proxies
+
+    return proxies.haproxy(primary_port, replica_port, ca)
+
+
+@app.command()
+def pgbouncer() -> int:
+    """Print a pgbouncer.ini for this host: its node leads it to the primary, and pauses it for a switchover."""
+    from appliance.cli import proxies
+
+    return proxies.pgbouncer()

@@ -155,7 +155,7 @@ def banner(layout: Layout, *, default: bool) -> list[str]:
         f"DSN     {demo_uri(layout)}",
         *(f"{node.name}      {node.api_url}/   (data {node.data_dir})" for node in layout.nodes),
         "",
-        f"try     {command} status --watch --config {layout.directory}",
+        f"try     any of these addresses in a browser, or {command} top --config {layout.directory}",
         f"        {command} demo load{where}",
         f"        {command} demo kill-primary{where}",
         f"end     {command} demo down{where}",

@@ -84,22 +84,20 @@ def test_a_check_in_http_1_1_needs_no_host(server, node, request_line, rest):
     [
         ([b"GET /primary HTTP/1.1\r\n", b"Host: x\r\nConnection: close\r\n\r\n"], 200),
         ([b"GET /primary HTTP/1.1\r\nhost : x\r\n\r\n"], 400),
+        ([b"GET /primary HTTP/1.0\n\n"], 200),
+        ([b"GET /primary HTTP/1.1\nHost: x\n\n"], 200),
         ([b"GET /primary HTTP/1.1\r\nHost: x\r\nHost: y\r\n\r\n"], 400),
         ([b"GET /primary HTTP/1.1\r\nHost: x\r\nConnection: close\r\nX: ", b"a HTTP/1.1\r\n\r\n"], 200),
-        ([b"GET /primary HTTP/1.1\r\nConnection: close\r\n", b"\r\n"], 400),
+        ([b"GET /primary HTTP/1.1\r\nConnection: close\r\n", b"\r\n"], 200),
     ],
 )
-def test_a_host_is_added_to_nothing_else(server, parts, status):
+def test_a_host_may_be_missing_but_not_ambiguous(server, parts, status):
     with socket.create_connection(server.addresses[0]) as connection:
         connection.settimeout(5)
         for part in parts:
             connection.sendall(part)
             time.sleep(0.1)
         assert connection.recv(4096).startswith(f"HTTP/1.1 {status} ".encode())
-
-
-def test_a_browser_is_not_sent_to_a_page_that_does_not_exist(http):
-    assert http.get("/", headers={"accept": "text/html"}).status_code == 200
 
 
 def test_query_parameters_reach_the_checks(http, node):

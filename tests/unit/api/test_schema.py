@@ -15,7 +15,7 @@ KEPT = (
     checks.response_schema_conformance,
 )
 """Not that whatever fits the schema is accepted: a duration is more than a text."""
-ENDLESS = "/api/v1/events/stream"
+ENDLESS = ["/api/v1/events/stream", "/api/v1/overview/stream"]
 LIMIT_S = 10
 
 

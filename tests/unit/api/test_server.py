@@ -164,3 +164,16 @@ def test_connections_are_bounded_and_those_there_still_answered(server, http, mo
             pass
         client.close()
     assert refused == 6
+
+
+def test_an_offer_of_another_protocol_does_not_cost_the_body(trusted, node):
+    offer = {"connection": "Upgrade, HTTP2-Settings", "upgrade": "h2c", "http2-settings": "AAEAAEAA"}
+    assert trusted.post("/api/v1/switchovers", json={"to": "pg3"}, headers=offer).status_code == 202
+    assert [request.wish.to for request in node.requests] == ["pg3"]
+
+
+def test_a_first_request_for_what_is_no_url_leaves_nothing_in_the_log(server, caplog):
+    with socket.create_connection(server.addresses[0], 5) as connection, connection.makefile("rb") as answer:
+        connection.sendall(b"GET http://x:99999/ HTTP/1.1\r\n\r\n")
+        assert answer.read().startswith(b"HTTP/1.1 400 ")
+    assert not caplog.records

@@ -50,11 +50,13 @@ def test_the_object_is_json_with_stable_names():
         "name", "node", "version", "verdict", "problems", "system_identifier", "primary", "epoch", "timeline", "lease",
         "sync", "members", "raft", "config_version", "operation", "last_change", "failed_bootstrap", "pause",
         "applied", "snapshot_age_s", "quorum", "waiting_for", "doing", "coordinating", "rule", "slots",
+        "summary", "can_lose", "format",
     }  # fmt: skip
     assert set(view["members"][0]) == {
         "name", "role", "state", "host", "port", "api_url", "timeline", "lsn", "lag_bytes", "replay_lag_bytes",
         "reported_age_s", "tags", "doing", "progress", "pending_restart", "rebuilding", "version", "certificate",
         "watchdog", "raft", "kind", "maintenance", "may_stop", "server_version", "upstream", "drift", "copying",
+        "addresses", "passwords_at",
     }  # fmt: skip
     assert view["lease"] == {"status": "held", "left_s": 5.5}
     assert view["applied"] == {"index": 42, "age_s": 0.2}

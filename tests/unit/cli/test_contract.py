@@ -47,6 +47,8 @@ CHANGES = [
     "tokens revoke ann",
     "raft transfer-leader",
 ]
+ON_THE_HOST = {"passwords rotate"}
+"""It needs the primary's files and PostgreSQL: its exit codes are in tests/nodes/test_passwords.py."""
 OFFLINE = {"raft recover"}
 ENDINGS = {
     3: OperatorAnswer("no_quorum", code="quorum.none", message="because"),
@@ -105,7 +107,7 @@ def run(appliance, node, config, tmp_path, monkeypatch):
 
 
 def test_no_command_that_asks_first_is_left_out():
-    assert {name for name in ASKING if not any(line.startswith(name) for line in CHANGES)} <= OFFLINE
+    assert {name for name in ASKING if not any(line.startswith(name) for line in CHANGES)} <= OFFLINE | ON_THE_HOST
 
 
 @pytest.mark.parametrize("line", CHANGES)

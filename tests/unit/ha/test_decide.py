@@ -238,7 +238,7 @@ CASES = {
     "reload": (
         turn(OperationKind.RELOAD),
         standby("pg3", instance=instance(conf_load_time="old")),
-        [Reload()],
+        [Reload("r1")],
     ),
     "keep_slots": (
         state(),

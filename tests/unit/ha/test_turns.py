@@ -97,6 +97,12 @@ def test_a_reload_that_is_not_taken_ends_soon_and_says_what_is_wrong():
     assert command.detail == "pg3 has not read its files after 5 s: line 3 of pg_hba.conf"
 
 
+def test_a_reload_waits_for_a_member_that_has_died_in_it_as_for_a_start():
+    dead = turn(OperationKind.RELOAD), heard(report("pg3", running=False))
+    assert take_turns(situation(*dead, waits_s={"r1": RELOAD_LIMIT_S + 1})) is None
+    assert proposed(situation(*dead, waits_s={"r1": POLICY.primary_start_timeout_s + 1}))[0].phase is Phase.FAILED
+
+
 def test_a_copy_takes_as_long_as_it_takes():
     now = situation(turn(OperationKind.REINIT, replaces="inc-pg3"), waits_s={"r1": 1e6})
     assert plan(now).commands == ()

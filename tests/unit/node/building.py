@@ -52,7 +52,8 @@ class Consensus:
 
     def status(self):
         figures = dict.fromkeys(("log_bytes", "fsync_count", "ticks_late", "commit_count", "commit_total_s"), 0)
-        figures |= dict.fromkeys(("fsync_total_s", "fsync_longest_s", "tick_late_longest_s"), 0.0)
+        figures |= dict.fromkeys(("fsync_total_s", "fsync_longest_s", "fsync_p99_s", "tick_late_longest_s"), 0.0)
+        figures |= {"cluster_id": "c1"}
         return SimpleNamespace(
             name="pg1",
             incarnation=self.incarnation,

@@ -86,7 +86,7 @@ class Node:
     def end(self):
         ending = Ending(
             "pg1", self.loop, self.replica, self.guard, self.notes, self.said, self.ask, self.go_on,
-            lambda: self.interrupts > 1,
+            lambda: False, lambda: self.interrupts > 1,
         )  # fmt: skip
         stop_everything(ending)
         return [event for event in self.story if event not in {"renews", "round"}]

@@ -120,7 +120,9 @@ def test_r3_renewals_never_wait_behind_operators_whom_a_silent_member_keeps_wait
     consensus.leads = True
     consensus.members = Members.of(Member(name, name, f"{name}:7400", "voter") for name in consensus.state.members)
     coordinator = Coordinator(consensus, lambda: None, lambda *_: None)
-    door = PeerDoor(coordinator, Desk(consensus, coordinator.reports), None, lambda: None, None, None, consensus, None)
+    door = PeerDoor(
+        coordinator, Desk(consensus, coordinator.reports), None, lambda: None, None, None, consensus, None, None
+    )
     handlers = Handlers(door.handle, "pg1")
 
     def ask(message):

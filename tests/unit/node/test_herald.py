@@ -7,6 +7,7 @@ import pytest
 
 from appliance.cluster.records import Event
 from appliance.node import herald
+from appliance.node.clock import boottime_s
 from appliance.node.config_sections import WebhooksSection
 from raft import Unknown
 from tests.unit.cluster.building import state
@@ -58,3 +59,30 @@ def test_what_could_not_be_noted_is_not_told_again(consensus, posted):
     consensus.state = replace(consensus.state, told=2)
     one.look()
     assert len(consensus.noted) == 2
+
+
+def test_a_new_leader_lets_the_old_one_note_how_far_it_has_come(consensus, posted):
+    one = herald.Herald("shop", WebhooksSection(urls=("http://10.0.0.9/x",)), consensus, Log())
+    consensus.leading_since_s = boottime_s()
+    one.look()
+    consensus.state = replace(consensus.state, told=1)
+    consensus.leading_since_s -= herald.HANDOVER_S
+    one.look()
+    assert [headers["X-Appliance-Delivery"] for headers in posted] == ["shop-2"]
+
+
+@pytest.mark.parametrize(("post_s", "noted"), [(0.1, "told-2"), (2.0, "told-1")])
+def test_an_old_leader_finishes_if_there_is_time_and_notes_it_in_any_case(consensus, monkeypatch, post_s, noted):
+    passed_s = [100.0]
+
+    def post(*_):
+        consensus.leads = False
+        passed_s.append(post_s)
+        return ""
+
+    monkeypatch.setattr(herald, "post", post)
+    monkeypatch.setattr(herald, "boottime_s", lambda: sum(passed_s))
+    one = herald.Herald("shop", WebhooksSection(urls=("http://10.0.0.9/x",)), consensus, Log())
+    one.look()
+    one.look()
+    assert consensus.noted == [noted, noted]

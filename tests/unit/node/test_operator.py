@@ -404,6 +404,14 @@ def test_one_member_that_could_not_live_with_it_is_enough():
     assert answer.message == "pg2: postgresql.parameters.work_mem: no"
 
 
+def test_a_new_raft_leader_hears_who_is_there_before_it_has_settings_tried(heard):
+    timer = late(heard, everybody())
+    wish = Configure({"postgresql": {"parameters": {"work_mem": "8MB"}}})
+    answer = Desk(Asking(), lambda: dict(heard)).handle(OperatorRequest("r1", "anna", wish))
+    timer.join()
+    assert (answer.outcome, {check.candidate for check in answer.checks}) == ("accepted", {"", *NAMES})
+
+
 def test_who_cannot_be_asked_keeps_nobody_from_a_change():
     consensus = Asking(pg1=Examined("15.18", untried="no room"), pg2=PeerUnreachable("gone"))
     answer = set_parameters(consensus, "pg1", "pg2", "pg3")

@@ -45,6 +45,7 @@ def status(*peers, **changes):
         "fsync_count": 5,
         "fsync_last_s": 0.001,
         "fsync_longest_s": 0.002,
+        "fsync_p99_s": 0.004,
         "tick_late_s": 0.0,
         "tick_late_longest_s": 0.0,
         "ticks_late": 0,

@@ -1,0 +1,95 @@
+"""The overview as it changes. It is made once however many look, and not at all while nobody does."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from dataclasses import fields
+
+from fastapi import APIRouter, Request
+from fastapi.responses import JSONResponse, StreamingResponse
+
+from appliance.api.desk import Desk
+from appliance.api.page.overview import Overview, overview
+from appliance.api.problem import Problem, ProblemError, problem
+from appliance.api.routes import AtDesk, answer
+from appliance.cluster.codec import to_json
+
+FRAME_S = 1.2
+"""At rest; out of step with the renewals, or the lease would seem to stand still. A page that misses two goes to
+another member."""
+GLANCE_S = 0.2
+"""How soon it is seen that something new was agreed."""
+STREAM_S = 60.0
+"""Then a page has to ask again: its token may have been revoked."""
+VIEWERS_LIMIT = 200
+"""The other connections are kept for health checks."""
+
+router = APIRouter(prefix="/api/v1/overview")
+
+
+class Feed:
+    """Belongs to the API's event loop."""
+
+    def __init__(self, desk: Desk) -> None:
+        self._desk = desk
+        self._shown: Overview | None = None
+        self._parts: dict[str, str] = {}
+        """each field of what is shown, as JSON"""
+        self._news = asyncio.Event()
+        self._making: asyncio.Task[None] | None = None
+        self.viewers = 0
+
+    async def frames(self) -> AsyncIterator[str]:
+        """Nothing is queued for who reads slowly: it gets the difference from what it had."""
+        loop, sent = asyncio.get_running_loop(), dict[str, str]()
+        until_s = loop.time() + STREAM_S
+        if self._making is None or self._making.done():
+            self._make()
+            self._making = loop.create_task(self._go_on())
+        making = self._making
+        self.viewers += 1
+        try:
+            while not making.done() and loop.time() < until_s:
+                changed = ",".join(f'"{name}":{part}' for name, part in self._parts.items() if sent.get(name) != part)
+                sent, news = dict(self._parts), self._news
+                yield f"data: {{{changed}}}\n\n"
+                await news.wait()
+        finally:
+            self.viewers -= 1
+
+    async def _go_on(self) -> None:
+        gateway = self._desk.gateway
+        try:
+            while self.viewers and not self._desk.closed:
+                state = gateway.published().state
+                for _ in range(round(FRAME_S / GLANCE_S)):
+                    await asyncio.sleep(GLANCE_S)
+                    if gateway.published().state is not state or self._desk.closed:
+                        break
+                self._make()
+        finally:
+            self._news.set()
+
+    def _make(self) -> None:
+        before, self._shown = self._shown, overview(self._desk.gateway.published(), self._desk.gateway.now_s())
+        for name in (field.name for field in fields(Overview)):
+            value = getattr(self._shown, name)
+            if before is None or value != getattr(before, name):
+                self._parts[name] = json.dumps(to_json(value), separators=(",", ":"))
+        self._news.set()
+        self._news = asyncio.Event()
+
+
+@router.get("", response_model=Overview)
+async def whole(desk: AtDesk) -> JSONResponse:
+    """What the status page and `appliance top` show. The wording may change: programs read `/api/v1/cluster`."""
+    return answer(overview(desk.gateway.published(), desk.gateway.now_s()))
+
+
+@router.get("/stream", response_class=StreamingResponse, responses={429: {"model": Problem}})
+async def changing(request: Request) -> StreamingResponse:
+    """The same as server-sent events, for a minute: all of it, then about once a second the fields that changed."""
+    feed: Feed = request.app.state.feed
+    if feed.viewers >= VIEWERS_LIMIT:
+        raise ProblemError(problem(429, "api.busy", f"{VIEWERS_LIMIT} pages are open here", hint="ask another node"))
+    return StreamingResponse(feed.frames(), headers={"x-accel-buffering": "no"}, media_type="text/event-stream")

@@ -1,0 +1,123 @@
+"""Each member in words, in the order of the tree that WAL flows down."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from appliance.api.present import Present
+from appliance.api.view import MemberView
+from appliance.ha.reports import Report
+from appliance.words import size, span
+
+
+@dataclass(frozen=True, slots=True)
+class MemberShown:
+    name: str
+    url: str
+    role: str
+    state: str
+    well: bool
+    """it does what its role is for"""
+    source: str
+    """whom it takes WAL from, or should; empty: nobody"""
+    depth: int
+    synchronous: bool
+    flowing: bool
+    """WAL reaches it"""
+    lag: str
+    raft: str
+    log: str = "?"
+    config: str = "?"
+    certificate: str = "?"
+    watchdog: str = "?"
+    disk: str = "?"
+
+
+def members_shown(present: Present, members: Sequence[MemberView]) -> tuple[MemberShown, ...]:
+    """During an election the tree still hangs from the last primary."""
+    held, by_name = present.state.appointment, {member.name: member for member in members}
+    root = held.node if held is not None and held.node in by_name else ""
+    sources = {m.name: "" if m.name == root or m.role == "witness" else _source(m, by_name, root) for m in members}
+    heard = {name: seen.report for name, seen in present.heard().items()}
+
+    def below(source: str, depth: int) -> Iterator[MemberShown]:
+        for name in sorted((n for n in sources if sources[n] == source), key=lambda name: name != root):
+            yield _shown(present, by_name[name], heard, source, depth)
+            yield from below(name, depth + 1)
+
+    return tuple(below("", 0))
+
+
+def _source(member: MemberView, members: Mapping[str, MemberView], root: str) -> str:
+    """Reports are of different moments, and tags can say anything: whoever does not get to the root hangs from it."""
+    path = [member.name]
+    while path[-1] != root:
+        last = members[path[-1]]
+        above = last.upstream or str(last.tags.get("replicatefrom") or root)
+        if above in path or above not in members or members[above].role == "witness":
+            return root
+        path.append(above)
+    return path[1]
+
+
+def _shown(present: Present, member: MemberView, heard: Mapping[str, Report], source: str, depth: int) -> MemberShown:
+    report, leader = heard.get(member.name), present.published.raft.leader or ""
+    flowing = report is not None and (report.restoring or (report.streaming and source in heard))
+    state = _state(present, member, report)
+    deposed = present.state.primary is None and present.state.initialised and not source and member.role != "witness"
+    shown = MemberShown(
+        name=member.name,
+        url=member.api_url,
+        role="last primary" if deposed else member.role.replace("_", " "),
+        state="maintenance" if member.maintenance else state,
+        well=member.maintenance is not None or (flowing if source else state == "running"),
+        source=source,
+        depth=depth,
+        synchronous=present.synchronous_role(member.name) is not None,
+        flowing=flowing,
+        lag="" if not source else size(member.lag_bytes) if flowing else "broken",
+        raft="leader" if member.name == leader else member.raft.role or "outside",
+    )
+    if report is None:
+        return shown
+    return replace(
+        shown,
+        log=f"{max(0, heard[leader].vitals.index - report.vitals.index)} behind" if leader in heard else "?",
+        config=f"v{report.vitals.config_version}{', restart pending' * bool(report.pending)}",
+        certificate=_certificate(report, present.published.wall_time),
+        watchdog=_watchdog(report),
+        disk=_disk(report),
+    )
+
+
+def _state(present: Present, member: MemberView, report: Report | None) -> str:
+    if report is None:
+        return "silent"
+    if member.role == "witness":
+        return "running"
+    if present.state.election is not None:
+        return "no vote yet" if report.vote is None else "has voted"
+    return member.state
+
+
+def _certificate(report: Report, now_unix_s: float) -> str:
+    certificate = report.certificate
+    if certificate is None:
+        return "no TLS"
+    if not certificate.usable or not certificate.expires_at:
+        return "not usable"
+    return f"{span(max(0.0, datetime.fromisoformat(certificate.expires_at).timestamp() - now_unix_s))} left"
+
+
+def _watchdog(report: Report) -> str:
+    watchdog = report.watchdog
+    if watchdog is None:
+        return "none"
+    return "not usable" if watchdog.problem else "ready" if watchdog.armed_s is None else "armed"
+
+
+def _disk(report: Report) -> str:
+    if report.storage is None:
+        return "-"
+    places = {"": report.storage.data, "WAL ": report.storage.wal}
+    return ", ".join(f"{name}{size(p.free_bytes)} of {size(p.total_bytes)}" for name, p in places.items() if p)

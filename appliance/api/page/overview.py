@@ -1,0 +1,208 @@
+"""What the page and `appliance top` show. Put into words here, once; they only draw.
+
+A pure function of the published value. The wording is for people and may change: programs read `/api/v1/cluster`.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from appliance.api.explained import seconds_between
+from appliance.api.page.members import MemberShown, members_shown
+from appliance.api.present import Present
+from appliance.api.published import SAMPLES_KEPT, Published, Sample
+from appliance.api.tolerance import votes
+from appliance.api.verdict import Finding, Verdict
+from appliance.api.view import Applied, ClusterView, cluster_view
+from appliance.cluster.records import Change, Event, HistoryEntry, Operation, Phase
+from appliance.postgres.dsn import CLIENT_PATIENCE, dsn
+from appliance.words import size, span
+
+EVENTS_SHOWN = 30
+LEADERSHIP_S = 30 * 86400
+_MOVING = (Phase.REQUESTED, Phase.STOPPING, Phase.ELECTING, Phase.PROMOTING)
+
+
+@dataclass(frozen=True, slots=True)
+class LeaseShown:
+    left_s: float
+    """exact on the primary; elsewhere by its last report"""
+    ttl_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    title: str
+    steps: tuple[str, ...]
+    """phases, or members in their turn"""
+    done: float
+    """how many of them"""
+    detail: str
+
+
+@dataclass(frozen=True, slots=True)
+class Tenure:
+    """One member's time as the primary; it lasts until the next one begins."""
+
+    primary: str
+    at: str
+    change: Change
+    title: str
+    reason: str
+    stopped_s: float | None
+    """from the last word of a primary that took writes until this one was open, by two hosts' clocks"""
+
+
+@dataclass(frozen=True, slots=True)
+class Trend:
+    title: str
+    now: str
+    peak: str
+    values: tuple[float | None, ...]
+    """of 15 minutes, the newest last; null: not known"""
+
+
+@dataclass(frozen=True, slots=True)
+class Overview:
+    name: str
+    cluster_id: str
+    node: str
+    unix_s: float
+    quorum: bool
+    applied: Applied
+    verdict: Verdict
+    summary: str
+    notice: str
+    """how old all this is, who has paused, or what an election waits for; empty as a rule"""
+    paused: bool
+    problems: tuple[Finding, ...]
+    primary: str | None
+    lease: LeaseShown
+    members: tuple[MemberShown, ...]
+    raft: str
+    connections: Mapping[str, str]
+    operations: tuple[Progress, ...]
+    leadership: tuple[Tenure, ...]
+    """of 30 days, oldest first"""
+    trends: tuple[Trend, ...]
+    events: tuple[Event, ...]
+    """newest first"""
+
+
+def overview(published: Published, now_s: float) -> Overview:
+    present, view, state = Present.at(published, now_s), cluster_view(published, now_s), published.state
+    unix_s = published.wall_time + present.age_s
+    return Overview(
+        name=view.name,
+        cluster_id=published.raft.cluster_id,
+        node=view.node,
+        unix_s=round(unix_s, 1),
+        quorum=view.quorum,
+        applied=view.applied,
+        verdict=view.verdict,
+        summary=view.summary,
+        notice=_notice(view) or (published.leader_says if state.election else ""),
+        paused=view.pause is not None,
+        problems=view.problems,
+        primary=view.primary,
+        lease=_lease(present),
+        members=members_shown(present, view.members),
+        raft=" · ".join(_raft(present, now_s)),
+        connections=_connections(view),
+        operations=tuple(_progress(present, o) for o in state.operations if not o.phase.ended),
+        leadership=_leadership(state.history, _moment(unix_s)),
+        trends=_trends(published.recent.samples),
+        events=state.events[: -EVENTS_SHOWN - 1 : -1],
+    )
+
+
+def _moment(unix_s: float) -> str:
+    return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%d %H:%M:%SZ}"
+
+
+def _notice(view: ClusterView) -> str:
+    if view.verdict == "stale":
+        when = "before it started" if view.applied.age_s is None else f"{span(view.applied.age_s)} ago"
+        return f"{view.node} reaches no majority. This is what it knew {when}; the others may have gone on."
+    if (pause := view.pause) is None:
+        return ""
+    until = f" until {_moment(pause.until_unix_s)}" if pause.until_unix_s else ""
+    return f"Paused by {pause.requester}{until}{f': {pause.reason}' if pause.reason else ''}"
+
+
+def _lease(present: Present) -> LeaseShown:
+    ttl_s, seen = present.policy.ttl_s, present.report(present.state.primary or "")
+    if present.state.primary == present.me:
+        left_s = present.lease_left_s or 0.0
+    else:
+        left_s = ttl_s - seen.age_s if seen is not None and seen.report.renew_epoch is not None else 0.0
+    return LeaseShown(round(max(0.0, left_s), 1), ttl_s)
+
+
+def _raft(present: Present, now_s: float) -> Iterator[str]:
+    raft, recent = present.published.raft, present.published.recent
+    yield f"leader {raft.leader}" if raft.leader else "no leader"
+    yield "{} of {} votes".format(*votes(present))
+    yield f"term {raft.term}"
+    yield f"index {raft.index}"
+    yield f"fsync p99 {1000 * raft.fsync_p99_s:.1f} ms"
+    if recent.term_since_s is not None:
+        age = span(max(0.0, now_s - recent.term_since_s))
+        yield f"last election {'' if recent.saw_election else 'at least '}{age} ago"
+
+
+def _connections(view: ClusterView) -> Mapping[str, str]:
+    """As `appliance dsn --api`: whoever may look is told no role and no password."""
+    hosts = [(m.host, m.port) for m in sorted(view.members, key=lambda m: m.role != "primary") if m.port]
+    wanted = {"Writes": "read-write", "Reads": "prefer-standby"} if hosts else {}
+    return {
+        title: dsn(hosts, dbname="postgres", target_session_attrs=session, parameters=CLIENT_PATIENCE)
+        for title, session in wanted.items()
+    }
+
+
+def _progress(present: Present, operation: Operation) -> Progress:
+    whom = f" {'to' if operation.kind.moves_primary else 'of'} {operation.target}" if operation.target else ""
+    title = f"{operation.kind}{whom} by {operation.requester}{f': {operation.reason}' if operation.reason else ''}"
+    if operation.phase is Phase.SCHEDULED:
+        return Progress(title, (Phase.SCHEDULED,), 0, f"begins at {_moment(operation.due_unix_s or 0.0)}")
+    if operation.kind.moves_primary and operation.phase in _MOVING:
+        return Progress(title, _MOVING, _MOVING.index(operation.phase), operation.message)
+    steps, done = tuple(step.member for step in operation.steps), sum(step.done for step in operation.steps)
+    seen = present.report(operation.step.member) if operation.step is not None else None
+    if seen is None:
+        return Progress(title, steps, done, operation.message)
+    copy = seen.report.copying
+    share = min(0.99, copy.done_bytes / copy.total_bytes) if copy is not None and copy.total_bytes else 0.0
+    return Progress(title, steps, done + round(share, 2), seen.report.progress or seen.report.doing)
+
+
+def _leadership(history: Sequence[HistoryEntry], now: str) -> tuple[Tenure, ...]:
+    """With the one that was under way 30 days ago."""
+    older = sum((seconds_between(entry.at, now) or 0.0) > LEADERSHIP_S for entry in history)
+    return tuple(map(_tenure, history[max(0, older - 1) :]))
+
+
+def _tenure(entry: HistoryEntry) -> Tenure:
+    stopped_s = seconds_between(entry.wrote_at, entry.opened_at)
+    if stopped_s is not None and stopped_s < 0:
+        stopped_s = None  # the two clocks are further apart than that
+    source = f"{entry.previous} → " if entry.previous not in {"", entry.primary} else ""
+    cost = "" if stopped_s is None else f", writes stopped about {span(stopped_s)}"
+    title = f"{entry.change} {source}{entry.primary}{cost}{', data given up' * (entry.lost is not None)}"
+    return Tenure(entry.primary, entry.at, entry.change, title, entry.reason, stopped_s)
+
+
+def _trends(samples: Sequence[Sample]) -> tuple[Trend, ...]:
+    return (
+        _trend("Lag", [s.lag_bytes for s in samples], size),
+        _trend("WAL", [s.wal_bytes_per_s for s in samples], lambda rate: f"{size(rate)}/s"),
+        _trend("Commits", [s.commits_per_s for s in samples], "{:g}/s".format),
+        _trend("Connections", [s.connections for s in samples], str),
+    )
+
+
+def _trend(title: str, known: Sequence[float | None], words: Callable[[float], str]) -> Trend:
+    values = (*[None] * (SAMPLES_KEPT - len(known)), *known)
+    last, peak = values[-1], max((value for value in known if value is not None), default=None)
+    return Trend(title, "-" if last is None else words(last), "-" if peak is None else words(peak), values)

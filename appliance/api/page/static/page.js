@@ -1,0 +1,451 @@
+// Draws what /api/v1/overview says, and asks for actions. Words and judgements are the node's (overview.py).
+// Nothing that it is told becomes markup: there are only elements and text nodes.
+
+const SILENT_MS = 2500; // two frames (feed.py)
+const RETRY_MS = 1000;
+const ANSWER_MS = 15000;
+const TICK_MS = 1400; // later than the next frame: drawings are what an open page costs
+const LEADERSHIP_MS = 30 * 86400e3;
+const SIGNS = { healthy: "✓", degraded: "!", critical: "✗", stale: "?", paused: "‖" };
+const MARKS = { failover: "▲", switchover: "△", reappointed: "◆", bootstrap: "●" };
+const HOME = new URL("..", location).href.slice(0, -1);
+
+const view = {}; // the overview, as far as it has come
+const link = { url: HOME, heardMs: 0, trouble: "", stream: null };
+let token = ""; // never stored: it ends with the page
+let followed; // the id of the operation that this page has begun last
+
+// Elements
+
+const $ = (id) => document.getElementById(id);
+
+const maker = (namespace) => (tag, attributes, ...children) => {
+  const element = document.createElementNS(namespace, tag);
+  for (const [name, value] of Object.entries(attributes)) if (value !== false) element.setAttribute(name, value);
+  element.append(...children.flat().filter(Boolean));
+  return element;
+};
+const html = maker("http://www.w3.org/1999/xhtml");
+const svg = maker("http://www.w3.org/2000/svg");
+
+/** Changes only what differs, so that focus, selection and a screen reader's place stay. */
+function fill(parent, ...children) {
+  const wanted = [...html("div", {}, ...children).childNodes];
+  while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
+  wanted.forEach((node, index) => {
+    const old = parent.childNodes[index];
+    if (!old) parent.append(node);
+    else if (old.isEqualNode(node)) return;
+    else if (old.nodeName !== node.nodeName || node instanceof Text) old.replaceWith(node);
+    else {
+      for (const name of old.getAttributeNames()) if (!node.hasAttribute(name)) old.removeAttribute(name);
+      for (const { name, value } of node.attributes) old.setAttribute(name, value);
+      fill(old, ...node.childNodes);
+    }
+  });
+}
+
+const classes = (flags) => Object.keys(flags).filter((name) => flags[name]).join(" ");
+const quiet = (words) => html("span", { class: "quiet" }, words);
+const withCode = (words) => words.split("`").map((part, index) => (index % 2 ? html("code", {}, part) : part));
+const moment = (at) => html("time", {}, `${at.slice(0, 19).replace("T", " ")} `);
+const ageS = () => (Date.now() - link.heardMs) / 1000;
+
+// Drawing
+
+function drawHead() {
+  const age = ageS() < 120 ? `${Math.round(ageS())} s` : `${Math.floor(ageS() / 60)} min`;
+  const trouble = link.trouble || (view.node && ageS() * 1000 > SILENT_MS ? "looking for a member" : "");
+  if (!view.node && !trouble) return;
+  const tone = trouble ? "stale" : view.paused && view.verdict === "healthy" ? "paused" : view.verdict;
+  const verdict = `${SIGNS[tone]} ${trouble || view.summary}`;
+  const others = view.verdict === "stale" ? view.members.filter((m) => m.name !== view.node) : [];
+  const links = others.flatMap((m) => [" ", html("a", { href: `${m.url}/ui/` }, m.name)]);
+  document.querySelector("header").className = tone;
+  document.body.className = classes({ told: view.node, old: tone === "stale" });
+  fill(document.querySelector("title"), `${view.name ?? "pg-appliance"} ${verdict}`);
+  fill($("verdict"), verdict);
+  fill($("notice"), trouble ? view.node && `This is what ${view.node} said ${age} ago.` : view.notice);
+  fill($("source"), !trouble && `● ${view.quorum ? "live" : "last known"} from ${view.node}`);
+  fill($("elsewhere"), links.length > 0 && ["Look from", ...links]);
+}
+
+function drawProblems() {
+  fill($("problems"), view.problems.map(({ severity, message, code, hint }) =>
+    html("li", { class: severity },
+      html("div", { class: "spread" }, html("b", { class: "toned" }, `${SIGNS[severity]} ${message}`), quiet(code)),
+      html("p", {}, withCode(hint)))));
+}
+
+function drawOperations() {
+  fill($("operations"), view.operations.map(({ title, steps, done, detail }) =>
+    html("li", {},
+      html("div", { class: "spread" }, html("b", {}, title), quiet(detail)),
+      html("progress", { max: steps.length, value: done, "aria-label": title }),
+      html("ol", { class: "steps" }, steps.map((step, index) =>
+        html("li", { "aria-current": index === Math.floor(done) && "step" }, index + 1 <= done && "✓ ", step))))));
+}
+
+const BOX = { width: 156, height: 62, across: 240, down: 72 };
+
+/** A leaf takes the next row; a source stands beside the middle of those that it feeds. */
+function layOut(members) {
+  const places = new Map();
+  let rows = 0;
+  const place = (member) => {
+    const below = members.filter((m) => m.source === member.name).map(place);
+    const y = below.length ? (below[0] + below.at(-1)) / 2 : rows++ * BOX.down + 2;
+    places.set(member.name, { x: member.depth * BOX.across + 2, y });
+    return y;
+  };
+  members.filter((m) => !m.source).forEach(place);
+  return places;
+}
+
+function arrow({ synchronous, flowing, lag }, from, to) {
+  const y = to.y + BOX.height / 2;
+  return svg("g", { class: classes({ link: true, synchronous, broken: !flowing }) },
+    svg("path", { d: `M${from.x + BOX.width} ${from.y + BOX.height / 2}h18V${y}H${to.x - 10}` }),
+    svg("polygon", { points: `${to.x - 1},${y} ${to.x - 12},${y - 6} ${to.x - 12},${y + 6}` }),
+    svg("text", { x: to.x - 36, y: y - 8 }, lag));
+}
+
+function box({ name, role, state, raft, well }, { x, y }) {
+  const primary = role === "primary";
+  const ring = { r: 10, pathLength: 100, transform: `translate(${BOX.width - 20} 20) rotate(-90)` };
+  const short = name.length > 11 ? `${name.slice(0, 5)}…${name.slice(-5)}` : name;
+  const doing = `${well ? "" : "! "}${state}`;
+  return svg("g", { class: classes({ box: true, primary, unwell: !well }), transform: `translate(${x} ${y})` },
+    svg("title", {}, name),
+    svg("rect", { width: BOX.width, height: BOX.height, rx: 8 }),
+    svg("text", { x: 10, y: 20, class: "name" }, primary && "★ ", short),
+    svg("text", { x: 10, y: 37 }, role),
+    svg("text", { x: 10, y: 53, class: "quiet" }, doing, doing.length < 12 && ` · raft ${raft}`),
+    primary && [svg("circle", ring), svg("circle", { ...ring, id: "ring" })]);
+}
+
+function drawTopology() {
+  const places = layOut(view.members);
+  const width = Math.max(0, ...[...places.values()].map((p) => p.x)) + BOX.width + 2;
+  const height = Math.max(0, ...[...places.values()].map((p) => p.y)) + BOX.height + 2;
+  const words = view.members.map((m) => `${m.name}: ${m.role}, ${m.state}${m.source && ` from ${m.source}, ${m.lag}`}`);
+  const picture = { width, height, viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": words.join("; ") };
+  const fed = view.members.filter((m) => m.source).sort((a, b) => a.flowing - b.flowing || a.synchronous - b.synchronous);
+  fill($("topology"), words.length > 0 && svg("svg", picture,
+    fed.map((m) => arrow(m, places.get(m.source), places.get(m.name))),
+    view.members.map((m) => box(m, places.get(m.name)))));
+  $("topology").firstChild?.style.setProperty("min-width", `${0.75 * width}px`); // then it scrolls, and stays legible
+}
+
+function drawLease() {
+  if (!$("ring")) return;
+  const share = Math.max(0, view.lease.left_s - ageS()) / view.lease.ttl_s;
+  $("ring").setAttribute("stroke-dasharray", `${Math.round(100 * share)} 100`);
+}
+
+const COLUMNS = {
+  role: "Role", state: "State", lag: "Lag", raft: "Raft", log: "Raft log", config: "Configuration",
+  certificate: "Certificate", watchdog: "Watchdog", disk: "Disk free",
+};
+
+function drawMembers() {
+  fill($("members"),
+    html("thead", {}, html("tr", {}, ["Member", ...Object.values(COLUMNS)].map((t) => html("th", { scope: "col" }, t)))),
+    html("tbody", {}, view.members.map((member) =>
+      html("tr", {},
+        html("th", { scope: "row" }, member.name),
+        Object.keys(COLUMNS).map((key) => html("td", {}, member[key] || "-"))))));
+}
+
+function drawConnections() {
+  fill($("connections"), Object.entries(view.connections).map(([title, value]) =>
+    html("div", { class: "field" },
+      html("label", { for: title }, title),
+      html("input", { id: title, readonly: "", value }),
+      html("button", { "data-copy": title, "aria-label": `Copy ${title}` }, "Copy"))));
+}
+
+function drawTrends() {
+  fill($("trends"), view.trends.map(({ title, now, peak, values }) => {
+    const top = Math.max(...values) || 1;
+    const point = (value, x) => `${x && values[x - 1] !== null ? "L" : "M"}${x} ${Math.round(100 - 95 * value / top)}h0`;
+    return html("div", {},
+      html("div", { class: "spread" }, html("span", {}, `${title} `, html("b", {}, now)), quiet(`peak ${peak}`)),
+      svg("svg", { viewBox: `0 0 ${values.length - 1} 100`, preserveAspectRatio: "none", "aria-hidden": "true" },
+        svg("path", { d: values.map((value, x) => (value === null ? "" : point(value, x))).join("") })));
+  }));
+}
+
+function drawLeadership() {
+  const tenures = view.leadership.filter(({ at }) => Date.parse(at));
+  if (!tenures.length) return;
+  const now = view.unix_s * 1000;
+  const first = Math.min(now - 1, Math.max(now - LEADERSHIP_MS, Date.parse(tenures[0].at)));
+  const percent = (tenure) => Math.min(100, tenure ? 100 * (Date.parse(tenure.at) - first) / (now - first) : 100);
+  const bar = (tenure, index) => {
+    const x = Math.max(0, percent(tenure));
+    return svg("g", {},
+      svg("title", {}, `${tenure.title}: ${tenure.reason}`),
+      svg("rect", { x: `${x}%`, y: 4, width: `${Math.max(0.3, percent(tenures[index + 1]) - x)}%`, height: 12 }),
+      percent(tenure) >= 0 && svg("text", { x: `${x}%`, y: 27 }, MARKS[tenure.change]));
+  };
+  fill($("strip"),
+    [...new Set(tenures.map((t) => t.primary))].sort().flatMap((name) => [
+      html("b", {}, name),
+      svg("svg", { "aria-hidden": "true" },
+        svg("rect", { class: "track", y: 4, width: "100%", height: 12 }),
+        tenures.map((tenure, index) => tenure.primary === name && bar(tenure, index))),
+    ]),
+    html("div", { class: "spread" }, moment(new Date(first).toISOString()), quiet("now")));
+  fill($("changes"), [...tenures].reverse().map(({ at, change, title, reason }) =>
+    html("li", {}, moment(at), `${MARKS[change]} ${title}`, html("p", { class: "quiet" }, reason))));
+}
+
+function drawEvents() {
+  const own = view.events.find(({ subject }) => subject === followed);
+  if (own) fill($("said"), own.text);
+  fill($("events"), view.events.map(({ at, text, requester, reason }) =>
+    html("li", {}, moment(at), `${text} `, requester && quiet(`by ${requester}${reason && `: ${reason}`}`))));
+}
+
+function drawActions() {
+  $("unlock").hidden = Boolean(token);
+  const offered = Object.keys(ACTIONS).filter((name) => name !== (view.paused ? "Pause" : "Resume"));
+  fill($("actions"),
+    offered.map((name) => html("button", { "data-action": name, disabled: !(token && view.node) && "" }, `${name}…`)),
+    token && html("button", { id: "lock" }, "Lock"));
+}
+
+/** What is drawn anew when a field of the overview comes. */
+const DRAWN = {
+  name: [() => fill($("name"), view.name)],
+  raft: [() => fill($("raft"), view.raft)],
+  problems: [drawProblems],
+  operations: [drawOperations],
+  members: [drawTopology, drawMembers],
+  connections: [drawConnections],
+  trends: [drawTrends, drawLeadership],
+  leadership: [drawLeadership],
+  events: [drawEvents],
+  paused: [drawActions],
+};
+
+function take(fields) {
+  Object.assign(view, fields);
+  Object.assign(link, { heardMs: Date.now(), trouble: "" });
+  for (const draw of new Set(Object.keys(fields).flatMap((name) => DRAWN[name] ?? []))) draw();
+  tick();
+}
+
+/** What changes with time alone. */
+function tick() {
+  clearTimeout(tick.next);
+  drawHead();
+  drawLease();
+  tick.next = setTimeout(tick, TICK_MS);
+}
+
+// Following the cluster
+
+/** The cluster's id is what lets another member answer this page (serving.py). */
+function ask(url, path, { query, headers, ...options }) {
+  const search = new URLSearchParams({ cluster_id: view.cluster_id ?? "", ...query });
+  const who = token ? { authorization: `Bearer ${token}` } : {};
+  return fetch(`${url}/api/v1/${path}?${search}`, { cache: "no-store", ...options, headers: { ...who, ...headers } });
+}
+
+/** Until the stream ends or is silent; true: it ended in order. EventSource could not show a token. */
+async function listen(url) {
+  const stream = (link.stream = new AbortController());
+  const patience = () => setTimeout(() => stream.abort(), SILENT_MS);
+  let [silence, rest, heard] = [patience(), "", false];
+  try {
+    const response = await ask(url, "overview/stream", { signal: stream.signal });
+    if (response.status === 401) link.trouble = "a token is needed to look";
+    if (!response.ok) return false;
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let part; !(part = await reader.read()).done;) {
+      clearTimeout(silence);
+      silence = patience();
+      const frames = (rest + part.value).split("\n\n");
+      rest = frames.pop();
+      for (const frame of frames) {
+        take(JSON.parse(frame.slice("data: ".length)));
+        [link.url, heard] = [url, true];
+      }
+    }
+    return heard;
+  } catch (error) {
+    console.info(`${url}: ${error}`);
+    return false;
+  } finally {
+    clearTimeout(silence);
+    stream.abort();
+  }
+}
+
+/** Stays with one node as long as that answers, then tries each of the others. */
+async function follow() {
+  for (;;) {
+    // A browser has six connections to a host: pages that nobody sees give theirs up.
+    while (document.hidden) await new Promise((seen) => document.addEventListener("visibilitychange", seen, { once: true }));
+    if (await listen(link.url)) continue;
+    while (!document.hidden && (await moveOn()));
+    if (document.hidden) continue;
+    link.trouble ||= "no member answers";
+    await new Promise((rested) => setTimeout(rested, RETRY_MS));
+  }
+}
+
+/** Whether another member was heard, for however long. */
+async function moveOn() {
+  const others = (view.members ?? []).filter((m) => m.name !== view.node).sort((a, b) => b.well - a.well);
+  for (const url of new Set([...others.map((m) => m.url), HOME])) {
+    if (url === link.url || document.hidden) continue;
+    while (await listen(url));
+    if (link.url === url) return true;
+  }
+  return false;
+}
+
+// Acting
+
+const field = (title, control) => html("div", { class: "field" }, html("label", { for: control.id }, title), control);
+const typed = (title, name, placeholder) => field(title, html("input", { id: `field-${name}`, name, placeholder }));
+const reason = () => typed("Reason", "reason", "goes into the history");
+const standby = (title, name, ...first) => field(title, html("select", { id: `field-${name}`, name }, first,
+  view.members.filter((m) => m.source).map((m) => html("option", {}, m.name))));
+
+const ACTIONS = {
+  "Switch over": {
+    request: ["POST", "switchovers"],
+    meaning: "Writes stop for a moment, and connections to the primary end. No commit is lost.",
+    fields: () => [standby("To", "to", html("option", { value: "" }, "the best candidate")), reason()],
+    fixed: () => ({ from: view.primary ?? "" }),
+  },
+  "Pause": {
+    request: ["PUT", "pause"],
+    meaning: "Nothing happens by itself any more, no failover either.",
+    fields: () => [typed("For", "for", "like 30min; empty: until somebody resumes"), reason()],
+  },
+  "Resume": {
+    request: ["DELETE", "pause"],
+    meaning: "Failovers and restarts happen by themselves again.",
+    fields: () => [],
+  },
+  "Restart pending": {
+    request: ["POST", "restarts"],
+    meaning: "PostgreSQL is restarted where a parameter waits for that, one at a time. The primary hands over first.",
+    fields: () => [reason()],
+    fixed: () => ({ pending: true, rolling: true }),
+  },
+  "Reinit": {
+    request: ["POST", "reinits"],
+    meaning: "The data directory of a standby is replaced by a new copy. The old one is kept until that streams.",
+    fields: () => [standby("Member", "member"), reason()],
+  },
+};
+
+let order = null; // what the dialog is about: { name, fixed, body }; a new one for each check
+
+function begin(name) {
+  const { meaning, fields, fixed } = ACTIONS[name];
+  order = { name, fixed: fixed?.() };
+  fill($("question"), `${name}: ${view.name}`);
+  fill($("meaning"), meaning);
+  fill($("confirm"), name);
+  fill($("checks"));
+  $("fields").replaceChildren(...fields());
+  $("dialog").showModal();
+  check();
+}
+
+/** Yes, no or unknown. Nothing is sent twice, nor to a second node. */
+async function send({ name, body }, dryRun) {
+  const [method, path] = ACTIONS[name].request;
+  try {
+    const signal = AbortSignal.timeout(ANSWER_MS);
+    const response = await ask(link.url, path, { method, body: JSON.stringify(body), query: { dry_run: dryRun }, signal });
+    const { id, code, message, detail, hint, checks = [] } = await response.json();
+    const refused = response.status < 500 || code === "quorum.none";
+    const words = [message, detail, hint].filter(Boolean).join("; ");
+    return { outcome: response.ok ? "yes" : refused ? "no" : "unknown", words, checks, id };
+  } catch {
+    return { outcome: "unknown", words: `no answer${dryRun ? "" : "; it may still happen: watch the events"}`, checks: [] };
+  }
+}
+
+const OUTCOMES = { yes: ["healthy", "It would go ahead"], no: ["critical", "Refused"], unknown: ["stale", "Not known"] };
+const signed = (tone, words) => html("b", { class: `toned ${tone}` }, `${SIGNS[tone]} ${words} `);
+
+function drawAnswer({ outcome, words, checks }) {
+  fill($("answer"), signed(...OUTCOMES[outcome]), withCode(words));
+  fill($("checks"), checks.sort((a, b) => a.ok - b.ok).map(({ ok, candidate, detail, code }) =>
+    html("li", {}, signed(ok ? "healthy" : "critical", candidate || "cluster"), withCode(`${detail} `), quiet(code))));
+}
+
+/** Only what was checked can be confirmed; the answer to an earlier check counts for nothing. */
+async function check(afterMs = 0) {
+  const asked = (order = { ...order, body: { ...Object.fromEntries(new FormData($("order"))), ...order.fixed } });
+  $("confirm").disabled = true;
+  fill($("answer"), "checking…");
+  await new Promise((typedOut) => setTimeout(typedOut, afterMs));
+  const answer = order === asked && (await send(asked, true));
+  if (order !== asked) return;
+  drawAnswer(answer);
+  $("confirm").disabled = answer.outcome !== "yes";
+}
+
+async function carryOut() {
+  const asked = order;
+  $("confirm").disabled = true;
+  fill($("answer"), "asking…");
+  const answer = await send(asked, false);
+  const accepted = answer.outcome === "yes";
+  fill($("said"), `${asked.name}: ${accepted ? "accepted" : answer.words}`);
+  followed = answer.id;
+  if (order !== asked) return;
+  if (accepted) $("dialog").close();
+  else drawAnswer(answer);
+}
+
+async function unlock() {
+  const shown = $("token").value.trim();
+  const options = { headers: { authorization: `Bearer ${shown}` }, signal: AbortSignal.timeout(ANSWER_MS) };
+  const response = await ask(link.url, "tokens", options).catch(() => null); // which strangers may not read
+  if (!response?.ok) return fill($("said"), response?.status === 401 ? "✗ This token is not known." : "? No answer.");
+  [token, $("token").value] = [shown, ""];
+  fill($("said"), "Unlocked until this page is closed.");
+  drawActions();
+  $("actions").firstChild.focus();
+}
+
+function lock() {
+  token = "";
+  fill($("said"), "Locked.");
+  drawActions();
+  $("token").focus();
+}
+
+/** The clipboard's own interface is not there over plain HTTP. */
+function copy(title, button) {
+  $(title).select();
+  fill($("said"), document.execCommand("copy") ? `${title}: copied. Add your role and database.` : "It could not be copied.");
+  button.focus();
+}
+
+const BUTTONS = { lock, cancel: () => $("dialog").close(), again: check, confirm: carryOut };
+
+document.addEventListener("click", ({ target }) => {
+  if (target.dataset.action) begin(target.dataset.action);
+  else if (target.dataset.copy) copy(target.dataset.copy, target);
+  else BUTTONS[target.id]?.();
+});
+document.addEventListener("submit", (event) => event.preventDefault());
+document.addEventListener("visibilitychange", () => document.hidden && link.stream?.abort());
+$("unlock").addEventListener("submit", unlock);
+$("order").addEventListener("input", () => check(300));
+
+drawActions();
+tick();
+follow();

@@ -1,0 +1,1 @@
+"""`appliance top`: the status page in a terminal."""

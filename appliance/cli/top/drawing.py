@@ -1,0 +1,91 @@
+"""The overview as lines of text, what matters most first. Pure; nothing that a node says is taken for markup."""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from rich.text import Text
+
+from appliance.cli.client import Document
+from appliance.cli.output import Table, harmless
+from appliance.cli.status import MARKS
+
+_STYLES = {"good": "green", "warn": "yellow", "bad": "red"}
+_LEVELS = "▁▂▃▄▅▆▇█"
+_CHANGES = {"failover": "▲", "switchover": "△", "reappointed": "◆", "bootstrap": "●"}
+_CHANGES_SHOWN = 2
+
+
+def text(words: str, style: str = "") -> Text:
+    return Text.from_ansi(harmless(words), style=style)
+
+
+def joined(lines: Iterable[Text]) -> Text:
+    return Text("\n").join(lines)
+
+
+def head(view: Document) -> Iterator[Text]:
+    mark, tone = MARKS[view["verdict"]]
+    yield Text.assemble(text(f"{view['name']} ", "bold"), text(f"{mark} {view['summary']}", f"bold {_STYLES[tone]}"))
+    if view["notice"]:
+        yield text(view["notice"], "yellow")
+
+
+def body(view: Document, width: int) -> Iterator[Text]:
+    for problem in view["problems"]:
+        mark, tone = MARKS[problem["severity"]]
+        yield text(f"{mark} {problem['message']}", _STYLES[tone])
+        yield text(f"  {problem['hint']}")
+    for operation in view["operations"]:
+        steps, done = operation["steps"], operation["done"]
+        named = " ".join(f"[{step}]" if index == int(done) else step for index, step in enumerate(steps))
+        yield text(f"{operation['title']}\n{_bar(done / (len(steps) or 1))} {named} {operation['detail']}", "cyan")
+    yield from _members(view["members"])
+    lease = view["lease"]
+    yield text(f"Lease {_bar(lease['left_s'] / lease['ttl_s'])} {lease['left_s']:.1f} s · seen from {view['node']}")
+    yield text(f"Raft  {view['raft']}")
+    for trend in view["trends"]:
+        label, peak = f"{trend['title']:<12}{trend['now']:>10} ", f" peak {trend['peak']:<10}"
+        yield Text.assemble(label, (sparkline(trend["values"], width - len(label + peak)), "cyan"), (peak, "dim"))
+    for tenure in view["leadership"][: -_CHANGES_SHOWN - 1 : -1]:
+        yield text(f"{_moment(tenure['at'])} {_CHANGES[tenure['change']]} {tenure['title']}")
+    yield text("EVENTS", "bold")
+    for event in view["events"]:
+        yield text(f"{_moment(event['at'])} {event['text']}")
+
+
+def _moment(at: str) -> str:
+    return at[5:19].replace("T", " ").ljust(14)
+
+
+def _members(members: Sequence[Document]) -> Iterator[Text]:
+    tables = (
+        _table(members, [_branch(m) for m in members], "role", "state", "lag", "raft", "log"),
+        _table(members, [m["name"] for m in members], "config", "certificate", "watchdog", "disk"),
+    )
+    for header, *rows in tables:
+        yield text(header, "bold")
+        yield from (text(row, "" if member["well"] else "yellow") for member, row in zip(members, rows, strict=True))
+
+
+def _table(members: Sequence[Document], names: Sequence[str], *keys: str) -> list[str]:
+    rows = [[name, *(member[key] or "-" for key in keys)] for name, member in zip(names, members, strict=True)]
+    return Table(["MEMBER", *("DISK FREE" if key == "disk" else key.upper() for key in keys)], rows).lines()
+
+
+def _branch(member: Document) -> str:
+    if not member["source"]:
+        return f"{'★' if member['role'] == 'primary' else ' '} {member['name']}"
+    arrow = "└╌✗" if not member["flowing"] else "╚═>" if member["synchronous"] else "└─>"
+    return f"  {'    ' * (member['depth'] - 1)}{arrow} {member['name']}"
+
+
+def _bar(share: float) -> str:
+    return ("█" * round(10 * share)).ljust(10, "░")
+
+
+def sparkline(values: Sequence[float | None], width: int) -> str:
+    """Each sign is the highest of its time; a dot where nothing is known, which textual's own cannot show."""
+    width = min(width, len(values))
+    parts = (values[n * len(values) // width : (n + 1) * len(values) // width] for n in range(width))
+    peaks = [max((value for value in part if value is not None), default=None) for part in parts]
+    top = max(filter(None, peaks), default=1)
+    return "".join("·" if peak is None else _LEVELS[round((len(_LEVELS) - 1) * peak / top)] for peak in peaks)

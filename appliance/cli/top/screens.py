@@ -1,0 +1,170 @@
+"""The screens of `top`, and their keys."""
+
+import asyncio
+import secrets
+import sys
+import time
+from collections.abc import Callable, Iterable
+from typing import ClassVar
+
+from textual.app import App, ComposeResult
+from textual.binding import BindingType
+from textual.containers import VerticalScroll
+from textual.screen import ModalScreen
+from textual.widgets import Footer, Static
+
+from appliance.cli import explain
+from appliance.cli.checks import check_lines, refused
+from appliance.cli.client import Client, Document, connect
+from appliance.cli.exits import Code, CommandError
+from appliance.cli.top.asking import Follower, aside
+from appliance.cli.top.drawing import body, head, joined, text
+from appliance.words import span
+
+_OLD_S = 2.0
+"""For so long an answer may be overdue."""
+
+
+def top(interval_s: float) -> int:
+    if not (sys.stdin.isatty() and sys.stdout.isatty()):
+        raise CommandError(Code.USAGE, "top needs a terminal: use `ssh -t`, or `appliance status --watch`")
+    follower = Follower(connect())
+    app = Top(follower, follower.read("overview"), interval_s)
+    app.run(mouse=False)  # so that text can be selected as ever
+    return app.return_code or Code.DONE
+
+
+class Sheet(ModalScreen[None]):
+    """Lines that have to be asked for."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [("escape,q", "dismiss", "back")]
+
+    def __init__(self, lines: Callable[[], Iterable[str]]) -> None:
+        super().__init__()
+        self._lines = lines
+        self._shown = Static()
+
+    def compose(self) -> ComposeResult:
+        yield VerticalScroll(self._shown)
+        yield Footer()
+
+    def on_mount(self) -> None:
+        self.ask()
+
+    def ask(self) -> None:
+        self._shown.update("asking…")
+        self.run_worker(self._show())
+
+    async def _show(self) -> None:
+        try:
+            lines = await aside(lambda: list(self._lines()))
+        except CommandError as error:
+            lines = [str(error), *error.lines]
+            self.answered(ok=False)
+        else:
+            self.answered(ok=True)
+        self._shown.update(joined(map(text, lines)))
+
+    def answered(self, *, ok: bool) -> None:
+        """For those who go on from there."""
+
+
+class Switchover(Sheet):
+    """Only what the raft leader has just checked can be confirmed."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [("y", "confirm", "switch over"), ("t", "target", "other target")]
+
+    def __init__(self, client: Client, view: Document) -> None:
+        super().__init__(self._request)
+        self._client = client
+        self._primary = view["primary"] or ""
+        self._targets = ["", *(member["name"] for member in view["members"] if member["source"])]
+        self._dry_run = True
+        self._passed: bool | None = None
+        """None: an answer is awaited"""
+
+    def _request(self) -> list[str]:
+        wish = {"from": self._primary, "to": self._targets[0]}
+        what = f"switchover from {self._primary} to {wish['to'] or 'the best candidate'}"
+        answer = self._client.change("/api/v1/switchovers", wish, operation=secrets.token_hex(8), dry_run=self._dry_run)
+        if not answer.ok:
+            raise refused(what, answer)
+        checks = check_lines(answer.body.get("checks", []))
+        return [f"{what}? Writes stop for a moment.", answer.text("message"), "", *checks]
+
+    def answered(self, *, ok: bool) -> None:
+        self._passed = ok
+        self.refresh_bindings()
+        if ok and not self._dry_run:
+            self.dismiss()
+
+    def check_action(self, action: str, _parameters: tuple[object, ...]) -> bool:
+        answered = self._passed is not None
+        # Who has confirmed stays for the answer: it may be a refusal.
+        allowed = {"confirm": self._passed is True, "target": answered, "dismiss": answered or self._dry_run}
+        return allowed.get(action, True)
+
+    def action_target(self) -> None:
+        self._targets.append(self._targets.pop(0))
+        self._dry_run, self._passed = True, None
+        self.ask()
+
+    def action_confirm(self) -> None:
+        self._dry_run, self._passed = False, None
+        self.ask()
+
+
+class Top(App[None]):
+    ENABLE_COMMAND_PALETTE = False
+    CSS = "VerticalScroll { scrollbar-size-vertical: 1; } Sheet { background: $background; } .old { text-style: dim; }"
+    BINDINGS: ClassVar[list[BindingType]] = [
+        ("s", "switchover", "switchover"),
+        ("e", "explain", "explain"),
+        ("c", "connect", "connect"),
+        ("q,ctrl+c", "quit", "quit"),
+    ]
+
+    def __init__(self, follower: Follower, view: Document, interval_s: float) -> None:
+        super().__init__()
+        self._follower = follower
+        self._interval_s = interval_s
+        self._view, self._heard_s, self._trouble = view, time.monotonic(), ""
+        self._head, self._body = Static(), Static()
+
+    def compose(self) -> ComposeResult:
+        yield self._head
+        yield VerticalScroll(self._body)
+        yield Footer()
+
+    def on_mount(self) -> None:
+        self.run_worker(self._follow())
+
+    async def _follow(self) -> None:
+        while True:
+            self._draw()
+            await asyncio.sleep(self._interval_s)
+            ageing = self.set_interval(1.0, self._draw)
+            try:
+                self._view = await aside(lambda: self._follower.read("overview"))
+                self._heard_s, self._trouble = time.monotonic(), ""
+            except CommandError as error:
+                self._trouble = str(error)
+            ageing.stop()
+
+    def _draw(self) -> None:
+        view, age_s = self._view, time.monotonic() - self._heard_s
+        if self._trouble or age_s > self._interval_s + _OLD_S:
+            notice = f"This is what {view['node']} said {span(age_s)} ago."
+            view = {**view, "verdict": "stale", "summary": self._trouble or "looking for a member", "notice": notice}
+        self._head.update(joined(head(view)))
+        self._body.update(joined(body(view, self.size.width - 1)))
+        self._body.set_class(view["verdict"] == "stale", "old")
+
+    def action_switchover(self) -> None:
+        self.push_screen(Switchover(self._follower.client, self._view))
+
+    def action_explain(self) -> None:
+        self.push_screen(Sheet(lambda: explain.screen(self._follower.read("explain"))))
+
+    def action_connect(self) -> None:
+        self.push_screen(Sheet(lambda: (f"{title}\n{uri}\n" for title, uri in self._view["connections"].items())))

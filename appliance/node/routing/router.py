@@ -1,0 +1,107 @@
+"""Does what `wanted` says, each time the control loop has something new to show."""
+
+from collections.abc import Mapping
+from concurrent.futures import Future
+from dataclasses import replace
+
+from appliance.api.present import Present
+from appliance.api.published import Published
+from appliance.cluster.state import ClusterState
+from appliance.ha.reports import Report
+from appliance.node.clock import boottime_s
+from appliance.node.config import NodeConfig
+from appliance.node.events import Events
+from appliance.node.messages import PausePooler, encode
+from appliance.node.routing import wanted
+from appliance.node.routing.pooler import Pooler
+from appliance.node.routing.vip import VirtualIp
+from appliance.postgres.binaries import Binaries
+from raft import Replica
+
+PATIENCE_S = 3.0
+"""For so long a problem is not told: whoever had an address gives it up, a PgBouncer is restarted."""
+
+
+class Router:
+    """Used by the control loop, but for `pause`."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        vips: Mapping[str, VirtualIp],
+        binaries: Binaries,
+        replica: Replica[ClusterState],
+        events: Events,
+    ) -> None:
+        """`vips`: by their key in node.yml."""
+        self._config, self._vips, self._replica, self._events = config, vips, replica, events
+        self._pooler = None if config.pgbouncer is None else Pooler(config, binaries.directory / "psql")
+        self._heard: tuple[str, ...] = ()
+        self._draining: tuple[int, list[Future[bytes]]] = (0, [])
+        self._addresses: tuple[str, ...] = ()
+        self._problem = ""
+        self._began_s = self._well_s = boottime_s()
+
+    def see(self, shown: Published) -> None:
+        now_s = boottime_s()
+        present = Present.at(shown, now_s)
+        if vip := self._vips.get("primary"):
+            vip.hold(now_s, wanted.primary_address_s(present))
+        if vip := self._vips.get("replica"):
+            vip.hold(now_s, wanted.replica_address_s(present, vip.address))
+        if self._pooler is not None:
+            cut_off = wanted.is_cut_off(present, now_s - self._began_s)
+            self._pooler.follow(wanted.NOWHERE if cut_off else wanted.destination(present))
+            self._heard = tuple(present.heard())
+        self._tell(now_s)
+
+    def _tell(self, now_s: float) -> None:
+        addresses = tuple(vip.address for vip in self._vips.values() if vip.held)
+        if addresses != self._addresses:
+            self._addresses = addresses
+            self._events.emit("vip.changed", addresses=addresses)
+        problem = "; ".join(part.problem for part in (*self._vips.values(), self._pooler) if part and part.problem)
+        if not problem:
+            self._problem, self._well_s = "", now_s
+        elif problem != self._problem and now_s - self._well_s > PATIENCE_S:
+            self._problem = problem
+            self._events.emit("routing.failed", "error", problem=problem)
+
+    def amend(self, report: Report) -> Report:
+        return replace(report, addresses=self._addresses, routing_problem=self._problem)
+
+    def drained(self, state: ClusterState) -> bool:
+        """Whether PostgreSQL may stop now: who hands over has every PgBouncer paused first, or waited long enough."""
+        epoch, section = wanted.hands_over(state), self._config.pgbouncer
+        if section is None or epoch is None or state.primary != self._config.name:
+            return True
+        if epoch != self._draining[0]:
+            order = encode(PausePooler(epoch))
+            self._draining = epoch, [self._replica.request(name, order, section.drain_timeout) for name in self._heard]
+        return all(asked.done() for asked in self._draining[1])
+
+    def pause(self, epoch: int) -> bytes:
+        """Answers PausePooler, on a thread that may wait."""
+        if self._pooler is not None:
+            problem = self._pooler.pause(epoch)
+            self._events.emit("pgbouncer.paused", "warning" if problem else "info", epoch=epoch, problem=problem)
+        return b""
+
+    def leave(self) -> None:
+        """The node ends for good."""
+        for vip in self._vips.values():
+            vip.hold(boottime_s(), 0)
+        if self._pooler is not None:
+            self._pooler.follow(wanted.NOWHERE)
+            self._pooler.look()
+
+    @property
+    def paused(self) -> bool:
+        return self._pooler is not None and self._pooler.paused
+
+    @property
+    def failure(self) -> str:
+        """What only a new node process mends: this one has no capabilities to give to another helper."""
+        if self._pooler is not None and not self._pooler.thread.is_alive():
+            return "the thread that leads PgBouncer has ended"
+        return next((f"the helper for {vip.address} has ended" for vip in self._vips.values() if vip.ended), "")

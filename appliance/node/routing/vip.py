@@ -1,0 +1,48 @@
+"""The node's end of a virtual IP: it tells a helper until when, and hears what has become of that."""
+
+import os
+import subprocess
+import sys
+from contextlib import suppress
+
+from appliance.node.routing import vip_helper
+
+_PIPE = os.O_NONBLOCK | os.O_CLOEXEC
+_SAME_S = 0.05
+"""A look without a renewal comes to the same time, but for the length of the look."""
+
+
+class VirtualIp:
+    """Made while the node still has the capabilities to pass on. Used by the control loop, and never waits."""
+
+    def __init__(self, address: str, interface: str) -> None:
+        self.address = address
+        (orders, self._orders), (self._answers, answers) = os.pipe2(_PIPE), os.pipe2(_PIPE)
+        command = [sys.executable, "-sP", "-m", vip_helper.__name__, address, interface]
+        self._helper = subprocess.Popen(command, stdin=orders, stdout=answers, start_new_session=True)
+        os.close(orders)
+        os.close(answers)
+        self._until_s = 0.0
+        self._said = ""
+
+    def hold(self, now_s: float, for_s: float) -> None:
+        """0 or less gives it up."""
+        until_s = now_s + for_s if for_s > 0 else 0.0
+        if abs(until_s - self._until_s) > _SAME_S:
+            with suppress(BlockingIOError, BrokenPipeError):
+                os.write(self._orders, f"{until_s}\n".encode())
+                self._until_s = until_s
+        with suppress(BlockingIOError):
+            self._said = (os.read(self._answers, 1 << 20).decode().splitlines() or [""])[-1]
+
+    @property
+    def held(self) -> bool:
+        return self._said == vip_helper.HELD
+
+    @property
+    def problem(self) -> str:
+        return f"cannot take {self.address}: {self._said}" if self._said and not self.held else ""
+
+    @property
+    def ended(self) -> bool:
+        return self._helper.poll() is not None

@@ -1,0 +1,76 @@
+"""The helper of a virtual IP on a real Ethernet. Whole clusters with one are in tests/lab."""
+
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from appliance.node.clock import boottime_s
+from appliance.node.routing import vip_helper
+from tests.harness.arp import VIP, Answers
+from tests.harness.network import CLIENT, Network
+from tests.harness.places import fresh_directory
+from tests.harness.sweeper import REPOSITORY, Sweeper
+from tests.lab.host import wait_until
+
+
+@pytest.fixture
+def hosts():
+    network = Network(2, "vip")
+    sweeper = Sweeper(fresh_directory(), network.namespaces)
+    network.build()
+    for number, host in enumerate(("n1", "n2", CLIENT), 1):
+        network.ip(host, "address", "add", f"fd00::{number}/64", "dev", "eth0", "nodad")
+    yield network
+    sweeper.sweep()
+
+
+def helper(hosts, host, address):
+    command = [sys.executable, "-m", vip_helper.__name__, address, ""]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    return hosts.at(host, lambda: subprocess.Popen(command, cwd=REPOSITORY, **pipes))
+
+
+def order(process, for_s):
+    print(boottime_s() + for_s, file=process.stdin, flush=True)
+
+
+def shown(hosts, host, *words):
+    return subprocess.check_output(["ip", "-n", hosts.namespace(host), "-brief", *words], text=True)
+
+
+@pytest.mark.parametrize("address", [VIP, "fd00::50"])
+def test_the_next_one_waits_until_the_kernel_has_taken_it_from_a_dead_helper_and_tells_the_neighbours(hosts, address):
+    wait_until(
+        lambda: all("fe80" in shown(hosts, host, "address", "show", "-tentative") for host in ("n1", "n2")), 10, "up"
+    )
+    hosts.ip(CLIENT, "neighbour", "add", address, "dev", "eth0", "lladdr", "02:00:00:00:00:01", "nud", "stale")
+    macs = {host: shown(hosts, host, "link", "show", "eth0").split()[2] for host in ("n1", "n2")}
+    with helper(hosts, "n1", address) as old, helper(hosts, "n2", address) as new:
+        order(old, 4)
+        assert old.stdout.readline() == "held\n"
+        old.send_signal(signal.SIGKILL)
+        order(new, 60)
+        assert new.stdout.readline() == f"another host has it, {macs['n1']}\n"
+        assert new.stdout.readline() == "held\n"
+        assert address not in shown(hosts, "n1", "address")
+        wait_until(lambda: macs["n2"] in shown(hosts, CLIENT, "neighbour", "show", address), 2, "the client knows")
+        order(new, 0.1)
+        assert new.stdout.readline() == "\n"
+        assert address not in shown(hosts, "n2", "address")
+
+
+def test_it_never_takes_an_address_from_its_own_host_nor_one_of_another_network(hosts):
+    for address, why in ((hosts.address("n1"), "permanent address"), ("192.0.2.1", "no network of this host")):
+        with helper(hosts, "n1", address) as process:
+            order(process, 60)
+            assert why in process.stdout.readline()
+
+
+def test_two_holders_would_be_seen_on_the_wire(hosts):
+    for host in ("n1", "n2"):
+        hosts.ip(host, "address", "add", VIP, "dev", "eth0")
+    with Answers(hosts, ["n1", "n2"]) as wire:
+        wait_until(lambda: wire.now == {"n1", "n2"}, 5, "both answer")
+    assert wire.most_at_once == 2

@@ -1,0 +1,24 @@
+"""New passwords reach who was away, and replication goes on with them."""
+
+import signal
+
+from tests.harness.operating import do
+
+
+def test_a_member_that_was_away_fetches_the_new_passwords(cluster):
+    primary, (away, other) = cluster.primary(), cluster.standbys()
+    before, application = (primary.directory / "pgpass").read_text(), primary.password()
+    elsewhere = other.command("passwords", "rotate", "--yes")
+    assert (elsewhere.returncode, f"host of {primary.name}" in elsewhere.stderr) == (4, True)
+    assert primary.command("passwords", "rotate").returncode == 4
+    away.end(signal.SIGINT)
+
+    done = primary.command("passwords", "rotate", "--yes", "--timeout", "3s")
+    assert (done.returncode, away.name in done.stderr) == (5, True), done
+    away.start()
+    cluster.wait_whole()
+
+    (after,) = {(node.directory / "pgpass").read_text() for node in cluster}
+    assert (after != before, away.password()) == (True, application)
+    do(primary, "switchover", "--to", away.name)
+    assert cluster.wait_whole() is away

@@ -1,0 +1,132 @@
+"""Each action of the page: not without a token, and not before its checks were shown."""
+
+import signal
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.harness.operating import configured, do
+from tests.ui.browser import held, looked_at, says, token_of, unlock
+
+
+@pytest.fixture
+def page(cluster, visit):
+    node = cluster.standbys()[0]
+    page = visit(node)
+    unlock(page, token_of(node, f"anna-{len(node.get('tokens')['tokens'])}", "operate"))
+    says(page, "#said", "Unlocked")
+    return page
+
+
+def begin(page, action):
+    page.get_by_role("button", name=f"{action}…").click()
+
+
+def confirm(page):
+    says(page, "#answer", "It would go ahead")
+    page.click("#confirm")
+    expect(page.get_by_role("dialog")).to_be_hidden()
+
+
+def ended(cluster, kind):
+    def last():
+        return [o for o in cluster["n1"].get("operations")["operations"] if o["kind"] == kind][-1]
+
+    cluster.wait_until(lambda: last()["phase"] == "done", 40, f"the {kind} is done")
+    assert last()["requester"].startswith("anna")
+    return cluster.wait_whole()
+
+
+def test_without_the_right_nothing_happens_even_if_the_buttons_are_forced(cluster, visit):
+    node = cluster.primary()
+    token, page = token_of(node, "reader", "read"), visit(node)
+
+    def forced(action, refusal):
+        page.get_by_role("button", name=f"{action}…").evaluate("b => { b.disabled = false; b.click() }")
+        says(page, "#answer", refusal)
+        expect(page.locator("#confirm")).to_be_disabled()
+        page.locator("#confirm").evaluate("b => { b.disabled = false; b.click() }")
+        says(page, "#said", f"{action}: {refusal}")
+        page.keyboard.press("Escape")
+
+    assert node.command("pause", "--yes").returncode == 0
+    forced("Resume", "this is not for everybody")
+    assert node.view()["pause"] is not None
+    assert node.command("resume", "--yes").returncode == 0
+    before = node.get("operations")
+    unlock(page, "guessed")
+    says(page, "#said", "not known")
+    expect(page.locator("#actions button:disabled")).to_have_count(4)
+    for action in ("Switch over", "Pause", "Restart pending", "Reinit"):
+        forced(action, "this is not for everybody")
+    unlock(page, token)
+    says(page, "#said", "Unlocked")
+    forced("Pause", "reader from 127.0.0.1 may read")
+    assert (node.get("operations"), node.view()["pause"]) == (before, None)
+
+
+def test_a_switchover_by_the_keyboard_alone(cluster, page):
+    old, target = cluster.primary(), cluster.standbys()[1]
+    page.keyboard.press("Enter")
+    says(page, "#answer", "It would go ahead")
+    for key in (*["Shift+Tab"] * 3, "End"):
+        page.keyboard.press(key)
+    says(page, "#answer", "It would go ahead")
+    says(page, "#checks", f"✓ {target.name}")
+    looked_at(page, "switchover")
+    assert cluster.primary() is old
+    for key in (*["Tab"] * 5, "Enter"):
+        page.keyboard.press(key)
+    says(page, ".box.primary", f"★ {target.name}")
+    assert ended(cluster, "switchover") is target
+
+
+def test_pause_and_resume_also_through_another_member(cluster, page):
+    serving = cluster.standbys()[0]
+    begin(page, "Pause")
+    page.get_by_label("For", exact=True).fill("soon")
+    says(page, "#answer", "✗ Refused for: ")
+    page.get_by_label("For", exact=True).fill("30min")
+    page.get_by_label("Reason").fill("storage <b>migration</b>")
+    confirm(page)
+    says(page, "#verdict", "paused, no failover")
+    says(page, "#notice", "storage <b>migration</b>")
+    looked_at(page, "paused")
+    cluster.lead(cluster.primary())  # or the check would meet an election
+    serving.end(signal.SIGKILL)
+    says(page, "#source", f"live from {cluster.primary().name}")
+    begin(page, "Resume")
+    confirm(page)
+    assert cluster.primary().view()["pause"] is None
+    serving.start()
+    cluster.wait_whole()
+
+
+def test_reinit(cluster, page):
+    node = cluster.standbys()[1]
+    begin(page, "Reinit")
+    page.get_by_label("Member", exact=True).select_option(node.name)
+    with held(cluster.primary(), "checkpointer"):
+        confirm(page)
+        expect(page.get_by_role("progressbar", name=f"reinit of {node.name}")).to_be_visible()
+    says(page, "#said", f"done, copied anew: {node.name}")
+    ended(cluster, "reinit")
+    assert node.logged("job.ended", job="clone")
+
+
+def test_restart_pending(cluster, page):
+    begin(page, "Restart pending")
+    says(page, "#answer", "Refused")
+    with configured(cluster, {"postgresql.parameters.max_files_per_process": 900}):
+        expect(page.locator("td", has_text="restart pending")).to_have_count(3)
+        page.click("#again")
+        first, second = cluster.standbys()
+        with held(second, "checkpointer"):
+            confirm(page)
+            says(page, "#operations", f"✓ {first.name}")
+            looked_at(page, "operation")
+        ended(cluster, "restart")
+        assert {node.sql("SHOW max_files_per_process")[0][0] for node in cluster} == {"900"}
+    expect(page.locator("td", has_text="restart pending")).to_have_count(3)
+    do(cluster.primary(), "restart", "--all", "--pending", "--rolling")
+    cluster.wait_whole()
