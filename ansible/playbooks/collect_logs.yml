@@ -1,0 +1,37 @@
+---
+- name: Fetch every node's report, which has no secrets, and its journal
+  hosts: nodes
+  become: true
+  gather_facts: false
+  roles: [pg_appliance.cluster.appliance]
+  tasks:
+    - name: Collect
+      when: not ansible_check_mode
+      block:
+        - name: Make a directory for them
+          ansible.builtin.tempfile:
+            state: directory
+          register: place
+          changed_when: false
+
+        - name: Write them; a node that is down has its journal still
+          ansible.builtin.shell:
+            cmd: >-
+              {{ _appliance_command }} report --file report.zip;
+              journalctl --unit appliance --unit pgbouncer --since -48h --output short-iso-precise >journal.txt
+            chdir: "{{ place.path }}"
+          changed_when: false
+
+        - name: Fetch them
+          ansible.builtin.fetch:
+            src: "{{ place.path }}/{{ item }}"
+            dest: "{{ [lookup('env', 'PWD'), appliance_logs_dir, inventory_hostname] | path_join }}/"
+            flat: true
+            fail_on_missing: false
+          loop: [report.zip, journal.txt]
+      always:
+        - name: Remove the directory
+          ansible.builtin.file:
+            path: "{{ place.path }}"
+            state: absent
+          changed_when: false

@@ -1,0 +1,51 @@
+---
+- name: End the cluster and remove the appliance; with appliance_wipe its data too
+  hosts: nodes
+  become: true
+  gather_subset: ["!all"]
+  any_errors_fatal: true
+  # It checks that the hosts belong to appliance_cluster, and that their data lie where the inventory says.
+  roles: [pg_appliance.cluster.common]
+  pre_tasks:
+    - name: Check that it is meant
+      ansible.builtin.assert:
+        that: appliance_confirm == appliance_cluster
+        fail_msg: "this ends the cluster {{ appliance_cluster }}: give its name with -e appliance_confirm=NAME"
+        quiet: true
+  vars:
+    units: "{{ ['appliance', 'appliance-softdog'] + common_host.services | difference(['haproxy']) }}"
+  tasks:
+    - name: Stop the services
+      ansible.builtin.systemd_service:
+        name: "{{ item }}"
+        state: stopped
+        enabled: false
+      loop: "{{ units + common_host.services | intersect(['haproxy']) }}"
+      register: stopped
+      failed_when: stopped is failed and 'Could not find' not in stopped.msg
+
+    - name: Remove the data
+      ansible.builtin.file:
+        path: "{{ item }}"
+        state: absent
+      loop: "{{ [appliance_data_dir] | product(copies) | map('join') | list + [appliance_state_dir] }}"
+      vars:
+        copies: ["", .new, .complete, .replaced, .discarded, .outside]
+      when: appliance_wipe | bool
+
+    - name: Remove units, program and configuration
+      ansible.builtin.file:
+        path: "{{ item }}"
+        state: absent
+      loop: "{{ units | map('regex_replace', '(.+)', '/etc/systemd/system/\\1.service') | list + files }}"
+      vars:
+        files:
+          - /etc/systemd/system/appliance.service.d
+          - /etc/udev/rules.d/60-appliance-watchdog.rules
+          - /etc/appliance-firewall.nft
+          - /etc/sysctl.d/30-appliance.conf
+          - /etc/logrotate.d/appliance
+          - /usr/local/bin/appliance
+          - /opt/pg-appliance
+          - /etc/appliance
+      notify: Reload systemd

@@ -1,0 +1,12 @@
+---
+- name: Restart outdated node processes, one after the other
+  hosts: "{{ groups.nodes_outdated | d(['!all']) }}"
+  become: true
+  gather_facts: false
+  serial: 1
+  any_errors_fatal: true
+  tasks:
+    - name: Restart the node process
+      ansible.builtin.import_role:
+        name: pg_appliance.cluster.node
+        tasks_from: renew

@@ -1,0 +1,16 @@
+---
+- name: Find the roles
+  ansible.builtin.import_playbook: parts/roles.yml
+
+- name: Move the primary
+  hosts: nodes_asked
+  become: true
+  gather_facts: false
+  roles: [pg_appliance.cluster.appliance]
+  tasks:
+    - name: Switch over
+      pg_appliance.cluster.operation:
+        argv: "{{ ['switchover', '--reason=ansible', '--timeout=' ~ appliance_timeout ~ 's'] + target }}"
+      vars:
+        target: "{{ ['--to', appliance_to] if appliance_to else [] }}"
+      when: appliance_to != found.view.primary

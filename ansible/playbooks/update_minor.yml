@@ -1,0 +1,20 @@
+---
+- name: Find the roles
+  ansible.builtin.import_playbook: parts/roles.yml
+
+- name: Update PostgreSQL, standbys first
+  hosts: nodes_standby:nodes_primary
+  become: true
+  gather_subset: ["!all"]
+  serial: 1
+  any_errors_fatal: true
+  tasks:
+    - name: Guard the quorum
+      ansible.builtin.import_role:
+        name: pg_appliance.cluster.node
+        tasks_from: guard
+
+    - name: Update and restart
+      ansible.builtin.import_role:
+        name: pg_appliance.cluster.postgres
+        tasks_from: update

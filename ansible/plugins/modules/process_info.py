@@ -1,0 +1,36 @@
+DOCUMENTATION = """
+module: process_info
+short_description: Whether the node process runs, and with the files of today
+description: Returns C(running) and C(outdated). Unlike a handler, this still knows it after a run that was broken off.
+author: The pg-appliance authors
+options:
+  release:
+    description: The directory of the release that it is to run from.
+    type: path
+    required: true
+"""
+
+import time
+from pathlib import Path
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
+
+UNITS = Path("/etc/systemd/system")
+
+
+def main():
+    module = AnsibleModule({"release": {"type": "path", "required": True}}, supports_check_mode=True)
+    shown = module.run_command(["systemctl", "show", "appliance.service"], check_rc=True)[1]
+    unit = dict(line.partition("=")[::2] for line in shown.splitlines())
+    if unit["ActiveState"] != "active":
+        module.exit_json(changed=False, running=False, outdated=False)
+    began_s = time.time() - time.monotonic() + int(unit["ExecMainStartTimestampMonotonic"]) / 1e6
+    files = [Path(cli.CONFIG), *UNITS.glob("appliance.service*"), *UNITS.glob("appliance.service.d/*")]
+    same = Path(f"/proc/{unit['MainPID']}/cmdline").read_text().startswith(f"{module.params['release']}/")
+    outdated = not same or any(file.stat().st_mtime > began_s for file in files)
+    module.exit_json(changed=False, running=True, outdated=outdated)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,71 @@
+DOCUMENTATION = """
+module: release
+short_description: Install a release of the appliance beside the one that runs
+description: Returns its C(path), a virtual environment. Older ones go, but for the last two and the current one.
+author: The pg-appliance authors
+options:
+  source:
+    description: On the controller a checkout, a wheel, an sdist, a wheelhouse or a bundle; or C(pg-appliance==VERSION).
+    type: str
+    required: true
+  python:
+    description: Of version 3.11 or newer.
+    type: path
+    required: true
+  name:
+    description: Of its directory; given by the action plugin.
+    type: str
+"""
+
+import os
+import shutil
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
+
+RELEASES = Path(cli.HOME, "releases")
+KEPT = 3
+
+
+def for_pip(module, source, unpacked):
+    if not source.endswith((".tar", ".tar.gz")):
+        return [source]
+    unpacked.mkdir()
+    module.run_command(["tar", "-xf", source, "-C", str(unpacked), "--strip-components=1"], check_rc=True)
+    if (unpacked / "pyproject.toml").exists():
+        return [str(unpacked)]
+    locked = unpacked / "requirements.txt"
+    wanted = ["--require-hashes", "-r", str(locked)] if locked.exists() else ["pg-appliance"]
+    return ["--no-index", "--find-links", str(unpacked), *wanted]
+
+
+def install(module, path):
+    """With what the host has to spare: PostgreSQL may be at work here."""
+    os.nice(19)
+    os.umask(0o022)
+    module.run_command([module.params["python"], "-m", "venv", "--clear", str(path)], check_rc=True)
+    pip = [str(path / "bin/pip"), "install", "--quiet", "--disable-pip-version-check", "--use-pep517"]
+    with TemporaryDirectory() as place:
+        module.run_command([*pip, *for_pip(module, module.params["source"], Path(place, "source"))], check_rc=True)
+    module.run_command([str(path / "bin/appliance"), "version"], check_rc=True)
+    module.run_command(["sync", "--file-system", str(path)], check_rc=True)
+    (path / "complete").touch()
+    for old in sorted(RELEASES.iterdir(), key=os.path.getmtime)[:-KEPT]:
+        if old.resolve() != Path(cli.HOME, "current").resolve():
+            shutil.rmtree(old)
+
+
+def main():
+    options = {"source": {"required": True}, "python": {"type": "path", "required": True}, "name": {}}
+    module = AnsibleModule(options, supports_check_mode=True)
+    path = RELEASES / module.params["name"]
+    absent = not (path / "complete").exists()
+    if absent and module.params["source"] and not module.check_mode:
+        install(module, path)
+    module.exit_json(changed=absent, path=str(path))
+
+
+if __name__ == "__main__":
+    main()

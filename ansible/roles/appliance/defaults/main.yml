@@ -1,0 +1,56 @@
+---
+# What each one means: ../meta/argument_specs.yml
+
+# The cluster
+appliance_cluster: main
+appliance_source: ""
+appliance_config: {}
+appliance_restart_pending: false
+appliance_user: app
+appliance_database: app
+appliance_certificate_hosts: []
+appliance_raft_port: 7400
+appliance_http_port: 8008
+appliance_postgres_port: 5432
+
+# A host
+appliance_role: data
+appliance_node: {}
+appliance_state_dir: /var/lib/appliance
+appliance_data_dir: /var/lib/postgresql/appliance/data
+appliance_free_mb: 1024
+appliance_watchdog: automatic
+appliance_watchdog_softdog: false
+
+# PostgreSQL
+appliance_postgres_version: 0
+appliance_postgres_pgdg: false
+appliance_postgres_memory_mb: 0
+
+# One address
+appliance_vip: ""
+appliance_replica_vip: ""
+appliance_vip_interface: ""
+appliance_pgbouncer: false
+appliance_pgbouncer_port: 6432
+appliance_pgbouncer_settings: {}
+appliance_haproxy: false
+appliance_haproxy_port: 5000
+appliance_haproxy_replica_port: 5001
+
+# Around it
+appliance_firewall: false
+appliance_firewall_clients: [0.0.0.0/0, "::/0"]
+appliance_monitoring_dir: /etc/prometheus/appliance
+
+# For one run
+appliance_guard: true
+appliance_guard_timeout: 30
+appliance_timeout: 3600
+appliance_to: ""
+appliance_remove: ""
+appliance_authority: keep
+appliance_rotate_application: false
+appliance_logs_dir: appliance-logs
+appliance_confirm: ""
+appliance_wipe: false

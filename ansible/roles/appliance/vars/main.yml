@@ -1,0 +1,31 @@
+---
+# What follows from the variables; not for the inventory.
+_appliance_addresses: >-
+  {%- set found = {} -%}
+  {%- for name in groups.nodes -%}
+  {%- set _ = found.update({name: hostvars[name].appliance_address | d(hostvars[name].ansible_host) | d(name)}) -%}
+  {%- endfor -%}
+  {{ found }}
+_appliance_command: /opt/pg-appliance/current/bin/appliance
+_appliance_data: "{{ appliance_role != 'witness' }}"
+_appliance_debian: "{{ ansible_facts.os_family == 'Debian' }}"
+_appliance_tls: "{{ appliance_state_dir }}/tls"
+_appliance_vips: "{{ [appliance_vip, appliance_replica_vip] | select | map('split', '/') | map('first') | list }}"
+_appliance_names: >-
+  {{ ([_appliance_addresses[inventory_hostname], inventory_hostname] + _appliance_vips + appliance_certificate_hosts)
+     | unique }}
+# Python, and the release of PostgreSQL that the distribution has.
+_appliance_systems:
+  Debian 12: {python: python3, postgres: 15}
+  Debian 13: {python: python3, postgres: 17}
+  Ubuntu 24: {python: python3, postgres: 16}
+  EL 9: {python: python3.12}
+  EL 10: {python: python3}
+_appliance_system_name: >-
+  {{ 'EL' if ansible_facts.os_family == 'RedHat' else ansible_facts.distribution }}
+  {{ ansible_facts.distribution_major_version }}
+_appliance_system: "{{ _appliance_systems[_appliance_system_name] }}"
+_appliance_major: "{{ appliance_postgres_version | int or _appliance_system.postgres | d(17) }}"
+_appliance_postgres_packages: >-
+  {{ ['postgresql-' ~ _appliance_major, 'postgresql-client-' ~ _appliance_major] if _appliance_debian else
+     ['postgresql' ~ _appliance_major ~ '-server', 'postgresql' ~ _appliance_major ~ '-contrib'] }}

@@ -1,0 +1,4 @@
+---
+# Check system, clock, disks and ports.
+dependencies:
+  - role: pg_appliance.cluster.appliance

@@ -1,0 +1,38 @@
+---
+- name: Check the system
+  ansible.builtin.assert:
+    that: _appliance_system_name in _appliance_systems
+    fail_msg: "{{ _appliance_system_name }} is none of {{ _appliance_systems | join(', ') }}"
+    quiet: true
+
+- name: Check address, ports and disks
+  pg_appliance.cluster.preflight:
+    address: "{{ _appliance_addresses[inventory_hostname] }}"
+    ports: "{{ [appliance_raft_port, appliance_http_port] + ([appliance_postgres_port] if _appliance_data else []) }}"
+    vips: >-
+      {{ _appliance_vips if _appliance_data and not appliance_node.vip.interface | d(appliance_vip_interface) else [] }}
+    state_dir: "{{ appliance_state_dir }}"
+    data_dir: "{{ appliance_data_dir }}"
+    major: "{{ _appliance_major }}"
+    free_mb: "{{ appliance_free_mb }}"
+  register: common_host
+
+- name: Check the clock
+  ansible.builtin.assert:
+    that: (common_host.time - now().timestamp()) | abs < 120
+    fail_msg: "the clock differs from the controller's by {{ (common_host.time - now().timestamp()) | int }} s: set it"
+    quiet: true
+
+# With another directory a node finds nothing, and begins anew.
+- name: Check that a node stays who and where it is
+  ansible.builtin.assert:
+    that: common_was == common_now
+    fail_msg: "name, cluster and directories are {{ common_was | join(', ') }}, not {{ common_now | join(', ') }}"
+    quiet: true
+  vars:
+    common_file: "{{ common_host.node_file | from_yaml }}"
+    common_state: "{{ common_file.state_dir | d('/var/lib/appliance') }}"
+    common_data: "{{ common_file.postgresql.data_dir | d(common_state ~ '/data') }}"
+    common_was: "{{ [common_file.name, common_file.cluster, common_state, common_data] }}"
+    common_now: "{{ [inventory_hostname, appliance_cluster, appliance_state_dir, appliance_data_dir] }}"
+  when: common_host.node_file != ''

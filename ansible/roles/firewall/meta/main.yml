@@ -1,0 +1,4 @@
+---
+# Close the appliance's ports to strangers.
+dependencies:
+  - role: pg_appliance.cluster.appliance

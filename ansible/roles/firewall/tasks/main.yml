@@ -1,0 +1,30 @@
+---
+- name: Install nftables
+  ansible.builtin.import_role:
+    name: pg_appliance.cluster.common
+    tasks_from: packages
+  vars:
+    common_packages: [nftables]
+
+- name: Write the rules
+  ansible.builtin.template:
+    src: firewall.nft.j2
+    dest: /etc/appliance-firewall.nft
+    mode: "0644"
+    validate: /usr/sbin/nft --check -f %s
+  register: firewall_rules
+
+- name: Write their unit
+  ansible.builtin.copy:
+    src: appliance-firewall.service
+    dest: /etc/systemd/system/
+    mode: "0644"
+  register: firewall_unit
+
+- name: Load them
+  ansible.builtin.systemd_service:
+    name: appliance-firewall
+    daemon_reload: "{{ firewall_unit is changed }}"
+    enabled: true
+    state: "{{ 'reloaded' if firewall_rules is changed else 'started' }}"
+  when: not (ansible_check_mode and firewall_unit is changed)

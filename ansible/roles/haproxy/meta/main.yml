@@ -1,0 +1,4 @@
+---
+# Run HAProxy before the cluster.
+dependencies:
+  - role: pg_appliance.cluster.appliance

@@ -1,0 +1,52 @@
+---
+- name: Install HAProxy
+  ansible.builtin.import_role:
+    name: pg_appliance.cluster.common
+    tasks_from: packages
+  vars:
+    common_packages: [haproxy]
+
+- name: Trust the cluster's authority
+  when: hostvars[haproxy_node].appliance_node.http.tls | d(false)
+  ignore_errors: "{{ ansible_check_mode }}"
+  block:
+    - name: Read its certificate
+      ansible.builtin.slurp:
+        src: "{{ _appliance_tls }}/ca.crt"
+      delegate_to: "{{ haproxy_node }}"
+      register: haproxy_authority
+
+    - name: Write its certificate
+      ansible.builtin.copy:
+        dest: /etc/haproxy/appliance-ca.crt
+        content: "{{ haproxy_authority.content | b64decode }}"
+        mode: "0644"
+      register: haproxy_trusted
+
+- name: Ask a node for the configuration
+  ansible.builtin.command: >-
+    {{ _appliance_command }} config haproxy --ca /etc/haproxy/appliance-ca.crt
+    --primary-port {{ appliance_haproxy_port }} --replica-port {{ appliance_haproxy_replica_port }}
+  delegate_to: "{{ haproxy_node }}"
+  register: haproxy_text
+  changed_when: false
+  failed_when: haproxy_text.rc != 0 and not ansible_check_mode
+  check_mode: false
+
+- name: Write it
+  ansible.builtin.copy:
+    dest: /etc/haproxy/haproxy.cfg
+    content: |
+      # Written by pg_appliance.cluster.
+      {{ haproxy_text.stdout }}
+    mode: "0644"
+    backup: true
+    validate: /usr/sbin/haproxy -c -f %s
+  register: haproxy_file
+
+- name: Run HAProxy
+  ansible.builtin.systemd_service:
+    name: haproxy
+    enabled: true
+    state: "{{ 'reloaded' if haproxy_file is changed or haproxy_trusted is changed else 'started' }}"
+  when: not (ansible_check_mode and haproxy_file is changed)

@@ -1,0 +1,6 @@
+---
+- name: Check that the cluster is whole
+  pg_appliance.cluster.status:
+    wait_for: "{{ 'whole' if appliance_guard | bool else 'members' }}"
+    timeout: "{{ appliance_guard_timeout }}"
+  register: node_status

@@ -1,0 +1,80 @@
+---
+- name: Install the release
+  ansible.builtin.import_tasks: release.yml
+
+- name: Make the user that PostgreSQL's packages make elsewhere
+  ansible.builtin.user:
+    name: postgres
+    system: true
+    home: /var/lib/postgresql
+    create_home: false
+  when: not _appliance_data
+
+- name: Make the directories
+  ansible.builtin.file:
+    path: "{{ item.path }}"
+    state: directory
+    owner: "{{ item.owner }}"
+    group: "{{ item.owner }}"
+    mode: "{{ item.mode }}"
+  loop:
+    - {path: /etc/appliance, owner: root, mode: "0755"}
+    - {path: /etc/systemd/system/appliance.service.d, owner: root, mode: "0755"}
+    - {path: "{{ appliance_state_dir }}", owner: postgres, mode: "0700"}
+    - {path: "{{ _appliance_tls }}", owner: postgres, mode: "0700"}
+  loop_control:
+    label: "{{ item.path }}"
+
+- name: Give it a certificate
+  ansible.builtin.import_tasks: certificate.yml
+  when: not (ansible_check_mode and node_release is changed)
+
+- name: Write node.yml
+  ansible.builtin.copy:
+    dest: /etc/appliance/node.yml
+    content: |
+      # Written by ansible. `appliance node --sample` explains it.
+      {{ lookup('template', 'node.yml.j2') | from_yaml | combine(appliance_node, recursive=true) | to_nice_yaml(2) }}
+    mode: "0644"
+    validate: "{{ node_release.path }}/bin/appliance node --check --config %s"
+  register: node_file
+
+- name: Write the unit
+  ansible.builtin.copy:
+    dest: /etc/systemd/system/{{ item.key }}
+    content: "{{ item.value | trim }}\n"
+    mode: "0644"
+  loop: "{{ node_units | dict2items }}"
+  loop_control:
+    label: "{{ item.key }}"
+  vars:
+    node_units:
+      appliance.service: "{{ lookup('file', 'appliance.service') }}"
+      appliance.service.d/disks.conf: |
+        [Unit]
+        RequiresMountsFor={{ appliance_state_dir }} {{ appliance_data_dir }}
+        RequiresMountsFor={{ appliance_node.postgresql.wal_dir | d('/') }} {{ appliance_node.raft.dir | d('/') }}
+  register: node_unit
+
+- name: Link the command
+  ansible.builtin.file:
+    path: /usr/local/bin/appliance
+    src: "{{ _appliance_command }}"
+    state: link
+    force: true
+    follow: false
+
+- name: See who has to be restarted
+  ansible.builtin.import_tasks: outdated.yml
+
+- name: Ask for the cluster
+  pg_appliance.cluster.status:
+  register: node_before
+
+- name: Start who does not run
+  ansible.builtin.include_tasks: start.yml
+  when: not node_process.running
+
+- name: Bootstrap
+  ansible.builtin.include_tasks: bootstrap.yml
+  when: not ansible_check_mode and node_members | length == 0

@@ -1,0 +1,32 @@
+---
+- name: Join the cluster that runs
+  when: node_members | length > 0 and inventory_hostname not in node_members[0].raft.members and not ansible_check_mode
+  block:
+    - name: Ask a member for a token
+      ansible.builtin.command: >-
+        {{ _appliance_command }} members add {{ inventory_hostname }} --role {{ appliance_role }}
+        --valid-for 10min --output json
+      delegate_to: "{{ node_members[0].node | d(inventory_hostname) }}"
+      register: node_invitation
+      changed_when: true
+      failed_when: false
+      no_log: true
+
+    - name: Join with it
+      ansible.builtin.command:
+        cmd: "{{ node_release.path }}/bin/appliance join --token - --host {{ _appliance_names | join(' --host ') }}"
+        stdin: "{{ (node_invitation.stdout | from_json).token }}"
+      register: node_joined
+      when: node_invitation.rc == 0
+      throttle: 1
+      changed_when: true
+      failed_when: false
+      no_log: true
+
+    - name: Say why not
+      ansible.builtin.fail:
+        msg: "{{ node_joined.stderr | d(node_invitation.stderr) }}"
+      when: node_joined.rc | d(1) != 0
+
+- name: Run the release
+  ansible.builtin.import_tasks: run.yml

@@ -1,0 +1,51 @@
+---
+- name: Check that the settings leave the node its own
+  ansible.builtin.assert:
+    that: pgbouncer_taken | length == 0
+    fail_msg: "appliance_pgbouncer_settings: the node sets {{ pgbouncer_taken | join(', ') }}; take it out"
+    quiet: true
+  vars:
+    pgbouncer_taken: "{{ appliance_pgbouncer_settings | select('in', pgbouncer_led) | list }}"
+    pgbouncer_led: [listen_addr, listen_port, unix_socket_dir]
+
+- name: Install PgBouncer
+  ansible.builtin.import_role:
+    name: pg_appliance.cluster.common
+    tasks_from: packages
+  vars:
+    common_packages: [pgbouncer]
+
+- name: Ask the node for the configuration
+  ansible.builtin.command: "{{ _appliance_command }} config pgbouncer"
+  register: pgbouncer_text
+  changed_when: false
+  failed_when: pgbouncer_text.rc != 0 and not ansible_check_mode
+  check_mode: false
+
+- name: Write it
+  ansible.builtin.copy:
+    dest: /etc/appliance/pgbouncer.ini
+    content: |
+      ; Written by pg_appliance.cluster.
+      {{ pgbouncer_text.stdout }}
+      {% for name, value in appliance_pgbouncer_settings.items() %}
+      {{ name }} = {{ value }}
+      {% endfor %}
+    mode: "0644"
+  register: pgbouncer_file
+
+- name: Write the unit
+  ansible.builtin.template:
+    src: pgbouncer.service.j2
+    dest: /etc/systemd/system/pgbouncer.service
+    mode: "0644"
+  register: pgbouncer_unit
+
+- name: Run PgBouncer
+  ansible.builtin.systemd_service:
+    name: pgbouncer
+    daemon_reload: "{{ pgbouncer_unit is changed }}"
+    enabled: true
+    state: "{{ 'restarted' if pgbouncer_unit is changed else 'reloaded' if pgbouncer_file is changed else 'started' }}"
+  throttle: 1 # clients go on to the next host
+  when: not (ansible_check_mode and pgbouncer_unit is changed)

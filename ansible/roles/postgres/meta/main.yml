@@ -1,0 +1,4 @@
+---
+# Install PostgreSQL without a cluster.
+dependencies:
+  - role: pg_appliance.cluster.appliance

@@ -1,0 +1,27 @@
+---
+- name: Update the packages with apt
+  ansible.builtin.apt:
+    name: "{{ _appliance_postgres_packages }}"
+    state: latest
+    only_upgrade: true
+    update_cache: true
+    policy_rc_d: 101
+  when: _appliance_debian
+
+- name: Update the packages with dnf
+  ansible.builtin.dnf:
+    name: "{{ _appliance_postgres_packages }}"
+    state: latest
+    update_only: true
+  when: not _appliance_debian
+
+- name: See whether the program that runs was replaced, now or earlier
+  ansible.builtin.shell: readlink "/proc/$(head -n 1 {{ appliance_data_dir | quote }}/postmaster.pid)/exe"
+  register: postgres_program
+  changed_when: false
+  check_mode: false
+
+- name: Restart PostgreSQL; a primary hands over first
+  pg_appliance.cluster.operation:
+    argv: [restart, "{{ inventory_hostname }}", --rolling, --reason=minor update, "--timeout={{ appliance_timeout }}s"]
+  when: postgres_program.stdout.endswith('(deleted)')

@@ -1,0 +1,58 @@
+"""One lab for all tests here. Each finds a healthy cluster of n1 to n3 and leaves one, but for those that end it."""
+
+import os
+import shutil
+
+import pytest
+
+from tests.harness.arp import REPLICA_VIP, VIP
+from tests.lab.lab import built
+
+ORDER = ("test_files", "test_site", "test_upkeep", "test_faults", "test_members", "test_packages")
+
+
+def pytest_collection_modifyitems(items):
+    here = os.path.dirname(__file__)
+    items.sort(key=lambda item: ORDER.index(item.path.stem) if item.path.is_relative_to(here) else -1)
+    for item in items:
+        if item.path.is_relative_to(here):
+            item.add_marker(pytest.mark.timeout(1200))
+
+
+def pytest_deselected(items):
+    for item in items:
+        if item.get_closest_marker("long"):
+            print(f"left to `./dev test lab`: {item.name}")
+
+
+@pytest.fixture(scope="session")
+def hosts(pytestconfig):
+    """Without the long tests they have Debian's packages already."""
+    if os.geteuid() != 0 or not all(map(shutil.which, ("mmdebstrap", "systemd-nspawn"))):
+        pytest.skip("the lab needs root, and the packages of tests/packages.txt")
+    with built(prepared="not long" in pytestconfig.option.markexpr) as lab:
+        lab.variables = {
+            "appliance_vip": VIP,
+            "appliance_replica_vip": REPLICA_VIP,
+            "appliance_pgbouncer": True,
+            "appliance_haproxy": True,
+            "appliance_firewall": True,
+            "appliance_postgres_memory_mb": 1024,
+            "appliance_config": {"postgresql": {"parameters": {"max_connections": 120}}},
+        }
+        lab.groups = {"monitoring": {"n1": {}}}
+        yield lab
+
+
+@pytest.fixture(scope="session")
+def installed(hosts):
+    return hosts.play("site", "--diff", "-v")
+
+
+@pytest.fixture
+def lab(hosts, installed):
+    """What it prints is shown of a test that has failed."""
+    yield hosts
+    for host in hosts:
+        if host.on:
+            print(host.run("journalctl --no-pager -o cat -n 40 -u appliance -u pgbouncer | cut -c -300"))

@@ -1,0 +1,52 @@
+"""The disk that every host begins with: a Debian as a vendor's box has it, from this machine's package sources."""
+
+import os
+import platform
+import shutil
+import subprocess
+from pathlib import Path
+
+BOX = ("systemd-sysv", "dbus", "openssh-server", "python3", "python3-apt", "sudo", "procps", "ca-certificates")
+PREPARED = ("postgresql", "logrotate", "python3-venv", "iproute2", "pgbouncer", "haproxy", "nftables")
+"""Installed once here, instead of by the playbook on each host."""
+USER = "vagrant"
+_TRUSTED = "etc/ssl/certs/ca-certificates.crt"
+
+
+def _system() -> list[str]:
+    """A suite and its sources: this machine's, or the Debian that APPLIANCE_TEST_SUITE names, like trixie."""
+    if suite := os.environ.get("APPLIANCE_TEST_SUITE"):
+        return [suite]
+    apt = Path("/etc/apt")
+    lists = [*apt.glob("sources.list"), *apt.glob("sources.list.d/*.list"), *apt.glob("sources.list.d/*.sources")]
+    return [platform.freedesktop_os_release()["VERSION_CODENAME"], *(str(f) for f in lists if f.stat().st_size)]
+
+
+def make_image(root: Path, public_key: str, proxy: str, *, prepared: bool) -> None:
+
+    words = [
+        *("unshare", "--mount", "mmdebstrap", "--quiet", "--variant=apt"),
+        '--aptopt=Acquire::Check-Valid-Until "false"; Acquire::Languages "none"',
+        "--dpkgopt=force-unsafe-io",
+        f"--include={','.join(BOX + PREPARED * prepared)}",
+        f'--customize-hook=chroot "$1" useradd --create-home --shell /bin/bash {USER}',
+        '--customize-hook=rm "$1/etc/dpkg/dpkg.cfg.d/99mmdebstrap"',
+    ]
+    if prepared:
+        tidy = "pg_dropcluster $(ls /etc/postgresql) main; systemctl disable pgbouncer haproxy"
+        words.append(f"--customize-hook=chroot \"$1\" sh -c '{tidy}'")
+    suite, *sources = _system()
+    subprocess.run([*words, suite, root, *sources], check=True, timeout=900)
+    shutil.copy(f"/{_TRUSTED}", root / _TRUSTED)
+    (root / "etc/hostname").unlink(missing_ok=True)
+    for name, text in {
+        "etc/machine-id": "",
+        "etc/resolv.conf": "",
+        "etc/hosts": "127.0.0.1 localhost\n",
+        "etc/sudoers.d/lab": f"Defaults !fqdn\n{USER} ALL=(ALL) NOPASSWD:ALL\n",
+        "etc/apt/apt.conf.d/00lab": f'Acquire::http {{ Proxy "{proxy}"; Pipeline-Depth "0"; }};\n',
+        "etc/pip.conf": f"[global]\nproxy = {proxy}\ncert = /{_TRUSTED}\ntimeout = 120\n",
+        f"home/{USER}/.ssh/authorized_keys": public_key,
+    }.items():
+        (root / name).parent.mkdir(exist_ok=True)
+        (root / name).write_text(text)

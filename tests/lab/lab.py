@@ -1,0 +1,122 @@
+"""Hosts around a switch, and a controller and client beside them. `./dev lab` keeps one up, to try things."""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from threading import Thread
+
+import yaml
+
+from tests.harness.network import CLIENT, Network
+from tests.harness.places import fresh_directory
+from tests.harness.sweeper import REPOSITORY, Sweeper
+from tests.lab.host import Host, wait_until
+from tests.lab.image import USER, make_image
+from tests.lab.proxy import PORT, Proxy
+
+PLAYBOOK = os.environ.get("APPLIANCE_TEST_PLAYBOOK", Path(sys.executable).with_name("ansible-playbook"))
+
+
+@dataclass(frozen=True)
+class Played:
+    said: str
+    seconds: float
+
+    @property
+    def changed(self):
+        counts = re.findall(r" changed=(\d+) ", self.said)
+        assert counts, self.said
+        return sum(map(int, counts))
+
+
+class Lab:
+    """n1 to n3 run and are in the inventory; n4 is off."""
+
+    def __init__(self, directory, network):
+        self.directory, self.network = directory, network
+        self.hosts = {name: Host(name, directory / name, network) for name in ("n1", "n2", "n3", "n4")}
+        self.nodes = {"n1": {}, "n2": {}, "n3": {}}
+        """the inventory's, with their own variables"""
+        self.variables, self.groups = {}, {}
+        self.said = ""
+        """all that playbooks have printed"""
+        self.enter = ["nsenter", f"--net=/run/netns/{network.namespace(CLIENT)}"]
+        self.ssh = ["-F", str(directory / "ssh_config")]
+        (directory / "ssh_config").write_text(
+            f"User {USER}\nIdentityFile {directory}/id\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\n"
+            "LogLevel ERROR\nServerAliveInterval 5\n"
+        )
+
+    def __iter__(self):
+        return (self.hosts[name] for name in self.nodes)
+
+    def inventory(self):
+        access = {"ansible_ssh_common_args": " ".join(self.ssh), "ansible_python_interpreter": "/usr/bin/python3"}
+        groups = {
+            group: {"hosts": {name: {"ansible_host": self.hosts[name].address, **own} for name, own in hosts.items()}}
+            for group, hosts in {"nodes": self.nodes, **self.groups}.items()
+        }
+        file = self.directory / "inventory.yml"
+        file.write_text(yaml.safe_dump({"all": {"vars": access | self.variables}, **groups}))
+        return file
+
+    def play(self, name, *words, fails=False):
+        """From the project's root, as README says."""
+        began_s = time.monotonic()
+        done = subprocess.run(
+            [*self.enter, PLAYBOOK, "-i", self.inventory(), f"ansible/playbooks/{name}.yml", *words],
+            cwd=REPOSITORY,
+            env={"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", "HOME": f"{self.directory}/"},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=800,
+            check=False,
+        )
+        self.said += done.stdout
+        assert (done.returncode != 0) == fails, done.stdout[-3000:]
+        return Played(done.stdout, time.monotonic() - began_s)
+
+    def healthy(self, limit_s=90):
+        """Waits for that; the primary."""
+
+        def primary():
+            view = next(iter(self)).view()
+            assert view["verdict"] == "healthy", view["problems"]
+            return view["sync"]["settled"] and not view["operation"] and self.hosts[view["primary"]]
+
+        return wait_until(primary, limit_s, "the cluster is healthy")
+
+
+@contextmanager
+def built(*, prepared):
+    directory, network = fresh_directory(), Network(4, "lab")
+    with ExitStack() as stack:
+        stack.callback(Sweeper(directory, network.namespaces).sweep)
+        network.build()
+        proxy = stack.enter_context(network.at(CLIENT, lambda: Proxy(network.address(CLIENT))))
+        Thread(target=proxy.serve_forever, daemon=True).start()
+        stack.callback(proxy.shutdown)
+        subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / "id"], check=True)
+        key, url = (directory / "id.pub").read_text(), f"http://{network.address(CLIENT)}:{PORT}"
+        make_image(directory / "image", key, url, prepared=prepared)
+        lab = Lab(directory, network)
+        for host in lab.hosts.values():
+            stack.callback(host.cut_power)
+        for host in lab:
+            host.boot()
+        yield lab
+
+
+if __name__ == "__main__":
+    with suppress(KeyboardInterrupt), built(prepared=False) as kept:
+        print(*kept.enter, PLAYBOOK, "-i", kept.inventory(), "ansible/playbooks/site.yml")
+        print(*kept.enter, "ssh", *kept.ssh, kept.hosts["n1"].address, "\nCtrl-C removes it all", flush=True)
+        signal.pause()

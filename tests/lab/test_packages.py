@@ -1,0 +1,72 @@
+"""The end of the cluster, and what `./dev package` makes, on hosts that reach no index."""
+
+import json
+import subprocess
+
+import pytest
+
+from appliance import __version__
+from tests.harness.sweeper import REPOSITORY
+from tests.lab.host import wait_until
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture(scope="module")
+def dist(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("dist")
+    subprocess.run([REPOSITORY / "dev", "package", directory], check=True)
+    return directory
+
+
+def test_destroy_needs_the_name_and_the_bundle_makes_two_nodes_and_a_witness(lab, dist):
+    lab.play("destroy", fails=True)
+    lab.play("destroy", "-e", "appliance_cluster=other appliance_confirm=other", fails=True)
+    lab.healthy()
+    lab.play("destroy", "-e", "appliance_confirm=main appliance_wipe=true")
+    for host in lab:
+        assert not host.run("pgrep -u postgres || find /opt /var/lib/postgresql/appliance -mindepth 1")
+    lab.hosts["n3"].cut_power()
+    lab.hosts["n3"].replace_disks()
+    lab.hosts["n3"].boot()
+    for host in lab:
+        host.run("rm /etc/pip.conf")
+    lab.variables, lab.nodes["n3"] = {"appliance_source": str(*dist.glob("*bundle*"))}, {"appliance_role": "witness"}
+    assert "healthy · can lose 1 node" in lab.play("site").said
+    assert [member["kind"] for member in lab.healthy().view()["members"]] == ["data", "data", "witness"]
+
+
+def test_the_deb_runs_a_node_and_is_upgraded_under_its_postgresql(hosts, dist):
+    host = hosts.hosts["n4"]
+    host.replace_disks()
+    host.boot()
+    host.run("cat >/tmp/a.deb", given=next(dist.glob("*.deb")).read_bytes())
+    install = "DEBIAN_FRONTEND=noninteractive apt-get -qq install --no-install-recommends"
+    host.run(f"apt-get -qq update; {install} /tmp/a.deb postgresql man-db")
+    assert "--allow-data-loss" in host.run("MANWIDTH=200 man appliance")
+    assert "appliance" in host.run("bash -c '. /usr/share/bash-completion/completions/appliance; complete -p'")
+    file = {"name": "n4", "cluster": "solo", "members": {"n4": f"{host.address}:7400"}}
+    file["bootstrap"] = {"application": {"user": "app", "database": "app"}}
+    host.run("cat >/etc/appliance/node.yml; systemctl enable --now appliance", given=json.dumps(file).encode())
+    wait_until(lambda: host.view()["members"], 20, "it has announced itself")
+    host.run("appliance bootstrap --yes")
+    began, pid = host.sql("SELECT pg_postmaster_start_time()"), host.run("systemctl show -P MainPID appliance")
+    host.run("dpkg -i /tmp/a.deb")
+    wait_until(lambda: host.view()["lease"]["left_s"], 20, "it is back")
+    assert host.run("systemctl show -P MainPID appliance") != pid
+    assert host.sql("SELECT pg_postmaster_start_time()") == began
+    host.run("pkill -STOP --full 'checkpointe[r]'; systemctl stop --no-block appliance; sleep 13")
+    assert host.run("systemctl show -P SubState appliance") == "stop-sigterm", "a slow checkpoint is no hung node"
+    host.run("pkill -CONT --full 'checkpointe[r]'; systemctl stop appliance; systemctl start appliance")
+    host.run("dpkg --purge pg-appliance; test ! -e /opt/pg-appliance; test -e /var/lib/appliance/data/PG_VERSION")
+    assert not host.run("pgrep -x postgres", check=False)
+
+
+def test_the_sbom_names_what_the_bundle_has(dist):
+    subprocess.run(["sha256sum", "--check", "SHA256SUMS"], cwd=dist, check=True)
+    sbom = json.loads(next(dist.glob("*.cdx.json")).read_text())
+    named = [sbom["metadata"]["component"], *sbom["components"]]
+    listed = subprocess.check_output(["tar", "-tf", *dist.glob("*bundle*")], text=True).lower().split()
+    wheels = {tuple(name.split("/")[1].split("-")[:2]) for name in listed if name.endswith(".whl")}
+    assert {(one["name"].lower().replace("-", "_"), one["version"]) for one in named} == wheels
+    assert ("pg_appliance", __version__) in wheels

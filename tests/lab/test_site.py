@@ -1,0 +1,121 @@
+"""From hosts to a cluster that clients reach."""
+
+import json
+import re
+import socket
+import subprocess
+
+import pytest
+
+from tests.harness.network import CLIENT
+from tests.lab.clients import dsn, pooled, reached, writing
+from tests.lab.host import wait_until
+
+
+@pytest.mark.long
+def test_what_is_wrong_is_said_in_a_line_and_a_check_touches_nothing(hosts):
+    wrong = hosts.play(
+        "site", "-e", "appliance_http_port=22 appliance_free_mb=9000 appliance_data_dir=/data", fails=True
+    )
+    assert re.search(r"port 22 is in use.*; / would be given to postgres.*/data has \d+ MB free", wrong.said)
+    assert "must be one of: data, witness" in hosts.play("site", "-e", "appliance_role=master", fails=True).said
+    astray = hosts.play("site", "-e", "appliance_vip=203.0.113.9 appliance_replica_vip=banana", fails=True)
+    assert re.search(r"virtual IP 203.0.113.9 lies in no network.*; virtual IP banana", astray.said)
+    assert "+cluster: main" in hosts.play("site", "--check", "--diff").said
+    assert not any(host.run("find /etc /opt /var/lib -name '*appliance*'") for host in hosts)
+
+
+def test_one_run_makes_a_healthy_cluster_and_a_second_one_changes_nothing(lab, installed, record_property):
+    assert "main: healthy · can lose 1 node" in installed.said
+    assert lab.healthy().sql("SHOW max_connections; SHOW shared_buffers").split() == ["120", "256MB"]
+    again = lab.play("site")
+    record_property("figure", f"site.yml with every role: {installed.seconds:.0f} s, again {again.seconds:.0f} s")
+    assert again.changed == 0
+    first = lab.hosts["n1"]
+    assert b"HEALTHY" in subprocess.check_output([*lab.enter, "ssh", *lab.ssh, first.address, "appliance status"])
+    assert first.run("cat /etc/prometheus/appliance/targets-main.yml").count(":8008") == 3
+
+
+def test_no_secret_was_printed_logged_or_left_open(lab):
+    for host in lab:
+        passwords = json.loads(host.run("cat /var/lib/appliance/credentials.json"))
+        keys = host.run("for key in /var/lib/appliance/tls/*.key; do sed -n 3p $key; base64 $key | sed -n 3p; done")
+        told = lab.said + host.run("journalctl --all")
+        assert not [secret for secret in (*passwords.values(), *keys.split()) if secret and secret in told]
+        assert not host.run("find /var/lib/appliance -type f -perm /077 ! -name '*.crt'")
+
+
+def test_every_way_leads_to_the_right_member_and_none_to_raft(lab):
+    primary, plain = lab.healthy(), dsn(lab, "--role", "any")
+    balancer = f"{plain} host={lab.hosts['n1'].address} sslmode=verify-ca"
+    writes = [dsn(lab), dsn(lab, "--via", "vip"), f"{balancer} port=5000", *pooled(lab)]
+    reads = [dsn(lab, "--via", "vip", "--role", "ro"), f"{balancer} port=5001"]
+
+    def right():
+        name = lab.healthy().name
+        assert [reached(lab, way) for way in writes] == [name] * len(writes)
+        return {reached(lab, way) for way in reads} <= set(lab.nodes) - {name}
+
+    wait_until(right, 10, "clients arrive")
+    primary.run("appliance switchover --yes")
+    wait_until(right, 15, "clients follow")
+    with pytest.raises(TimeoutError):
+        lab.network.at(CLIENT, lambda: socket.create_connection((primary.address, 7400), 0.5))
+
+
+def test_the_unit_is_sound_and_hardened_and_only_helpers_have_capabilities(lab, record_property):
+    host = lab.healthy()
+    assert host.run("systemd-analyze verify appliance.service pgbouncer.service appliance-firewall.service 2>&1") == ""
+    record_property("figure", host.run("systemd-analyze security --threshold=30 appliance").splitlines()[-1])
+    assert "Emission" in host.sql("SET jit_above_cost = 0; EXPLAIN ANALYZE SELECT sum(relpages + 1) FROM pg_class")
+    able = "for p in $(pgrep -u postgres); do grep -qs '^CapPrm.*[1-9]' /proc/$p/status && ps -o args= $p; done; true"
+    found = host.run(able).splitlines()
+    assert found
+    assert all(re.search(r"vip_helper|\bip\b", line) for line in found), found
+
+
+@pytest.mark.long
+def test_a_check_shows_what_a_run_would_change(lab):
+    assert lab.play("site", "--check", "--diff").changed == 0
+    parameters = {"work_mem": "9MB", "archive_command": "send --password=hunter2 %p"}
+    wish = {
+        "appliance_node": {"log": {"level": "debug"}},
+        "appliance_config": {"postgresql": {"parameters": parameters}},
+    }
+    said = lab.play("site", "--check", "--diff", "-vvv", "-e", json.dumps(wish)).said
+    assert "+  level: debug" in said
+    assert re.search(r'\+.*work_mem": "9MB"', said)
+    assert not any("hunter2" in text for text in (said, *(host.run("journalctl --all") for host in lab)))
+    assert lab.healthy().sql("SHOW work_mem") == "4MB"
+    assert "debug" not in lab.healthy().run("cat /etc/appliance/node.yml")
+    assert "not n1, other" in lab.play("site", "-e", "appliance_cluster=other", fails=True).said
+
+    assert "not 14" in lab.play("site", "-e", "appliance_postgres_version=14", fails=True).said
+
+
+def test_the_log_of_postgresql_is_rotated_under_it(lab):
+    host, log = lab.healthy(), "/var/lib/appliance/postgres.log"
+    host.run("systemctl is-active logrotate.timer; logrotate --force /etc/logrotate.d/appliance")
+    host.sql("DO $$ BEGIN RAISE LOG 'after the rotation'; END $$")
+    assert "starting PostgreSQL" in host.run(f"cat {log}.1")
+    assert re.fullmatch(r"[^\0]*after the rotation[^\0]*", host.run(f"cat {log}"))
+
+
+@pytest.mark.long
+def test_what_is_turned_off_stops_and_a_balancer_needs_to_be_no_node(lab):
+    balancer = lab.hosts["n4"]
+    balancer.boot()
+    lab.groups["balancers"] = {"n4": {}}
+    off = "appliance_pgbouncer=false appliance_haproxy=false appliance_firewall=false"
+    with writing(lab, [dsn(lab, "--via", "vip")]):
+        lab.play("site", "-e", off, "-e", json.dumps({"appliance_certificate_hosts": [balancer.address]}))
+    assert not any(host.run("pgrep -x 'pgbouncer|haproxy' || nft list tables") for host in lab)
+    way = f"{dsn(lab, '--role', 'any')} host={balancer.address} port=5000"
+    assert reached(lab, way) == lab.healthy().name
+    del lab.groups["balancers"]
+    balancer.cut_power()
+    balancer.replace_disks()
+    own = json.dumps({"appliance_pgbouncer_settings": {"listen_addr": "::1"}})
+    assert "the node sets listen_addr" in lab.play("site", "--check", "-e", own, fails=True).said
+    lab.play("site")
+    assert {reached(lab, way) for way in pooled(lab)} == {lab.healthy().name}
