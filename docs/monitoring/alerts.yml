@@ -1,3 +1,4 @@
+---
 # Rules for Prometheus (`rule_files`). Every metric in them is one that the nodes have: a test sees to it.
 # The hints of `appliance status` and `appliance explain` say more than any alert can.
 groups:
@@ -39,7 +40,8 @@ groups:
           summary: "{{ $labels.name }}: `appliance status` has found something wrong for ten minutes"
           description: "It names each problem with a remedy."
       - alert: ApplianceOneDiskOnly
-        expr: max by (scope) (appliance_synchronous_members) == 0 and on (scope) sum by (scope) (appliance_members{role="data"}) > 1
+        expr: max by (scope) (appliance_synchronous_members) == 0 and on (scope) sum by (scope)
+          (appliance_members{role="data"}) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -100,7 +102,8 @@ groups:
           summary: "{{ $labels.name }}: a sync of the journal takes {{ $value | humanizeDuration }}"
           description: "Elections and changes wait for it; leases do not."
       - alert: ApplianceSlotKeepsMuch
-        expr: appliance_slot_retained_bytes > on (scope, name) group_left 0.1 * min by (scope, name) (appliance_storage_size_bytes)
+        expr: appliance_slot_retained_bytes > on (scope, name) group_left 0.1 * min by (scope, name)
+          (appliance_storage_size_bytes)
         for: 15m
         labels: {severity: warning}
         annotations:
