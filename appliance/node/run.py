@@ -5,6 +5,7 @@ SIGTERM ends the node process and leaves PostgreSQL to the guard: a new node pro
 SIGINT ends everything of this node: a primary hands over, PostgreSQL stops, the lease is given back, the guard goes.
 """
 
+import gc
 import os
 import signal
 import traceback
@@ -320,6 +321,8 @@ class _Node:
 
     def _tell_begun(self) -> None:
         self._began = True
+        # What is loaded by now stays for good. A full collection that walks it stops every thread, Raft's too: 75 ms.
+        gc.freeze()
         self._events.emit(
             "node.began", version=__version__, postgresql=self._binaries.version, uid=os.geteuid(), pid=os.getpid()
         )
@@ -341,7 +344,6 @@ class _Node:
                 self._failure = self._api.problem or "the API's thread has ended"
             if self._renewal is not None and not self._renewal.alive:
                 self._failure = "the thread that renews the certificate has ended"
-
             self._tell_certificate()
 
     def _round(self) -> None:
