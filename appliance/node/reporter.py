@@ -81,11 +81,13 @@ class Reporter:
         now_s, view = boottime_s(), self._replica.view()
         leader = view.leader
         self._next_s = min(self._next_s, now_s + interval_s)  # which may have become shorter
+        if _news(self._last, report):
+            self._next_s = now_s  # also behind an answer that is awaited: that one may be worth no look
         if self._sent is not None and self._sent.leader != leader:
             self._sent = None
         if leader is None or not self._hears(view, now_s):
             self._next_s = now_s + RETRY_S
-        elif self._sent is None and (now_s >= self._next_s or _news(self._last, report)):
+        elif self._sent is None and now_s >= self._next_s:
             self._send(leader, report, now_s, interval_s)
 
     def _hears(self, view: View[ClusterState], now_s: float) -> bool:

@@ -164,6 +164,19 @@ def test_nobody_could_take_over_by_reports_that_are_old(node):
     assert {seen.age_s >= 3.0 for seen in node.reports.values()} == {True}
 
 
+def test_r9_a_restart_is_announced_at_once_also_behind_a_report_that_is_on_its_way(node):
+    """The answer to that one brings nothing new, and the node waits only half a second to have said it."""
+    node.renewed_once()
+    node.loop.restarting = True
+    node.loop.step()
+    node.confirm()
+    began_s = time.monotonic()
+    node.loop.wait(30.0)
+    assert time.monotonic() - began_s < POLICY.renew_interval_s
+    node.loop.step()
+    assert node.consensus.asked[-1][1].report.restarting
+
+
 def test_r4_a_renewal_of_an_epoch_that_was_fenced_meanwhile_is_not_taken(node):
     node.loop.step()
     node.guard.now = replace(RUNNING, fenced_epoch=4)
