@@ -18,7 +18,7 @@ from appliance.cli.change import Change, Manner, emit_checks, request
 from appliance.cli.client import connect
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Format, Table, emit, say
-from appliance.cluster.config import OF_A_LEASE, flat, merged
+from appliance.cluster.config import KNOWN_KEYS, OF_A_LEASE, flat, merged, unknown_setting
 
 _PATH = "/api/v1/config"
 
@@ -29,8 +29,17 @@ def show(version: int | None, output: Format) -> int:
     return Code.DONE
 
 
+def show_document(output: Format) -> int:
+    """Without its version: what `apply` reads."""
+    document = _get()["document"]
+    emit(document, _table(document), output)
+    return Code.DONE
+
+
 def get(key: str, output: Format) -> int:
-    """1 where the document does not say it: then it has its default."""
+    """1 where the document does not say it: then it has its default. 2 where no document could."""
+    if not any(f"{key}.".startswith(f"{known}.") or known.startswith(f"{key}.") for known in KNOWN_KEYS):
+        raise CommandError(Code.USAGE, unknown_setting(key))
     value: object = _get()["document"]
     for part in _parts(key):
         if not isinstance(value, Mapping) or part not in value:

@@ -160,11 +160,15 @@ def _read(key: str, value: object) -> tuple[str, object]:
     section, _, name = key.rpartition(".")
     table = _SECTIONS.get(section, {})
     if name not in table:
-        near = difflib.get_close_matches(key, KNOWN_KEYS, n=1)
-        hint = f"; did you mean {near[0]}?" if near else f"; known: {', '.join(KNOWN_KEYS)}"
-        raise ConfigError(f"{key}: unknown setting{hint}")
+        raise ConfigError(unknown_setting(key))
     field_name, reader = table[name]
     return field_name, reader(key, value)
+
+
+def unknown_setting(key: str) -> str:
+    near = difflib.get_close_matches(key, KNOWN_KEYS, n=1)
+    hint = f"did you mean {near[0]}?" if near else f"known: {', '.join(KNOWN_KEYS)}"
+    return f"{key}: unknown setting; {hint}"
 
 
 def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECTION_MAX_S) -> Policy:

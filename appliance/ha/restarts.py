@@ -81,7 +81,16 @@ def restart_checks(state: ClusterState, reports: Mapping[str, ReportSeen], wish:
         Check("cluster.initialised", "", state.initialised, state.system_identifier or "run `appliance bootstrap`"),
         Check("restart.nobody", "", bool(names), f"in this order: {', '.join(names)}" if names else _nobody(wish)),
     ]
+    if state.primary is not None and state.primary in names:
+        checks.append(Check("restart.primary", state.primary, True, _for_the_primary(state, reports, wish)))
     return (*checks, *(_there(state, reports.get(name), name) for name in dict.fromkeys(names)))
+
+
+def _for_the_primary(state: ClusterState, reports: Mapping[str, ReportSeen], wish: RestartWish) -> str:
+    if rolls(state, reports, wish):
+        return "hands over first"
+    why = "no standby could take over with less of a parameter" if wish.rolling else "--rolling would hand over"
+    return f"stays primary, so writes stop while it restarts: {why}"
 
 
 def _there(state: ClusterState, seen: ReportSeen | None, name: str) -> Check:

@@ -64,10 +64,10 @@ def topology(
 
 @app.command("show-config", hidden=True)
 def show_config(_cluster: Cluster = "", output: Output = Format.YAML) -> int:
-    """`appliance config show`."""
+    """The configuration document alone, as `edit-config --replace` takes it."""
     from appliance.cli import config
 
-    return config.show(None, output)
+    return config.show_document(output)
 
 
 @app.command("edit-config", hidden=True)

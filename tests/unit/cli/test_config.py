@@ -96,6 +96,9 @@ def test_one_setting_is_read_by_its_name(appliance, node, config):
     assert appliance("config", "get", "ttl", "-o", "json", "--config", config).out == '"6s"\n'
     absent = appliance("config", "get", "loop_wait", "--config", config)
     assert (absent.code, absent.out) == (1, "")
+    misspelt = appliance("config", "get", "loop_wiat", "--config", config)
+    assert (misspelt.code, "did you mean loop_wait?" in misspelt.err) == (2, True)
+    assert "8MB" in appliance("config", "get", "postgresql", "--config", config).out
 
 
 def test_the_versions_are_listed_compared_and_gone_back_to(appliance, node, config, versions):

@@ -7,6 +7,7 @@ import sys
 import zipfile
 
 import pytest
+import yaml
 
 from appliance.api.published import LogLine
 from appliance.cluster.records import OperationKind, Phase
@@ -130,7 +131,8 @@ def test_a_shell_completes_commands_and_members(url):
 
 def test_patronictls_names(appliance, node, config):
     assert appliance("list", "shop", "--config", config).out.startswith("shop")
-    assert "work_mem: 8MB" in appliance("show-config", "--config", config).out
+    shown = yaml.safe_load(appliance("show-config", "--config", config).out)
+    assert shown["postgresql"]["parameters"]["work_mem"] == "8MB"
     edited = appliance("edit-config", "shop", "-s", "ttl=7s", "-p", "work_mem=9MB", "--force", "--config", config)
     assert edited.code == 0, edited.err
     assert isinstance(node.requests[-1].wish, Configure)

@@ -217,6 +217,18 @@ def test_standbys_come_first_and_after_the_primary_where_it_gets_less():
 
 
 @pytest.mark.parametrize(
+    ("rolling", "new", "said"),
+    [(True, "300", "hands over first"), (True, "100", "writes stop"), (False, "300", "writes stop")],
+)
+def test_the_checks_say_beforehand_whether_writes_will_stop(rolling, new, said):
+    reports = ALL | heard(report("pg1", pending={"max_connections": Pending("200", new)}))
+    (check,) = (
+        c for c in restart_checks(state(), reports, RestartWish(rolling=rolling)) if c.code == "restart.primary"
+    )
+    assert (check.candidate, check.ok, said in check.detail) == ("pg1", True, True)
+
+
+@pytest.mark.parametrize(
     ("wish", "found", "refused"),
     [
         (RestartWish(), ["pg2", "pg3", "pg1"], ""),
