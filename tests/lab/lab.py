@@ -72,7 +72,12 @@ class Lab:
         done = subprocess.run(
             [*self.enter, PLAYBOOK, "-i", self.inventory(), f"ansible/playbooks/{name}.yml", *words],
             cwd=REPOSITORY,
-            env={"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", "HOME": f"{self.directory}/"},
+            env={
+                "PATH": os.environ["PATH"],
+                "LC_ALL": "C.UTF-8",
+                "HOME": f"{self.directory}/",
+                "ANSIBLE_LOG_PATH": self.directory / "ansible.log",
+            },
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

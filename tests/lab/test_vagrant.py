@@ -43,7 +43,5 @@ def test_vagrant_up_provisions_once_and_ssh_shows_a_healthy_cluster(hosts, tmp_p
     assert vagrant("up").count("PLAY RECAP") == 1
     status = vagrant("ssh", "pg1", "-c", "appliance status")
     assert all(words in status for words in ("HEALTHY", "can lose 1 node", *machines)), status
-    reached = vagrant(
-        "ssh", "pg2", "-c", """psql -XAt "$(sudo appliance dsn --via vip)" -c 'SELECT inet_server_addr()'"""
-    )
-    assert reached.strip() == "192.168.56.10"
+    asked = """sudo psql -XAt "$(sudo appliance dsn --via vip)" -c 'SELECT inet_server_addr()'"""
+    assert vagrant("ssh", "pg2", "-c", asked).strip() == "192.168.56.10"
