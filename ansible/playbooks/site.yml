@@ -9,13 +9,13 @@
     - role: pg_appliance.cluster.postgres
       when: _appliance_data
     - role: pg_appliance.cluster.firewall
-      when: appliance_firewall | bool
+      when: _appliance_wanted.firewall
     - role: pg_appliance.cluster.watchdog
       when: _appliance_data and appliance_watchdog in ['automatic', 'required']
     - role: pg_appliance.cluster.vip
     - role: pg_appliance.cluster.node
     - role: pg_appliance.cluster.pgbouncer
-      when: _appliance_data and appliance_pgbouncer | bool
+      when: _appliance_wanted.pgbouncer
   tasks:
     - name: Wait until who was started has its copy
       pg_appliance.cluster.status:
@@ -50,12 +50,7 @@
         state: stopped
         enabled: false
       loop: "{{ common_host.services }}"
-      when: not wanted[item] | bool
-      vars:
-        wanted:
-          pgbouncer: "{{ appliance_pgbouncer }}"
-          haproxy: "{{ appliance_haproxy | bool or 'balancers' in group_names }}"
-          appliance-firewall: "{{ appliance_firewall }}"
+      when: not _appliance_wanted[item | replace('appliance-', '')]
 
     - name: Flush the disks
       ansible.builtin.import_role:

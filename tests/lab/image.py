@@ -6,8 +6,11 @@ import shutil
 import subprocess
 from pathlib import Path
 
-BOX = ("systemd-sysv", "dbus", "openssh-server", "python3", "python3-apt", "sudo", "procps", "ca-certificates")
-PREPARED = ("postgresql", "logrotate", "python3-venv", "iproute2", "pgbouncer", "haproxy", "nftables")
+BOX = (
+    *("systemd-sysv", "dbus", "openssh-server", "sudo", "procps", "iproute2"),
+    *("python3", "python3-apt", "ca-certificates"),
+)
+PREPARED = ("postgresql", "logrotate", "python3-venv", "pgbouncer", "haproxy", "nftables")
 """Installed once here, instead of by the playbook on each host."""
 USER = "vagrant"
 _TRUSTED = "etc/ssl/certs/ca-certificates.crt"
@@ -23,7 +26,6 @@ def _system() -> list[str]:
 
 
 def make_image(root: Path, public_key: str, proxy: str, *, prepared: bool) -> None:
-
     words = [
         *("unshare", "--mount", "mmdebstrap", "--quiet", "--variant=apt"),
         '--aptopt=Acquire::Check-Valid-Until "false"; Acquire::Languages "none"',

@@ -20,7 +20,6 @@ def test_vagrant_up_provisions_once_and_ssh_shows_a_healthy_cluster(hosts, tmp_p
         host.cut_power()
         host.replace_disks()
         host.boot()
-        host.run("apt-get -qq update; DEBIAN_FRONTEND=noninteractive apt-get -qq install iproute2")  # as every box
     shutil.copy(Path(__file__).with_name("provider.rb"), tmp_path / "Vagrantfile")
     env = {
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",

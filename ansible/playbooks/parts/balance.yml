@@ -11,4 +11,4 @@
       when: ansible_facts.os_family is undefined
   roles:
     - role: pg_appliance.cluster.haproxy
-      when: appliance_haproxy | bool or 'balancers' in group_names
+      when: _appliance_wanted.haproxy

@@ -29,3 +29,16 @@ _appliance_major: "{{ appliance_postgres_version | int or _appliance_system.post
 _appliance_postgres_packages: >-
   {{ ['postgresql-' ~ _appliance_major, 'postgresql-client-' ~ _appliance_major] if _appliance_debian else
      ['postgresql' ~ _appliance_major ~ '-server', 'postgresql' ~ _appliance_major ~ '-contrib'] }}
+# The roles after postgres: whether a node has each, and what that installs.
+_appliance_wanted:
+  firewall: "{{ appliance_firewall | bool }}"
+  vip: "{{ _appliance_data and _appliance_vips | length > 0 }}"
+  node: true
+  pgbouncer: "{{ _appliance_data and appliance_pgbouncer | bool }}"
+  haproxy: "{{ appliance_haproxy | bool or 'balancers' in group_names }}"
+_appliance_packages:
+  firewall: [nftables]
+  vip: ["{{ 'iproute2' if _appliance_debian else 'iproute' }}"]
+  node: "{{ ['python3-venv'] if _appliance_debian else [_appliance_system.python, 'tar'] }}"
+  pgbouncer: [pgbouncer]
+  haproxy: [haproxy]

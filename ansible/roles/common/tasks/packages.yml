@@ -1,6 +1,6 @@
 ---
 - name: Install what is missing
-  when: common_packages | difference(common_host.packages | d([])) | length > 0
+  when: common_packages | difference(common_host.packages | d([]) + common_installed | d([])) | length > 0
   # A new host has no lists of packages to check against.
   ignore_errors: "{{ ansible_check_mode }}"
   block:
@@ -16,3 +16,7 @@
       ansible.builtin.dnf:
         name: "{{ common_packages }}"
       when: not _appliance_debian
+
+    - name: Note them for the roles that follow
+      ansible.builtin.set_fact:
+        common_installed: "{{ common_installed | d([]) + common_packages }}"

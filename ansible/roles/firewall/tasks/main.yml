@@ -4,7 +4,7 @@
     name: pg_appliance.cluster.common
     tasks_from: packages
   vars:
-    common_packages: [nftables]
+    common_packages: "{{ _appliance_packages.firewall }}"
 
 - name: Write the rules
   ansible.builtin.template:

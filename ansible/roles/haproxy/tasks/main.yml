@@ -4,7 +4,7 @@
     name: pg_appliance.cluster.common
     tasks_from: packages
   vars:
-    common_packages: [haproxy]
+    common_packages: "{{ _appliance_packages.haproxy }}"
 
 - name: Trust the cluster's authority
   when: hostvars[haproxy_node].appliance_node.http.tls | d(false)

@@ -4,7 +4,7 @@
     name: pg_appliance.cluster.common
     tasks_from: packages
   vars:
-    common_packages: "{{ ['python3-venv'] if _appliance_debian else [_appliance_system.python, 'tar'] }}"
+    common_packages: "{{ _appliance_packages.node }}"
 
 - name: Install the appliance beside the one that runs
   pg_appliance.cluster.release:

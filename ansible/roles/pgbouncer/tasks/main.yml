@@ -13,7 +13,7 @@
     name: pg_appliance.cluster.common
     tasks_from: packages
   vars:
-    common_packages: [pgbouncer]
+    common_packages: "{{ _appliance_packages.pgbouncer }}"
 
 - name: Ask the node for the configuration
   ansible.builtin.command: "{{ _appliance_command }} config pgbouncer"

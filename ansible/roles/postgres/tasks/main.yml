@@ -11,12 +11,16 @@
     mode: "0644"
   when: _appliance_debian
 
-- name: Install PostgreSQL
+# Each call of a package manager reads its lists anew, which takes longer than most packages do.
+- name: Install PostgreSQL, and with it what the later roles need
   ansible.builtin.import_role:
     name: pg_appliance.cluster.common
     tasks_from: packages
   vars:
-    common_packages: "{{ _appliance_postgres_packages + ['logrotate'] }}"
+    postgres_later: "{{ _appliance_wanted | dict2items | selectattr('value') | map(attribute='key') | list }}"
+    common_packages: >-
+      {{ (_appliance_postgres_packages + ['logrotate'] + postgres_later | map('extract', _appliance_packages) | list)
+         | flatten }}
 
 - name: Have its log rotated
   ansible.builtin.copy:

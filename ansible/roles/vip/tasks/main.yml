@@ -1,13 +1,13 @@
 ---
 - name: Let the node move addresses
-  when: _appliance_data and _appliance_vips | length > 0
+  when: _appliance_wanted.vip
   block:
     - name: Install ip
       ansible.builtin.import_role:
         name: pg_appliance.cluster.common
         tasks_from: packages
       vars:
-        common_packages: ["{{ 'iproute2' if _appliance_debian else 'iproute' }}"]
+        common_packages: "{{ _appliance_packages.vip }}"
 
     - name: Give the unit two capabilities
       ansible.builtin.copy:
