@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: parts/inventory.yml
+
 - name: Fetch every node's report, which has no secrets, and its journal
   hosts: nodes
   become: true

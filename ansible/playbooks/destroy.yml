@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: parts/inventory.yml
+
 - name: End the cluster and remove the appliance; with appliance_wipe its data too
   hosts: nodes
   become: true

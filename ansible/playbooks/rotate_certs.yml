@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: parts/inventory.yml
+
 # New keys and certificates. Another authority takes two runs, as clients need its certificate in between:
 # -e appliance_authority=begin has both trusted, -e appliance_authority=finish ends with the new one alone.
 - name: Rotate certificates

@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: parts/inventory.yml
+
 - name: Make the hosts nodes
   hosts: nodes
   become: true

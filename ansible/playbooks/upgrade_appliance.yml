@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: parts/inventory.yml
+
 - name: Install appliance_source beside what runs
   hosts: nodes
   become: true

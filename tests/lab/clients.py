@@ -37,7 +37,8 @@ def reached(lab, conninfo):
 
 
 class Writer(Thread):
-    """Transactions of three round trips, one after the other; after an error it connects again."""
+    """One transaction after the other, and most of the time inside one, where an interruption is an error. After an
+    error it connects again."""
 
     def __init__(self, lab, conninfo):
         super().__init__(daemon=True)
@@ -51,6 +52,7 @@ class Writer(Thread):
                 with psycopg.connect(self._conninfo, prepare_threshold=None) as connection:
                     while not self.over.wait(0.02):
                         connection.execute("INSERT INTO ledger VALUES (%s)", [id_ := next(_ids)])
+                        time.sleep(0.06)
                         connection.commit()
                         self.acknowledged[id_] = time.monotonic()
             except psycopg.Error as error:

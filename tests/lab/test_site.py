@@ -21,6 +21,10 @@ def test_what_is_wrong_is_said_in_a_line_and_a_check_touches_nothing(hosts):
     assert "must be one of: data, witness" in hosts.play("site", "-e", "appliance_role=master", fails=True).said
     astray = hosts.play("site", "-e", "appliance_vip=203.0.113.9 appliance_replica_vip=banana", fails=True)
     assert re.search(r"virtual IP 203.0.113.9 lies in no network.*; virtual IP banana", astray.said)
+    taken = hosts.play("site", "--check", "-e", f"appliance_vip={hosts.hosts['n2'].address}", fails=True)
+    assert "needs an address of its own" in taken.said
+    own = json.dumps({"appliance_pgbouncer_settings": {"listen_addr": "::1"}})
+    assert "the node sets listen_addr" in hosts.play("site", "-e", own, fails=True).said
     assert "+cluster: main" in hosts.play("site", "--check", "--diff").said
     assert not any(host.run("find /etc /opt /var/lib -name '*appliance*'") for host in hosts)
 
@@ -89,7 +93,6 @@ def test_a_check_shows_what_a_run_would_change(lab):
     assert lab.healthy().sql("SHOW work_mem") == "4MB"
     assert "debug" not in lab.healthy().run("cat /etc/appliance/node.yml")
     assert "not n1, other" in lab.play("site", "-e", "appliance_cluster=other", fails=True).said
-
     assert "not 14" in lab.play("site", "-e", "appliance_postgres_version=14", fails=True).said
 
 
@@ -115,7 +118,5 @@ def test_what_is_turned_off_stops_and_a_balancer_needs_to_be_no_node(lab):
     del lab.groups["balancers"]
     balancer.cut_power()
     balancer.replace_disks()
-    own = json.dumps({"appliance_pgbouncer_settings": {"listen_addr": "::1"}})
-    assert "the node sets listen_addr" in lab.play("site", "--check", "-e", own, fails=True).said
     lab.play("site")
     assert {reached(lab, way) for way in pooled(lab)} == {lab.healthy().name}

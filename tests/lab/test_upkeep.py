@@ -49,7 +49,8 @@ def test_a_rolling_upgrade_leaves_postgresql_alone_and_can_be_taken_back(lab, tm
     def versions():
         return [member["version"] for member in lab.healthy().view()["members"]]
 
-    before = starts(lab)
+    before, broken = starts(lab), "/opt/pg-appliance/releases/broken-off"
+    lab.hosts["n1"].run(f"mkdir {broken}")
     with writing(lab, [*pooled(lab), dsn(lab, "--via", "vip")]):
         lab.play("upgrade_appliance", "-e", f"appliance_source={checkout}")
         assert versions() == [version] * 3
@@ -57,6 +58,7 @@ def test_a_rolling_upgrade_leaves_postgresql_alone_and_can_be_taken_back(lab, tm
         assert versions() == [__version__, version, version]
         lab.play("upgrade_appliance")
     assert (versions(), starts(lab)) == ([__version__] * 3, before)
+    lab.hosts["n1"].run(f"test ! -e {broken}")
 
 
 @pytest.mark.long

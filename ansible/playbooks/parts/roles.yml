@@ -1,4 +1,7 @@
 ---
+- name: Check the inventory
+  ansible.builtin.import_playbook: inventory.yml
+
 # Groups by the roles of this moment: nodes_primary, nodes_standby, nodes_witness; nodes_asked is one that answers.
 - name: Ask the nodes for their roles
   hosts: nodes

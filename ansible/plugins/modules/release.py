@@ -52,8 +52,14 @@ def install(module, path):
     module.run_command([str(path / "bin/appliance"), "version"], check_rc=True)
     module.run_command(["sync", "--file-system", str(path)], check_rc=True)
     (path / "complete").touch()
-    for old in sorted(RELEASES.iterdir(), key=os.path.getmtime)[:-KEPT]:
-        if old.resolve() != Path(cli.HOME, "current").resolve():
+
+
+def prune():
+    """What an installation left that failed takes no good release's place."""
+    complete = sorted(RELEASES.glob("*/complete"), key=os.path.getmtime)
+    kept = {mark.parent.resolve() for mark in complete[-KEPT:]} | {Path(cli.HOME, "current").resolve()}
+    for old in RELEASES.iterdir():
+        if old.resolve() not in kept:
             shutil.rmtree(old)
 
 
@@ -64,6 +70,7 @@ def main():
     absent = not (path / "complete").exists()
     if absent and module.params["source"] and not module.check_mode:
         install(module, path)
+        prune()
     module.exit_json(changed=absent, path=str(path))
 
 

@@ -5,6 +5,14 @@
     fail_msg: "{{ _appliance_system_name }} is none of {{ _appliance_systems | join(', ') }}"
     quiet: true
 
+- name: Check that no address is given twice
+  ansible.builtin.assert:
+    that: common_addresses | unique | length == common_addresses | length
+    fail_msg: "every node and every virtual IP needs an address of its own, not {{ common_addresses | join(', ') }}"
+    quiet: true
+  vars:
+    common_addresses: "{{ _appliance_addresses.values() | list + _appliance_vips }}"
+
 - name: Check address, ports and disks
   pg_appliance.cluster.preflight:
     address: "{{ _appliance_addresses[inventory_hostname] }}"
@@ -36,3 +44,12 @@
     common_was: "{{ [common_file.name, common_file.cluster, common_state, common_data] }}"
     common_now: "{{ [inventory_hostname, appliance_cluster, appliance_state_dir, appliance_data_dir] }}"
   when: common_host.node_file != ''
+
+- name: Check that PgBouncer's settings leave the node its own
+  ansible.builtin.assert:
+    that: common_taken | length == 0
+    fail_msg: "appliance_pgbouncer_settings: the node sets {{ common_taken | join(', ') }}; take it out"
+    quiet: true
+  vars:
+    common_taken: "{{ appliance_pgbouncer_settings | select('in', common_led) | list }}"
+    common_led: [listen_addr, listen_port, unix_socket_dir]

@@ -1,13 +1,4 @@
 ---
-- name: Check that the settings leave the node its own
-  ansible.builtin.assert:
-    that: pgbouncer_taken | length == 0
-    fail_msg: "appliance_pgbouncer_settings: the node sets {{ pgbouncer_taken | join(', ') }}; take it out"
-    quiet: true
-  vars:
-    pgbouncer_taken: "{{ appliance_pgbouncer_settings | select('in', pgbouncer_led) | list }}"
-    pgbouncer_led: [listen_addr, listen_port, unix_socket_dir]
-
 - name: Install PgBouncer
   ansible.builtin.import_role:
     name: pg_appliance.cluster.common

@@ -1,0 +1,11 @@
+---
+# Else every play would find no host, and the run would end as a success.
+- name: Check the inventory
+  hosts: localhost
+  gather_facts: false
+  tasks:
+    - name: Check that it has nodes
+      ansible.builtin.assert:
+        that: groups.nodes | d([]) | length > 0
+        fail_msg: "the inventory has no hosts in a group `nodes`; its groups: {{ groups | join(', ') }}"
+        quiet: true
