@@ -144,6 +144,7 @@ def test_a_failure_of_the_guard_itself_disarms_nothing(bench):
     pid = bench.client.status().pid
     with suppress(GuardError):  # it may answer before it fails
         bench.start("exec sleep 600", bench.deadline(4))
+        wait_until(lambda: "fed" in bench.done())  # by a thread; the guard fails at its first event after that
         bench.client.status()
     wait_until(lambda: has_ended(pid))
     assert "ZeroDivisionError" in bench.logged("guard.failed")["error"]
