@@ -25,16 +25,17 @@ def _system() -> list[str]:
     return [platform.freedesktop_os_release()["VERSION_CODENAME"], *(str(f) for f in lists if f.stat().st_size)]
 
 
-def make_image(root: Path, public_key: str, proxy: str, *, prepared: bool) -> None:
+def make_image(root: Path, public_key: str, proxy: str, more: tuple[str, ...]) -> None:
+    """With the packages of BOX, and `more`."""
     words = [
         *("unshare", "--mount", "mmdebstrap", "--quiet", "--variant=apt"),
         '--aptopt=Acquire::Check-Valid-Until "false"; Acquire::Languages "none"',
         "--dpkgopt=force-unsafe-io",
-        f"--include={','.join(BOX + PREPARED * prepared)}",
+        f"--include={','.join(BOX + more)}",
         f'--customize-hook=chroot "$1" useradd --create-home --shell /bin/bash {USER}',
         '--customize-hook=rm "$1/etc/dpkg/dpkg.cfg.d/99mmdebstrap"',
     ]
-    if prepared:
+    if set(PREPARED) <= set(more):
         tidy = "pg_dropcluster $(ls /etc/postgresql) main; systemctl disable pgbouncer haproxy"
         words.append(f"--customize-hook=chroot \"$1\" sh -c '{tidy}'")
     suite, *sources = _system()

@@ -17,7 +17,7 @@ from tests.harness.network import CLIENT, Network
 from tests.harness.places import fresh_directory
 from tests.harness.sweeper import REPOSITORY, Sweeper
 from tests.lab.host import Host, wait_until
-from tests.lab.image import USER, make_image
+from tests.lab.image import PREPARED, USER, make_image
 from tests.lab.proxy import PORT, Proxy
 
 PLAYBOOK = os.environ.get("APPLIANCE_TEST_PLAYBOOK", Path(sys.executable).with_name("ansible-playbook"))
@@ -101,8 +101,9 @@ class Lab:
 
 
 @contextmanager
-def built(*, prepared):
-    directory, network = fresh_directory(), Network(4, "lab")
+def ground(size, packages):
+    """A network with a proxy, and a directory with `image` and the key `id` that opens it; nothing of it is left."""
+    directory, network = fresh_directory(), Network(size, "lab")
     with ExitStack() as stack:
         stack.callback(Sweeper(directory, network.namespaces).sweep)
         network.build()
@@ -111,7 +112,13 @@ def built(*, prepared):
         stack.callback(proxy.shutdown)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / "id"], check=True)
         key, url = (directory / "id.pub").read_text(), f"http://{network.address(CLIENT)}:{PORT}"
-        make_image(directory / "image", key, url, prepared=prepared)
+        make_image(directory / "image", key, url, packages)
+        yield directory, network
+
+
+@contextmanager
+def built(*, prepared):
+    with ground(4, PREPARED if prepared else ()) as (directory, network), ExitStack() as stack:
         lab = Lab(directory, network)
         for host in lab.hosts.values():
             stack.callback(host.cut_power)

@@ -10,16 +10,19 @@ from pathlib import Path
 import pytest
 
 from tests.harness.sweeper import REPOSITORY
+from tests.lab.lab import built
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.timeout(1200)
+
+
+@pytest.fixture
+def hosts():
+    with built(prepared=False) as lab:
+        yield lab
 
 
 def test_vagrant_up_provisions_once_and_ssh_shows_a_healthy_cluster(hosts, tmp_path):
     machines = {f"pg{number}": hosts.hosts[f"n{number}"] for number in (1, 2, 3)}
-    for host in machines.values():
-        host.cut_power()
-        host.replace_disks()
-        host.boot()
     shutil.copy(Path(__file__).with_name("provider.rb"), tmp_path / "Vagrantfile")
     env = {
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
