@@ -45,7 +45,7 @@ def test_every_variable_is_specified_with_its_default_and_used():
     assert {name for file in files for name in re.findall(r"\bappliance_\w+", file.read_text())} == set(options)
 
 
-@pytest.mark.parametrize("playbook", sorted(file.name for file in ANSIBLE.glob("playbooks/*.yml")))
+@pytest.mark.parametrize("playbook", [*sorted(f.name for f in ANSIBLE.glob("playbooks/*.yml")), "site.yml --limit pg1"])
 def test_an_inventory_without_nodes_is_no_success(tmp_path, playbook):
     (tmp_path / "hosts").write_text("[postgres]\npg1\n")
     said = run(tmp_path, tmp_path, f"! ansible-playbook -i hosts {ANSIBLE}/playbooks/{playbook}")

@@ -49,8 +49,9 @@ def test_a_rolling_upgrade_leaves_postgresql_alone_and_can_be_taken_back(lab, tm
     def versions():
         return [member["version"] for member in lab.healthy().view()["members"]]
 
-    before, broken = starts(lab), "/opt/pg-appliance/releases/broken-off"
-    lab.hosts["n1"].run(f"mkdir {broken}")
+    before, releases = starts(lab), "cd /opt/pg-appliance/releases"
+    marks = "touch -d 2001-01-01 oldest/complete && touch -d 2002-01-01 older/complete"
+    lab.hosts["n1"].run(f"{releases} && mkdir oldest older broken-off && {marks}")
     with writing(lab, [*pooled(lab), dsn(lab, "--via", "vip")]):
         lab.play("upgrade_appliance", "-e", f"appliance_source={checkout}")
         assert versions() == [version] * 3
@@ -58,7 +59,7 @@ def test_a_rolling_upgrade_leaves_postgresql_alone_and_can_be_taken_back(lab, tm
         assert versions() == [__version__, version, version]
         lab.play("upgrade_appliance")
     assert (versions(), starts(lab)) == ([__version__] * 3, before)
-    lab.hosts["n1"].run(f"test ! -e {broken}")
+    assert {"oldest", "older", "broken-off"} & set(lab.hosts["n1"].run(f"{releases} && ls").split()) == {"older"}
 
 
 @pytest.mark.long

@@ -1,7 +1,8 @@
 ---
 # Else every play would find no host, and the run would end as a success.
 - name: Check the inventory
-  hosts: localhost
+  # --limit leaves localhost out: then whoever it names says so, and is not connected to.
+  hosts: "{{ 'localhost' if groups.nodes | d([]) else 'localhost:all' }}"
   gather_facts: false
   tasks:
     - name: Check that it has nodes

@@ -24,7 +24,8 @@ _appliance_systems:
 _appliance_system_name: >-
   {{ 'EL' if ansible_facts.os_family == 'RedHat' else ansible_facts.distribution }}
   {{ ansible_facts.distribution_major_version }}
-_appliance_system: "{{ _appliance_systems[_appliance_system_name] }}"
+# A node's is one of these, as `common` has checked; a balancer's may be any.
+_appliance_system: "{{ _appliance_systems[_appliance_system_name] | d({'python': 'python3'}) }}"
 _appliance_major: "{{ appliance_postgres_version | int or _appliance_system.postgres | d(17) }}"
 _appliance_postgres_packages: >-
   {{ ['postgresql-' ~ _appliance_major, 'postgresql-client-' ~ _appliance_major] if _appliance_debian else
