@@ -66,22 +66,24 @@ def _make_box(directory):
 
 
 class Laptop:
-    def __init__(self, directory, pid):
-        self._directory = directory
-        self._enter = ["nsenter", f"--target={pid}", "--net", "--mount", f"--pid=/proc/{pid}/ns/pid_for_children"]
+    """`home` has Vagrant's own files; `enter` are the words that run a command where the machines can be reached."""
+
+    def __init__(self, home, enter, **variables):
+        self._enter = enter
+        self._env = {
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            "LC_ALL": "C.UTF-8",
+            "HOME": f"{home}/",
+            "VAGRANT_HOME": home,
+            "VAGRANT_DOTFILE_PATH": home / "machines",
+            "VAGRANT_CHECKPOINT_DISABLE": "1",
+            **variables,
+        }
 
     def run(self, *words):
         """In vagrant/, as its README says; what it has printed."""
-        env = {
-            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-            "LC_ALL": "C.UTF-8",
-            "HOME": f"{self._directory}/",
-            "VAGRANT_DOTFILE_PATH": self._directory / "machines",
-            "VAGRANT_CHECKPOINT_DISABLE": "1",
-            "APPLIANCE_BOX": "emulated",
-        }
         command = [*self._enter, "env", f"--chdir={REPOSITORY}/vagrant", *words]
-        done = subprocess.run(command, env=env, input="", capture_output=True, text=True, check=False)
+        done = subprocess.run(command, env=self._env, input="", capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout[-3000:] + done.stderr
         return done.stdout.strip()
 
@@ -97,7 +99,9 @@ def opened():
         with subprocess.Popen(["nsenter", net, *own], cwd=directory) as libvirt:
             try:
                 wait_until((directory / "run/libvirt/libvirt-sock").exists, 30, "libvirtd listens")
-                laptop = Laptop(directory, libvirt.pid)
+                pids = f"--pid=/proc/{libvirt.pid}/ns/pid_for_children"
+                enter = ["nsenter", f"--target={libvirt.pid}", "--net", "--mount", pids]
+                laptop = Laptop(directory, enter, APPLIANCE_BOX="emulated")
                 laptop.run("vagrant", "box", "add", "--name", "emulated", _make_box(directory))
                 yield laptop
             finally:

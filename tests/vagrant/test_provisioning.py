@@ -1,49 +1,28 @@
 """The real Vagrant with our Vagrantfile, as its README says. No hypervisor runs: the machines are the lab's."""
 
 import json
-import os
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from tests.harness.sweeper import REPOSITORY
 from tests.lab.lab import built
+from tests.vagrant.laptop import Laptop
 
 pytestmark = pytest.mark.timeout(1200)
 
 
 @pytest.fixture
-def hosts():
-    with built(prepared=False) as lab:
-        yield lab
-
-
-def test_vagrant_up_provisions_once_and_ssh_shows_a_healthy_cluster(hosts, tmp_path):
-    machines = {f"pg{number}": hosts.hosts[f"n{number}"] for number in (1, 2, 3)}
+def laptop(tmp_path):
     shutil.copy(Path(__file__).with_name("provider.rb"), tmp_path / "Vagrantfile")
-    env = {
-        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-        "LC_ALL": "C.UTF-8",
-        "HOME": tmp_path,
-        "VAGRANT_HOME": tmp_path,
-        "VAGRANT_DOTFILE_PATH": tmp_path / "machines",
-        "VAGRANT_CHECKPOINT_DISABLE": "1",
-        "VAGRANT_DEFAULT_PROVIDER": "lab",
-        "LAB_HOSTS": json.dumps({name: host.address for name, host in machines.items()}),
-        "LAB_KEY": hosts.directory / "id",
-    }
+    with built(prepared=False) as lab:
+        hosts = json.dumps({f"pg{number}": host.address for number, host in enumerate(lab, 1)})
+        yield Laptop(tmp_path, lab.enter, VAGRANT_DEFAULT_PROVIDER="lab", LAB_HOSTS=hosts, LAB_KEY=lab.directory / "id")
 
-    def vagrant(*words):
-        command, there = [*hosts.enter, "vagrant", *words], REPOSITORY / "vagrant"
-        done = subprocess.run(command, cwd=there, env=env, input="", capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout[-3000:] + done.stderr
-        return done.stdout
 
-    assert vagrant("up").count("PLAY RECAP") == 1
-    status = vagrant("ssh", "pg1", "-c", "appliance status")
-    assert all(words in status for words in ("HEALTHY", "can lose 1 node", *machines)), status
+def test_vagrant_up_provisions_once_and_ssh_shows_a_healthy_cluster(laptop):
+    assert laptop.run("vagrant", "up").count("PLAY RECAP") == 1
+    status = laptop.ssh("pg1", "appliance status")
+    assert all(words in status for words in ("HEALTHY", "can lose 1 node", "pg1", "pg2", "pg3")), status
     asked = """sudo psql -XAt "$(sudo appliance dsn --via vip)" -c 'SELECT inet_server_addr()'"""
-    assert vagrant("ssh", "pg2", "-c", asked).strip() == "192.168.56.10"
+    assert laptop.ssh("pg2", asked) == "192.168.56.10"
