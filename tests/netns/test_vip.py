@@ -61,6 +61,22 @@ def test_the_next_one_waits_until_the_kernel_has_taken_it_from_a_dead_helper_and
         assert address not in shown(hosts, "n2", "address")
 
 
+def test_on_a_host_with_two_networks_it_is_held_and_announced_in_its_own(hosts):
+    """As on Vagrant's machines, where the first one is for ssh."""
+    address = "192.168.56.10"
+    hosts.ip("n1", "link", "add", "eth1", "type", "veth", "peer", "name", "eth1", "netns", hosts.namespace(CLIENT))
+    for host, own in (("n1", "192.168.56.11/24"), (CLIENT, "192.168.56.1/24")):
+        hosts.ip(host, "address", "add", own, "dev", "eth1")
+        hosts.ip(host, "link", "set", "eth1", "up")
+    hosts.ip(CLIENT, "neighbour", "add", address, "dev", "eth1", "lladdr", "02:00:00:00:00:01", "nud", "stale")
+    mac = shown(hosts, "n1", "link", "show", "eth1").split()[2]
+    with helper(hosts, "n1", address) as process:
+        order(process, 60)
+        assert process.stdout.readline() == "held\n"
+        assert f"{address}/32" in shown(hosts, "n1", "address", "show", "eth1")
+        wait_until(lambda: mac in shown(hosts, CLIENT, "neighbour", "show", address), 2, "the client knows")
+
+
 def test_it_never_takes_an_address_from_its_own_host_nor_one_of_another_network(hosts):
     for address, why in ((hosts.address("n1"), "permanent address"), ("192.0.2.1", "no network of this host")):
         with helper(hosts, "n1", address) as process:
