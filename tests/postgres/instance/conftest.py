@@ -18,7 +18,7 @@ from pathlib import Path
 
 import pytest
 
-from appliance.postgres.binaries import Binaries, find
+from appliance.postgres.binaries import TOOLS, Binaries, find
 from appliance.postgres.certificate import Certificate
 from appliance.postgres.conninfo import conninfo
 from appliance.postgres.control import ControlData
@@ -392,6 +392,21 @@ def primary(member, template):
 def copies(member, template_of_each, server):
     """Makes members of one cluster by copying: nothing is written in the template, so each copy may follow another."""
     return lambda name, **more: member(name, of=server, like=template_of_each, **more)
+
+
+@pytest.fixture
+def slow_clone(tmp_path):
+    """Starts a clone that still copies when it is looked at or struck: at full speed it may end between two looks."""
+
+    def start(target: Member, source: Member, *, slot: str = "", kib_per_s: int = 32) -> Job:
+        for tool in TOOLS:
+            rate = f"--max-rate={kib_per_s}" if tool == "pg_basebackup" else ""
+            (tmp_path / tool).write_text(f'#!/bin/sh\nexec "{target.binaries.tool(tool)}" {rate} "$@"\n')
+            (tmp_path / tool).chmod(0o700)
+        slowed = replace(target.binaries, directory=tmp_path)
+        return target.job(replace(target.clone_of(source, slot=slot), binaries=slowed))
+
+    return start
 
 
 @pytest.fixture

@@ -70,10 +70,6 @@ def test_a_wal_directory_and_tablespaces_are_carried_through_and_the_old_copy_is
     assert primary.value("SELECT count(*) FROM public.t") == "1000"
 
 
-def filled(primary, rows: int) -> None:
-    primary.sql(f"CREATE TABLE public.big AS SELECT repeat('x', 1000) AS x FROM generate_series(1, {rows})")
-
-
 def kept(standby) -> None:
     """The old directory is as good as before."""
     assert inspect(standby.data_dir, standby.binaries).control.state is ControlState.SHUT_DOWN_IN_RECOVERY
@@ -145,12 +141,11 @@ def test_r12_where_there_is_no_room_for_three_the_kept_directory_stays(primary, 
     assert (replaced(standby.data_dir) / "given_up").exists()
 
 
-def test_a_killed_clone_leaves_the_old_directory_and_no_process(pair):
+def test_a_killed_clone_leaves_the_old_directory_and_no_process(pair, slow_clone):
     primary, standby = pair
     standby.stop()
-    filled(primary, 100_000)
-    job = standby.job(standby.clone_of(primary))
-    while not (standby.data_dir.with_name("data.new")).exists():
+    job = slow_clone(standby, primary)
+    while not new_copy(standby.data_dir).exists():
         time.sleep(0.005)
     job.kill()
     seen = job.look()
@@ -162,11 +157,10 @@ def test_a_killed_clone_leaves_the_old_directory_and_no_process(pair):
     assert not new_copy(standby.data_dir).exists()
 
 
-def test_leftovers_of_an_earlier_node_process_are_ended(pair):
+def test_leftovers_of_an_earlier_node_process_are_ended(pair, slow_clone):
     primary, standby = pair
     standby.stop()
-    filled(primary, 100_000)
-    job = standby.job(standby.clone_of(primary))
+    job = slow_clone(standby, primary)
     while not new_copy(standby.data_dir).exists():
         time.sleep(0.005)
     os.kill(job._process.pid, signal.SIGKILL)  # the task alone; pg_basebackup lives on
@@ -176,10 +170,10 @@ def test_leftovers_of_an_earlier_node_process_are_ended(pair):
     kept(standby)
 
 
-def test_progress_is_told_in_bytes(primary, member):
-    filled(primary, 100_000)
+def test_progress_is_told_in_bytes(primary, member, slow_clone):
+    primary.sql("CREATE TABLE public.big AS SELECT repeat('x', 1000) AS x FROM generate_series(1, 100000)")
     standby = member("pg2")
-    job = standby.job(standby.clone_of(primary))
+    job = slow_clone(standby, primary, kib_per_s=64 << 10)
     told = []
     while (seen := job.look()).running:
         told.append(seen)

@@ -114,15 +114,21 @@ def test_pg_basebackup_counts_as_the_member_whose_name_it_bears_a_segment_at_a_t
             assert waiting.ends() < 3
 
 
-def test_a_members_clone_does_not_count_as_that_member(primary, copies):
+def test_a_members_clone_does_not_count_as_that_member(primary, copies, slow_clone):
     """R13 keeps it out of every set until the copy is whole; a copy that is not would confirm what nobody can use."""
     two = copies("pg2")
     shutil.rmtree(two.data_dir)
     primary.monitor.create_slot("pg2")
     load(primary, 1, any_of(1, "pg2"))
-    job, seen = two.job(two.clone_of(primary, slot="pg2")), []
-    while job.look().running:
-        seen += primary.seen().walsenders
-    assert job.look().ok
-    assert {one.state for one in seen} >= {"backup", "streaming"}
-    assert {(one.application_name, one.sync_priority) for one in seen if one.state != "startup"} == {(COPY_NAME, 0)}
+    job = slow_clone(two, primary, slot="pg2")
+    seen = primary.until(lambda seen: {one.state for one in seen.walsenders} == {"backup", "streaming"})
+    waiting = Commit(primary).waits()
+    written_lsn = primary.seen().flushed_lsn
+    primary.sql("SELECT pg_switch_wal()")
+    primary.until(lambda seen: any(one.flushed_lsn >= written_lsn for one in seen.walsenders))
+    waiting.waits()
+    assert {(one.application_name, one.sync_priority) for one in seen.walsenders} == {(COPY_NAME, 0)}
+    job.kill()
+    primary.until(lambda seen: not seen.walsenders)
+    assert two.clone(primary, slot="pg2").ok
+    waiting.waits()

@@ -60,10 +60,9 @@ def test_a_location_is_used_by_every_copy_in_turn_whoever_owns_what_it_lies_in(p
 
 
 @pytest.mark.parametrize("how", ["killed", "failed"])
-def test_an_interrupted_clone_leaves_nothing_in_a_tablespace(primary, member, location, how):
-    primary.sql("CREATE TABLE public.big TABLESPACE fast AS SELECT repeat('x', 1000) FROM generate_series(1, 200000)")
+def test_an_interrupted_clone_leaves_nothing_in_a_tablespace(primary, member, location, how, slow_clone):
     standby = member("pg2")
-    job = standby.job(standby.clone_of(primary))
+    job = slow_clone(standby, primary)
     while not (list(location.glob("appliance-*")) and new_copy(standby.data_dir).exists()):
         assert job.look().running
         time.sleep(0.005)
