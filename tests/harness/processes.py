@@ -2,6 +2,7 @@
 
 import ctypes
 import os
+import selectors
 import signal
 import subprocess
 import time
@@ -43,9 +44,23 @@ def kill_all(directory: Path) -> int:
         if time.monotonic() > until_s:
             raise TimeoutError(f"still alive after SIGKILL: {processes_of(directory)}")
         time.sleep(0.01)
+    for pid in killed:
+        _await_end(pid)
     for segment in shared:
         _remove_segment(segment)
     return len(killed)
+
+
+def _await_end(pid: int) -> None:
+    """/proc tells nothing of a process that has begun to die, while its threads still hold files, locks and ports."""
+    try:
+        process = os.pidfd_open(pid)
+    except OSError:  # waited for already; some kernels say EINVAL while that happens
+        return
+    with open(process, "rb") as end, selectors.PollSelector() as selector:
+        selector.register(end, selectors.EVENT_READ)
+        if not selector.select(END_LIMIT_S):
+            raise TimeoutError(f"process {pid} has not ended {END_LIMIT_S} s after SIGKILL")
 
 
 def send(pid: int, number: int) -> None:

@@ -9,11 +9,13 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 SWEEP_LIMIT_S = 30.0
+_BUSY_LIMIT_S = 3.0
 
 
 class Sweeper:
@@ -51,11 +53,18 @@ def main() -> None:
         thaw(mount)  # who writes to a frozen disk cannot be killed
     kill_all(directory)
     for mount in _mounts_below(directory):
-        subprocess.run(["umount", mount], check=True)
+        _unmount(mount)
     for name in order["namespaces"]:
         if os.path.exists(f"/run/netns/{name}"):
             subprocess.run(["ip", "netns", "delete", name], check=True)
     shutil.rmtree(directory)
+
+
+def _unmount(mount: str) -> None:
+    """It is busy for a moment while a process ends by itself that had files there: `kill_all` does not see that one."""
+    until_s = time.monotonic() + _BUSY_LIMIT_S
+    while subprocess.run(["umount", mount], check=time.monotonic() > until_s).returncode != 0:
+        time.sleep(0.1)
 
 
 def _mounts_below(directory: Path) -> list[str]:

@@ -1,0 +1,26 @@
+"""The harness's power cut: what follows it may unmount the disk, or start the node again."""
+
+import fcntl
+import subprocess
+import sys
+
+from tests.harness.processes import kill_all
+
+SLOW_TO_DIE = """
+import fcntl, threading, time
+lock, memory = open("lock", "w"), b"x" * (150 << 20)
+fcntl.flock(lock, fcntl.LOCK_EX)
+for _ in range(8):
+    threading.Thread(target=time.sleep, args=(60,)).start()
+print(flush=True)
+time.sleep(60)
+"""
+
+
+def test_who_was_killed_holds_no_file_any_more(tmp_path):
+    """Its memory is freed first, and meanwhile /proc shows neither its command line nor its directory."""
+    with subprocess.Popen([sys.executable, "-c", SLOW_TO_DIE], cwd=tmp_path, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        assert kill_all(tmp_path) == 1
+        with (tmp_path / "lock").open() as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
