@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from tests.harness.cluster import Cluster
+from tests.harness.cluster import HEAL_LIMIT_S, Cluster, view_of
 from tests.harness.node import Document, Node
 
 
@@ -31,8 +31,15 @@ def configured(cluster: Cluster, settings: Mapping[str, object]) -> Iterator[Non
 
 
 def _for_a_while(cluster: Cluster, command: tuple[str, ...], values: Mapping[str, object]) -> Iterator[None]:
-    do(cluster.primary(), *command, *(f"{key}={json.dumps(value)}" for key, value in values.items()))
+    do(_answering_primary(cluster), *command, *(f"{key}={json.dumps(value)}" for key, value in values.items()))
     try:
         yield
     finally:
-        do(cluster.primary(), *command, *(f"{key}=null" for key in values))
+        do(_answering_primary(cluster), *command, *(f"{key}=null" for key in values))
+
+
+def _answering_primary(cluster: Cluster) -> Node:
+    """One that has just been started may be open before its API is loaded (appliance/node/late_api.py)."""
+    primary = cluster.primary()
+    cluster.wait_until(lambda: view_of(primary).get("quorum"), HEAL_LIMIT_S, f"{primary.name} answers")
+    return primary
