@@ -15,7 +15,7 @@ from random import Random
 from tests.chaos.checks import Verdict, Window, check, longest_gap_s
 from tests.chaos.clients import Clients, Lists, Role, appends, inserts, loads, reads, transfers
 from tests.chaos.faults import FAULTS, OPERATIONS
-from tests.chaos.field import BEFORE, Field, keep_logs
+from tests.chaos.field import BEFORE, SLOW_S, Field, keep_logs
 from tests.chaos.ledger import Kind, Operation, acknowledged, read
 from tests.chaos.schedule import Round, Strike, rounds
 from tests.chaos.tables import Tables
@@ -165,6 +165,8 @@ class Campaign:
             f"round {round_.number}: {what}: whole {whole_s - ended_s:.1f} s after {ended_s - begun_s:.1f} s of it,"
             f" primary {primary.name}, {clients.writes() - writes} writes"
         )
+        for (code, _), words in field.lingering.items():
+            self._say(f"    after {SLOW_S:g} s still {code}: {words}")
 
     def _strike(self, field: Field, round_: Round) -> None:
         """Begin and end each in its time; all are ended, whatever happens."""

@@ -24,6 +24,8 @@ RESTART_SEC_S = 1.0
 """A node process that has ended is started again then, as by systemd."""
 COMMAND_LIMIT_S = 60.0
 ERRAND_LIMIT_S = 40.0
+SLOW_S = 15.0
+"""Of a cluster that is not whole after so long it is noted why."""
 FURNITURE = frozenset({"node.yml", "node.log", "disk.img", "disk", "skew", "skewclock.so"})
 """What of a node's directory is its host's, and stays when everything of the node is removed."""
 BEFORE = "before-"
@@ -50,6 +52,8 @@ class Field:
         self._commands: list[subprocess.Popen[str]] = []
         self.answers: list[dict[str, object]] = []
         """what the command line said to operators"""
+        self.lingering: dict[tuple[str, str], str] = {}
+        """by code and member, the last words of each problem that was still shown after SLOW_S of the last wait"""
         self._owed: list[Callable[[], None]] = []
         self.mode = mode
 
@@ -197,10 +201,17 @@ class Field:
 
     def wait_whole(self, limit_s: float) -> Node:
         """One primary, all others stream; node processes that end are started again meanwhile."""
+        slow_s = time.monotonic() + SLOW_S
+        self.lingering.clear()
 
         def whole() -> Node | None:
             self.tend()
-            return self.cluster.primary() if self.cluster.whole() else None
+            if self.cluster.whole():
+                return self.cluster.primary()
+            if time.monotonic() > slow_s:
+                problems = (problem for node in self.cluster for problem in view_of(node).get("problems", ()))
+                self.lingering |= {(p["code"], p["member"]): f"{p['message']} ({p['hint']})" for p in problems}
+            return None
 
         primary = self.cluster.wait_until(whole, limit_s, "one primary, all others stream")
         self._end_commands()
