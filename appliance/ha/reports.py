@@ -114,6 +114,8 @@ class Report:
     """of a primary: for whom it keeps no WAL, and why, in words"""
     silent_s: float = 0.0
     """for how long its PostgreSQL, which runs, has answered its node nothing"""
+    starting: bool = False
+    """its PostgreSQL has not answered since its start; the report of its end lasts only a few milliseconds"""
     trouble: str = ""
     """what stands in its PostgreSQL's way, though that runs"""
     gate: str = ""

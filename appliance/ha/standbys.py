@@ -110,9 +110,10 @@ def _standby(
     member: Member, newest: SyncSet, policy: Policy, primary: Report, reports: Mapping[str, ReportSeen]
 ) -> Standby | None:
     """None: its node is silent, or gets no answer from it, so that it could not vote (R6); it does not run, its disk or
-    its postmaster hangs, or it is about to end; or it is to leave (R13)."""
+    its postmaster hangs, or it is about to end; it is to leave (R13); or it would come, and says that it does not
+    stream: what the primary says of it may be older."""
     seen = reports.get(member.name)
-    if seen is None or seen.age_s > policy.failure_timeout_s or not seen.report.running:
+    if seen is None or seen.age_s > policy.failure_timeout_s or not seen.report.running or seen.report.starting:
         return None
     if seen.report.wants_rebuild or seen.report.ending or seen.report.incarnation != member.incarnation:
         return None
@@ -120,6 +121,8 @@ def _standby(
         return None
     sender = next((s for s in primary.senders if s.member == member.name), None)
     listed = member.name in newest.members
+    if not (listed or seen.report.streaming):
+        return None
     found = Standby(member, listed=listed, full=lacks_room(seen.report.storage, before=not listed))
     return replace(found, flushed_lsn=sender.flushed_lsn, streaming=sender.streaming) if sender else found
 

@@ -108,6 +108,7 @@ def make_report(
         drift=seen.drift,
         slots_problem=slots_problem(state, seen, policy),
         silent_s=seen.unseen_s,
+        starting=seen.postmaster is not None and seen.unseen_s > seen.postmaster.age_s,
         trouble=seen.trouble,
         gate=why_closed(state, seen) if instance is not None else "",
         objection=objection(state, seen.me) or "",

@@ -60,6 +60,13 @@ def test_one_that_comes_has_caught_up():
     assert wanted(synchronous(sync(1, "pg2")), catching_up) == one("pg2"), "who is listed stays"
 
 
+def test_one_that_comes_says_itself_that_it_streams():
+    """Seen: the primary's report was of before its crash; it was listed again, and commits waited for its start."""
+    outdated = streaming("pg2") | heard(report("pg2", streaming=False))
+    assert wanted(synchronous(sync(0)), outdated) == SyncSet()
+    assert wanted(synchronous(sync(1, "pg2")), outdated) == one("pg2"), "who is listed stays"
+
+
 def test_one_that_is_listed_has_a_moment_to_connect_again():
     assert wanted(reports=streaming("pg2")) == BOTH
     assert wanted(reports=streaming("pg2"), pg3=2.0) == BOTH
@@ -80,6 +87,7 @@ def test_a_failure_timeout_that_has_become_shorter_counts_from_then_on():
         heard(report("pg1", senders=senders("pg2", "pg3")), report("pg2")),
         streaming("pg2", "pg3") | heard(report("pg3"), age_s=2.01),
         streaming("pg2", "pg3") | heard(report("pg3", running=False)),
+        streaming("pg2", "pg3") | heard(report("pg3", starting=True)),
         streaming("pg2", "pg3") | heard(report("pg3", wants_rebuild=True)),
         streaming("pg2", "pg3") | heard(report("pg3", ending=True)),
         streaming("pg2", "pg3") | heard(report("pg3", silent_s=2.1)),
@@ -88,8 +96,8 @@ def test_a_failure_timeout_that_has_become_shorter_counts_from_then_on():
         streaming("pg2", "pg3") | heard(report("pg3", storage=StorageSeen(PlaceSeen(), PlaceSeen(stalled_s=2.1)))),
     ],
     ids=[
-        *("never reported", "silent", "its PostgreSQL ended", "is to be rebuilt", "is shut down", "gives no answer"),
-        *("its postmaster hangs", "its disk is full", "its disk hangs"),
+        *("never reported", "silent", "its PostgreSQL ended", "is started again", "is to be rebuilt", "is shut down"),
+        *("gives no answer", "its postmaster hangs", "its disk is full", "its disk hangs"),
     ],
 )
 def test_one_whose_node_could_not_vote_or_that_runs_no_more_holds_nobody_up(gone):

@@ -7,7 +7,7 @@ import pytest
 from appliance.cluster.state import FORMAT
 from appliance.cluster.values import NodeRole
 from appliance.ha.reports import Report
-from appliance.ha.seen import DirectoryKind
+from appliance.ha.seen import DirectoryKind, PostmasterSeen
 from appliance.node.report import make_report, status
 from tests.unit.cluster.building import LSN, member, state, vacant, vote
 from tests.unit.ha.building import POLICY, job, primary, standby, stopped, voter
@@ -65,6 +65,16 @@ def test_what_is_unknown_is_not_no():
     assert report.running
     assert report.in_recovery is None
     assert (report.lsn, report.streaming) == (0, False)
+
+
+@pytest.mark.parametrize(
+    ("age_s", "unseen_s", "starting"),
+    [(0.3, 0.35, True), (100.0, 0.5, False)],
+    ids=["just started", "busy, or found running by a new node process"],
+)
+def test_a_postgresql_is_starting_until_its_first_answer(age_s, unseen_s, starting):
+    seen = standby(instance=None, postmaster=PostmasterSeen(age_s), unseen_s=unseen_s)
+    assert make_report(state(), seen, POLICY, None, "").starting is starting
 
 
 def test_progress_is_told_while_a_job_runs():
