@@ -11,6 +11,10 @@ from appliance.postgres.wire import Wire
 
 TABLES = ("t", "u")
 FOR_EVER = {"max_standby_streaming_delay": "-1", "max_standby_archive_delay": "-1"}
+REPLAY_IS_HELD_UP = (
+    "SELECT pid FROM pg_stat_activity"
+    " WHERE backend_type = 'startup' AND wait_event IN ('relation', 'RecoveryConflictSnapshot')"
+)
 
 
 @pytest.fixture
@@ -82,6 +86,8 @@ def test_r6_a_session_that_replay_waits_for_is_ended(couple, changes):
     with session(standby, "SELECT count(*) FROM public.t") as reader, session(standby, "COMMIT") as idle:
         for change in changes:
             primary.sql(change)
+        primary.monitor.mark_wal()  # VACUUM commits nothing, so it flushes nothing
+        standby.until(lambda seen: standby.sql(REPLAY_IS_HELD_UP))
         end = told_to_detach(primary, standby)
         time.sleep(1)
         seen = standby.seen()
