@@ -123,7 +123,7 @@ class Observer:
     ) -> Observation:
         """One observation. Waits at most LOOK_LIMIT_S for PostgreSQL."""
         now_s = boottime_s()
-        found = inspect(self._local.data_dir, self._local.binaries, stopping=self._signalled.stop_s is not None)
+        found = inspect(self._local.data_dir, self._local.binaries, afresh=self._signalled.stop_s is not None)
         directory = self._directory(found, guard)
         postmaster = guard.postmaster if guard is not None else self._without_guard()
         self.answer = self._local.monitor.look(LOOK_LIMIT_S) if postmaster is not None else None
@@ -158,7 +158,7 @@ class Observer:
             self._replay.reset()
         elif postmaster is not None and directory.standby_signal and self._signalled.stop_s is None:
             # while it is stopped for that, what was seen holds
-            directory = self._replaying(directory, found.control, now_s)
+            directory = self._replaying(directory, now_s)
         told, primary = self._local.told, primary_report(state, reports)
         seen = Observation(
             me=self.me,
@@ -272,23 +272,27 @@ class Observer:
         self._oldest = (now_s, seen.idle_slots, lsn)
         return lsn
 
-    def _replaying(self, directory: DirectorySeen, control: ControlData | None, now_s: float) -> DirectorySeen:
+    def _replaying(self, directory: DirectorySeen, now_s: float) -> DirectorySeen:
         """What else there is to know of a standby that answers nobody."""
         if now_s - self._answered_s <= SILENT_LIMIT_S:
             return directory
         self._replay.look(self._local.data_dir, now_s)
         if self._replay.still_s <= STILL_S:  # of a large backup there are thousands of files to look at
             return directory
-        return replace(directory, wal_end_lsn=self._wal_end(control))
+        return replace(directory, wal_end_lsn=self._wal_end())
 
     def _too_small(self, paused_with: Mapping[str, int]) -> tuple[str, ...]:
         """By the control file of now: replay writes there what the primary has, and pauses then."""
-        control = inspect(self._local.data_dir, self._local.binaries, stopping=True).control
+        control = inspect(self._local.data_dir, self._local.binaries, afresh=True).control
         least = needed(control) if control is not None else {}
         return tuple(sorted(name for name, has in paused_with.items() if has < least.get(name, 0)))
 
-    def _wal_end(self, control: ControlData | None) -> int | None:
-        """R15: a standby that answers nobody may wait for WAL that there is nowhere any more."""
+    def _wal_end(self) -> int | None:
+        """R15: a standby that answers nobody may wait for WAL that there is nowhere any more.
+
+        From the checkpoint of now: the WAL of the one it started with may be long gone, and not missed.
+        """
+        control = inspect(self._local.data_dir, self._local.binaries, afresh=True).control
         if control is None:
             return None
         try:

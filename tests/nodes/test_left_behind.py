@@ -1,15 +1,22 @@
 """A node that comes back after the WAL that it lacks has been removed everywhere: a copy is all that helps (R15)."""
 
+import signal
+import time
+
 import pytest
 
+from appliance.ha.standby import SILENT_LIMIT_S
+from appliance.node.observe import STILL_S
 from tests.harness.cluster import TTL_S, Cluster
 from tests.harness.ledger import Ledger, expect_same_everywhere
 from tests.harness.node import APPLICATION
+from tests.harness.processes import send
 from tests.harness.shared import Shared
 
 from .test_asynchronous import go_on_alone
 
 SLOT_KEEPS_MB = 4
+ALL_IS_REPLAYED = "SELECT bool_and(replay_lsn >= pg_current_wal_flush_lsn()) FROM pg_stat_replication"
 LITTLE_WAL = {
     "initdb": {"wal-segsize": "1MB"},
     "bootstrap": {
@@ -52,6 +59,25 @@ def test_r15_a_standby_that_was_away_for_too_long_is_cloned(cluster):
     expect_same_everywhere(cluster)
 
 
+def test_r15_a_standby_that_hangs_for_a_while_is_not_cloned_for_the_wal_that_it_has_long_replayed(cluster):
+    primary, standby = cluster.primary(), cluster.standbys()[0]
+    assert standby.command("restart", standby.name, "--yes").returncode == 0
+    cluster.wait_whole()
+    standby.mark_log()
+    for _ in range(3 * SLOT_KEEPS_MB):  # one at a time: nobody falls behind
+        write_and_remove_wal(primary, segments=1)
+        cluster.wait_until(lambda: primary.order(ALL_IS_REPLAYED) == [(True,)], 10, "the standbys have caught up")
+        standby.order("CHECKPOINT")
+    hanging = standby.postgres_processes()
+    for pid in hanging:
+        send(pid, signal.SIGSTOP)
+    time.sleep(SILENT_LIMIT_S + STILL_S + 4)
+    for pid in hanging:
+        send(pid, signal.SIGCONT)
+    assert cluster.wait_whole() is primary
+    assert standby.jobs() == []
+
+
 def test_r15_an_old_primary_whose_successor_has_not_kept_enough_wal_is_cloned(cluster):
     """pg_rewind goes well and leaves a directory that waits for that WAL."""
     old = cluster.primary()
@@ -88,8 +114,8 @@ def test_r13_a_standby_whose_source_is_lost_for_good_before_it_was_copied_can_ta
         assert left.writable()
 
 
-def write_and_remove_wal(primary):
-    for _ in range(3 * SLOT_KEEPS_MB):
+def write_and_remove_wal(primary, segments=3 * SLOT_KEEPS_MB):
+    for _ in range(segments):
         primary.order("SELECT pg_logical_emit_message(false, 'tests', 'so that there is something to switch')")
         primary.order("SELECT pg_switch_wal()")
     primary.order("CHECKPOINT")

@@ -49,6 +49,13 @@ class Commit:
         return time.monotonic() - began_s
 
 
+def wait_for(claim, limit_s=10.0):
+    until_s = time.monotonic() + limit_s
+    while not claim():
+        assert time.monotonic() < until_s, f"not within {limit_s} s"
+        time.sleep(0.01)
+
+
 def table(member):
     member.sql("CREATE TABLE IF NOT EXISTS public.t (id int GENERATED ALWAYS AS IDENTITY)")
 

@@ -3,7 +3,6 @@
 import os
 import signal
 import time
-from contextlib import contextmanager
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -21,14 +20,18 @@ from appliance.node.guard_client import GuardStatus, Postmaster
 from appliance.node.observe import LOOK_LIMIT_S, Observer
 from appliance.node.signalled import Signalled
 from appliance.postgres.control import ControlState
-from appliance.postgres.directory import inspect
+from appliance.postgres.directory import inspect, processes_in
 from appliance.postgres.errors import PostgresError
 from appliance.postgres.last_words import plain
 from appliance.postgres.monitor import ORDER_LIMIT_S
+from appliance.postgres.segments import oldest_lsn
 from appliance.postgres.settings import settings_differ
+from tests.postgres.instance.commits import stopped
+from tests.postgres.instance.test_rewind import remove_old_wal
 
 TERMINATE = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query = 'CHECKPOINT'"
 UNINITIALISED = ClusterState()
+INITIALISED = ClusterState(system_identifier="1")
 ME = Member("pg1", NodeRole.DATA, "127.0.0.1:7400", "http://127.0.0.1:8008", "127.0.0.1:5432")
 
 
@@ -142,15 +145,6 @@ def until(node, claim, limit_s=10.0, state=UNINITIALISED):
     return seen
 
 
-@contextmanager
-def stopped(pid):
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        os.kill(pid, signal.SIGCONT)
-
-
 def test_a_checkpoint_that_failed_was_not_made_and_another_one_may_be(primary, node):
     with stopped(int(primary.value("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))):
         node.checkpoint("op1")
@@ -209,10 +203,27 @@ def test_r6_wal_that_cannot_be_read_is_no_vote_and_no_end_of_the_looking(pair):
     assert node.look().instance is not None
 
     standby.stop()  # the guard of this test says that it runs
-    seen = until(
-        node, lambda seen: seen.answer_age_s > SILENT_LIMIT_S, state=replace(UNINITIALISED, system_identifier="1")
-    )
+    seen = until(node, lambda seen: seen.answer_age_s > SILENT_LIMIT_S, state=INITIALISED)
     assert (seen.instance, seen.directory.wal_end_lsn) == (None, None)
+
+
+def test_r15_a_standby_that_hangs_lacks_no_wal_though_that_of_its_start_is_long_gone(pair):
+    """Or it would be cloned for having hung a few seconds."""
+    primary, standby = pair
+    standby.settings = replace(standby.settings, parameters={**standby.settings.parameters, "wal_keep_size": "0"})
+    standby.reload()
+    node = observed(standby)
+    first = node.look(INITIALISED).directory
+    for _ in range(3):
+        remove_old_wal(primary)
+        standby.caught_up(primary)
+        standby.sql("CHECKPOINT")
+    replayed_lsn, control = standby.seen().replayed_lsn, inspect(standby.data_dir, standby.binaries).control
+    assert oldest_lsn(standby.data_dir / "pg_wal", replayed_lsn, control.wal_segment_bytes) > first.checkpoint_lsn
+
+    with stopped(*processes_in(standby.data_dir)):
+        seen = until(node, lambda seen: seen.directory.wal_end_lsn is not None, state=INITIALISED).directory
+    assert seen.wal_end_lsn >= replayed_lsn >= seen.min_recovery_lsn
 
 
 def test_t2_recovery_waits_for_more_only_when_all_local_wal_is_replayed(pair):

@@ -69,7 +69,7 @@ def test_r14_a_crashed_primary_whose_recovery_as_a_standby_was_interrupted_just_
     before = stands(primary, standby, 3)
     primary.follow(None)
     primary.start(standby=True, wait=False)
-    control = lambda: inspect(primary.data_dir, primary.binaries, stopping=True).control  # noqa: E731
+    control = lambda: inspect(primary.data_dir, primary.binaries, afresh=True).control  # noqa: E731
     until_s = time.monotonic() + 10
     while control().state is not ControlState.IN_CRASH_RECOVERY:
         assert time.monotonic() < until_s

@@ -1,15 +1,17 @@
 """A rewound standby answers nobody before it has the WAL that its pages come from; its source may be lost meanwhile."""
 
+import os
 import time
-from dataclasses import replace
+from contextlib import contextmanager
 
 import pytest
 
 from appliance.ha.history import Standing
-from appliance.postgres.directory import inspect
+from appliance.postgres.directory import inspect, postmaster_pid
 from appliance.postgres.segments import oldest_lsn
+from tests.postgres.instance.commits import wait_for
 from tests.postgres.instance.histories import stands
-from tests.postgres.instance.test_observed import UNINITIALISED, observed, until
+from tests.postgres.instance.test_observed import INITIALISED, observed, until
 from tests.postgres.instance.test_rewind import failed_over, rejoins, remove_old_wal
 
 
@@ -49,13 +51,24 @@ def loses_its_source(rewound, second):
     rewound.follow(second)
 
 
+@contextmanager
+def label_unread(member):
+    """Until PostgreSQL has read backup_label, the control file names the last checkpoint of the source."""
+    label = member.data_dir / "backup_label"
+    real = label.rename(member.root / label.name)
+    os.mkfifo(label)
+    yield
+    with label.open("w") as pipe:
+        pipe.write(real.replace(label).read_text())
+
+
 def test_it_follows_another_primary_by_reload_though_it_answers_nobody(rewound):
     primary, second, third = rewound
     loses_its_source(primary, second)
     primary.start(standby=True, wait=False)
     time.sleep(1)
+    wait_for(lambda: primary.monitor.look(1) or "Consistent recovery state has not been yet reached" in primary.log())
     assert primary.monitor.look(1) is None
-    assert "Consistent recovery state has not been yet reached" in primary.log()
 
     third.promote(4)
     assert stands(primary, third, 4) is Standing.ANCESTOR
@@ -69,19 +82,23 @@ def test_it_follows_another_primary_by_reload_though_it_answers_nobody(rewound):
 def test_r15_where_nobody_has_the_wal_any_more_that_it_needs_its_own_files_say_so(rewound):
     """PostgreSQL asks for it for ever."""
     primary, second, third = rewound
+    second.sql("CHECKPOINT")
     loses_its_source(primary, second)
     third.promote(4)
     remove_old_wal(third)
     primary.follow(third)
-    primary.start(standby=True, wait=False)
-    node, initialised = observed(primary), replace(UNINITIALISED, system_identifier="1")
-    until(node, lambda seen: seen.directory.wal_end_lsn is not None, state=initialised)
-    assert "has already been removed" in primary.log()
+    with label_unread(primary):
+        primary.start(standby=True, wait=False)
+        node = observed(primary)
+        wait_for(lambda: postmaster_pid(primary.data_dir))
+        of_the_source = node.look(INITIALISED).directory.checkpoint_lsn
+    wait_for(lambda: "has already been removed" in primary.log())
+    seen = until(node, lambda seen: seen.directory.wal_end_lsn is not None, state=INITIALISED).directory
 
-    seen, lsn = node.look(initialised).directory, third.seen().position_lsn
-    segment_bytes = inspect(third.data_dir, third.binaries).control.wal_segment_bytes
-    there = oldest_lsn(third.data_dir / "pg_wal", lsn, segment_bytes)
-    assert seen.checkpoint_lsn < seen.wal_end_lsn < min(seen.min_recovery_lsn, there)
+    control = inspect(primary.data_dir, primary.binaries, afresh=True).control
+    there = oldest_lsn(third.data_dir / "pg_wal", third.seen().position_lsn, control.wal_segment_bytes)
+    assert control.checkpoint_lsn < seen.wal_end_lsn < min(seen.min_recovery_lsn, there)
+    assert seen.wal_end_lsn < of_the_source - of_the_source % control.wal_segment_bytes, "where its WAL is missing"
     primary.stop()
     assert primary.clone(third).ok
     rejoins(primary, third)
