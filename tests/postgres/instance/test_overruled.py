@@ -71,6 +71,8 @@ class Node:
 @pytest.fixture
 def node(primary):
     one = Node(primary)
+    one.round()
+    primary.until(lambda seen: seen.sync_version == 3)
     one.rests()
     assert primary.value("SHOW synchronous_standby_names") == NAMES
     return one

@@ -1,7 +1,9 @@
 """A diverged primary comes back by pg_rewind, or the job says that only a clone helps (safety R12, R15)."""
 
+import os
 import signal
 import time
+from contextlib import contextmanager
 from dataclasses import replace
 
 from appliance.ha.history import Standing
@@ -12,6 +14,7 @@ from appliance.postgres.history import place_placeholders, read_history, remove_
 from appliance.postgres.incarnation import read_incarnation
 from appliance.postgres.settings import write_standby_signal
 from appliance.postgres.specs import Rewind
+from tests.postgres.instance.commits import wait_for
 from tests.postgres.instance.histories import stands
 
 
@@ -56,24 +59,36 @@ def rejoins(one, source):
     assert one.value("SELECT to_regclass('public.lost')") is None
 
 
+@contextmanager
+def held_up_at(file, member):
+    """Who opens it meanwhile waits: it is a pipe. Then it is as it was, and who waits is given a small one whole."""
+    real = file.rename(member.root / file.name)
+    os.mkfifo(file)
+    yield
+    with file.open("r+b", buffering=0) as pipe:
+        pipe.write(real.replace(file).read_bytes()[:4096])
+
+
 def test_r14_a_crashed_primary_whose_recovery_as_a_standby_was_interrupted_just_follows(primary, member):
     """Its control file says "in crash recovery", as a primary's does; where its WAL ends shows when it is recovered."""
     standby = member("pg2")
     assert standby.clone(primary).ok
     standby.follow(primary)
     standby.start(standby=True)
-    primary.sql("CREATE TABLE public.kept AS SELECT g AS id FROM generate_series(1, 300000) AS g")
+    primary.sql("CHECKPOINT")
+    primary.sql("SELECT pg_switch_wal()")
+    primary.sql("CREATE TABLE public.kept AS SELECT g AS id FROM generate_series(1, 1000) AS g")
+    last = primary.data_dir / "pg_wal" / primary.value("SELECT pg_walfile_name(pg_current_wal_flush_lsn())")
     standby.caught_up(primary)
     primary.crash()
     standby.promote(3)
     before = stands(primary, standby, 3)
     primary.follow(None)
-    primary.start(standby=True, wait=False)
     control = lambda: inspect(primary.data_dir, primary.binaries, afresh=True).control  # noqa: E731
-    until_s = time.monotonic() + 10
-    while control().state is not ControlState.IN_CRASH_RECOVERY:
-        assert time.monotonic() < until_s
-    primary.stop(signal.SIGKILL)
+    with held_up_at(last, primary):
+        primary.start(standby=True, wait=False)
+        wait_for(lambda: control().state is ControlState.IN_CRASH_RECOVERY)
+        primary.crash()
     assert control().state is ControlState.IN_CRASH_RECOVERY, "it was not interrupted"
 
     assert before is Standing.DIVERGED, "nobody knows better, and a rewind finds out"
@@ -82,7 +97,7 @@ def test_r14_a_crashed_primary_whose_recovery_as_a_standby_was_interrupted_just_
     primary.start(standby=True)
     primary.until(lambda seen: seen.streaming)
     primary.caught_up(standby)
-    assert primary.value("SELECT count(*) FROM public.kept") == "300000"
+    assert primary.value("SELECT count(*) FROM public.kept") == "1000"
 
 
 def as_on_another_host(standby):

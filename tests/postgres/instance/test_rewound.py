@@ -1,8 +1,6 @@
 """A rewound standby answers nobody before it has the WAL that its pages come from; its source may be lost meanwhile."""
 
-import os
 import time
-from contextlib import contextmanager
 
 import pytest
 
@@ -12,7 +10,7 @@ from appliance.postgres.segments import oldest_lsn
 from tests.postgres.instance.commits import wait_for
 from tests.postgres.instance.histories import stands
 from tests.postgres.instance.test_observed import INITIALISED, observed, until
-from tests.postgres.instance.test_rewind import failed_over, rejoins, remove_old_wal
+from tests.postgres.instance.test_rewind import failed_over, held_up_at, rejoins, remove_old_wal
 
 
 @pytest.fixture
@@ -51,17 +49,6 @@ def loses_its_source(rewound, second):
     rewound.follow(second)
 
 
-@contextmanager
-def label_unread(member):
-    """Until PostgreSQL has read backup_label, the control file names the last checkpoint of the source."""
-    label = member.data_dir / "backup_label"
-    real = label.rename(member.root / label.name)
-    os.mkfifo(label)
-    yield
-    with label.open("w") as pipe:
-        pipe.write(real.replace(label).read_text())
-
-
 def test_it_follows_another_primary_by_reload_though_it_answers_nobody(rewound):
     primary, second, third = rewound
     loses_its_source(primary, second)
@@ -87,7 +74,7 @@ def test_r15_where_nobody_has_the_wal_any_more_that_it_needs_its_own_files_say_s
     third.promote(4)
     remove_old_wal(third)
     primary.follow(third)
-    with label_unread(primary):
+    with held_up_at(primary.data_dir / "backup_label", primary):  # until it is read, the control file is the source's
         primary.start(standby=True, wait=False)
         node = observed(primary)
         wait_for(lambda: postmaster_pid(primary.data_dir))

@@ -87,6 +87,7 @@ def test_r6_where_wal_ends_with_a_switch_of_segments_it_is_of_the_timeline_that_
     third.follow(second)
     third.reload()
     second.sql("CREATE TABLE public.t AS SELECT 1 AS id")
+    second.sql("CHECKPOINT")  # else that of the promotion may end behind the switch
     second.sql("SELECT pg_switch_wal()")
     third.caught_up(second)
     end = second.seen().flushed_lsn
@@ -139,14 +140,14 @@ def test_r14_a_standby_that_waits_for_a_dead_timeline_streams_when_it_is_started
     second.follow(third)
     second.reload()
     node = observed(second)
-    until_s = time.monotonic() + 4.5
-    while time.monotonic() < until_s:
-        seen = node.look().instance
-        assert not seen.streaming
-        time.sleep(0.1)
-    assert seen.silent_s > 4
+    until_s = time.monotonic() + 40
+    # Its receiver comes and goes. A look that meets one sees it "streaming", and the silence is counted anew.
+    while (seen := node.look().instance).silent_s <= 4 or not seen.replay_waits:
+        assert time.monotonic() < until_s, seen
+        time.sleep(0.3)
     assert seen.histories == {2, 3}
-    assert (seen.timeline, seen.replay_waits) == (1, True)
+    assert seen.timeline == 1
+    assert second.value("SELECT to_regclass('public.t')") is None
     assert "is not a child of database system timeline" in second.log()
 
     second.stop()
@@ -179,9 +180,8 @@ def test_r14_a_history_is_mended_before_anybody_follows_who_could_not(primary, m
 
     third.follow(second)
     third.reload()
-    time.sleep(2)
-    assert not third.seen().streaming
-    assert "has already been removed" in third.log()
+    third.until(lambda seen: third.log().count("has already been removed") >= 4)
+    assert third.value("SELECT to_regclass('public.t')") is None
     third.follow(None)
     third.reload()
     settle_history(wal_dir, 3)
