@@ -103,8 +103,8 @@ def test_r17_in_a_pause_a_primary_that_ends_stays_down_until_it_is_over(cluster)
 
 def test_a_switchover_at_a_time_and_one_that_is_cancelled(cluster):
     old, target = cluster.primary(), cluster.standbys()[1]
-    asked(old, "switchover", "--to", target.name, "--at", "+3s")
     later = asked(old, "switchover", "--at", "+1h", "-o", "name").strip()
+    asked(old, "switchover", "--to", target.name, "--at", "+3s")
     assert cluster.primary() is old
     cluster.wait_until(target.writable, 15, "its time has come")
     assert cluster.wait_whole() is target

@@ -148,6 +148,7 @@ def test_how_long_a_change_takes(primary, standby_of, measured):
 def test_a_walsender_that_is_ended_comes_again_with_the_new_set(primary, standby_of):
     three = standby_of("PG-3.x")
     load(primary, 1, any_of(1, three))
+    acknowledged(primary, three, primary.monitor.mark_wal())
     old = walsender_pid(primary, three)
     with stopped(old):
         load(primary, 2, any_of(1, "pg2"))
