@@ -159,7 +159,7 @@ def test_the_leader_is_replaced_and_everybody_is_told(cluster, wait):
     assert LeaderChanged(new, cluster.running[new].view().term) in cluster.events[new]
     cluster.start(old)
     wait(lambda: cluster.states() == [(b"before", b"after")] * 3)
-    assert StateApplied(cluster.running[new].view().index) in cluster.events[new]
+    wait(lambda: StateApplied(cluster.running[new].view().index) in cluster.events[new])
 
 
 def test_a_restart_of_all_replays_the_identical_state(cluster, wait):

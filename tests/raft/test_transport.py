@@ -138,6 +138,7 @@ def test_a_member_that_is_added_gets_connected_both_ways(meet, places, certifica
 
 def test_a_member_that_is_dropped_is_out_both_ways_and_not_told_of_any_more(meet, places, wait):
     n1, _, n3 = meet("n1", "n2", "n3")
+    wait(lambda: ("connected", "n3") in n1.told)
     told = len(n1.told)
     n1.set_members({name: places[name] for name in ("n1", "n2")})
     assert not n1.send("n3")
@@ -379,6 +380,7 @@ def test_a_name_is_looked_up_at_each_connect_and_a_slow_lookup_stops_nobody(
     first = Party("n2", places, certificates, listen=f"127.0.0.2:{port}").start()
     wait(lambda: n1.connected("n2"))
     first.close()
+    wait(lambda: not n1.connected("n2"))
     answers["n2.test"] = "127.0.0.3"
     second = Party("n2", places, certificates, listen=f"127.0.0.3:{port}").start()
     meet.parties.append(second)

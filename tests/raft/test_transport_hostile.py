@@ -362,8 +362,8 @@ def test_an_endless_stream_of_strangers_disturbs_no_member_and_leaves_nothing(n1
     for number in range(300):
         with contextlib.suppress(OSError), plain(members) as visitor:
             visitor.say(os.urandom(1 + number))
-    wait(only_members)
-    assert open_files() <= before + 2  # links to n3, which does not run, come and go
+    # In one look: the last strangers may not even have been accepted yet. Links to n3, which does not run, come and go.
+    wait(lambda: only_members() and open_files() <= before + 2)
     assert len(n1.refusals) <= 3
 
 
