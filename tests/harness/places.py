@@ -4,6 +4,7 @@ import os
 import random
 import socket
 import tempfile
+from itertools import cycle, islice
 from pathlib import Path
 
 from appliance.node.privileges import run_user
@@ -27,13 +28,26 @@ def give(path: Path) -> None:
 
 
 def free_ports(count: int) -> list[int]:
-    """Neighbours, free at this moment."""
+    """Neighbours, free at this moment.
+
+    A member that is down is still called. So each of pytest's workers has a share of its own, and goes through all of
+    it before it gives a port out again.
+    """
     for _ in range(100):
-        first = random.randrange(PORTS.start, PORTS.stop - count)
-        ports = list(range(first, first + count))
-        if all(map(_free, ports)):
+        ports = list(islice(_next_ports, count))
+        if ports == sorted(ports) and all(map(_free, ports)):
             return ports
     raise RuntimeError(f"no {count} free ports in a row between {PORTS.start} and {PORTS.stop}")
+
+
+def _share(of: int = 4) -> list[int]:
+    """From anywhere on: two runs may be under way."""
+    size, worker = len(PORTS) // of, int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    share, first = PORTS[worker % of * size :][:size], random.randrange(size)
+    return [*share[first:], *share[:first]]
+
+
+_next_ports = cycle(_share())
 
 
 def _free(port: int) -> bool:

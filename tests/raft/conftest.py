@@ -1,25 +1,13 @@
 """Replicas of one cluster, in this process, on loopback."""
 
-import random
-import socket
 import time
-from contextlib import suppress
 
 import pytest
 
 from raft import Refused, Replica, ReplicaConfig, Unknown
 from tests.harness.certificates import Certificates
+from tests.harness.places import free_ports
 from tests.raft.appender import Appender
-
-
-def free_ports(count):
-    """Below the range that the kernel takes ports for outgoing connections from, so that none gets lost again."""
-    ports = set()
-    while len(ports) < count:
-        port = random.randrange(20000, 32000)
-        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            ports.add(port)
-    return list(ports)
 
 
 def eventually(claim, limit_s=10):

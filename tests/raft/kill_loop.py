@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.harness.certificates import Certificates
-from tests.raft.conftest import free_ports
+from tests.harness.places import free_ports
 from tests.raft.processes import Processes, Writers, lost_or_doubled
 
 NAMES = ("n1", "n2", "n3")

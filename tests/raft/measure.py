@@ -18,7 +18,7 @@ from appliance.node.config_sections import RaftSection
 from appliance.node.run import timings
 from tests.bench.result import Result
 from tests.harness.certificates import Certificates
-from tests.raft.conftest import free_ports
+from tests.harness.places import free_ports
 from tests.raft.processes import Processes
 
 NAMES = ("n1", "n2", "n3")

@@ -5,8 +5,8 @@ import time
 import pytest
 
 from tests.harness.certificates import Certificates
+from tests.harness.places import free_ports
 from tests.harness.skew_clock import SkewClock
-from tests.raft.conftest import free_ports
 from tests.raft.processes import Processes
 
 NAMES = ("n1", "n2", "n3")

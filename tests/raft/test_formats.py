@@ -6,7 +6,8 @@ from appliance.cluster.commands import Depose, RaiseFormat
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.node.machine import ClusterMachine
 from raft import Applied, Failed, Refused, Replica, ReplicaConfig, ReplicaError
-from tests.raft.conftest import eventually, free_ports
+from tests.harness.places import free_ports
+from tests.raft.conftest import eventually
 from tests.unit.cluster.versions import NEXT, NEXT_FORMAT, Rename, encoded, judge
 
 INSTALL = f"this node knows up to format {FORMAT}: install the newer version on this host"

@@ -21,7 +21,8 @@ from appliance.node.messages import Admit, Certify, Join, encode
 from appliance.node.messages import decode as decode_message
 from appliance.node.registrar import JoinError, Registrar
 from raft import Replica, ReplicaConfig, Tls, certificates, joining
-from tests.raft.conftest import eventually, free_ports
+from tests.harness.places import free_ports
+from tests.raft.conftest import eventually
 
 only_tls = pytest.mark.parametrize("certificates", ["tls"], indirect=True)
 
