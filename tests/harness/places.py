@@ -11,6 +11,7 @@ from appliance.node.privileges import run_user
 
 PORTS = range(20000, 32000)
 """below the range that the kernel gives to outgoing connections: a port of a dead node must stay free"""
+WORKER = "PYTEST_XDIST_WORKER"
 
 
 def fresh_directory() -> Path:
@@ -42,7 +43,7 @@ def free_ports(count: int) -> list[int]:
 
 def _share(of: int = 4) -> list[int]:
     """From anywhere on: two runs may be under way."""
-    size, worker = len(PORTS) // of, int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    size, worker = len(PORTS) // of, int(os.environ.get(WORKER, "gw0").removeprefix("gw"))
     share, first = PORTS[worker % of * size :][:size], random.randrange(size)
     return [*share[first:], *share[:first]]
 

@@ -5,10 +5,8 @@ read, and is one test in the outer summary.
 """
 
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -31,6 +29,7 @@ from appliance.postgres.jobs import Job, JobSeen
 from appliance.postgres.monitor import Monitor
 from appliance.postgres.settings import Settings, server_argv, server_environment, write_settings, write_standby_signal
 from appliance.postgres.specs import Clone, Initialise, Rewind, Spec
+from tests.harness.places import WORKER, free_ports
 
 HERE = Path(__file__).parent
 SOURCES = HERE.parents[2]
@@ -78,7 +77,7 @@ class WholeFile(pytest.Item):
             for path in (root, small, room):
                 shutil.chown(path, RUN_USER)
             places = {ROOM: str(room), SMALL_DISK: str(small), "TMPDIR": str(root), "PYTHONPATH": str(root)}
-            self._run(root, places | {SERVERS: self.servers})
+            self._run(root, places | {SERVERS: self.servers, WORKER: os.environ.get(WORKER, "gw0")})
         finally:
             for path in (root, room):
                 _end_processes_in(path)
@@ -135,7 +134,7 @@ class Member:
     def __post_init__(self):
         self.root.mkdir(parents=True, exist_ok=True)
         self.data_dir = self.root / "data"
-        self.port = free_port()
+        (self.port,) = free_ports(1)
         self.passfile = self.root / "pgpass"
         write_passfile(self.passfile, self.credentials)
         self.monitor = Monitor(self.root, self.port)
@@ -292,18 +291,6 @@ def _roomy() -> Path:
         return Path(os.environ[ROOM])
     memory = Path("/dev/shm")
     return memory if memory.is_dir() and shutil.disk_usage(memory).free > ROOM_BYTES else Path("/var/tmp")
-
-
-def free_port() -> int:
-    """Below the range that the kernel hands out, so that no outgoing connection takes it meanwhile."""
-    while True:
-        port = random.randrange(20000, 32000)
-        with socket.socket() as listener:
-            try:
-                listener.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        return port
 
 
 @pytest.fixture(scope="session")
