@@ -14,9 +14,9 @@ from appliance.cli.exits import Code, CommandError
 from appliance.cli.node_file import load, own_file
 from appliance.cli.output import Format, Table, emit, say
 from appliance.cli.target import find_target
+from appliance.cluster.dsn import CLIENT_PATIENCE
+from appliance.cluster.dsn import dsn as uri
 from appliance.node.config import NodeConfig
-from appliance.postgres.dsn import CLIENT_PATIENCE
-from appliance.postgres.dsn import dsn as uri
 
 
 class Role(StrEnum):

@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, ClassVar, Self, TypeVar
 
+from appliance.cluster.dsn import CLIENT_PATIENCE
 from appliance.postgres.conninfo import keywords
-from appliance.postgres.dsn import CLIENT_PATIENCE
 from tests.harness.certificates import Certificates, write
 from tests.harness.network import Network
 from tests.harness.node import APPLICATION, Document, Node, Place

@@ -14,8 +14,8 @@ from appliance.api.published import SAMPLES_KEPT, Published, Sample
 from appliance.api.tolerance import votes
 from appliance.api.verdict import Finding, Verdict
 from appliance.api.view import Applied, ClusterView, cluster_view
+from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
 from appliance.cluster.records import Change, Event, HistoryEntry, Operation, Phase
-from appliance.postgres.dsn import CLIENT_PATIENCE, dsn
 from appliance.words import size, span
 
 EVENTS_SHOWN = 30

@@ -6,7 +6,7 @@ from dataclasses import replace
 import psycopg
 import pytest
 
-from appliance.postgres.dsn import dsn
+from appliance.cluster.dsn import dsn
 from appliance.postgres.last_words import last_words
 from appliance.postgres.segments import segment_name
 

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from psycopg.conninfo import conninfo_to_dict
 
+from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
 from appliance.postgres.conninfo import LINK_PATIENCE, conninfo, keywords
-from appliance.postgres.dsn import CLIENT_PATIENCE, dsn
 from appliance.postgres.settings import DEFAULTS
 
 CA = Path("/a dir/ca.crt")
