@@ -255,15 +255,25 @@ RULES: tuple[Rule, ...] = (
     slots.advance_slots,
 )
 
+ACTIVE_IN_PAUSE: frozenset[Rule] = frozenset(
+    {recovered.stop_strange, fences.fence_newer_epoch, fences.fence_without_lease, fences.give_back_after_fence, retire}
+)
+"""R17: a pause does not suspend the rules that stop a second primary or a diverged server."""
+
+_AT_REST = "at_rest"
+IDLE_RULE_NAMES = frozenset({_AT_REST, slots.advance_slots.__name__})
+"""Values of `Decision.rule` that need no prompt follow-up. Slots advance with every WAL segment."""
+
 
 def decide(state: ClusterState, seen: Observation, policy: Policy) -> Decision:
     """The first rule that answers; what would touch a disk that hangs is put off."""
     for rule in RULES:
         decision = rule(state, seen, policy)
         if decision is not None:
-            wanted = pause.held_back(state, seen, replace(decision, rule=rule.__name__))
+            named = replace(decision, rule=rule.__name__)
+            wanted = named if rule in ACTIVE_IN_PAUSE else pause.held_back(state, seen, named)
             return storage.put_off(gate.kept_clear(wanted, seen), seen)
-    return gate.kept_clear(Decision(_at_rest(state, seen), rule="at_rest"), seen)
+    return gate.kept_clear(Decision(_at_rest(state, seen), rule=_AT_REST), seen)
 
 
 def _at_rest(state: ClusterState, seen: Observation) -> str:

@@ -43,8 +43,6 @@ _TOUCHES = (
     | DropSlots
 )
 """What changes whether PostgreSQL runs, or with what."""
-_ALWAYS = frozenset({"stop_strange", "fence_newer_epoch", "fence_without_lease", "give_back_after_fence", "retire"})
-"""Rules that keep a second primary, or another history, from running."""
 
 
 def settle_guard(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -68,7 +66,7 @@ def settle_guard(state: ClusterState, seen: Observation, policy: Policy) -> Deci
 
 def held_back(state: ClusterState, seen: Observation, decision: Decision) -> Decision:
     """What nobody has asked for is put off until somebody resumes the cluster."""
-    if state.pause is None or decision.rule in _ALWAYS or _asked_for(state, seen):
+    if state.pause is None or _asked_for(state, seen):
         return decision
     if not any(isinstance(action, _TOUCHES) for action in decision.actions):
         return decision

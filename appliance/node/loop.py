@@ -17,7 +17,7 @@ from appliance.cluster.records import Config
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, Position
 from appliance.ha.actions import Decision
-from appliance.ha.decide import decide
+from appliance.ha.decide import IDLE_RULE_NAMES, decide
 from appliance.ha.facts import behind
 from appliance.ha.reports import CertificateSeen, Report
 from appliance.ha.seen import Observation
@@ -48,8 +48,6 @@ SOON_LOOK_S = 0.01
 SOON_S = 0.1
 """So long after something was done looks are that dense: a reload, a vote or a promotion shows within some of them, and
 a switchover is a dozen such steps while nobody can write."""
-AT_REST = {"at_rest", "advance_slots"}
-"""Slots move on with every segment of WAL, and nobody waits for that."""
 
 
 class Policies:
@@ -170,7 +168,7 @@ class ControlLoop:
         decision = decide(view.state, seen, policy)
         self._say(decision)
         self._executor.lease, self._executor.index = self._keeper.lease, view.index
-        if self._executor.run(decision, view.state, seen, policy) and decision.rule not in AT_REST:
+        if self._executor.run(decision, view.state, seen, policy) and decision.rule not in IDLE_RULE_NAMES:
             self._done_s = boottime_s()
         self._local.keep_reserves(seen.storage)
         self._failsafe.tell(view.state, seen, policy)
@@ -281,7 +279,7 @@ class ControlLoop:
 
     def _say(self, decision: Decision) -> None:
         """Log a decision when its rule changes, not at every look."""
-        if {decision.rule, self._said[0]} <= AT_REST:
+        if {decision.rule, self._said[0]} <= IDLE_RULE_NAMES:
             return
         said = (decision.rule, decision.because if decision.actions else "")
         if said != self._said and (decision.rule != self._said[0] or decision.actions):
@@ -326,7 +324,7 @@ class ControlLoop:
 def _in_progress(state: ClusterState, seen: Observation, decision: Decision) -> bool:
     """Something that shows its end to a look only."""
     return (
-        decision.rule not in AT_REST
+        decision.rule not in IDLE_RULE_NAMES
         or state.election is not None
         or state.running_operation() is not None
         or (seen.postmaster is not None and seen.instance is None)

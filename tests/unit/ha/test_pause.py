@@ -7,6 +7,7 @@ import pytest
 from appliance.cluster.commands import SetGuarded, SetPause, StartOperation
 from appliance.cluster.records import OperationKind, Order, Phase
 from appliance.cluster.values import Rest
+from appliance.ha import fences
 from appliance.ha.actions import Arm, Disarm, Propose, StartPrimary, StopMode, StopPostgres
 from appliance.ha.decide import decide
 from appliance.ha.plan import plan
@@ -14,6 +15,7 @@ from appliance.ha.seen import LeaseSeen, Notes
 from tests.unit.cluster.building import AT, state, synchronous, with_members
 
 from .building import POLICY, WAITING, operation, primary, situation, standby, stopped, streaming, turn
+from .test_decide import CASES
 
 REST = Rest("anna", "SAN move", AT)
 PAUSED = state(pause=REST)
@@ -66,6 +68,22 @@ def test_what_people_do_to_postgresql_is_left_alone(present, seen):
     decision = decide(present, seen, POLICY)
     assert decision.actions == ()
     assert decision.because.startswith("the cluster is paused, else: ")
+
+
+@pytest.mark.parametrize(
+    "rule", ["stop_strange", "fence_newer_epoch", "fence_without_lease", "give_back_after_fence", "retire"]
+)
+def test_a_pause_does_not_suspend_fencing(rule):
+    present, seen, _ = CASES[rule]
+    unpaused = decide(present, seen, POLICY)
+    assert unpaused.actions
+    assert decide(replace(present, pause=REST), seen, POLICY) == unpaused
+
+
+def test_a_renamed_fence_stays_active_in_a_pause(monkeypatch):
+    monkeypatch.setattr(fences.fence_without_lease, "__name__", "renamed")
+    decision = decide(PAUSED, primary(lease=LeaseSeen(4, -60.0)), POLICY)
+    assert (decision.rule, decision.actions[0]) == ("renamed", StopPostgres(StopMode.IMMEDIATE))
 
 
 def test_what_people_ask_for_is_done():
