@@ -3,13 +3,15 @@
 Unless a row says otherwise it is the longest time between two acknowledged commits of one client that writes all the
 time through the DSN that applications use; `raft` is about replicas alone (tests/raft/measure.py), `load` watches a
 cluster under pgbench for `--minutes`. Medians of N runs, with the smallest and the largest; real processes on loopback,
-cuts are made between hosts of their own (network namespaces), which needs root.
+cuts are made between hosts of their own (network namespaces), which needs root. `limits` runs the tests that have a
+speed limit and fails if one is missed.
 """
 
 import argparse
 import json
 import os
 import statistics
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -29,11 +31,12 @@ from tests.raft import measure as raft
 SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
 AT_REST = {"health": health, "cli": commands, "config": configuration, "page": page}
-NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, "load", "scale")
+NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, "load", "scale", "limits")
+ON_REQUEST = {"load", "scale", "limits"}
 
 
 def measure(options: argparse.Namespace) -> Iterator[Result]:
-    runs, wanted = options.runs, options.only or [name for name in NAMES if name not in {"load", "scale"}]
+    runs, wanted = options.runs, options.only or [name for name in NAMES if name not in ON_REQUEST]
     settings = {"synchronous_mode": options.mode}
     config = {"tls": None} if options.clear else {}
     make = partial(Cluster, settings=settings, config=config)
@@ -101,6 +104,12 @@ def repeated(cluster: Cluster, event: Callable[[], Seen], runs: int, rows: Mappi
         yield Result(name, what, "s", times, notes)
 
 
+def limits() -> int:
+    """Run the tests that have a speed limit, one at a time, and enforce the limits; return pytest's exit code."""
+    command = [sys.executable, "-m", "pytest", "-q", "-m", "timing", "--speed-limits", "tests"]
+    return subprocess.run(command, check=False).returncode
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__)
     parser.add_argument("--runs", type=int, default=5)
@@ -118,7 +127,7 @@ def main() -> int:
         else:
             sys.stdout.write(result.line() + "\n")
         sys.stdout.flush()
-    return 0
+    return limits() if "limits" in options.only else 0
 
 
 if __name__ == "__main__":

@@ -83,6 +83,8 @@ class Plan:
     """no round begins later"""
     first_round: int = 0
     """of the schedule; those before are left out"""
+    min_rounds: int = 1
+    """so many rounds run even after `limit_s`; a run without any would prove nothing"""
 
 
 class Campaign:
@@ -120,9 +122,12 @@ class Campaign:
         every = rounds(self.plan.seed, list(FAULTS), list(OPERATIONS), self.plan.mode)
         schedule = itertools.islice(every, self.plan.first_round, None)
         number = 0
-        while time.monotonic() < until_s or not number:  # no round at all would prove nothing
+        while not self._finished(until_s):
             self._segment(field, Tables(f"s{number}"), schedule, until_s)
             number += 1
+
+    def _finished(self, until_s: float) -> bool:
+        return time.monotonic() > until_s and self.tally.rounds >= self.plan.min_rounds
 
     def _segment(self, field: Field, tables: Tables, schedule: Iterator[Round], until_s: float) -> None:
         self._windows.clear()
@@ -133,7 +138,7 @@ class Campaign:
                 self._wait_for_writes(field, clients)
                 for _ in range(SEGMENT_ROUNDS.get(self.plan.mode, 4)):
                     self._round(field, next(schedule), clients)
-                    if time.monotonic() > until_s:
+                    if self._finished(until_s):
                         break
             primary = field.wait_whole(HEAL_LIMIT_S)
         except Exception as error:

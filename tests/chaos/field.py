@@ -39,7 +39,7 @@ class Field:
 
     def __init__(self, size: int, mode: str) -> None:
         self.network = Network(size, name="chaos")
-        self.cluster = Cluster(network=self.network)
+        self.cluster = Cluster(network=self.network, on_disk=True)
         self.disks: dict[str, Disk] = {}
         self.clocks: dict[str, SkewClock] = {}
         self.down: set[Node] = set()

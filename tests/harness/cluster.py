@@ -1,5 +1,6 @@
 """A cluster under test: real node processes with real PostgreSQL in one directory, swept away in the end."""
 
+import copy
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -47,9 +48,10 @@ class Cluster:
         settings: Mapping[str, object] | None = None,
         config: Mapping[str, object] | None = None,
         roles: Mapping[str, str] | None = None,
+        on_disk: bool = False,
     ) -> None:
         """`settings` go into the configuration document, which has the defaults otherwise; `config` into `node.yml`."""
-        self.directory = fresh_directory()
+        self.directory = fresh_directory(on_disk=on_disk)
         self._sweeper = Sweeper(self.directory, network.namespaces if network is not None else ())
         if network is not None:
             network.build()
@@ -102,7 +104,7 @@ class Cluster:
             },
             "tls": self.certificates.deliver(name, place.host, self.certificates.directory / name),
             "log": {"format": "json"},
-            **more,
+            **copy.deepcopy(more),
         }
 
     # Its life

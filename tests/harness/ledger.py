@@ -38,6 +38,8 @@ class Audit:
     acknowledged: tuple[Row, ...]
     """in the order of acknowledgement"""
     lost: tuple[Row, ...]
+    errors: tuple[str, ...] = ()
+    """every error that a writer received"""
 
     def conflicts(self) -> list[str]:
         """Rows of an older epoch that were sent after a newer one had acknowledged its first."""
@@ -67,6 +69,12 @@ class Audit:
     def expect_no_loss(self) -> None:
         self.expect_one_at_a_time()
         assert not self.lost, f"{len(self.lost)} acknowledged rows are lost, the first {self.lost[0]}"
+
+    def expect_uninterrupted(self) -> None:
+        """Assert that one primary acknowledged every commit, in one epoch, and that no writer received an error."""
+        self.expect_no_loss()
+        assert len(self.epochs()) == 1, f"the primary changed: {self.epochs()}"
+        assert not self.errors, f"{len(self.errors)} client errors, the first: {self.errors[0]}"
 
     def expect_loss_only_after(self, moment_s: float, limit_s: float) -> None:
         """What asynchronous mode allows (R10): rows acknowledged from the end of replication until the fence."""
@@ -131,7 +139,7 @@ class Ledger:
         there = {id_: (node, timeline) for id_, node, timeline in primary.sql("SELECT id, node, timeline FROM ledger")}
         rows = sorted(self._rows, key=lambda row: row.acked_s)
         lost = [row for row in rows if there.get(row.id) != (row.node, row.timeline)]
-        return Audit(tuple(rows), tuple(lost))
+        return Audit(tuple(rows), tuple(lost), tuple(self.errors))
 
     def _write(self, dsn: str) -> None:
         self._enter()
@@ -150,6 +158,12 @@ class Ledger:
             node, timeline = connection.execute(_INSERT, (id_,)).fetchone()
             yield Row(id_, node, timeline, sent_s, time.monotonic())
             self._over.wait(PAUSE_S)
+
+
+def expect_early_election(new: Node, old: Node) -> None:
+    """Assert that the election which replaced `old` opened while its lease was still held (R9)."""
+    reason = next(entry for entry in reversed(new.get("history")["history"]) if entry["previous"] == old.name)["reason"]
+    assert reason.startswith(f"{old.name} did not renew its lease"), reason
 
 
 def expect_same_everywhere(cluster: Cluster) -> None:

@@ -8,15 +8,21 @@ from itertools import cycle, islice
 from pathlib import Path
 
 from appliance.node.privileges import run_user
+from tests.suite.plugin import SCRATCH
 
 PORTS = range(20000, 32000)
 """below the range that the kernel gives to outgoing connections: a port of a dead node must stay free"""
 WORKER = "PYTEST_XDIST_WORKER"
+DISK = "/var/tmp"
 
 
-def fresh_directory() -> Path:
-    """Below /var/tmp: short enough for unix sockets, and every user may pass."""
-    directory = Path(tempfile.mkdtemp(prefix="pga-", dir="/var/tmp"))
+def fresh_directory(*, on_disk: bool = False) -> Path:
+    """Create a directory with a path that is short enough for unix sockets and open to the nodes' user.
+
+    Under pytest it is in memory where that is possible, so that one worker's fsync does not delay the other's.
+    """
+    parent = DISK if on_disk else os.environ.get(SCRATCH, DISK)
+    directory = Path(tempfile.mkdtemp(prefix="pga-", dir=parent))
     give(directory)
     return directory
 

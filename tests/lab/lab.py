@@ -103,7 +103,7 @@ class Lab:
 @contextmanager
 def ground(size, packages):
     """A network with a proxy, and a directory with `image` and the key `id` that opens it; nothing of it is left."""
-    directory, network = fresh_directory(), Network(size, "lab")
+    directory, network = fresh_directory(on_disk=True), Network(size, "lab")
     with ExitStack() as stack:
         stack.callback(Sweeper(directory, network.namespaces).sweep)
         network.build()

@@ -37,7 +37,7 @@ def moved_s(lab, old, wire, writers):
 
 
 @pytest.mark.parametrize("name", ["n1", *(pytest.param(name, marks=pytest.mark.long) for name in ("n2", "n3"))])
-def test_a_power_cut_of_the_primary(lab, name, record_property):
+def test_a_power_cut_of_the_primary(lab, name, record_property, speed):
     host = lab.hosts[name]
     if lab.healthy() is not host:
         host.run(f"appliance switchover --yes --to {name}")
@@ -48,7 +48,7 @@ def test_a_power_cut_of_the_primary(lab, name, record_property):
         host.boot()
     gaps = " and ".join(f"{writer.longest_gap_s:.1f}" for writer in writers)
     record_property("figure", f"power cut: VIP {after_s:.2f} s after promotion; gaps at VIP and PgBouncer {gaps} s")
-    assert after_s <= 1
+    speed("VIP after the promotion", after_s, 1)
 
 
 def test_a_frozen_host_loses_the_address_by_itself(lab, record_property):
@@ -82,7 +82,7 @@ def test_a_power_cut_of_all(lab):
 
 @pytest.mark.long
 @pytest.mark.parametrize("cut", ["its cable is pulled", "only clients reach it"])
-def test_the_primary_is_cut_off(lab, cut):
+def test_the_primary_is_cut_off(lab, cut, speed):
     host = lab.healthy()
     with watched(lab) as (wire, writers):
         if cut == "its cable is pulled":
@@ -90,7 +90,7 @@ def test_the_primary_is_cut_off(lab, cut):
         else:
             lab.network.part(host.name, set(lab.nodes) - {host.name})
         try:
-            assert moved_s(lab, host, wire, writers) <= 1
+            speed("VIP after the promotion", moved_s(lab, host, wire, writers), 1)
         finally:
             lab.network.heal()
 

@@ -19,7 +19,7 @@ def starts(lab):
     return {host.sql("SELECT pg_postmaster_start_time()") for host in lab}
 
 
-def test_a_switchover_is_a_short_delay(lab, record_property):
+def test_a_switchover_is_a_short_delay(lab, record_property, speed):
     delays_s = []
     for _ in range(3):
         target = next(host for host in lab if host is not lab.healthy())
@@ -28,7 +28,7 @@ def test_a_switchover_is_a_short_delay(lab, record_property):
         assert lab.healthy() is target
         delays_s.append(round(max(writer.longest_gap_s for writer in writers), 2))
     record_property("figure", f"switchovers through PgBouncer, longest delays in s: {delays_s}")
-    assert statistics.median(delays_s) <= 2
+    speed("median delay through PgBouncer", statistics.median(delays_s), 2)
 
 
 def test_a_rolling_restart(lab):

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from functools import partial
 
 import pytest
 
@@ -26,13 +27,13 @@ def network():
 
 @pytest.fixture(scope="session")
 def shared(network):
-    shared = Shared(lambda: Cluster(network=network))
+    shared = Shared(partial(Cluster, network=network))
     yield shared
     shared.end()
 
 
 @pytest.fixture
-def cluster(shared, network):
+def cluster(shared, network, request):
     """Three hosts with a whole cluster, and a client's; the network is healed afterwards."""
-    yield shared.whole()
+    yield shared.whole(request)
     network.heal()

@@ -4,37 +4,28 @@ import time
 
 import pytest
 
-from tests.harness.cluster import ASYNCHRONOUS, LEASE_LIMIT_S, TTL_S, Cluster
+from tests.harness.cluster import ASYNCHRONOUS, LEASE_LIMIT_S, TTL_S
 from tests.harness.ledger import Ledger, expect_same_everywhere
-from tests.harness.network import Network
-from tests.harness.shared import Shared
 
 from .test_partitions import sides
 
-
-@pytest.fixture(scope="module")
-def network():
-    """Beside the one that all other tests share."""
-    return Network(name="async")
+pytestmark = pytest.mark.cluster(settings=ASYNCHRONOUS)
 
 
-@pytest.fixture(scope="module")
-def shared(network):
-    shared = Shared(lambda: Cluster(network=network, settings=ASYNCHRONOUS))
-    yield shared
-    shared.end()
-
-
-@pytest.mark.parametrize("together", [True, False], ids=["with the raft leader", "without the raft leader"])
-def test_a_parted_primary_stops_before_another_opens(cluster, network, together):
+@pytest.mark.parametrize(
+    "together",
+    [pytest.param(True, marks=pytest.mark.gate("R3", "R4")), False],
+    ids=["with the raft leader", "without the raft leader"],
+)
+def test_a_parted_primary_stops_before_another_opens(cluster, network, together, speed):
     """Its client stands beside it and could go on writing for ever."""
     old, others = sides(cluster)
     cluster.lead(old if together else others[0])
-    _fail_over(cluster, network, lambda: network.part(old.name, [node.name for node in others]))
+    _fail_over(cluster, network, speed, lambda: network.part(old.name, [node.name for node in others]))
 
 
 @pytest.mark.parametrize("deaf", ["primary", "others"])
-def test_a_cut_in_one_direction_is_a_cut(cluster, network, deaf):
+def test_a_cut_in_one_direction_is_a_cut(cluster, network, deaf, speed):
     old, others = sides(cluster)
 
     def cut():
@@ -42,17 +33,17 @@ def test_a_cut_in_one_direction_is_a_cut(cluster, network, deaf):
             host, to = (old, other) if deaf == "primary" else (other, old)
             network.deafen(host.name, to.name)
 
-    _fail_over(cluster, network, cut)
+    _fail_over(cluster, network, speed, cut)
 
 
-def _fail_over(cluster, network, cut):
+def _fail_over(cluster, network, speed, cut):
     """The old primary's own client, and one of the others: between them no moment with two primaries."""
     old, others = sides(cluster)
     with Ledger(cluster, enter=network.enter(), sides=[[old], others]) as ledger:
         cut_s = time.monotonic()
         cut()
         first = ledger.wait_for_writes(2 * TTL_S, others)
-        assert first.acked_s - cut_s < LEASE_LIMIT_S
+        speed("failover", first.acked_s - cut_s, LEASE_LIMIT_S)
         time.sleep(2)
         assert not old.writable()
         network.heal()

@@ -1,4 +1,4 @@
-"""The short form of `./dev chaos`: always the same schedules, all its checks, six minutes of faults."""
+"""The short form of `./dev chaos`: fixed schedules with all checks. One minute in the gate, six more outside it."""
 
 import time
 
@@ -11,6 +11,8 @@ from tests.chaos.field import Field, go_on, stop
 from tests.chaos.ledger import Outcome, read
 from tests.chaos.tables import Tables
 
+ONE_MINUTE = Plan(4, nodes=3, mode="quorum", limit_s=0, min_rounds=4)
+"""Counted in rounds, so that a slow machine runs the same faults."""
 RUNS = {
     "three nodes": Plan(4, nodes=3, mode="quorum", limit_s=150),
     "five nodes, by priority": Plan(5, nodes=5, mode="on", limit_s=120),
@@ -19,9 +21,11 @@ RUNS = {
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", RUNS)
-def test_nothing_acknowledged_is_lost_under_random_faults(name):
-    campaign = Campaign(RUNS[name])
+@pytest.mark.parametrize(
+    "plan", [pytest.param(ONE_MINUTE, marks=pytest.mark.gate), *RUNS.values()], ids=["one minute", *RUNS]
+)
+def test_nothing_acknowledged_is_lost_under_random_faults(plan):
+    campaign = Campaign(plan)
     broken = campaign.run()
     assert not broken, f"{broken}\nkept: {campaign.directory}"
     tally = campaign.tally

@@ -41,6 +41,7 @@ def shown(hosts, host, *words):
 
 
 @pytest.mark.parametrize("address", [VIP, "fd00::50"])
+@pytest.mark.gate
 def test_the_next_one_waits_until_the_kernel_has_taken_it_from_a_dead_helper_and_tells_the_neighbours(hosts, address):
     wait_until(
         lambda: all("fe80" in shown(hosts, host, "address", "show", "-tentative") for host in ("n1", "n2")), 10, "up"

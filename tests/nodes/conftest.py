@@ -15,6 +15,6 @@ def shared():
 
 
 @pytest.fixture
-def cluster(shared):
+def cluster(shared, request):
     """Three nodes, bootstrapped, whole; whatever a test does to them, it makes good again."""
-    return shared.whole()
+    return shared.whole(request)

@@ -5,21 +5,15 @@ import time
 
 import pytest
 
-from tests.harness.cluster import ASYNCHRONOUS, LEASE_LIMIT_S, TTL_S, Cluster
+from tests.harness.cluster import ASYNCHRONOUS, LEASE_LIMIT_S, TTL_S
 from tests.harness.ledger import Ledger, expect_same_everywhere
 from tests.harness.processes import send
-from tests.harness.shared import Shared
+
+pytestmark = pytest.mark.cluster(settings=ASYNCHRONOUS)
 
 
-@pytest.fixture(scope="module")
-def shared():
-    """Instead of the cluster that all other tests share."""
-    shared = Shared(lambda: Cluster(settings=ASYNCHRONOUS))
-    yield shared
-    shared.end()
-
-
-def test_a_killed_postmaster_restarts_in_place_and_loses_nothing(cluster):
+@pytest.mark.gate("R11")
+def test_a_killed_postmaster_restarts_in_place_and_loses_nothing(cluster, speed):
     primary = cluster.primary()
     before, old = primary.view(), primary.postmaster
     with Ledger(cluster) as ledger:
@@ -31,17 +25,17 @@ def test_a_killed_postmaster_restarts_in_place_and_loses_nothing(cluster):
     assert (after["epoch"], after["timeline"]) == (before["epoch"], before["timeline"])
     assert primary.postmaster != old
     audit.expect_no_loss()
-    assert audit.longest_gap_s() < 5
+    speed("longest gap", audit.longest_gap_s(), 5)
     expect_same_everywhere(cluster)
 
 
-def test_a_lost_primary_is_replaced_within_ttl_and_comes_back(cluster):
+def test_a_lost_primary_is_replaced_within_ttl_and_comes_back(cluster, speed):
     old = cluster.primary()
     with Ledger(cluster) as ledger:
         old.lose_host()
         lost_s = time.monotonic()
         back = ledger.wait_for_writes(2 * TTL_S)
-        assert back.acked_s - lost_s < LEASE_LIMIT_S
+        speed("failover", back.acked_s - lost_s, LEASE_LIMIT_S)
         old.start()
         new = cluster.wait_whole()
         audit = ledger.audit(new)
@@ -50,14 +44,15 @@ def test_a_lost_primary_is_replaced_within_ttl_and_comes_back(cluster):
     expect_same_everywhere(cluster)
 
 
-def test_a_node_process_killed_for_good_takes_its_postgresql_along(cluster):
-    _lose_node_process(cluster, signal.SIGKILL)
+def test_a_node_process_killed_for_good_takes_its_postgresql_along(cluster, speed):
+    _lose_node_process(cluster, speed, signal.SIGKILL)
 
 
-def test_a_stopped_node_process_takes_its_postgresql_along(cluster):
-    _lose_node_process(cluster, signal.SIGSTOP)
+def test_a_stopped_node_process_takes_its_postgresql_along(cluster, speed):
+    _lose_node_process(cluster, speed, signal.SIGSTOP)
 
 
+@pytest.mark.gate("R10")
 def test_a_primary_that_went_on_alone_is_rewound(cluster):
     """Its last commits reached nobody: they are lost, as asynchronous mode allows, and no longer on its disk."""
     old = cluster.primary()
@@ -73,6 +68,7 @@ def test_a_primary_that_went_on_alone_is_rewound(cluster):
     expect_same_everywhere(cluster)
 
 
+@pytest.mark.gate("R12")
 def test_r12_where_a_rewind_is_impossible_the_node_clones_and_keeps_the_old_directory(cluster):
     old = cluster.primary()
     with Ledger(cluster) as ledger:
@@ -89,7 +85,7 @@ def test_r12_where_a_rewind_is_impossible_the_node_clones_and_keeps_the_old_dire
     expect_same_everywhere(cluster)
 
 
-def _lose_node_process(cluster, number):
+def _lose_node_process(cluster, speed, number):
     """The guard alone ends the old primary, before the new one opens (R4)."""
     old = cluster.primary()
     with Ledger(cluster) as ledger:
@@ -104,7 +100,7 @@ def _lose_node_process(cluster, number):
         audit = ledger.audit(new)
     audit.expect_loss_only_after(lost_s, TTL_S)
     assert [node for node, _ in audit.epochs()] == [old.name, new.name]
-    assert audit.longest_gap_s() < LEASE_LIMIT_S
+    speed("longest gap", audit.longest_gap_s(), LEASE_LIMIT_S)
     expect_same_everywhere(cluster)
 
 

@@ -5,6 +5,7 @@ import time
 from contextlib import suppress
 
 import psycopg
+import pytest
 
 from tests.harness.cluster import FAILOVER_LIMIT_S, FAILURE_TIMEOUT_S, Cluster
 from tests.harness.ledger import Ledger, expect_same_everywhere
@@ -30,6 +31,7 @@ def troubles(node):
     return [p["message"] for p in node.view()["problems"] if p["code"] == "postgresql.trouble"]
 
 
+@pytest.mark.gate("R14")
 def test_r14_a_standby_that_somebody_promoted_while_the_others_were_away_confirms_nothing_that_it_lacks():
     """PostgreSQL takes the next free timeline, and the log, which does not know, gives the same to the next primary.
     Where it had written more than that one, it would confirm all commits at once, and win the next election."""
@@ -109,7 +111,7 @@ def test_a_line_that_postgresql_refuses_is_named_and_a_failover_waits_no_longer_
     cluster.wait_whole()
 
 
-def test_r6_a_standby_whose_postmaster_is_stuck_votes_all_the_same(cluster):
+def test_r6_a_standby_whose_postmaster_is_stuck_votes_all_the_same(cluster, speed):
     """It hears of no reload, so it would go on taking WAL from the one that is lost."""
     old, (stuck, _) = cluster.primary(), cluster.standbys()
     with Ledger(cluster) as ledger:
@@ -119,8 +121,7 @@ def test_r6_a_standby_whose_postmaster_is_stuck_votes_all_the_same(cluster):
         old.lose_host()
         lost_s = time.monotonic()
         back = ledger.wait_for_writes(30)
-        print(f"back after {back.acked_s - lost_s:.1f} s")
-        assert back.acked_s - lost_s < FAILOVER_LIMIT_S + 2 * FAILURE_TIMEOUT_S + 2
+        speed("failover", back.acked_s - lost_s, FAILOVER_LIMIT_S + 2 * FAILURE_TIMEOUT_S + 2)
         old.start()
         audit = ledger.audit(cluster.wait_whole())
     audit.expect_no_loss()

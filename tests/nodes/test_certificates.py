@@ -39,7 +39,7 @@ def problems(node):
 
 
 @contextmanager
-def undisturbed(cluster):
+def undisturbed(cluster, speed):
     """The raft leader leads on, the primary takes writes all the time, no acknowledged row is lost."""
     primary = cluster.wait_whole()
     if cluster.raft_leader() in {None, primary}:
@@ -53,8 +53,8 @@ def undisturbed(cluster):
         ledger.wait_for_writes(10, more=50)
         audit = ledger.audit(cluster.primary())
     assert {leadership(node) for node in cluster} == {before}
-    audit.expect_no_loss()
-    assert audit.longest_gap_s() < 1
+    audit.expect_uninterrupted()
+    speed("longest gap", audit.longest_gap_s(), 1)
 
 
 def restart(cluster, node):
@@ -81,9 +81,10 @@ def test_the_raft_port_shows_its_certificate_and_status_its_end(cluster):
     assert {member["certificate"]["problem"] for member in node.view()["members"]} == {""}
 
 
-def test_certificates_are_renewed_while_the_cluster_works(cluster):
+@pytest.mark.gate("certificates")
+def test_certificates_are_renewed_while_the_cluster_works(cluster, speed):
     made = cluster.certificates
-    with undisturbed(cluster):
+    with undisturbed(cluster, speed):
         for node in cluster:
             write(tls_of(node).ca.with_name(CA_KEY), (made.store_key(made.authority)).read_bytes())
             copy(made.aged_member(node.name, 0.7), tls_of(node))
@@ -128,7 +129,7 @@ def test_a_certificate_that_nobody_renews_is_a_problem_before_and_after_its_end(
     assert alive(node.pid)
 
 
-def test_another_authority_without_losing_the_raft_leader(cluster):
+def test_another_authority_without_losing_the_raft_leader(cluster, speed):
     made = cluster.certificates
     place, operator = made.directory, cluster["n1"]
     made.store_key(made.authority)
@@ -145,7 +146,7 @@ def test_another_authority_without_losing_the_raft_leader(cluster):
         for node in cluster:
             write(tls_of(node).ca, (place / CA).read_bytes())
 
-    with undisturbed(cluster):
+    with undisturbed(cluster, speed):
         certs("rotate-ca", "begin")
         trust_what_is_in(place)
         by_itself = cluster["n1"]

@@ -96,7 +96,7 @@ def somewhere(tmp_path):
 
 
 @pytest.mark.timeout(300)
-def test_a_demo_from_up_to_down(directory, somewhere, beside):
+def test_a_demo_from_up_to_down(directory, somewhere, beside, speed):
     up = appliance("demo", "up", "--dir", directory, "--detach", cwd=somewhere)
     assert up.returncode == 0, up.stderr
     assert "DSN     postgresql://app:" in up.stdout
@@ -129,7 +129,8 @@ def test_a_demo_from_up_to_down(directory, somewhere, beside):
     assert load.returncode == 0, err
     ledger = json.loads(out)
     assert (ledger["lost"], ledger["acknowledged"] > 100) == (0, True)
-    assert 0 < ledger["longest_gap_s"] < 15
+    assert ledger["longest_gap_s"] > 0
+    speed("longest gap", ledger["longest_gap_s"], 15)
     until(lambda: healthy(directory))
 
     # A supervisor that is killed leaves its nodes to `down`.

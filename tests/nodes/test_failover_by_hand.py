@@ -33,6 +33,7 @@ def two():
         yield cluster
 
 
+@pytest.mark.gate("failover")
 def test_what_a_failover_gives_up_is_shown_accepted_by_name_kept_on_disk_and_told(two):
     lost, (left,), witness = two.primary(), two.standbys(), two["n3"]
     name = lost.view()["name"]
@@ -128,7 +129,7 @@ def position(node, of):
     return next(member["lsn"] for member in node.view()["members"] if member["name"] == of.name)
 
 
-def test_after_a_failover_every_node_explains_it_with_the_numbers():
+def test_after_a_failover_every_node_explains_it_with_the_numbers(speed):
     with Cluster(3, config=QUORUM) as cluster:
         before = cluster.up().wait_whole()
         names = [standby.name for standby in cluster.standbys()]
@@ -150,8 +151,10 @@ def test_after_a_failover_every_node_explains_it_with_the_numbers():
             assert f"PostgreSQL ended on {before.name}" in change["text"], "what was suspected"
             assert change["entry"]["votes"][after.name] == change["entry"]["start"]
             assert f"{after.name} has the highest of " in change["text"]
-            assert 0 <= change["election_s"] < 10
-            assert 0 <= change["opening_s"] < 10
+            assert change["election_s"] >= 0
+            speed("election", change["election_s"], 10)
+            assert change["opening_s"] >= 0
+            speed("opening", change["opening_s"], 10)
             codes = {member["member"]: member["why"]["code"] for member in explanation["members"]}
             assert codes.pop(after.name) == "primary.open"
             assert explanation["next"] in codes

@@ -8,6 +8,8 @@ import signal
 import time
 from urllib.request import urlopen
 
+import pytest
+
 from tests.harness.cluster import TTL_S, Cluster
 from tests.harness.ledger import Ledger, expect_same_everywhere
 
@@ -21,6 +23,7 @@ CONFIG = {
 }
 
 
+@pytest.mark.gate("R16")
 def test_r16_a_primary_without_a_quorum_goes_on_until_its_standby_does_not_promise():
     with Cluster(4, config=CONFIG, roles=ROLES).up() as cluster:
         primary, standby, witnesses = cluster["n1"], cluster["n2"], [cluster["n3"], cluster["n4"]]

@@ -89,7 +89,7 @@ def problem(node, code):
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize("kill", [kill_backend, kill_postmaster])
+@pytest.mark.parametrize("kill", [kill_backend, pytest.param(kill_postmaster, marks=pytest.mark.gate("R5a"))])
 def test_a_commit_that_nobody_confirmed_is_not_read_from_the_primary_that_comes_back_with_it(cluster, kill):
     primary = cluster.primary()
     primary.sql("CREATE TABLE t (a int)")

@@ -7,21 +7,26 @@ import time
 from contextlib import suppress
 
 import psycopg
+import pytest
 
 from appliance.node.privileges import run_user
 from tests.harness.cluster import FAILOVER_LIMIT_S, TTL_S
-from tests.harness.ledger import Ledger, expect_same_everywhere
+from tests.harness.ledger import Ledger, expect_early_election, expect_same_everywhere
 
 LOADED_BYTES = 20 << 20
 
 
-def test_r9_a_lost_primary_is_replaced_before_its_lease_ends_and_comes_back(cluster):
+@pytest.mark.cluster(settings={"ttl": "60s"})
+@pytest.mark.gate("R9")
+def test_r9_a_lost_primary_is_replaced_before_its_lease_ends_and_comes_back(cluster, speed):
+    """The lease lasts far longer than the test waits for writes."""
     old = cluster.primary()
     with Ledger(cluster) as ledger:
         old.lose_host()
         lost_s = time.monotonic()
         back = ledger.wait_for_writes(2 * TTL_S)
-        assert back.acked_s - lost_s < FAILOVER_LIMIT_S
+        speed("failover", back.acked_s - lost_s, FAILOVER_LIMIT_S)
+        expect_early_election(cluster.primary(), old)
         old.start()
         new = cluster.wait_whole()
         audit = ledger.audit(new)
@@ -30,7 +35,8 @@ def test_r9_a_lost_primary_is_replaced_before_its_lease_ends_and_comes_back(clus
     expect_same_everywhere(cluster)
 
 
-def test_r6_neither_a_pause_nor_a_query_that_replay_waits_for_keeps_others_from_being_elected(cluster):
+@pytest.mark.gate("R6")
+def test_r6_neither_a_pause_nor_a_query_that_replay_waits_for_keeps_others_from_being_elected(cluster, speed):
     """Both votes are needed. The query would have 30 s, and the pause would never end."""
     old, (paused, read) = cluster.primary(), cluster.standbys()
     old.order("CREATE TABLE held AS SELECT 1 AS id")
@@ -40,10 +46,11 @@ def test_r6_neither_a_pause_nor_a_query_that_replay_waits_for_keeps_others_from_
         reader.execute("SELECT * FROM held")
         paused.order("SELECT pg_wal_replay_pause()")
         old.order("DROP TABLE held")
-        ledger.wait_for_writes(2, more=100)
+        ledger.wait_for_writes(10, more=100)
         old.lose_host()
         lost_s = time.monotonic()
-        assert ledger.wait_for_writes(2 * TTL_S).acked_s - lost_s < FAILOVER_LIMIT_S + 1
+        speed("failover", ledger.wait_for_writes(2 * TTL_S).acked_s - lost_s, FAILOVER_LIMIT_S + 1)
+        expect_early_election(cluster.primary(), old)
         old.start()
         audit = ledger.audit(cluster.wait_whole())
         with suppress(psycopg.OperationalError):  # it was ended
@@ -51,7 +58,7 @@ def test_r6_neither_a_pause_nor_a_query_that_replay_waits_for_keeps_others_from_
     audit.expect_no_loss()
 
 
-def test_r6_a_large_transaction_whose_last_record_came_in_part_keeps_nobody_from_voting(cluster):
+def test_r6_a_large_transaction_whose_last_record_came_in_part_keeps_nobody_from_voting(cluster, speed):
     """A walsender cuts what it sends at the end of a page, which mostly lies within a record then."""
     old, standbys = cluster.primary(), cluster.standbys()
     load = threading.Thread(target=_load, args=(cluster.dsn([old]),))
@@ -61,8 +68,9 @@ def test_r6_a_large_transaction_whose_last_record_came_in_part_keeps_nobody_from
     old.lose_host()
     lost_s = time.monotonic()
     load.join()
-    cluster.wait_until(lambda: any(node.writable() for node in standbys), FAILOVER_LIMIT_S, "another one is primary")
-    assert time.monotonic() - lost_s < FAILOVER_LIMIT_S
+    cluster.wait_until(lambda: any(node.writable() for node in standbys), 2 * TTL_S, "another one is primary")
+    speed("failover", time.monotonic() - lost_s, FAILOVER_LIMIT_S)
+    expect_early_election(cluster.primary(), old)
     old.start()
     cluster.wait_whole()
     assert not any(node.jobs() for node in standbys), "who had a part of a record follows as it is"
@@ -78,7 +86,7 @@ def _load(dsn):
         connection.execute("CREATE TABLE loaded AS SELECT n, repeat('x', 300) FROM generate_series(1, 100000000) AS n")
 
 
-def test_a_second_primary_is_lost_right_after_the_first(cluster):
+def test_a_second_primary_is_lost_right_after_the_first(cluster, speed):
     """Both standbys know the newest timeline from their WAL alone: no restartpoint was made on it (T2)."""
     first = cluster.primary()
     with Ledger(cluster) as ledger:
@@ -89,7 +97,8 @@ def test_a_second_primary_is_lost_right_after_the_first(cluster):
         ledger.wait_for_writes(5)
         second.lose_host()
         lost_s = time.monotonic()
-        assert ledger.wait_for_writes(2 * TTL_S).acked_s - lost_s < FAILOVER_LIMIT_S
+        speed("failover", ledger.wait_for_writes(2 * TTL_S).acked_s - lost_s, FAILOVER_LIMIT_S)
+        expect_early_election(cluster.primary(), second)
         second.start()
         third = cluster.wait_whole()
         audit = ledger.audit(third)
@@ -98,6 +107,7 @@ def test_a_second_primary_is_lost_right_after_the_first(cluster):
     expect_same_everywhere(cluster)
 
 
+@pytest.mark.gate("R7a")
 def test_the_first_primary_returns_while_the_second_is_away(cluster):
     """The node that followed both has the most: the one that returns has to take from it, whatever it was before."""
     first = cluster.primary()
@@ -117,17 +127,17 @@ def test_the_first_primary_returns_while_the_second_is_away(cluster):
     expect_same_everywhere(cluster)
 
 
-def test_a_lost_standby_is_not_noticed_by_clients(cluster):
+def test_a_lost_standby_is_not_noticed_by_clients(cluster, speed):
     primary, standby = cluster.primary(), cluster.standbys()[0]
     with Ledger(cluster) as ledger:
         standby.lose_host()
-        ledger.wait_for_writes(2)
+        ledger.wait_for_writes(10)
         cluster.wait_until(lambda: primary.view()["verdict"] == "degraded", 5, "the loss is shown")
         standby.start()
         assert cluster.wait_whole() is primary
         audit = ledger.audit(primary)
-    audit.expect_no_loss()
-    assert audit.longest_gap_s() < 1
+    audit.expect_uninterrupted()
+    speed("longest gap", audit.longest_gap_s(), 1)
     expect_same_everywhere(cluster)
 
 
@@ -148,6 +158,7 @@ def test_a_host_where_other_processes_have_the_ids_of_the_lost_ones_comes_back(c
         other.wait()
 
 
+@pytest.mark.gate("R1")
 def test_all_nodes_lost_at_once_come_back_with_everything_twice(cluster):
     for _ in range(2):
         with Ledger(cluster) as ledger:

@@ -3,7 +3,6 @@
 Each ends, done or failed with a reason, the cluster is whole again, and nothing acknowledged is lost.
 """
 
-import os
 import signal
 import time
 from itertools import product
@@ -52,16 +51,15 @@ def _phase(node, operation):
 
 PHASES = ("requested", "stopping", "electing", "promoting")
 KILLS = (kill_node, kill_postgres, lose_host)
-DEATHS = (("source", kill_node), ("source", lose_host), ("target", kill_postgres), ("target", lose_host))
-WHOLE = "APPLIANCE_TEST_WHOLE" in os.environ
-"""`./dev test operations`: every death in every phase; else each once."""
+IN_THE_GATE = ("stopping", "source", lose_host)
 
 
 @pytest.mark.parametrize(
     ("phase", "victim", "kill"),
-    list(product(PHASES, ("source", "target"), KILLS))
-    if WHOLE
-    else [(phase, *death) for phase, death in zip(PHASES, DEATHS, strict=True)],
+    [
+        pytest.param(*case, marks=[pytest.mark.gate("switchover")] if case == IN_THE_GATE else [])
+        for case in product(PHASES, ("source", "target"), KILLS)
+    ],
 )
 def test_a_switchover_ends_whoever_dies(cluster, phase, victim, kill):
     source, (target, witness) = cluster.primary(), cluster.standbys()
@@ -92,9 +90,7 @@ WORKS = {
 
 @pytest.mark.parametrize(
     ("work", "steps", "kill"),
-    [(work, steps + 1, kill) for work in WORKS for steps in range(WORKS[work][2]) for kill in KILLS]
-    if WHOLE
-    else [("rolling restart", 2, lose_host), ("reinit", 2, kill_node), ("restart in place", 2, kill_node)],
+    [(work, steps + 1, kill) for work in WORKS for steps in range(WORKS[work][2]) for kill in KILLS],
 )
 def test_other_operations_end_though_the_member_dies_that_they_are_at(cluster, work, steps, kill):
     """It leads Raft as well, where that is known beforehand: then somebody else has to go on with it."""
@@ -120,9 +116,7 @@ def test_other_operations_end_though_the_member_dies_that_they_are_at(cluster, w
     expect_same_everywhere(cluster)
 
 
-@pytest.mark.parametrize(
-    ("order", "kill"), list(product(("pause", "maintenance"), KILLS)) if WHOLE else [("maintenance", lose_host)]
-)
+@pytest.mark.parametrize(("order", "kill"), list(product(("pause", "maintenance"), KILLS)))
 def test_an_order_holds_and_is_taken_back_though_the_primary_dies(cluster, order, kill):
     primary, other = cluster.primary(), cluster.standbys()[0]
     with Ledger(cluster) as ledger:

@@ -11,7 +11,6 @@ from tests.harness.cluster import TTL_S, Cluster
 from tests.harness.ledger import Ledger, expect_same_everywhere
 from tests.harness.node import APPLICATION
 from tests.harness.processes import send
-from tests.harness.shared import Shared
 
 from .test_asynchronous import go_on_alone
 
@@ -36,15 +35,10 @@ LITTLE_WAL = {
     },
 }
 
-
-@pytest.fixture(scope="module")
-def shared():
-    """Instead of the cluster that all other tests share."""
-    shared = Shared(lambda: Cluster(config=LITTLE_WAL))
-    yield shared
-    shared.end()
+pytestmark = pytest.mark.cluster(config=LITTLE_WAL)
 
 
+@pytest.mark.gate("R15")
 def test_r15_a_standby_that_was_away_for_too_long_is_cloned(cluster):
     primary, away = cluster.primary(), cluster.standbys()[0]
     with Ledger(cluster) as ledger:

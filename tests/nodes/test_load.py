@@ -58,7 +58,7 @@ def cpu_s(node):
     return times.user + times.system
 
 
-def test_the_largest_load_on_the_api_holds_up_neither_raft_nor_the_lease(cluster):
+def test_the_largest_load_on_the_api_holds_up_neither_raft_nor_the_lease(cluster, speed):
     primary = cluster.primary()
     cluster.lead(primary)
     before, least_s, used_s = primary.metrics(), TTL_S, cpu_s(primary)
@@ -77,22 +77,23 @@ def test_the_largest_load_on_the_api_holds_up_neither_raft_nor_the_lease(cluster
     )
     # nothing was lost on the way, and it was that much
     assert set(served.statuses) == {"GET 200", "POST 409", "POST 422"}, served
-    assert served.reads_a_second > 0.8 * RATE, served
+    speed("time for a thousand reads", 1000 / served.reads_a_second, 1000 / (0.8 * RATE))
     for name in ("appliance_raft_term", "appliance_raft_is_leader", "appliance_primary", "appliance_epoch"):
         assert after[name] == before[name], name
     assert least_s > LEASE_LEFT_S, (least_s, watch.longest_s)
     late = after["appliance_raft_ticks_late_total"] - before["appliance_raft_ticks_late_total"]
     longest_s = after["appliance_raft_tick_late_seconds"] if late else 0.0
-    assert longest_s <= LATE_LIMIT_S + watch.longest_s, (
-        f"{late:g} ticks late, {longest_s:.3f} s; {watch.longest_s=:.3f}"
-    )
+    speed("latest Raft tick", longest_s, LATE_LIMIT_S + watch.longest_s)
 
 
-def test_fifty_open_pages_cost_a_tenth_of_a_core_and_no_tick(cluster, record_property):
+def test_fifty_open_pages_cost_a_tenth_of_a_core_and_no_tick(cluster, speed):
     node = cluster.primary()
     serving(node, 1, 1)  # whatever is loaded at the first request
-    idle, late = serving(node, 0, 3), node.metrics()["appliance_raft_ticks_late_total"]
+    idle, before = serving(node, 0, 3), node.metrics()
     more = serving(node, PAGES, 8) - idle
-    record_property("figure", f"{PAGES} open pages: {more:.1f} % of a core")
-    assert more <= 10
-    assert node.metrics()["appliance_raft_ticks_late_total"] == late
+    after = node.metrics()
+    for name in ("appliance_raft_term", "appliance_primary", "appliance_epoch"):
+        assert after[name] == before[name], name
+    speed(f"{PAGES} open pages", more, 10, "% of a core")
+    late = "appliance_raft_ticks_late_total"
+    speed("late Raft ticks", after[late] - before[late], 1, "ticks")

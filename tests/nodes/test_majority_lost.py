@@ -86,6 +86,7 @@ def _the_old_journal_is_refused(cluster, left, returning, old, incarnation):
     cluster.wait_whole(60)
 
 
+@pytest.mark.gate("R13a", "recover")
 def test_r13a_old_hosts_that_return_without_their_journals_are_refused_until_their_data_is_gone(cluster):
     """What the lost majority had decided has the numbers of the new history: epoch, timeline, and further WAL."""
     first = cluster.primary()
@@ -147,6 +148,7 @@ def test_r13a_old_hosts_that_return_without_their_journals_are_refused_until_the
     assert other.sql("SELECT by, count(*) FROM told GROUP BY by ORDER BY by") == [("both", 1), ("the new", 1)]
 
 
+@pytest.mark.gate("transfer-leader")
 def test_the_raft_leadership_moves_and_the_primary_stays(cluster):
     primary = cluster.primary()
     cluster.lead(cluster.standbys()[0])

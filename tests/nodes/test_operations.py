@@ -3,6 +3,8 @@
 import signal
 import time
 
+import pytest
+
 from tests.harness.ledger import Ledger, expect_same_everywhere
 from tests.harness.processes import send
 
@@ -16,7 +18,8 @@ def asked(node, *words):
     return done.stdout
 
 
-def test_a_parameter_that_needs_a_restart_reaches_everybody_without_an_outage(cluster):
+@pytest.mark.gate("restart", "config")
+def test_a_parameter_that_needs_a_restart_reaches_everybody_without_an_outage(cluster, speed):
     old = cluster.primary()
     asked(old, "config", "set", "postgresql.parameters.max_connections=150", "--reason", "more clients")
     cluster.wait_until(lambda: all(m["pending_restart"] for m in old.view()["members"]), 10, "all wait for a restart")
@@ -26,7 +29,8 @@ def test_a_parameter_that_needs_a_restart_reaches_everybody_without_an_outage(cl
         new = cluster.wait_whole()
         audit = ledger.audit(new)
     audit.expect_no_loss()
-    assert audit.longest_gap_s() < 3
+    speed("longest gap", audit.longest_gap_s(), 3)
+    assert [node for node, _ in audit.epochs()] == [old.name, new.name], "one switchover"
     assert new is not old
     assert [node.sql("SHOW max_connections") for node in cluster] == [[("150",)]] * 3
     assert all(node.sql(STARTED) != before[node.name] for node in cluster)
@@ -42,6 +46,7 @@ def test_a_setting_that_postgresql_refuses_is_refused_by_everybody_before_it_is_
     assert node.get("config")["version"] == before
 
 
+@pytest.mark.gate("reinit")
 def test_a_new_copy_of_a_standby(cluster):
     standby = cluster.standbys()[0]
     with Ledger(cluster) as ledger:
@@ -53,14 +58,15 @@ def test_a_new_copy_of_a_standby(cluster):
     assert primary.command("reinit", primary.name, "--yes").returncode == 4
 
 
-def test_who_is_worked_on_hands_over_and_is_missed_by_nobody(cluster):
+@pytest.mark.gate("maintenance")
+def test_who_is_worked_on_hands_over_and_is_missed_by_nobody(cluster, speed):
     old = cluster.primary()
     with Ledger(cluster) as ledger:
         asked(old, "maintenance", "on", old.name, "--reason", "memory")
         new = cluster.primary()
         assert new is not old
         assert (old.health("/replica"), old.view()["operation"]) == (503, None)
-        cluster.wait_until(lambda: new.health("/primary") == 200, 2, "its node has seen that it takes writes")
+        cluster.wait_until(lambda: new.health("/primary") == 200, 10, "its node has seen that it takes writes")
         assert old.end(signal.SIGINT) == 0
         cluster.wait_until(lambda: new.view()["verdict"] == "healthy", 10, "nobody misses it")
         old.start()
@@ -69,9 +75,10 @@ def test_who_is_worked_on_hands_over_and_is_missed_by_nobody(cluster):
         assert cluster.wait_whole() is new
         audit = ledger.audit(new)
     audit.expect_no_loss()
-    assert audit.longest_gap_s() < 3
+    speed("longest gap", audit.longest_gap_s(), 3)
 
 
+@pytest.mark.gate("R17", "pause")
 def test_r17_in_a_pause_a_primary_outlives_its_node_process_and_nobody_replaces_it(cluster):
     primary, others = cluster.primary(), cluster.standbys()
     postmaster, epoch = primary.postmaster, primary.view()["epoch"]
@@ -101,6 +108,7 @@ def test_r17_in_a_pause_a_primary_that_ends_stays_down_until_it_is_over(cluster)
     assert other.view()["epoch"] > epoch, "it has ended by itself"
 
 
+@pytest.mark.gate("schedule")
 def test_a_switchover_at_a_time_and_one_that_is_cancelled(cluster):
     old, target = cluster.primary(), cluster.standbys()[1]
     later = asked(old, "switchover", "--at", "+1h", "-o", "name").strip()

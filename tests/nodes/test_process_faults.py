@@ -1,13 +1,16 @@
 """One process of the primary's node dies or hangs; the others decide what that means."""
 
 import signal
+import time
+
+import pytest
 
 from tests.harness.cluster import FAILOVER_LIMIT_S, LEASE_LIMIT_S, TTL_S
-from tests.harness.ledger import Ledger, expect_same_everywhere
+from tests.harness.ledger import Ledger, expect_early_election, expect_same_everywhere
 from tests.harness.processes import send
 
 
-def test_a_killed_node_process_of_a_standby_is_not_noticed(cluster):
+def test_a_killed_node_process_of_a_standby_is_not_noticed(cluster, speed):
     primary, standby = cluster.primary(), cluster.standbys()[0]
     postmaster = standby.postmaster
     with Ledger(cluster) as ledger:
@@ -17,29 +20,31 @@ def test_a_killed_node_process_of_a_standby_is_not_noticed(cluster):
         assert cluster.wait_whole() is primary
         audit = ledger.audit(primary)
     assert standby.postmaster == postmaster
-    audit.expect_no_loss()
-    assert audit.longest_gap_s() < 1
+    audit.expect_uninterrupted()
+    speed("longest gap", audit.longest_gap_s(), 1)
 
 
+@pytest.mark.gate("shutdown")
 def test_sigint_stops_everything_of_the_node_and_hands_the_role_over(cluster):
     primary = cluster.primary()
     with Ledger(cluster) as ledger:
         assert primary.end(signal.SIGINT) == 0
         cluster.wait_until(lambda: not primary.everything(), 5, "nothing of the node is left")
-        # The lease was given back: nobody waits for it to run out.
-        ledger.wait_for_writes(5)
+        new = cluster[ledger.wait_for_writes(2 * TTL_S).node]
+        assert "released" in new.get("history")["history"][-1]["reason"], "the lease was released, it did not expire"
         primary.start()
         audit = ledger.audit(cluster.wait_whole())
     audit.expect_no_loss()
     expect_same_everywhere(cluster)
 
 
-def test_a_node_process_killed_for_good_takes_its_postgresql_along(cluster):
-    _lose_node_process(cluster, signal.SIGKILL)
+def test_a_node_process_killed_for_good_takes_its_postgresql_along(cluster, speed):
+    _lose_node_process(cluster, speed, signal.SIGKILL)
 
 
-def test_a_stopped_node_process_takes_its_postgresql_along(cluster):
-    _lose_node_process(cluster, signal.SIGSTOP)
+@pytest.mark.gate("R4")
+def test_a_stopped_node_process_takes_its_postgresql_along(cluster, speed):
+    _lose_node_process(cluster, speed, signal.SIGSTOP)
 
 
 def test_a_killed_guard_takes_postgresql_along_and_both_come_back(cluster):
@@ -102,13 +107,16 @@ def test_postgresql_without_node_and_guard_does_not_outlive_its_lease(cluster):
     expect_same_everywhere(cluster)
 
 
-def _lose_node_process(cluster, number):
+def _lose_node_process(cluster, speed, number):
     """Another opens while PostgreSQL runs on here, and can acknowledge nothing (R9); the guard ends it (R4)."""
     old = cluster.primary()
     with Ledger(cluster) as ledger:
         old.tell(number)
-        new = cluster.wait_until(lambda: another_primary(cluster, old), FAILOVER_LIMIT_S, "another primary is open")
+        lost_s = time.monotonic()
+        new = cluster.wait_until(lambda: another_primary(cluster, old), 2 * TTL_S, "another primary is open")
+        speed("failover", time.monotonic() - lost_s, FAILOVER_LIMIT_S)
         old.wait_postgres_gone(TTL_S)
+        expect_early_election(new, old)
         ledger.wait_for_writes(5)
         old.lose_host()
         old.start()
@@ -116,7 +124,7 @@ def _lose_node_process(cluster, number):
         audit = ledger.audit(new)
     audit.expect_no_loss()
     assert [node for node, _ in audit.epochs()] == [old.name, new.name]
-    assert audit.longest_gap_s() < LEASE_LIMIT_S
+    speed("longest gap", audit.longest_gap_s(), LEASE_LIMIT_S)
     expect_same_everywhere(cluster)
 
 

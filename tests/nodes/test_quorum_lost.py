@@ -3,10 +3,13 @@
 import json
 import time
 
+import pytest
+
 from tests.harness.cluster import TTL_S
 from tests.harness.ledger import Ledger, expect_same_everywhere
 
 
+@pytest.mark.gate("R3", "R4")
 def test_a_primary_without_a_quorum_stops_writes_before_its_lease_ends(cluster):
     primary = cluster.primary()
     with Ledger(cluster) as ledger:
@@ -15,7 +18,7 @@ def test_a_primary_without_a_quorum_stops_writes_before_its_lease_ends(cluster):
         lost_s = time.monotonic()
         cluster.wait_until(lambda: primary.writable() is False, 2 * TTL_S, "it serves reads again, and takes no writes")
         assert ledger.last().acked_s - lost_s < TTL_S
-        cluster.wait_until(lambda: primary.health("/health") == 200, 3, "it is up, as a standby")
+        cluster.wait_until(lambda: primary.health("/health") == 200, 10, "it is up, as a standby")
         _knows_nothing_new(primary)
         for node in cluster:
             if node is not primary:

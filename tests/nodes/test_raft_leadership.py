@@ -7,7 +7,7 @@ import time
 import pytest
 
 from tests.harness.cluster import FAILOVER_LIMIT_S, TTL_S, Cluster
-from tests.harness.ledger import Ledger
+from tests.harness.ledger import Ledger, expect_early_election
 
 SOON_S = 5.0
 """a second without a break, a look, a hand-over, and room on a machine that is busy"""
@@ -119,7 +119,7 @@ def test_a_hand_over_by_hand_to_the_primary_is_respected_for_a_while(cluster):
     assert cluster.raft_leader() is primary
 
 
-def test_a_lost_host_of_the_primary_is_detected_once(cluster):
+def test_a_lost_host_of_the_primary_is_detected_once(cluster, speed):
     """The raft leader that deposes it is there already, and nobody counts from an election of its own."""
     lost, leads = cluster.primary(), cluster.standbys()[0]
     cluster.lead(leads)
@@ -127,7 +127,9 @@ def test_a_lost_host_of_the_primary_is_detected_once(cluster):
     with Ledger(cluster) as ledger:
         lost.lose_host()
         lost_s = time.monotonic()
-        assert ledger.wait_for_writes(2 * TTL_S).acked_s - lost_s < FAILOVER_LIMIT_S
+        back = ledger.wait_for_writes(2 * TTL_S)
+        speed("failover", back.acked_s - lost_s, FAILOVER_LIMIT_S)
+        expect_early_election(cluster.primary(), lost)
         assert leader(cluster) == before
         # Two are left. Whoever is the primary now, without its host there is no raft leader: nothing is moved.
         expect_calm(cluster, 5)

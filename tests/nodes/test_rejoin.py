@@ -14,6 +14,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.places import give
 
 
+@pytest.mark.gate("R13")
 def test_a_standby_without_its_directory_clones_again(cluster):
     primary, standby = cluster.primary(), cluster.standbys()[0]
     standby.lose_host()

@@ -14,21 +14,16 @@ import pytest
 
 from tests.harness.cluster import ASYNCHRONOUS, FAILURE_TIMEOUT_S, Cluster
 from tests.harness.ledger import Ledger
-from tests.harness.shared import Shared
 
 LONG_S = 20.0
 LONG = {"ttl": f"{LONG_S:g}s"}
 
-
-@pytest.fixture(scope="module")
-def shared():
-    """Nobody is elected before the lease is over: no commit waits for a standby."""
-    shared = Shared(lambda: Cluster(settings=ASYNCHRONOUS | LONG))
-    yield shared
-    shared.end()
+pytestmark = pytest.mark.cluster(settings=ASYNCHRONOUS | LONG)
+"""In asynchronous mode no election starts before the lease expires."""
 
 
-def test_a_killed_node_process_of_the_primary_is_not_noticed(cluster):
+@pytest.mark.gate
+def test_a_killed_node_process_of_the_primary_is_not_noticed(cluster, speed):
     primary = cluster.primary()
     before = _lives(primary)
     with Ledger(cluster) as ledger:
@@ -39,11 +34,11 @@ def test_a_killed_node_process_of_the_primary_is_not_noticed(cluster):
         time.sleep(1)
         audit = ledger.audit(primary)
     assert _lives(primary) == before
-    audit.expect_no_loss()
-    assert audit.longest_gap_s() < 1
+    audit.expect_uninterrupted()
+    speed("longest gap", audit.longest_gap_s(), 1)
 
 
-def test_r9_one_that_says_that_it_is_restarted_has_the_whole_lease_to_come_back():
+def test_r9_one_that_says_that_it_is_restarted_has_the_whole_lease_to_come_back(speed):
     """Others wait longer than for one that is silent, though every commit is on a standby. It may lead Raft, too."""
     with Cluster(3, settings=LONG) as cluster:
         primary = cluster.up().primary()
@@ -58,8 +53,8 @@ def test_r9_one_that_says_that_it_is_restarted_has_the_whole_lease_to_come_back(
             assert cluster.wait_whole() is primary
             audit = ledger.audit(primary)
         assert _lives(primary) == before
-        audit.expect_no_loss()
-        assert audit.longest_gap_s() < 1
+        audit.expect_uninterrupted()
+        speed("longest gap", audit.longest_gap_s(), 1)
 
 
 def test_a_log_that_nobody_reads_costs_no_lease(cluster):
@@ -73,7 +68,7 @@ def test_a_log_that_nobody_reads_costs_no_lease(cluster):
     os.close(log)
     assert cluster.wait_whole() is primary
     time.sleep(3)
-    assert primary.view()["lease"]["left_s"] > LONG_S - 2, "it is renewed"
+    cluster.wait_until(lambda: primary.view()["lease"]["left_s"] > LONG_S - 2, 10, "the lease is renewed")
     # the end waits for it no longer than it must
     assert primary.end(signal.SIGTERM) == 0
     with os.fdopen(unread, "rb") as file:

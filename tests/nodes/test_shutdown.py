@@ -5,7 +5,6 @@ import time
 
 import pytest
 
-from tests.harness.cluster import Cluster
 from tests.harness.ledger import Ledger, expect_same_everywhere
 from tests.harness.processes import send
 from tests.nodes.test_synchronous import last_change, waited_for
@@ -15,11 +14,9 @@ GAP_S = 3.0
 
 
 @pytest.fixture
-def cluster():
-    with Cluster(3) as cluster:
-        cluster.up().wait_whole()
-        wait_settled(cluster)
-        yield cluster
+def cluster(cluster):
+    wait_settled(cluster)
+    return cluster
 
 
 def wait_settled(cluster):
@@ -40,7 +37,7 @@ def shut_down(node, limit_s=30):
     return took_s
 
 
-def test_one_node_after_the_other_is_shut_down_and_no_acknowledged_commit_is_lost(cluster):
+def test_one_node_after_the_other_is_shut_down_and_no_acknowledged_commit_is_lost(cluster, speed):
     """The primary hands over, whoever leads Raft; a standby leaves the set first, so that no commit waits for it."""
     with Ledger(cluster) as ledger:
         for on_leader in (False, True):
@@ -57,13 +54,12 @@ def test_one_node_after_the_other_is_shut_down_and_no_acknowledged_commit_is_los
             cluster.wait_whole()
             wait_settled(cluster)
         audit = ledger.audit(cluster.primary())
-    print(f"longest gap {audit.longest_gap_s():.3f} s")
     audit.expect_no_loss()
-    assert audit.longest_gap_s() < GAP_S
+    speed("longest gap", audit.longest_gap_s(), GAP_S)
     expect_same_everywhere(cluster)
 
 
-def test_a_standby_that_is_shut_down_holds_no_commit_up(cluster):
+def test_a_standby_that_is_shut_down_holds_no_commit_up(cluster, speed):
     """With two in the set and both shut down one after the other, also the one that leads Raft."""
     cluster.lead(cluster.standbys()[0])
     first, second = cluster.standbys()
@@ -78,19 +74,17 @@ def test_a_standby_that_is_shut_down_holds_no_commit_up(cluster):
                 cluster.wait_whole()
                 wait_settled(cluster)
         audit = ledger.audit(cluster.primary())
-    print(f"longest gap {audit.longest_gap_s():.3f} s")
-    audit.expect_no_loss()
-    assert audit.longest_gap_s() < 1
+    audit.expect_uninterrupted()
+    speed("longest gap", audit.longest_gap_s(), 1)
 
 
-def test_the_last_one_with_data_simply_stops_and_has_everything_when_it_comes_back(cluster):
+def test_the_last_one_with_data_simply_stops_and_has_everything_when_it_comes_back(cluster, speed):
     primary, standbys = cluster.primary(), cluster.standbys()
     with Ledger(cluster) as ledger:
         for standby in standbys:
             standby.lose_host()
         took_s = shut_down(primary)
-        print(f"shut down in {took_s:.2f} s without anybody")
-        assert took_s < 15
+        speed("shutdown", took_s, 15)
         ledger.stop()
         for node in cluster:
             node.start()
@@ -134,7 +128,7 @@ def test_r7_without_the_last_primarys_host_the_others_go_on_after_all_were_shut_
     expect_same_everywhere(cluster)
 
 
-def test_a_standby_whose_wal_receiver_hangs_does_not_hold_the_hand_over_up(cluster):
+def test_a_standby_whose_wal_receiver_hangs_does_not_hold_the_hand_over_up(cluster, speed):
     primary, (target, hung) = cluster.primary(), cluster.standbys()
     receiver = hung.walreceiver()
     with Ledger(cluster) as ledger:
@@ -148,11 +142,11 @@ def test_a_standby_whose_wal_receiver_hangs_does_not_hold_the_hand_over_up(clust
         audit = ledger.audit(cluster.wait_whole())
     print(f"shut down in {took_s:.2f} s, longest gap {audit.longest_gap_s():.3f} s")
     audit.expect_no_loss()
-    assert audit.longest_gap_s() < GAP_S + 1
+    speed("longest gap", audit.longest_gap_s(), GAP_S + 1)
     expect_same_everywhere(cluster)
 
 
-def test_a_second_signal_hurries(cluster):
+def test_a_second_signal_hurries(cluster, speed):
     """A postmaster that is stopped ends only when somebody kills it."""
     for standby in cluster.standbys():
         standby.lose_host()
@@ -161,4 +155,4 @@ def test_a_second_signal_hurries(cluster):
     primary.tell(signal.SIGINT)
     time.sleep(1)
     assert primary.running
-    assert shut_down(primary, 10) < 8
+    speed("shutdown", shut_down(primary, 10), 8)

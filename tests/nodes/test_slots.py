@@ -5,11 +5,10 @@ import json
 import pytest
 
 from appliance.cluster.names import slot_name
-from tests.harness.cluster import TTL_S, Cluster
+from tests.harness.cluster import TTL_S
 from tests.harness.ledger import Ledger, expect_same_everywhere
 from tests.harness.node import APPLICATION
 from tests.harness.operating import shown, tagged
-from tests.harness.shared import Shared
 
 FEED = {"slots": {"feed": {"type": "physical"}}}
 MUCH = 24
@@ -26,13 +25,7 @@ NO_SPARE_WAL = {
     },
 }
 
-
-@pytest.fixture(scope="module")
-def shared():
-    """Instead of the cluster that all other tests share."""
-    shared = Shared(lambda: Cluster(config=NO_SPARE_WAL))
-    yield shared
-    shared.end()
+pytestmark = pytest.mark.cluster(config=NO_SPARE_WAL)
 
 
 def test_who_was_away_during_a_switchover_finds_its_wal_at_the_new_primary(cluster):

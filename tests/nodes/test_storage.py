@@ -25,7 +25,7 @@ pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounts file systems: 
 
 def on_disks(what="data", settings=None):
     """A cluster whose n1 has its data, its WAL alone, or all on a disk of its own; the disk. n1 is the primary."""
-    cluster = Cluster(settings=settings)
+    cluster = Cluster(settings=settings, on_disk=True)
     node = cluster["n1"]
     disk = Disk(node.directory if what == "all" else node.directory / "disk", DISK_MIB)
     if what == "wal":

@@ -96,7 +96,7 @@ def test_a_certificate_of_another_node_is_a_start_that_fails(cluster):
     assert "node.crt is for 'n1' of cluster 'tested', this is 'n9' of 'tested'" in twin.log_file.read_text()
 
 
-def test_a_second_node_of_the_same_name_is_refused_and_the_first_goes_on(cluster):
+def test_a_second_node_of_the_same_name_is_refused_and_the_first_goes_on(cluster, speed):
     node = cluster.standbys()[0]
     twin = _like(cluster, node, "twin")
     raft, http, postgres = free_ports(3)
@@ -112,8 +112,8 @@ def test_a_second_node_of_the_same_name_is_refused_and_the_first_goes_on(cluster
         twin.lose_host()
         assert cluster.wait_whole()
         audit = ledger.audit(cluster.primary())
-    audit.expect_no_loss()
-    assert audit.longest_gap_s() < 1
+    audit.expect_uninterrupted()
+    speed("longest gap", audit.longest_gap_s(), 1)
     assert not node.jobs()
 
 

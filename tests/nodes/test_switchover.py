@@ -14,7 +14,8 @@ from tests.harness.places import give
 from tests.harness.processes import send
 
 
-def test_switchover_to_a_named_member_loses_nothing(cluster):
+@pytest.mark.gate("switchover")
+def test_switchover_to_a_named_member_loses_nothing(cluster, speed):
     old, target = cluster.primary(), cluster.standbys()[1]
     with Ledger(cluster) as ledger:
         done = cluster["n1"].command("switchover", "--to", target.name, "--yes")
@@ -24,7 +25,8 @@ def test_switchover_to_a_named_member_loses_nothing(cluster):
         audit = ledger.audit(target)
     audit.expect_no_loss()
     assert [node for node, _ in audit.epochs()] == [old.name, target.name]
-    assert audit.longest_gap_s() < 3
+    speed("longest gap", audit.longest_gap_s(), 3)
+    assert "released" in target.get("history")["history"][-1]["reason"], "the lease was released, it did not expire"
     assert not any(node.jobs() for node in cluster)
     expect_same_everywhere(cluster)
     others = {node: {slot_name(other.name) for other in cluster if other is not node} for node in cluster}
@@ -109,6 +111,7 @@ def test_a_switchover_to_a_dead_member_is_refused(cluster):
     cluster.wait_whole()
 
 
+@pytest.mark.gate("switchover")
 def test_a_switchover_to_a_lagging_member_is_refused(cluster):
     primary, standby = cluster.primary(), cluster.standbys()[0]
     receiver = standby.walreceiver()

@@ -36,6 +36,7 @@ def own():
         yield cluster.up()
 
 
+@pytest.mark.gate("R8")
 def test_mode_and_count_are_changed_while_commits_go_on_and_a_change_joins_the_one_before(own):
     """R8: each set is joint with what was listed before, whether that was final or not."""
     cluster = own
@@ -110,6 +111,7 @@ def last_change(node):
     return json.loads(node.command("history", "-o", "json").stdout)[0]["reason"]
 
 
+@pytest.mark.gate("R5")
 def test_a_killed_postmaster_is_failed_over_at_once_and_no_acknowledged_commit_is_lost(cluster):
     primary = cluster.primary()
     with Ledger(cluster) as ledger:
@@ -142,7 +144,7 @@ def test_a_lost_host_is_not_waited_for_until_its_lease_has_run_out(cluster):
     assert "did not renew" in last_change(after)
 
 
-def test_r8_a_standby_that_dies_holds_commits_up_for_a_moment_only():
+def test_r8_a_standby_that_dies_holds_commits_up_for_a_moment_only(speed):
     """It is the only one. Its end is reported at once where its node lives; a lost host is silent first."""
     with Cluster(3, roles={"n3": "witness"}) as cluster:
         primary = cluster.up().wait_whole()
@@ -151,17 +153,21 @@ def test_r8_a_standby_that_dies_holds_commits_up_for_a_moment_only():
             ledger.wait_for_writes(10)
             send(standby.postmaster, signal.SIGKILL)
             ledger.wait_for_writes(10, more=100)
-            assert ledger.audit(primary).longest_gap_s() < 1
+            audit = ledger.audit(primary)
+        audit.expect_uninterrupted()
+        speed("longest gap after a crash", audit.longest_gap_s(), 1)
         cluster.wait_whole()
         with Ledger(cluster) as ledger:
             standby.lose_host()
             ledger.wait_for_writes(10, more=100)
-            assert ledger.audit(primary).longest_gap_s() < FAILURE_TIMEOUT_S + 1
+            audit = ledger.audit(primary)
+        audit.expect_uninterrupted()
+        speed("longest gap after a host loss", audit.longest_gap_s(), FAILURE_TIMEOUT_S + 1)
         standby.start()
         assert cluster.wait_whole() is primary
 
 
-def test_r8_a_standby_that_led_raft_holds_commits_up_for_less_than_both_waits_together():
+def test_r8_a_standby_that_led_raft_holds_commits_up_for_less_than_both_waits_together(speed):
     """Each commit waits for it (k = 2). Whoever leads next need not wait for its report as long as for a silent one."""
     timeout_s = 2 * FAILURE_TIMEOUT_S
     settings = {"ttl": "12s", "failure_timeout": f"{timeout_s:g}s", "synchronous_node_count": 2}
@@ -174,9 +180,10 @@ def test_r8_a_standby_that_led_raft_holds_commits_up_for_less_than_both_waits_to
             ledger.wait_for_writes(10)
             lost.lose_host()
             ledger.wait_for_writes(15, more=100)
-            longest_s = ledger.audit(primary).longest_gap_s()
-        print(f"the longest commit took {longest_s:.1f} s")
-        assert 1 < longest_s < timeout_s + 0.3
+            audit = ledger.audit(primary)
+        audit.expect_uninterrupted()
+        assert audit.longest_gap_s() > 1, "commits were to wait for the lost standby"
+        speed("longest gap", audit.longest_gap_s(), timeout_s + 0.3)
         lost.start()
         assert cluster.wait_whole() is primary
 
@@ -193,7 +200,7 @@ def longest_wait_s(cluster, until_s):
 
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("fault", ["its WAL receiver is stopped", pytest.param("its disk hangs", marks=MOUNTS)])
-def test_a_standby_that_confirms_nothing_is_not_waited_for_although_it_is_connected(fault):
+def test_a_standby_that_confirms_nothing_is_not_waited_for_although_it_is_connected(fault, speed):
     """All that could confirm is one standby. Its node reports all the while; then it catches up and is waited for."""
     with Cluster(3, roles={"n3": "witness"}) as cluster:
         node = cluster["n2"]
@@ -218,12 +225,13 @@ def test_a_standby_that_confirms_nothing_is_not_waited_for_although_it_is_connec
             longest_s = longest_wait_s(cluster, 4)
             cluster.wait_until(lambda: waited_for(cluster) == (0, set()), 5, "it is waited for no more")
             send(receiver, signal.SIGCONT)
-        print(f"{fault}: the longest commit took {longest_s:.1f} s")
-        assert 1.5 < longest_s < 2 + 2, "failure_timeout, a second, and what a loaded machine adds"
+        assert longest_s > 1.5, "commits were to wait for the standby"
+        speed("longest commit", longest_s, FAILURE_TIMEOUT_S + 2)
         cluster.wait_until(lambda: waited_for(cluster) == (1, {"n2"}), 30, "it is waited for again")
         cluster.wait_whole()
 
 
+@pytest.mark.gate("R7")
 def test_without_a_standby_the_primary_goes_on_alone_and_nobody_else_becomes_primary_by_itself():
     """R7: who comes back lacks what was committed meanwhile."""
     with Cluster(3, roles={"n3": "witness"}) as cluster:

@@ -1,6 +1,9 @@
 """What any node tells of all: their logs, and answers that are not older than the question."""
 
+import pytest
 
+
+@pytest.mark.gate("R2", "config")
 def test_logs_of_all_members_and_a_fresh_answer_from_any_node(cluster):
     primary = cluster.primary()
     for node in cluster:
@@ -13,6 +16,7 @@ def test_logs_of_all_members_and_a_fresh_answer_from_any_node(cluster):
     assert primary.command("config", "set", "postgresql.parameters.work_mem=null", "--yes").returncode == 0
 
 
+@pytest.mark.gate
 def test_psql_and_a_check_for_monitoring(cluster):
     node = cluster.standbys()[0]
     asked = node.command("psql", "--role", "rw", "--", "-XAtc", "SELECT pg_is_in_recovery()")

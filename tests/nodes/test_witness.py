@@ -7,7 +7,7 @@ import time
 import pytest
 
 from tests.harness.cluster import FAILOVER_LIMIT_S, TTL_S, Cluster
-from tests.harness.ledger import Ledger, expect_same_everywhere
+from tests.harness.ledger import Ledger, expect_early_election, expect_same_everywhere
 from tests.harness.shared import Shared
 
 
@@ -25,8 +25,8 @@ def two_and_a_witness():
 
 
 @pytest.fixture
-def cluster(two_and_a_witness):
-    return two_and_a_witness.whole()
+def cluster(two_and_a_witness, request):
+    return two_and_a_witness.whole(request)
 
 
 def test_a_witness_has_a_vote_and_an_api_and_nothing_of_postgresql(cluster):
@@ -46,12 +46,13 @@ def test_a_witness_has_a_vote_and_an_api_and_nothing_of_postgresql(cluster):
     assert f":{witness.place.postgres_port}" not in witness.command("dsn").stdout
 
 
-def test_the_host_of_the_primary_is_lost_and_the_standby_takes_over(cluster):
+def test_the_host_of_the_primary_is_lost_and_the_standby_takes_over(cluster, speed):
     old = cluster.primary()
     with Ledger(cluster) as ledger:
         old.lose_host()
         lost_s = time.monotonic()
-        assert ledger.wait_for_writes(2 * TTL_S).acked_s - lost_s < FAILOVER_LIMIT_S
+        speed("failover", ledger.wait_for_writes(2 * TTL_S).acked_s - lost_s, FAILOVER_LIMIT_S)
+        expect_early_election(cluster.primary(), old)
         old.start()
         new = cluster.wait_whole()
         audit = ledger.audit(new)
@@ -60,18 +61,19 @@ def test_the_host_of_the_primary_is_lost_and_the_standby_takes_over(cluster):
     expect_same_everywhere(cluster)
 
 
-def test_the_loss_of_the_witness_is_not_noticed_by_clients(cluster):
+def test_the_loss_of_the_witness_is_not_noticed_by_clients(cluster, speed):
     primary, witness = cluster.primary(), cluster["n3"]
     with Ledger(cluster) as ledger:
         witness.lose_host()
         cluster.wait_until(lambda: primary.view()["verdict"] == "degraded", 5, "the loss is shown")
-        ledger.wait_for_writes(2)
+        ledger.wait_for_writes(10)
         witness.start()
         assert cluster.wait_whole() is primary
         audit = ledger.audit(primary)
     audit.expect_no_loss()
     # it may have led Raft: until there is another raft leader nothing but the lease goes on
-    assert audit.longest_gap_s() < 1
+    audit.expect_uninterrupted()
+    speed("longest gap", audit.longest_gap_s(), 1)
     assert witness.end(signal.SIGINT) == 0
     witness.start()
     cluster.wait_whole()

@@ -201,14 +201,14 @@ def test_another_user_is_refused(bench):
     assert bench.node("status").pid == bench.guard
 
 
-def test_the_guard_is_small_and_at_rest(bench):
+def test_the_guard_is_small_and_at_rest(bench, speed):
     bench.start(Deadline(5, now_s() + 60, HALF_MARGIN_S))
     used_before = cpu_s(bench.guard)
     for _ in range(20):
         bench.hold_at(now_s() + 60)
         time.sleep(0.05)
     # 20 renewals are those of 10 s.
-    assert (cpu_s(bench.guard) - used_before) * 6 < 0.3
+    speed("CPU time in a minute", (cpu_s(bench.guard) - used_before) * 6, 0.3)
     rollup = dict(line.split(":") for line in Path(f"/proc/{bench.guard}/smaps_rollup").read_text().splitlines()[1:])
     private_bytes = sum(int(rollup[name].split()[0]) for name in ("Private_Dirty", "Private_Clean")) * 1024
     assert private_bytes < 10 * 1024**2

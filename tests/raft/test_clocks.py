@@ -38,12 +38,14 @@ def settled(processes):
     return leader, processes.status(leader)["term"]
 
 
+@pytest.mark.slow
 def test_the_clock_of_the_test_is_the_one_that_replicas_see(processes, clock):
     clock.step(HOUR_S)
     assert float(processes.ask("n1", "time")) - time.time() == pytest.approx(HOUR_S, abs=5)
 
 
 @pytest.mark.parametrize("seconds", [400 * DAY_S, -400 * DAY_S])
+@pytest.mark.slow
 def test_a_step_of_the_wall_clock_changes_neither_leader_nor_term(processes, clock, seconds):
     """Also one that makes the certificates invalid: connections that are up stay up."""
     leader, term = settled(processes)
@@ -58,6 +60,7 @@ def test_a_step_of_the_wall_clock_changes_neither_leader_nor_term(processes, clo
     assert all(len(processes.state(name)) == number for name in NAMES)
 
 
+@pytest.mark.slow
 def test_who_starts_while_certificates_are_not_valid_yet_comes_in_when_the_clock_is_right(processes, clock):
     leader, term = settled(processes)
     late = next(name for name in NAMES if name != leader)

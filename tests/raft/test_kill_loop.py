@@ -8,6 +8,7 @@ from tests.raft.kill_loop import run
 from tests.raft.processes import lost_or_doubled
 
 
+@pytest.mark.slow
 def test_r1_nothing_is_lost_or_doubled_however_often_processes_are_killed(tmp_path):
     verdict = run(tmp_path, rounds=10, chance=random.Random(1))
     assert verdict.problem is None, verdict

@@ -36,6 +36,7 @@ def test_r1_killing_the_leader_loses_nothing(processes):
     check(processes, writers)
 
 
+@pytest.mark.slow
 def test_r1_killing_all_at_once_loses_nothing(processes):
     processes.leader()
     writers = Writers(processes)

@@ -35,6 +35,7 @@ def recover(cluster, name):
     return begin_anew(directory, copy, cluster.members[name], NOW_S)
 
 
+@pytest.mark.slow
 def test_one_that_is_left_cannot_go_on_by_itself(lost):
     lost.start("n1")
     with pytest.raises(AssertionError, match="did not come to pass"):

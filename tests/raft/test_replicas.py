@@ -142,7 +142,7 @@ def test_the_largest_command_arrives_everywhere(cluster, wait):
     wait(lambda: [len(state) for state in cluster.states()] == [1, 1, 1])
 
 
-def test_the_leader_is_replaced_and_everybody_is_told(cluster, wait):
+def test_the_leader_is_replaced_and_everybody_is_told(cluster, wait, speed):
     cluster.start()
     old = cluster.leader()
     before = cluster.running[old].view()
@@ -153,7 +153,7 @@ def test_the_leader_is_replaced_and_everybody_is_told(cluster, wait):
     began_s = time.monotonic()
     new = cluster.leader()
     assert new != old
-    assert time.monotonic() - began_s < 6
+    speed("election", time.monotonic() - began_s, 6)
     cluster.propose(new, b"after")
     assert cluster.running[new].view().leading_since_s > before.leading_since_s
     assert LeaderChanged(new, cluster.running[new].view().term) in cluster.events[new]
@@ -177,7 +177,7 @@ def test_a_restart_of_all_replays_the_identical_state(cluster, wait):
     assert cluster.running["n3"].view().state == expected
 
 
-def test_a_replica_alone_shows_its_last_known_state_and_commits_nothing(cluster, wait):
+def test_a_replica_alone_shows_its_last_known_state_and_commits_nothing(cluster, wait, speed):
     cluster.start()
     cluster.propose("n1", b"known")
     wait(lambda: cluster.states() == [(b"known",)] * 3)
@@ -189,18 +189,18 @@ def test_a_replica_alone_shows_its_last_known_state_and_commits_nothing(cluster,
     assert isinstance(outcome, Refused)
     assert outcome.index is None
     assert isinstance(cluster.running["n2"].barrier(1).result(2), Refused)
-    assert time.monotonic() - began_s < 2.5
+    speed("two refusals", time.monotonic() - began_s, 2.5)
     assert not cluster.running["n2"].view().is_leader
 
 
-def test_without_quorum_the_outcome_is_unknown_in_time_and_the_leader_steps_down(cluster, wait):
+def test_without_quorum_the_outcome_is_unknown_in_time_and_the_leader_steps_down(cluster, wait, speed):
     cluster.start()
     leader = cluster.leader()
     cluster.stop(*cluster.followers())
     began_s = time.monotonic()
     outcome = cluster.running[leader].propose(b"lost", "lost", 0.5).result(2)
     assert isinstance(outcome, Unknown)
-    assert time.monotonic() - began_s < 1
+    speed("unknown outcome", time.monotonic() - began_s, 1)
     wait(lambda: not cluster.running[leader].view().is_leader, limit_s=5)
     assert cluster.running[leader].view().leading_since_s is None
     contact_s = cluster.running[leader].view().contact_s
@@ -208,13 +208,17 @@ def test_without_quorum_the_outcome_is_unknown_in_time_and_the_leader_steps_down
     assert cluster.running[leader].view().contact_s == contact_s
 
 
-def test_contact_is_fresh_on_leader_and_followers(cluster):
+def test_contact_is_fresh_on_leader_and_followers(cluster, wait, speed):
     cluster.start()
     cluster.leader()
     time.sleep(0.3)
+    since_s = time.clock_gettime(time.CLOCK_BOOTTIME)
     for replica in cluster.running.values():
-        age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - replica.view().contact_s
-        assert 0 <= age_s < 1
+        contact_s = replica.view().contact_s
+        age_s = time.clock_gettime(time.CLOCK_BOOTTIME) - contact_s
+        assert age_s >= 0
+        speed("age of the last contact", age_s, 1)
+    wait(lambda: all(replica.view().contact_s > since_s for replica in cluster.running.values()))
 
 
 @pytest.mark.parametrize(("host", "listen"), [("[::1]", "[::1]"), ("localhost", "*")])
@@ -408,7 +412,7 @@ def test_who_is_at_the_address_has_the_name_even_if_another_spoke_first(cluster,
         double.stop()
 
 
-def test_a_follower_that_cannot_reach_the_leader_says_so_at_once(cluster, wait):
+def test_a_follower_that_cannot_reach_the_leader_says_so_at_once(cluster, wait, speed):
     cluster.start()
     leader, follower = cluster.leader(), cluster.followers()[0]
     replica = cluster.running[follower]
@@ -421,7 +425,7 @@ def test_a_follower_that_cannot_reach_the_leader_says_so_at_once(cluster, wait):
 
     outcome = wait(refused)
     assert "no connection" in outcome.reason
-    assert time.monotonic() - began_s < 2
+    speed("refusal", time.monotonic() - began_s, 2)
 
 
 def test_a_peer_that_is_not_there_is_no_refusal(cluster, wait):
@@ -578,7 +582,7 @@ def test_stopping_completes_every_future_and_ends_every_thread(cluster, wait):
     wait(lambda: not [t for t in set(threading.enumerate()) - before if t.name.startswith("raft")], limit_s=5)
 
 
-def test_a_commit_takes_milliseconds(cluster):
+def test_a_commit_takes_milliseconds(cluster, wait, speed):
     cluster.start()
     leader, follower = cluster.leader(), cluster.followers()[0]
     for name, limit_s in ((leader, 0.05), (follower, 0.08)):
@@ -587,7 +591,8 @@ def test_a_commit_takes_milliseconds(cluster):
             began_s = time.monotonic()
             cluster.propose(name, b"%d" % number, f"{name} {number}")
             took_s.append(time.monotonic() - began_s)
-        assert sorted(took_s)[7] < limit_s
+        speed(f"median commit on {name}", sorted(took_s)[7], limit_s)
+    wait(lambda: [len(state) for state in cluster.states()] == [30] * 3)
 
 
 # -- members and places that change ---------------------------------------------------------------------
@@ -768,6 +773,7 @@ def test_a_member_that_was_down_when_it_was_removed_learns_it_from_the_others(cl
         lambda leader: leader.remove_member("n3", 5),
         lambda: all("n3" not in cluster.running[name].status().members.names for name in ("n1", "n2")),
     )
+    started_s = time.monotonic()
     cluster.start("n3")
     removed = cluster.running["n3"]
     wait(lambda: removed.status().removed_by == ("n1", "n2"))
@@ -776,7 +782,7 @@ def test_a_member_that_was_down_when_it_was_removed_learns_it_from_the_others(cl
     for peer in status.peers:
         assert peer.refused_us.words == "'n3' is no other member of cluster 'c': removed, or not added yet"
         assert peer.refused_us.no_member
-        assert 0 <= peer.refused_us.age_s < 3
+        assert 0 <= peer.refused_us.age_s <= time.monotonic() - started_s
     assert removed.view().state == (b"before",), "it keeps what it has"
     assert (status.role, status.failure) == ("follower", None), "and draws no consequence"
 

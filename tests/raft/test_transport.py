@@ -354,13 +354,14 @@ def test_a_name_is_looked_up_at_each_connect_and_a_slow_lookup_stops_nobody(
     meet, places, certificates, wait, monkeypatch
 ):
     """The name server is the test: first it hangs, then it says one address, then another."""
-    answers, hanging = {}, threading.Event()
+    answers, hanging, returned = {}, threading.Event(), threading.Event()
     real = socket.getaddrinfo
 
     def look_up(host, *arguments, **options):
         if host != "n2.test":
             return real(host, *arguments, **options)
         hanging.wait(20)
+        returned.set()
         return real(answers["n2.test"], *arguments, **options)
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
@@ -368,13 +369,12 @@ def test_a_name_is_looked_up_at_each_connect_and_a_slow_lookup_stops_nobody(
     n1 = Party("n1", {**places, "n2": f"n2.test:{port}"}, certificates)
     n3 = Party("n3", places, certificates).start()
     meet.parties.extend((n1, n3))
-    began_s = time.monotonic()
     n1.start()
     wait(lambda: n1.connected("n3"))
     assert not n1.send("n2")
     n1.set_members({**places, "n2": f"n2.test:{port}"})
     n1.transport.status({})
-    assert time.monotonic() - began_s < 5
+    assert not returned.is_set(), "all of this happened while the lookup hung"
     answers["n2.test"] = "127.0.0.2"
     hanging.set()
     first = Party("n2", places, certificates, listen=f"127.0.0.2:{port}").start()
@@ -389,7 +389,7 @@ def test_a_name_is_looked_up_at_each_connect_and_a_slow_lookup_stops_nobody(
     wait(lambda: second.terms("n1") == [3])
 
 
-def test_a_peer_that_comes_back_is_connected_within_a_second(meet, places, certificates, wait):
+def test_a_peer_that_comes_back_is_connected_within_a_second(meet, places, certificates, wait, speed):
     n1, n2 = meet("n1", "n2")
     n2.close()
     wait(lambda: not n1.connected("n2"))
@@ -399,7 +399,7 @@ def test_a_peer_that_comes_back_is_connected_within_a_second(meet, places, certi
     began_s = time.monotonic()
     back.start()
     wait(lambda: n1.connected("n2") and back.connected("n1"))
-    assert time.monotonic() - began_s < 1.5
+    speed("reconnect", time.monotonic() - began_s, 1.5)
 
 
 def test_closing_ends_every_thread_and_frees_the_port(meet, places, wait):
@@ -456,7 +456,7 @@ def stalled_member(places, certificates, name="n2"):
     return kept
 
 
-def test_a_peer_that_reads_nothing_never_holds_up_the_sender_and_is_dropped(places, certificates, wait):
+def test_a_peer_that_reads_nothing_never_holds_up_the_sender_and_is_dropped(places, certificates, wait, speed):
     kept = stalled_member(places, certificates)
     n1, n3 = (Party(name, places, certificates).start() for name in ("n1", "n3"))
     try:
@@ -471,7 +471,7 @@ def test_a_peer_that_reads_nothing_never_holds_up_the_sender_and_is_dropped(plac
                 break
             sent += 1
             assert n1.send("n3", sent)
-        assert longest_s < 0.5
+        speed("longest send", longest_s, 0.5)
         assert BACKLOG_LIMIT_BYTES / 2**20 - 1 <= sent < 100
         wait(lambda: ("disconnected", "n2") in n1.told)
         wait(lambda: n3.terms("n1") == list(range(1, sent + 1)))

@@ -117,7 +117,7 @@ def test_who_only_knocks_is_nobodys_business(n1, n2, members, wait):
     assert n1.refusals == []
 
 
-def test_silence_and_trickles_end_in_time(n1, n2, members, stranger, wait):
+def test_silence_and_trickles_end_in_time(n1, n2, members, stranger, wait, speed):
     with plain(members) as silent, stranger() as slow:
         began_s = time.monotonic()
         said = encode(hello("n3", "n1"))
@@ -129,17 +129,17 @@ def test_silence_and_trickles_end_in_time(n1, n2, members, stranger, wait):
                     break
         assert slow.is_shut_within(0.5)
         assert silent.is_shut_within(0.5)
-        assert time.monotonic() - began_s < HANDSHAKE_LIMIT_S + 3
+        speed("both closed", time.monotonic() - began_s, HANDSHAKE_LIMIT_S + 3)
     wait(lambda: n1.count("silent") == 2)
     assert len(n1.refusals) == 1
 
 
-def test_a_hello_that_announces_more_than_its_limit_is_not_waited_for(n1, n2, stranger, wait):
+def test_a_hello_that_announces_more_than_its_limit_is_not_waited_for(n1, n2, stranger, wait, speed):
     visitor = stranger()
     began_s = time.monotonic()
     visitor.say((HELLO_LIMIT_BYTES + 1).to_bytes(4, "big"))
     wait(lambda: n1.count("junk") == 1)
-    assert time.monotonic() - began_s < HANDSHAKE_LIMIT_S - 0.5
+    speed("refusal", time.monotonic() - began_s, HANDSHAKE_LIMIT_S - 0.5)
 
 
 def test_what_is_said_together_with_the_hello_is_heard(n1, stranger, wait):
@@ -169,7 +169,7 @@ def test_a_client_hello_without_end_is_cut_off(n1, n2, members, wait):
 
 
 @only_tls
-def test_a_handshake_has_a_limit_in_bytes_and_time(n1, n2, members, wait, certificates):
+def test_a_handshake_has_a_limit_in_bytes_and_time(n1, n2, members, wait, certificates, speed):
     """A real ClientHello, and then handshake records or notes without end."""
     bio_in, bio_out = ssl.MemoryBIO(), ssl.MemoryBIO()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -190,7 +190,7 @@ def test_a_handshake_has_a_limit_in_bytes_and_time(n1, n2, members, wait, certif
                 visitor.say(first)
                 for record in more:
                     visitor.say(record)
-            assert time.monotonic() - began_s < HANDSHAKE_LIMIT_S + 2
+            speed("closed", time.monotonic() - began_s, HANDSHAKE_LIMIT_S + 2)
     wait(lambda: n1.count("tls") == 6)
     assert len(n1.refusals) == 1
 
@@ -388,12 +388,14 @@ def test_a_second_process_under_a_name_is_refused_while_the_first_is_there(n1, s
     assert stranger().hello("n3", "n1", session="two", replica_id="other")["type"] == "welcome"
 
 
-def test_a_member_that_falls_silent_is_given_up(n1, stranger):
+def test_a_member_that_falls_silent_is_given_up(n1, stranger, speed):
     visitor = stranger()
     assert visitor.hello("n3", "n1")["type"] == "welcome"
     began_s = time.monotonic()
     assert visitor.is_shut_within(6)
-    assert 2 < time.monotonic() - began_s < 5
+    took_s = time.monotonic() - began_s
+    assert took_s > 2
+    speed("closed", took_s, 5)
 
 
 def test_a_port_that_is_taken_is_an_error(members, n1, certificates):

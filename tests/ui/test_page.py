@@ -27,7 +27,7 @@ REDS = """[...document.querySelectorAll("body *")].filter((element) => {
 }).length"""
 
 
-def test_a_failover_is_seen_within_a_second_from_another_member(cluster, visit, record_property):
+def test_a_failover_is_seen_within_a_second_from_another_member(cluster, visit, record_property, speed):
     """The page was opened on the primary, by a name that no member knows."""
     lost = cluster.primary()
     cluster.lead(lost)
@@ -46,7 +46,8 @@ def test_a_failover_is_seen_within_a_second_from_another_member(cluster, visit, 
     record_property(
         "figure", f"failover drawn after {late_s:.2f} s; outage {gap_s:.1f} s, shown {tenure['stopped_s']:.1f} s"
     )
-    assert 0 < late_s < 1
+    assert late_s > 0
+    speed("failover drawn", late_s, 1)
     assert tenure["stopped_s"] == pytest.approx(gap_s, abs=1.5)
 
     says(page, "#verdict", "! degraded · can lose 0 nodes")
@@ -102,6 +103,7 @@ def test_a_node_that_hangs_is_left_and_the_last_one_says_how_old_its_knowledge_i
     cluster.wait_whole()
 
 
+@pytest.mark.gate
 def test_a_healthy_cluster_at_a_desk_in_the_dark_and_on_a_phone(cluster, visit):
     do(cluster.primary(), "switchover", "--reason", "kernel update")
     primary, node = cluster.wait_whole(), cluster.standbys()[0]

@@ -47,6 +47,7 @@ def terminal(cluster):
     terminal.tmux("kill-server")
 
 
+@pytest.mark.gate
 def test_top_explains_switches_over_outlives_its_node_and_quits(cluster, terminal):
     old, (target, other) = cluster.primary(), cluster.standbys()
     terminal.run(other, "top")

@@ -254,14 +254,14 @@ def test_a_guard_that_cannot_start_says_why(tmp_path):
     assert refusal(GuardClient(tmp_path / "run").ensure) == "no_start"
 
 
-def test_a_stopped_guard_is_a_timeout_and_not_a_hang(bench):
+def test_a_stopped_guard_is_a_timeout_and_not_a_hang(bench, speed):
     bench.client.ensure()
     pid = bench.client.status().pid
     os.kill(pid, signal.SIGSTOP)
     began_s = time.monotonic()
     assert refusal(bench.client.status, limit_s=0.2) == "timeout"
     assert refusal(GuardClient(bench.run_dir).ensure, limit_s=0.2) == "timeout"
-    assert time.monotonic() - began_s < 1
+    speed("two timeouts", time.monotonic() - began_s, 1)
     os.kill(pid, signal.SIGCONT)
 
 

@@ -1,21 +1,21 @@
 """Real PostgreSQL for every public function of appliance.postgres; postmasters are started directly, without a guard.
 
-PostgreSQL refuses root: there each file runs in a pytest of its own as user `postgres`, on a copy that this user can
-read, and is one test in the outer summary.
+PostgreSQL refuses root, so a pytest that runs as root switches to the nodes' user for the duration of each file.
 """
 
 import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
 
+from appliance.node.privileges import run_user
 from appliance.postgres.binaries import TOOLS, Binaries, find
 from appliance.postgres.certificate import Certificate
 from appliance.postgres.conninfo import conninfo
@@ -29,93 +29,51 @@ from appliance.postgres.jobs import Job, JobSeen
 from appliance.postgres.monitor import Monitor
 from appliance.postgres.settings import Settings, server_argv, server_environment, write_settings, write_standby_signal
 from appliance.postgres.specs import Clone, Initialise, Rewind, Spec
-from tests.harness.places import WORKER, free_ports
+from tests.harness.places import free_ports, fresh_directory, give
+from tests.harness.sweeper import REPOSITORY, Sweeper
+from tests.suite import servers
 
-HERE = Path(__file__).parent
-SOURCES = HERE.parents[2]
-SMALL_DISK = "APPLIANCE_TEST_SMALL_DISK"
-ROOM = "APPLIANCE_TEST_ROOM"
-SERVERS = "APPLIANCE_TEST_SERVERS"
-"""Directories of programs, with colons between: tests that are about PostgreSQL itself run on each, instead of on every
-release that Debian has installed."""
-OF_EACH_RELEASE = "test_synchronous_"
-"""Such files run once for each release, so that none takes too long."""
 SMALL_DISK_BYTES = 160 << 20
-ROOM_BYTES = 4 << 30
-RUN_USER = "postgres"
-FILE_LIMIT_S = 110
 
 
-def pytest_pycollect_makemodule(module_path, parent):
+@contextmanager
+def as_run_user():
+    """Switch from root to the nodes' user. Only the saved user ID stays root, and child processes do not inherit it."""
+    if os.geteuid() != 0:
+        yield
+        return
+    user, groups, group = run_user(), os.getgroups(), os.getegid()
+    os.initgroups(user.pw_name, user.pw_gid)
+    os.setresgid(user.pw_gid, user.pw_gid, group)
+    os.setresuid(user.pw_uid, user.pw_uid, 0)
+    try:
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("HOME", user.pw_dir)
+            patch.setenv("PYTHONPATH", str(REPOSITORY))
+            yield
+    finally:
+        os.setresuid(0, 0, 0)
+        os.setresgid(group, group, group)
+        os.setgroups(groups)
+
+
+@pytest.fixture(scope="session")
+def scratch():
+    """The parent of all directories here. It is removed with its processes and mounts, even if pytest is killed."""
+    directory = fresh_directory()
+    sweeper = Sweeper(directory)
     if os.geteuid() == 0:
-        return AsPostgres.from_parent(parent, path=module_path)
-    return None
+        (small := directory / "small").mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK_BYTES}", "tmpfs", small], check=True)
+        give(small)
+    yield directory
+    sweeper.sweep()
 
 
-class AsPostgres(pytest.File):
-    def collect(self):
-        if self.path.name.startswith(OF_EACH_RELEASE):
-            for one in _servers():
-                yield WholeFile.from_parent(self, name=f"as_{RUN_USER}_on_{one.major}", servers=str(one.directory))
-        else:
-            yield WholeFile.from_parent(self, name=f"as_{RUN_USER}")
-
-
-class WholeFile(pytest.Item):
-    def __init__(self, *, servers="", **more):
-        super().__init__(**more)
-        self.servers = servers
-
-    def runtest(self):
-        root = Path(tempfile.mkdtemp(prefix="appliance-", dir="/var/tmp"))
-        room = Path(tempfile.mkdtemp(prefix="appliance-", dir=_roomy()))
-        small = root / "small"
-        small.mkdir()
-        try:
-            self._copy_to(root)
-            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK_BYTES}", "tmpfs", small], check=True)
-            for path in (root, small, room):
-                shutil.chown(path, RUN_USER)
-            places = {ROOM: str(room), SMALL_DISK: str(small), "TMPDIR": str(root), "PYTHONPATH": str(root)}
-            self._run(root, places | {SERVERS: self.servers, WORKER: os.environ.get(WORKER, "gw0")})
-        finally:
-            for path in (root, room):
-                _end_processes_in(path)
-            subprocess.run(["umount", "-l", small], check=False)
-            for path in (root, room):
-                shutil.rmtree(path, ignore_errors=True)
-
-    def _copy_to(self, root):
-        for part in ("appliance", "raft", HERE.relative_to(SOURCES)):
-            shutil.copytree(SOURCES / part, root / part, ignore=shutil.ignore_patterns("__pycache__"))
-        for file in ("pyproject.toml", "tests/harness/certificates.py", "tests/harness/places.py"):
-            (root / file).parent.mkdir(exist_ok=True)
-            shutil.copy(SOURCES / file, root / file)
-
-    def _run(self, root, variables):
-        file = root / self.path.relative_to(SOURCES)
-        written = [f"{name}={value}" for name, value in variables.items()]
-        done = subprocess.run(
-            ["setpriv", "--reuid", RUN_USER, "--regid", RUN_USER, "--init-groups", "--reset-env",
-             "env", *written, "PYTHONDONTWRITEBYTECODE=1",
-             sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--durations=5", str(file)],
-            cwd=root, capture_output=True, text=True, timeout=FILE_LIMIT_S, check=False,
-        )  # fmt: skip
-        if done.returncode != 0 or " skipped" in done.stdout:
-            pytest.fail(f"{done.stdout[-8000:]}\n{done.stderr[-1000:]}", pytrace=False)
-
-    def reportinfo(self):
-        return self.path, 0, f"{self.path.name} as {RUN_USER}"
-
-
-def _end_processes_in(directory):
-    """What a run that was itself killed left behind; a postmaster and its children live in their data directory."""
-    for entry in Path("/proc").glob("[0-9]*"):
-        try:
-            if (entry / "cwd").readlink().is_relative_to(directory):
-                os.kill(int(entry.name), signal.SIGKILL)
-        except OSError:
-            continue
+@pytest.fixture(scope="module", autouse=True)
+def unprivileged(scratch):
+    with as_run_user():
+        yield
 
 
 @dataclass
@@ -267,30 +225,12 @@ class Member:
         return path.read_text(errors="replace") if path.exists() else ""
 
 
-@pytest.fixture
-def measured(server):
-    """Takes a duration in seconds; it has to be below a second, and is printed with `-rP`."""
-
-    def take(what, duration_s):
-        print(f"PostgreSQL {server.version}: {what} {duration_s * 1000:.1f} ms")
-        assert duration_s < 1
-
-    return take
-
-
 def ended(job: Job, limit_s: float = 60) -> JobSeen:
     until_s = time.monotonic() + limit_s
     while (seen := job.look()).running:
         assert time.monotonic() < until_s, seen
         time.sleep(0.02)
     return seen
-
-
-def _roomy() -> Path:
-    if ROOM in os.environ:
-        return Path(os.environ[ROOM])
-    memory = Path("/dev/shm")
-    return memory if memory.is_dir() and shutil.disk_usage(memory).free > ROOM_BYTES else Path("/var/tmp")
 
 
 @pytest.fixture(scope="session")
@@ -304,45 +244,54 @@ def _usual() -> Binaries:
 
 
 def _servers() -> list[Binaries]:
-    named = [find(Path(place)) for place in os.environ.get(SERVERS, "").split(":") if place]
+    named = [find(Path(place)) for place in os.environ.get(servers.VARIABLE, "").split(":") if place]
     usual = _usual()
     debian = [find(place.parent) for place in Path("/usr/lib/postgresql").glob("*/bin/postgres")]
     found = named or [*(one for one in debian if one.major != usual.major), usual]
     return sorted(found, key=lambda one: one.major)
 
 
-@pytest.fixture(scope="session", params=_servers() if os.geteuid() else [], ids=lambda one: one.version)
+@pytest.fixture(
+    scope="session",
+    params=[pytest.param(one, marks=[] if one.major == _usual().major else pytest.mark.slow) for one in _servers()],
+    ids=lambda one: one.version,
+)
 def server(request) -> Binaries:
-    """Each release in turn."""
+    """Each major version in turn; the gate runs one."""
     return request.param
 
 
 @pytest.fixture
-def root():
-    """Short enough for a socket's path, and in memory if there is enough of it: what is tested is not the disk."""
-    path = Path(tempfile.mkdtemp(prefix="appliance-", dir=_roomy()))
-    yield path
-    shutil.rmtree(path, ignore_errors=True)
+def root(scratch):
+    """The directory of the test's members."""
+    with tempfile.TemporaryDirectory(dir=scratch, ignore_cleanup_errors=True) as path:
+        yield Path(path)
+
+
+@pytest.fixture
+def tmp_path(scratch):
+    """Replace pytest's own, which belongs to root."""
+    with tempfile.TemporaryDirectory(dir=scratch, ignore_cleanup_errors=True) as path:
+        yield Path(path)
 
 
 @pytest.fixture(scope="session")
-def template(binaries):
+def template(binaries, scratch):
     """An initialised data directory and its passwords, copied by the tests that are not about its making."""
-    yield from _template(binaries)
+    return _template(binaries, scratch)
 
 
 @pytest.fixture(scope="session")
-def template_of_each(server):
-    yield from _template(server)
+def template_of_each(server, scratch):
+    return _template(server, scratch)
 
 
-def _template(binaries):
-    path = Path(tempfile.mkdtemp(prefix="appliance-", dir=_roomy()))
-    one = Member("template", path, binaries, Credentials.generate(application=True))
-    seen = one.initialise()
+def _template(binaries, scratch):
+    with as_run_user():
+        one = Member("template", Path(tempfile.mkdtemp(dir=scratch)), binaries, Credentials.generate(application=True))
+        seen = one.initialise()
     assert seen.ok, seen
-    yield one
-    shutil.rmtree(path)
+    return one
 
 
 @pytest.fixture

@@ -15,8 +15,6 @@ from appliance.postgres.incarnation import forget_incarnation, read_incarnation
 from appliance.postgres.jobs import Job
 from appliance.postgres.specs import Discard
 
-SMALL_DISK = "APPLIANCE_TEST_SMALL_DISK"
-
 
 def test_a_clone_streams_from_its_source(pair):
     primary, standby = pair
@@ -79,11 +77,10 @@ def kept(standby) -> None:
 
 
 @pytest.fixture
-def small_disk():
+def small_disk(scratch):
     """A file system, and how to leave only so many bytes free on it."""
-    if SMALL_DISK not in os.environ:
+    if not (disk := scratch / "small").is_mount():
         pytest.skip("needs a small file system, which only root can mount")
-    disk = Path(os.environ[SMALL_DISK])
 
     def leave(free_bytes: int) -> Path:
         (disk / "filler").unlink(missing_ok=True)
@@ -185,7 +182,7 @@ def test_progress_is_told_in_bytes(primary, member, slow_clone):
     assert [one.done_bytes for one in copying] == sorted(one.done_bytes for one in copying)
 
 
-def test_an_unreachable_source_is_told_at_once(pair):
+def test_an_unreachable_source_is_told_at_once(pair, speed):
     primary, standby = pair
     standby.stop()
     primary.stop()
@@ -193,7 +190,7 @@ def test_an_unreachable_source_is_told_at_once(pair):
     job = standby.clone(primary)
     assert not job.ok
     assert "connection to server" in job.error
-    assert time.monotonic() - began_s < 5
+    speed("failure", time.monotonic() - began_s, 5)
     kept(standby)
 
 

@@ -126,14 +126,15 @@ def test_a_standby_without_a_source_serves_reads_and_takes_no_wal(pair):
     standby.caught_up(primary)
 
 
-def test_a_standby_finds_its_primary_again_soon_after_it_is_back(pair):
+def test_a_standby_finds_its_primary_again_soon_after_it_is_back(pair, speed):
     primary, standby = pair
     primary.crash()
     standby.until(lambda seen: seen.receiver is None)
     primary.start()
     began_s = time.monotonic()
     standby.until(lambda seen: seen.streaming)
-    assert time.monotonic() - began_s < 1.5
+    speed("reconnect", time.monotonic() - began_s, 1.5)
+    assert standby.value("SHOW wal_retrieve_retry_interval") == "500ms"
 
 
 def test_a_promoted_primary_says_when_its_first_checkpoint_is_done(pair):

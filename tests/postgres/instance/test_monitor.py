@@ -27,12 +27,14 @@ def test_a_primary_tells_what_it_is(primary, binaries):
     assert (seen.walsenders, seen.slots) == ((), ())
 
 
-def test_a_look_costs_little(primary):
+def test_a_look_costs_little(primary, speed):
     primary.seen()
+    backend = primary.value("SELECT pg_backend_pid()")
     began_s = time.process_time()
     for _ in range(100):
         primary.seen()
-    assert (time.process_time() - began_s) / 100 < 0.002
+    speed("CPU time of a poll", (time.process_time() - began_s) / 100, 0.002)
+    assert primary.value("SELECT pg_backend_pid()") == backend, "all polls use one connection"
 
 
 def test_a_parameter_that_waits_for_a_restart_is_told_with_both_values_until_then(primary):
@@ -74,7 +76,7 @@ def test_replay_that_waits_is_seen(pair):
 
 
 @pytest.mark.parametrize("hung", ["backend", "postmaster"])
-def test_a_hung_server_costs_the_limit_and_no_more(primary, hung):
+def test_a_hung_server_costs_the_limit_and_no_more(primary, hung, speed):
     primary.seen()
     if hung == "backend":
         pid = int(primary.value("SELECT pg_backend_pid()"))
@@ -85,7 +87,9 @@ def test_a_hung_server_costs_the_limit_and_no_more(primary, hung):
     try:
         began_s = time.monotonic()
         assert primary.monitor.look(0.3) is None
-        assert 0.2 < time.monotonic() - began_s < 0.5
+        took_s = time.monotonic() - began_s
+        assert took_s > 0.2
+        speed("poll of a hung server", took_s, 0.5)
         if hung == "backend":  # the hung connection is given up: the next look has a new one
             assert primary.monitor.look(1) is not None
         with pytest.raises(PostgresUnreachable, match="no answer in time"):
@@ -130,12 +134,12 @@ def test_where_all_connections_are_taken_there_is_one_that_applications_cannot_t
             connection.close()
 
 
-def test_a_server_that_is_gone_is_unknown_at_once(primary):
+def test_a_server_that_is_gone_is_unknown_at_once(primary, speed):
     primary.seen()
     primary.crash()
     began_s = time.monotonic()
-    assert primary.monitor.look(1) is None
-    assert time.monotonic() - began_s < 0.2
+    assert primary.monitor.look(600) is None  # waiting for this limit would exceed the timeout of the test
+    speed("poll of a stopped server", time.monotonic() - began_s, 0.2)
     with pytest.raises(PostgresUnreachable, match=r"refused|No such file"):
         primary.sql("SELECT 1")
     primary.start()
@@ -156,7 +160,7 @@ def test_a_checkpoint_runs_beside_the_looks(primary):
     assert primary.monitor.checkpoint_error is None
 
 
-def test_one_checkpoint_at_a_time_and_a_hung_one_is_given_up(primary):
+def test_one_checkpoint_at_a_time_and_a_hung_one_is_given_up(primary, speed):
     checkpointer = int(primary.value("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))
     os.kill(checkpointer, signal.SIGSTOP)
     try:
@@ -164,7 +168,7 @@ def test_one_checkpoint_at_a_time_and_a_hung_one_is_given_up(primary):
         assert primary.monitor.checkpoint(limit_s=0.5)
         assert not primary.monitor.checkpoint(limit_s=0.5)
         primary.seen()
-        assert time.monotonic() - began_s < 0.4
+        speed("two requests and a poll", time.monotonic() - began_s, 0.4)
         time.sleep(0.5)
         assert not primary.monitor.checkpointing
         assert "no end in time" in primary.monitor.checkpoint_error

@@ -27,13 +27,13 @@ def samples(metrics):
     }
 
 
-def test_queries_are_asked_where_and_as_often_as_they_say(primary, tmp_path):
+def test_queries_are_asked_where_and_as_often_as_they_say(primary, tmp_path, speed):
     file = tmp_path / "queries.yml"
     file.write_text(FILE)
     metrics = OwnMetrics(file, primary.settings.unix_socket_dir, primary.port, lambda: "primary")
     began_s = time.monotonic()
     metrics.look(1000.0)
-    assert time.monotonic() - began_s < 2.0
+    speed("all queries", time.monotonic() - began_s, 2.0)
     found = samples(metrics)
     assert (found["orders", 'a"b'], found["orders", "c"]) == (1.0, 2.0)
     failed = {key[1]: value for key, value in found.items() if key[0] == "appliance_query_failed"}

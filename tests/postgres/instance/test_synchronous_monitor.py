@@ -22,7 +22,7 @@ def primary(copies):
     return one
 
 
-def test_nothing_that_the_node_does_waits_for_a_standby(primary):
+def test_nothing_that_the_node_does_waits_for_a_standby(primary, speed):
     for setting in ("synchronous_commit = remote_apply", "default_transaction_read_only = on"):
         primary.sql(f"ALTER ROLE postgres SET {setting}")
         primary.sql(f"ALTER DATABASE postgres SET {setting}")
@@ -42,7 +42,7 @@ def test_nothing_that_the_node_does_waits_for_a_standby(primary):
         assert monitor.checkpoint_error is None
     finally:
         monitor.close()
-    assert time.monotonic() - began_s < 2
+    speed("all calls", time.monotonic() - began_s, 2)
 
 
 @pytest.mark.parametrize(("twice", "checkpoints"), [(False, 1), (True, 2)])

@@ -117,7 +117,7 @@ def test_a_restartpoint_before_the_promotion_makes_the_first_commit_wait(couple)
         Commit(standby).waits()
 
 
-def test_a_waiting_commit_ends_when_the_set_shrinks_to_who_lives(couple, measured):
+def test_a_waiting_commit_ends_when_the_set_shrinks_to_who_lives(couple, speed):
     primary, standby = couple
     load(primary, 1, any_of(2, standby, "pg3"))
     checkpointed(primary)
@@ -127,12 +127,12 @@ def test_a_waiting_commit_ends_when_the_set_shrinks_to_who_lives(couple, measure
         load(primary, version, any_of(1, standby))
         mark_lsn = primary.monitor.mark_wal()
         waiting.ends()
-        measured("from the reload to a living standby until the wait has ended", time.monotonic() - began_s)
+        speed("from the reload to a living standby until the wait has ended", time.monotonic() - began_s, 1)
         acknowledged(primary, standby, mark_lsn)
         load(primary, version + 1, any_of(2, standby, "pg3"))
 
 
-def test_a_waiting_commit_ends_when_nobody_is_waited_for_any_more(couple, measured):
+def test_a_waiting_commit_ends_when_nobody_is_waited_for_any_more(couple, speed):
     primary, standby = couple
     for version in (1, 3, 5):
         load(primary, version, any_of(2, standby, "pg3"))
@@ -141,7 +141,7 @@ def test_a_waiting_commit_ends_when_nobody_is_waited_for_any_more(couple, measur
         began_s = time.monotonic()
         load(primary, version + 1, "")
         waiting.ends()
-        measured("from the reload to nobody until the wait has ended", time.monotonic() - began_s)
+        speed("from the reload to nobody until the wait has ended", time.monotonic() - began_s, 1)
 
 
 def test_waits_for_nobody_end_when_the_checkpointer_has_seen_it_others_do_not_need_it(couple):

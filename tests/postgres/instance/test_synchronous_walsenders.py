@@ -127,7 +127,7 @@ def test_what_has_acknowledged_a_mark_counts_by_the_set_that_was_shown_before_it
                 Commit(primary).waits()
 
 
-def test_how_long_a_change_takes(primary, standby_of, measured):
+def test_how_long_a_change_takes(primary, standby_of, speed):
     standbys = standby_of("pg2"), standby_of("pg3")
     load(primary, 1, any_of(1, *standbys))
     for version in range(2, 12):
@@ -139,10 +139,10 @@ def test_how_long_a_change_takes(primary, standby_of, measured):
         while any(sender(primary.seen(), standby).flushed_lsn < mark_lsn for standby in standbys):
             pass
         ended_s = time.monotonic()
-        measured("from the reload until a new connection shows it", shown_s - began_s)
-        measured("to mark the WAL", marked_s - shown_s)
-        measured("until both have acknowledged it", ended_s - marked_s)
-        measured("in all", ended_s - began_s)
+        speed("from the reload until a new connection shows it", shown_s - began_s, 1)
+        speed("to mark the WAL", marked_s - shown_s, 1)
+        speed("until both have acknowledged it", ended_s - marked_s, 1)
+        speed("in all", ended_s - began_s, 1)
 
 
 def test_a_walsender_that_is_ended_comes_again_with_the_new_set(primary, standby_of):

@@ -22,11 +22,13 @@ from tests.simulation.cluster.profiles import FAULTS, PROFILES, Profile
 from tests.simulation.cluster.world import World, lines
 
 SEEDS = 15
-"""Of each profile, for the hour that all tests have; more: `./dev simulate --cluster --seeds A..B`."""
+"""Of each profile; the gate runs the first portion. More: `./dev simulate --cluster --seeds A..B`."""
 PORTION = 5
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, PORTION))
+@pytest.mark.parametrize(
+    "first", [0, *(pytest.param(first, marks=pytest.mark.slow) for first in range(PORTION, SEEDS, PORTION))]
+)
 @pytest.mark.parametrize("profile", PROFILES)
 def test_nothing_is_lost_and_there_is_a_primary_soon_after_healing(profile, first):
     for seed in range(first, first + PORTION):

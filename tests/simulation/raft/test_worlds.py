@@ -10,11 +10,13 @@ from tests.simulation.raft.story import lines
 from tests.simulation.raft.world import World
 
 SEEDS = 40
-"""Of each profile."""
+"""Of each profile; the gate runs the first portion."""
 PORTION = 5
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, PORTION))
+@pytest.mark.parametrize(
+    "first", [0, *(pytest.param(first, marks=pytest.mark.slow) for first in range(PORTION, SEEDS, PORTION))]
+)
 @pytest.mark.parametrize("profile", PROFILES)
 def test_safe_at_all_times_and_well_after_healing(profile, first):
     for seed in range(first, first + PORTION):

@@ -154,15 +154,15 @@ def test_junk_is_answered_and_forgotten(server, http):
     assert http.get("/primary").status_code == 200
 
 
-def test_two_hundred_requests_in_a_row_are_fast(http):
+def test_two_hundred_requests_in_a_row_are_fast(http, speed):
     took_s = []
     for _ in range(200):
         began_s = time.monotonic()
         assert http.get("/primary").status_code == 200
         took_s.append(time.monotonic() - began_s)
-    # A vip-manager gives up after a second; 2 cores may be busy with something else here.
-    assert statistics.median(took_s) < 0.05
-    assert max(took_s) < 1.0
+    # A vip-manager gives up after a second.
+    speed("median request", statistics.median(took_s), 0.05)
+    speed("slowest request", max(took_s), 1.0)
 
 
 def test_names_are_data_in_every_answer(http, node):

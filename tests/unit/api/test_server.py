@@ -84,7 +84,7 @@ def test_any_address_of_ipv6_takes_ipv4_too(node):
     server.stop(3.0)
 
 
-def test_stopping_ends_waiting_requests_and_idle_connections(node):
+def test_stopping_ends_waiting_requests_and_idle_connections(node, speed):
     server = serve(node)
     server.start()
     idle = socket.create_connection(server.addresses[0])
@@ -98,8 +98,8 @@ def test_stopping_ends_waiting_requests_and_idle_connections(node):
     while node.value.state.running_operation() is None:
         time.sleep(0.01)
     began_s = time.monotonic()
-    server.stop(5.0)
-    assert time.monotonic() - began_s < 3
+    server.stop(600)  # waiting for this limit would exceed the timeout of the test
+    speed("stop", time.monotonic() - began_s, 3)
     assert not server.alive
     waiting.join(5)
     assert (answers[0].status_code, answers[0].json()["phase"]) == (202, "requested")
@@ -124,7 +124,7 @@ def test_a_server_starts_again_on_the_same_port(node):
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET /primary HT", b"GET /primary HTTP/1.1\r\nHost: x\r\nX-Slow: "])
-def test_a_slow_sender_is_cut_off(server, monkeypatch, sent):
+def test_a_slow_sender_is_cut_off(server, monkeypatch, sent, speed):
     monkeypatch.setattr(protocol, "HEAD_LIMIT_S", 0.3)
     with socket.create_connection(server.addresses[0]) as client:
         client.settimeout(5)
@@ -132,18 +132,24 @@ def test_a_slow_sender_is_cut_off(server, monkeypatch, sent):
         client.sendall(sent)
         with contextlib.suppress(ConnectionResetError):
             assert client.recv(1) == b""
-        assert 0.2 < time.monotonic() - began_s < 3
+        took_s = time.monotonic() - began_s
+        assert took_s > 0.2
+        speed("closed", took_s, 3)
 
 
-def test_a_trickle_does_not_buy_time(server, monkeypatch):
+def test_a_trickle_does_not_buy_time(server, monkeypatch, speed):
     monkeypatch.setattr(protocol, "HEAD_LIMIT_S", 0.4)
     with socket.create_connection(server.addresses[0]) as client:
         began_s = time.monotonic()
-        with contextlib.suppress(ConnectionResetError, BrokenPipeError):
-            while time.monotonic() - began_s < 5:
-                client.sendall(b"X")
-                time.sleep(0.05)
-        assert time.monotonic() - began_s < 3
+        with pytest.raises((ConnectionResetError, BrokenPipeError)):
+            trickle(client, 100)
+        speed("closed", time.monotonic() - began_s, 3)
+
+
+def trickle(client, count):
+    for _ in range(count):
+        client.sendall(b"X")
+        time.sleep(0.05)
 
 
 def test_connections_are_bounded_and_those_there_still_answered(server, http, monkeypatch):

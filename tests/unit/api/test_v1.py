@@ -198,11 +198,13 @@ def test_waiting_ends_with_the_operation(trusted, node):
     assert (answer.status_code, answer.json()["phase"]) == (200, "done")
 
 
-def test_waiting_has_an_end(trusted):
+def test_waiting_has_an_end(trusted, speed):
     began_s = time.monotonic()
     answer = trusted.post("/api/v1/switchovers?wait=300ms", json={"to": "pg2"})
     assert (answer.status_code, answer.json()["phase"]) == (202, "requested")
-    assert 0.3 <= time.monotonic() - began_s < 2
+    took_s = time.monotonic() - began_s
+    assert took_s >= 0.3
+    speed("answer", took_s, 2)
     running = trusted.get(f"{answer.headers['location']}?wait=0.2s")
     assert (running.status_code, running.json()["phase"]) == (200, "requested")
 
@@ -215,10 +217,11 @@ def test_one_can_wait_for_an_operation(trusted, node):
     assert (ended["phase"], ended["message"]) == ("failed", "pg2 went away")
 
 
-def test_nobody_waits_for_an_operation_that_never_was(http):
+def test_nobody_waits_for_an_operation_that_never_was(http, speed):
+    """The client gives up long before the wait would end."""
     began_s = time.monotonic()
-    is_problem(http.get("/api/v1/operations/none?wait=30s"), 404, "operation.unknown")
-    assert time.monotonic() - began_s < 5
+    is_problem(http.get("/api/v1/operations/none?wait=30s", timeout=15), 404, "operation.unknown")
+    speed("answer", time.monotonic() - began_s, 5)
 
 
 def test_an_operation_not_applied_here_yet_is_answered_from_memory(trusted, node, monkeypatch):
@@ -390,7 +393,7 @@ def test_a_bootstrap_that_is_given_up_ends_the_wait_with_the_reason(trusted, nod
     assert trusted.post("/api/v1/bootstrap").status_code == 202, "another one is not that one"
 
 
-def test_a_stuck_request_holds_up_nobody_else(trusted, http, node, monkeypatch):
+def test_a_stuck_request_holds_up_nobody_else(trusted, http, node, monkeypatch, speed):
     monkeypatch.setattr(desk_module, "SUBMIT_LIMIT_S", 0.2)
     monkeypatch.setattr(desk_module, "_MARGIN_S", 0.1)
     node.stuck.clear()
@@ -401,7 +404,7 @@ def test_a_stuck_request_holds_up_nobody_else(trusted, http, node, monkeypatch):
     for _ in range(20):
         began_s = time.monotonic()
         assert http.get("/primary").status_code == 200
-        assert time.monotonic() - began_s < 0.5
+        speed("health check", time.monotonic() - began_s, 0.5)
     for thread in threads:
         thread.join()
     for answer in answers:

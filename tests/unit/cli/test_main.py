@@ -22,7 +22,7 @@ def process(*arguments, **options):
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=30, check=False, **options)
 
 
-def test_help_is_fast_and_lists_the_commands():
+def test_help_is_fast_and_lists_the_commands(speed):
     took_s = []
     for _ in range(3):
         began_s = time.monotonic()
@@ -33,8 +33,7 @@ def test_help_is_fast_and_lists_the_commands():
     assert {"node", "bootstrap", "status", "switchover", "failover", "history", "dsn", "demo"} <= set(
         found.stdout.split()
     )
-    # Alone it is below 0.1 s; other tests run beside it.
-    assert min(took_s) < 0.5
+    speed("--help", min(took_s), 0.5)
 
 
 def test_help_imports_neither_http_nor_yaml_nor_pydantic():

@@ -254,9 +254,10 @@ def test_decide_keeps_every_promise(choices):
 
 
 @pytest.mark.timeout(600)
-def test_decide_keeps_every_promise_over_many_random_situations():
+@pytest.mark.parametrize("seeds", [range(5000), pytest.param(range(5000, 60_000), marks=pytest.mark.slow)], ids=str)
+def test_decide_keeps_every_promise_over_many_random_situations(seeds):
     spoke = {check(present, seen).rule for present, seen, _ in CASES.values()}
-    for seed in range(60_000):
+    for seed in seeds:
         tape = Tape(Random(seed).randbytes(192))
         present = some_state(tape)
         spoke.add(check(present, some_observation(present, tape)).rule)

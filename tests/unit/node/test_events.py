@@ -78,13 +78,13 @@ def test_all_lines_come_in_order(pipe, monkeypatch):
     assert lines[0]["timestamp"].endswith("Z")
 
 
-def test_who_logs_does_not_wait_for_who_reads_and_the_gap_is_told_where_it_is(pipe, monkeypatch):
+def test_who_logs_does_not_wait_for_who_reads_and_the_gap_is_told_where_it_is(pipe, monkeypatch, speed):
     events = events_into(pipe, monkeypatch, level="error")
     emitted = 3 * QUEUE_LIMIT_LINES
     began_s = time.monotonic()
     for number in range(emitted):
         events.emit("loop.failed", "error", error=number)
-    assert time.monotonic() - began_s < AT_ONCE_S
+    speed("logging into a full pipe", time.monotonic() - began_s, AT_ONCE_S)
     read = pipe.reader()
     wait_until(lambda: not events._writer._lines)
     events.emit("loop.failed", "error", error="after")
@@ -104,13 +104,15 @@ def test_who_logs_does_not_wait_for_who_reads_and_the_gap_is_told_where_it_is(pi
     assert QUEUE_LIMIT_LINES <= written < emitted
 
 
-def test_the_end_does_not_wait_for_who_reads_either(pipe):
+def test_the_end_does_not_wait_for_who_reads_either(pipe, speed):
     pipe.fill()
     writer = LineWriter(pipe.into)
     writer.put("last words")
     began_s = time.monotonic()
     writer.close(0.2)
-    assert 0.2 <= time.monotonic() - began_s < AT_ONCE_S
+    took_s = time.monotonic() - began_s
+    assert took_s >= 0.2
+    speed("closing", took_s, AT_ONCE_S)
     read = pipe.reader()
     writer.close(10)
     assert read()[1:] == ["last words"]

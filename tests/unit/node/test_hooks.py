@@ -16,12 +16,13 @@ def until_it_ends(hook, occasion):
 def test_it_is_run_once_for_each_occasion_and_nobody_waits_inside(tmp_path):
     log, events = tmp_path / "log", []
     script = tmp_path / "hook"
-    script.write_text(f"#!/bin/sh\nsleep 0.1\necho ran >> {log}\n")
+    go = tmp_path / "go"
+    script.write_text(f"#!/bin/sh\nuntil [ -e {go} ]; do sleep 0.01; done\necho ran >> {log}\n")
     script.chmod(0o755)
     hook = Hook((str(script),), 5.0, lambda *said, **fields: events.append((said, fields["problem"])))
-    began_s = time.monotonic()
     assert hook.run(5) is None
-    assert time.monotonic() - began_s < 0.1
+    assert events == [], "the call returned while the program was still running"
+    go.touch()
     assert until_it_ends(hook, 5) == ""
     assert hook.run(5) == ""
     assert until_it_ends(hook, 6) == ""

@@ -164,15 +164,16 @@ def test_nobody_could_take_over_by_reports_that_are_old(node):
     assert {seen.age_s >= 3.0 for seen in node.reports.values()} == {True}
 
 
-def test_r9_a_restart_is_announced_at_once_also_behind_a_report_that_is_on_its_way(node):
+def test_r9_a_restart_is_announced_at_once_also_behind_a_report_that_is_on_its_way(node, monkeypatch):
     """The answer to that one brings nothing new, and the node waits only half a second to have said it."""
     node.renewed_once()
     node.loop.restarting = True
     node.loop.step()
     node.confirm()
-    began_s = time.monotonic()
+    limits_s, poll = [], node.loop._only_answered
+    monkeypatch.setattr(node.loop, "_only_answered", lambda until_s: limits_s.append(until_s) or poll(until_s))
     node.loop.wait(30.0)
-    assert time.monotonic() - began_s < POLICY.renew_interval_s
+    assert all(until_s <= node.clock.now_s for until_s in limits_s[1:]), "it does not wait again after the answer"
     node.loop.step()
     assert node.consensus.asked[-1][1].report.restarting
 

@@ -107,7 +107,8 @@ def test_a_dry_run_of_a_bootstrap_refuses_what_its_members_cannot_do(heard):
     assert "3 is more than the standbys that there are, 2" in answer.message
 
 
-def test_who_is_not_connected_is_not_waited_for(heard):
+def test_who_is_not_connected_is_not_waited_for(heard, monkeypatch, speed):
+    monkeypatch.setattr("appliance.node.operator.HEAR_LIMIT_S", 600)  # longer than the timeout of the test
     consensus = Deciding(state())
     consensus.members = consensus.members.without("pg3")
     heard.update(everybody("pg3"))
@@ -116,7 +117,7 @@ def test_who_is_not_connected_is_not_waited_for(heard):
     answer = remove(consensus, heard)
 
     assert (answer.outcome, *consensus.commands) == ("accepted", RemoveMember("pg3", ANY))
-    assert time.monotonic() - began_s < HEAR_LIMIT_S / 2
+    speed("answer", time.monotonic() - began_s, HEAR_LIMIT_S / 2)
 
 
 def test_one_that_was_ended_a_moment_ago_does_not_pass_for_alive(heard):
@@ -132,7 +133,7 @@ def test_one_that_was_ended_a_moment_ago_does_not_pass_for_alive(heard):
     assert (answer.outcome, *consensus.commands) == ("accepted", RemoveMember("pg3", ANY))
 
 
-def test_who_is_connected_and_hangs_is_waited_for_in_bounds(heard):
+def test_who_is_connected_and_hangs_is_waited_for_in_bounds(heard, speed):
     consensus = Deciding(state())
     heard.update(everybody("pg3"))
     began_s = time.monotonic()
@@ -141,7 +142,9 @@ def test_who_is_connected_and_hangs_is_waited_for_in_bounds(heard):
 
     assert answer.outcome == "accepted"
     assert next(check for check in answer.checks if check.code == "member.running").detail == "it does not report"
-    assert HEAR_LIMIT_S <= time.monotonic() - began_s < HEAR_LIMIT_S + 1
+    took_s = time.monotonic() - began_s
+    assert took_s >= HEAR_LIMIT_S
+    speed("answer", took_s, HEAR_LIMIT_S + 1)
 
 
 def test_one_that_never_came_leaves_consensus_and_its_token_with_it(heard):
@@ -289,7 +292,7 @@ def test_a_position_that_one_look_has_left_unknown_is_waited_for(heard):
     assert (answer.outcome, answer.prospect.accepts) == ("accepted", BEHIND)
 
 
-def test_a_position_that_nobody_tells_is_waited_for_in_bounds(heard):
+def test_a_position_that_nobody_tells_is_waited_for_in_bounds(heard, speed):
     heard.update(decisions.heard(decisions.report("pg3", lsn=0)))
     consensus = lonely()
     consensus.members = consensus.members.without("pg1").without("pg2")
@@ -299,7 +302,7 @@ def test_a_position_that_nobody_tells_is_waited_for_in_bounds(heard):
     answer = Desk(consensus, lambda: dict(heard)).handle(request)
 
     assert (answer.outcome, answer.code) == ("refused", "candidate.no_vote")
-    assert time.monotonic() - began_s < HEAR_LIMIT_S + POSITION_LIMIT_S + 1
+    speed("answer", time.monotonic() - began_s, HEAR_LIMIT_S + POSITION_LIMIT_S + 1)
 
 
 def configure(consensus, patch, version=None, **options):

@@ -44,19 +44,23 @@ def test_a_mutant_that_nothing_is_named_for_is_an_error():
 
 
 @pytest.mark.parametrize("mutant", [VOTE, SYNC], ids=["vote", "sync"])
+@pytest.mark.slow
 def test_a_mutant_is_noticed_by_its_tests(mutant):
     assert missed_by(mutant) == []
 
 
+@pytest.mark.slow
 def test_an_edit_that_changes_nothing_survives():
     idle = replace(VOTE, new=VOTE.old)
     assert missed_by(idle) == list(VOTE.tests)
 
 
+@pytest.mark.slow
 def test_a_test_that_is_not_there_is_an_error_and_no_notice():
     with pytest.raises(UnfitError, match="pytest ends with 4"):
         missed_by(replace(VOTE, tests=("tests/unit/raft/test_elections.py::test_of_nothing",)))
 
 
+@pytest.mark.slow
 def test_what_is_named_passes_without_a_mutant():
     assert failing_without([VOTE, SYNC]) == []

@@ -37,14 +37,14 @@ def test_one_of_several_can_be_completed_alone(waiting):
     assert waiting.open_keys() == []
 
 
-def test_deadlines_come_in_their_order_and_in_time(waiting):
+def test_deadlines_come_in_their_order_and_in_time(waiting, speed):
     began_s = time.monotonic()
     long = waiting.add("long", 0.2, late)
     short = waiting.add("short", 0.05, late)
     assert short.result(1) == (False, "no answer within 0.05 s")
     assert not long.done()
     assert long.result(1) == (False, "no answer within 0.2 s")
-    assert time.monotonic() - began_s < 1
+    speed("both timeouts", time.monotonic() - began_s, 1)
 
 
 def test_what_was_sent_is_known_at_the_deadline(waiting):

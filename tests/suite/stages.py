@@ -1,0 +1,89 @@
+"""The stages of the test suite and the areas of the product.
+
+Every test file belongs to exactly one stage, which says how it runs, and to at least one area, which says what it is
+about. See docs/internals/testing.md.
+"""
+
+from dataclasses import dataclass, replace
+from pathlib import PurePath
+
+OPT_OUT = "not slow"
+"""Cheap tests are in the gate unless they are marked `slow`."""
+OPT_IN = "gate"
+"""Tests that start a cluster are in the gate only if they are marked `gate`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stage:
+    """One run of pytest. Paths are relative to tests/."""
+
+    name: str
+    about: str
+    paths: tuple[str, ...]
+    gate: str | None
+    """Marker expression that selects its part of the gate; None if it has none."""
+    without: tuple[str, ...] = ()
+    options: tuple[str, ...] = ("-n", "2", "--dist", "worksteal")
+    every_major: bool = False
+    """Outside the gate it needs every supported PostgreSQL major version."""
+
+    def holds(self, path: str) -> bool:
+        return within(path, self.paths) and not within(path, self.without)
+
+    def limited_to(self, paths: tuple[str, ...]) -> "Stage":
+        """Return the stage with only the tests below `paths`; it may have no path left."""
+        mine = (path for path in self.paths if within(path, paths))
+        return replace(self, paths=tuple(dict.fromkeys((*mine, *filter(self.holds, paths)))))
+
+
+def within(path: str, parents: tuple[str, ...]) -> bool:
+    return any(PurePath(path).is_relative_to(parent) for parent in parents)
+
+
+_BY_FILE = ("-n", "2", "--dist", "loadfile")
+"""The tests of a file share a cluster."""
+_SERIAL = ("-n", "0")
+_OPERATIONS = ("nodes/test_killed_operations.py",)
+_CHAOS = ("nodes/test_load.py", "netns/test_chaos.py")
+
+STAGES = (
+    Stage("unit", "unit tests", ("unit",), OPT_OUT),
+    Stage("simulation", "simulated Raft groups and clusters, and the model", ("simulation", "model"), OPT_OUT),
+    Stage("replicas", "real Raft replicas without PostgreSQL", ("raft",), OPT_OUT),
+    Stage("servers", "real PostgreSQL and the guard, without node processes", ("postgres",), OPT_OUT, every_major=True),
+    Stage("nodes", "real clusters on loopback", ("nodes",), OPT_IN, _OPERATIONS + _CHAOS, _BY_FILE, every_major=True),
+    Stage("network", "partitions and virtual IPs in network namespaces", ("netns",), OPT_IN, _CHAOS, _BY_FILE),
+    Stage("compatibility", "upgrades from earlier releases, and the stable names", ("compatibility",), OPT_OUT),
+    Stage("ui", "the status page in a browser, and `appliance top`", ("ui",), OPT_IN, options=_SERIAL),
+    Stage("chaos", "random faults, and load on the API", _CHAOS, OPT_IN, options=_SERIAL),
+    Stage("operations", "each operation with each crash in each phase", _OPERATIONS, OPT_IN, options=_SERIAL),
+    Stage("playbooks", "playbooks and Vagrantfile, without hosts", ("lab/test_files.py",), OPT_OUT),
+    Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, ("lab/test_files.py",), _SERIAL),
+    Stage("vagrant", "`vagrant up` on the lab's hosts and on emulated machines", ("vagrant",), None, options=_SERIAL),
+)
+
+AREAS = {
+    "raft": ("unit/raft", "raft", "simulation/raft", "netns/test_replicas.py", "nodes/test_raft_leadership.py"),
+    "ha": ("unit/ha", "unit/cluster", "unit/chaos", "simulation/cluster", "model", "nodes", "netns", "compatibility"),
+    "node": (
+        *("unit/node", "unit/test_guard.py", "unit/test_node_config.py", "unit/test_start_watch.py"),
+        *("postgres/test_guard_adversity.py", "postgres/test_guard_postgres.py", "nodes", "netns/test_vip.py"),
+    ),
+    "postgres": ("unit/postgres", "unit/test_last_words.py", "postgres", "nodes/test_releases.py"),
+    "api": (
+        *("unit/api", "compatibility/test_stable_names.py", "nodes/test_check_patroni.py", "nodes/test_haproxy.py"),
+        *("nodes/test_https.py", "nodes/test_daily_work.py", "nodes/test_load.py", "ui"),
+    ),
+    "cli": (
+        *("unit/cli", "compatibility/test_stable_names.py", "nodes/test_demo.py", "nodes/test_tools.py"),
+        "ui/test_terminal.py",
+    ),
+    "ansible": ("lab", "vagrant"),
+    "docs": ("unit/test_reasons.py", "unit/test_node_config.py"),
+    "harness": (
+        *("unit/test_ledger.py", "unit/test_processes.py", "unit/test_nothing_is_skipped.py", "unit/test_suite.py"),
+        "unit/chaos",
+    ),
+    "releases": ("postgres/instance", "nodes/test_releases.py"),
+    "fast": ("unit", "simulation"),
+}
