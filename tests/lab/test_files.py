@@ -60,7 +60,8 @@ def test_a_misspelt_variable_is_refused(tmp_path):
 
 def test_it_is_a_collection_of_this_version(tmp_path):
     run(tmp_path, tmp_path, f"ansible-galaxy collection build {ANSIBLE}")
-    run(tmp_path, tmp_path, f"ansible-galaxy collection install --offline pg_appliance-cluster-{__version__}.tar.gz")
+    version = __version__.replace(".dev", "-dev")  # Galaxy requires semantic versions
+    run(tmp_path, tmp_path, f"ansible-galaxy collection install --offline pg_appliance-cluster-{version}.tar.gz")
     (tmp_path / "hosts").write_text("[nodes]\npg1\n")
     assert "Write node.yml" in run(
         tmp_path, tmp_path, "ansible-playbook -i hosts --list-tasks pg_appliance.cluster.site"
