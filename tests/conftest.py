@@ -6,6 +6,8 @@ import pytest
 
 LEFT_OUT = pytest.StashKey[list[str]]()
 WHY_CHARACTERS = 1000
+NO_HISTORY = ": needs the git history"
+"""The one reason that does not fail a run: no installation can give a source archive its history."""
 
 
 def pytest_configure(config):
@@ -65,20 +67,21 @@ def pytest_sessionstart(session):
         plugins.register(Figures(terminal), "appliance-figures")
 
 
-def everything_must_run():
-    return os.environ.get("CI") == "true" or os.geteuid() == 0
+def is_fatal(left_out):
+    must_run = os.environ.get("CI") == "true" or os.geteuid() == 0
+    return must_run and any(NO_HISTORY not in line for line in left_out)
 
 
 def pytest_sessionfinish(session, exitstatus):
     controller = not hasattr(session.config, "workerinput")
-    if controller and session.config.stash[LEFT_OUT] and exitstatus == 0 and everything_must_run():
+    if controller and exitstatus == 0 and is_fatal(session.config.stash[LEFT_OUT]):
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
 def pytest_terminal_summary(terminalreporter, config):
     left_out = config.stash[LEFT_OUT]
     if left_out:
-        verdict = "and must not be: CI and root run everything" if everything_must_run() else "on this machine"
+        verdict = "and must not be: CI and root run everything" if is_fatal(left_out) else "on this machine"
         terminalreporter.section(f"left out: {len(left_out)}, {verdict}")
         for line in left_out:
             terminalreporter.line(line)

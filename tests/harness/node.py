@@ -2,11 +2,9 @@
 
 import http.client
 import json
-import os
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -18,9 +16,9 @@ import psycopg
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.harness.installation import THIS
 from tests.harness.places import give
 from tests.harness.processes import alive, kill_all, processes_of, send
-from tests.harness.sweeper import REPOSITORY
 
 Document = dict[str, Any]
 APPLICATION = "app"
@@ -74,8 +72,8 @@ class Node:
         self.config_file = directory / "node.yml"
         self.data_dir = directory / "data"
         self.log_file = directory / "node.log"
-        self.sources = REPOSITORY
-        """Of the version that its node process runs from its next start on."""
+        self.installation = THIS
+        """The version that its next node process and its command line run."""
         self.environment: dict[str, str] = {}
         """More of it, from its next start on."""
         self._process: subprocess.Popen[bytes] | None = None
@@ -91,9 +89,9 @@ class Node:
         give(self.config_file)
         with self.log_file.open("ab") as log:
             self._process = subprocess.Popen(
-                [*self._enter(), sys.executable, "-m", "appliance.cli.main", "node", "--config", str(self.config_file)],
+                [*self._enter(), *self.installation.command, "node", "--config", str(self.config_file)],
                 cwd="/",
-                env={**os.environ, "PYTHONPATH": str(self.sources), **self.environment},
+                env={**self.installation.environment, **self.environment},
                 stdin=subprocess.DEVNULL,
                 stdout=log if stdout is None else stdout,
                 stderr=log,
@@ -214,9 +212,9 @@ class Node:
     def begin(self, *words: str, user: str | None = None) -> subprocess.Popen[str]:
         """The same, and nobody waits for it."""
         return subprocess.Popen(
-            [*self._enter(), sys.executable, "-m", "appliance.cli.main", "--config", str(self.config_file), *words],
+            [*self._enter(), *self.installation.command, "--config", str(self.config_file), *words],
             cwd="/",
-            env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
+            env=self.installation.environment,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

@@ -8,6 +8,7 @@ import pytest
 
 from appliance.cluster.state import FORMAT
 from tests.harness.cluster import Cluster
+from tests.harness.installation import THIS, Installation
 from tests.harness.places import give
 from tests.harness.sweeper import REPOSITORY
 
@@ -33,12 +34,12 @@ def newer(cluster):
     file.write_text(text)
     for path in (sources, *sources.rglob("*")):
         give(path)
-    return sources
+    return Installation(sources=sources)
 
 
-def install(node, sources):
+def install(node, installation):
     assert node.end(signal.SIGTERM) == 0
-    node.sources = sources
+    node.installation = installation
     node.start()
 
 
@@ -51,7 +52,7 @@ def test_the_format_is_raised_after_the_last_host_and_an_older_version_then_ends
     for node in standbys:
         install(node, newer)
         cluster.wait_whole()
-    install(standbys[0], REPOSITORY)
+    install(standbys[0], THIS)
     cluster.wait_whole()
     install(standbys[0], newer)
     cluster.wait_whole()
@@ -63,11 +64,11 @@ def test_the_format_is_raised_after_the_last_host_and_an_older_version_then_ends
     cluster.wait_whole()
     assert set(raised(cluster)) == {f"all 3 members know format {NEXT}"}
     back = standbys[0]
-    install(back, REPOSITORY)
+    install(back, THIS)
     assert back.wait(END_LIMIT_S) == 1
     words = rf"appliance: raft: entry \d+ holds the step to format {NEXT}; this node knows up to format"
     assert re.search(words, back.log_file.read_text())
     assert back.postmaster is not None, "a standby goes on under its guard"
-    back.sources = newer
+    back.installation = newer
     back.start()
     cluster.wait_whole()

@@ -24,7 +24,8 @@ MODULE = "import pytest\npytest.skip('no such module', allow_module_level=True)\
 
 def run(directory, *options, ci):
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST", "CI"))} | {"CI": ci}
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", directory, *options, "."]
+    plugins = ["--disable-plugin-autoload", "-p", "xdist", "-p", "no:cacheprovider"]
+    command = [sys.executable, "-m", "pytest", "-q", *plugins, "--rootdir", directory, *options, "."]
     return subprocess.run(
         command, check=False, cwd=directory, env=environment, capture_output=True, text=True, timeout=60
     )
@@ -53,6 +54,14 @@ def test_elsewhere_a_skip_is_named_and_the_run_passes_unless_it_is_root(suite):
 
     assert found.returncode == (1 if os.geteuid() == 0 else 0), found.stdout
     assert "test_suite.py::test_is_left_out: no such kernel" in found.stdout
+
+
+def test_a_checkout_without_history_is_named_and_passes(suite):
+    (suite / "test_suite.py").write_text(SUITE.replace("no such kernel", "needs the git history: clone it"))
+    found = run(suite, ci="true")
+
+    assert found.returncode == 0, found.stdout
+    assert "test_is_left_out: needs the git history: clone it" in found.stdout
 
 
 def test_a_run_without_skips_passes(suite):

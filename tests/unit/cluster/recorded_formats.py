@@ -1,7 +1,7 @@
 """What each format of the log is: the shapes of its commands, and a log with what it came to.
 
-`python -m tests.unit.cluster.recorded_formats` writes the one that this version ends with. A format that was ever
-released is never written again: whatever changes then is of the next format (docs/decisions/0013).
+`python -m tests.unit.cluster.recorded_formats` records the newest format. It refuses a released format: every later
+change belongs to the next one (docs/decisions/0013).
 """
 
 import json
@@ -19,6 +19,7 @@ from appliance.cluster.records import JoinToken
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import Appointment, Bootstrap, NodeRole, Position, Timeline
 from appliance.node.machine import ClusterMachine
+from tests.compatibility.releases import RELEASES
 from tests.unit.cluster.building import (
     API_TOKEN,
     LSN,
@@ -109,6 +110,8 @@ def _walk(start, tape):
 
 
 def write(number=FORMAT):
+    if released := [release.version for release in RELEASES if release.state_format >= number]:
+        raise SystemExit(f"format {number} was released with {released[0]} and is frozen; raise FORMAT first")
     DIRECTORY.mkdir(exist_ok=True)
     (DIRECTORY / f"format_{number}_shapes.json").write_text(json.dumps(shapes(number), indent=1) + "\n")
     (DIRECTORY / f"format_{number}_log.json").write_text(json.dumps(list(walks()), indent=0) + "\n")

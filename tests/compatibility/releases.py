@@ -1,0 +1,66 @@
+"""Every release that this version must stay compatible with, and how to install one from the git history."""
+
+import fcntl
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.harness.installation import Installation
+from tests.harness.sweeper import REPOSITORY
+
+CHECKOUT = os.environ.get("APPLIANCE_TEST_CHECKOUT", str(REPOSITORY))
+INSTALL_LIMIT_S = 300
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    version: str
+    commit: str
+    state_format: int
+
+
+RELEASES = (Release("0.1.0", "a0c9a1104396d7d344a96579f2f658e2c5792d3b", state_format=1),)
+
+
+class NoHistoryError(Exception):
+    """The checkout does not contain the commit of a release."""
+
+
+def install(release: Release, parent: Path = Path(sys.prefix)) -> Installation:
+    """Install the release with its own dependencies into a virtual environment, once for all runs."""
+    home = parent / f"release-{release.version}"
+    with open(parent / f"{home.name}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (home / "complete").exists():
+            archive = _archive(release)
+            shutil.rmtree(home, ignore_errors=True)
+            _run(sys.executable, "-m", "venv", "--without-pip", home)
+            with tempfile.TemporaryDirectory() as sources:
+                _run("tar", "-x", "-C", sources, input=archive)
+                pip = (sys.executable, "-m", "pip", "--python", home / "bin" / "python")
+                _run(*pip, "install", "--quiet", "--disable-pip-version-check", sources)
+            (home / "complete").touch()
+    return Installation(home / "bin" / "python")
+
+
+def _archive(release: Release) -> bytes:
+    git = ("git", "-C", CHECKOUT)
+    try:
+        _run(*git, "cat-file", "-e", f"{release.commit}^{{commit}}", stderr=subprocess.DEVNULL)
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        raise NoHistoryError(
+            f"needs the git history: release {release.version} is commit {release.commit[:7]}, which this checkout"
+            " lacks. Use `git clone`, or `git fetch --unshallow` in a shallow clone"
+        ) from None
+    return _run(*git, "archive", release.commit)
+
+
+def _run(*command: object, **options) -> bytes:
+    """Files must be readable for the nodes' user, whatever the caller's umask is."""
+    return subprocess.run(
+        command, check=True, stdout=subprocess.PIPE, timeout=INSTALL_LIMIT_S, umask=0o022, **options
+    ).stdout

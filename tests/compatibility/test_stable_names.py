@@ -1,0 +1,52 @@
+"""A name that a release offered does not disappear, and a format that it stored is never recorded again."""
+
+import re
+from hashlib import sha256
+from pathlib import Path
+
+import pytest
+
+import appliance
+from appliance.cli.main import app
+from tests.compatibility import stable_names
+from tests.compatibility.releases import RELEASES, NoHistoryError, install
+from tests.harness.sweeper import REPOSITORY
+from tests.unit.cluster import recorded_formats
+
+FROZEN = [line.split() for line in (Path(__file__).parent / "frozen.sha256").read_text().splitlines()]
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.version)
+def test_every_name_of_a_release_still_exists(release):
+    missing = stable_names.recorded(release.version) - stable_names.current()
+    assert not missing, f"programs written against {release.version} rely on:\n" + "\n".join(sorted(missing))
+
+
+def test_a_removed_command_is_noticed(monkeypatch):
+    monkeypatch.setattr(app, "registered_groups", [group for group in app.registered_groups if group.name != "tokens"])
+    missing = stable_names.recorded("0.1.0") - stable_names.current()
+    assert {"command appliance tokens create", "option appliance tokens create --right"} <= missing
+
+
+@pytest.mark.parametrize(("digest", "file"), FROZEN, ids=[Path(file).name for _, file in FROZEN])
+def test_the_recording_of_a_released_format_is_unchanged(digest, file):
+    assert sha256((REPOSITORY / file).read_bytes()).hexdigest() == digest, "a change needs a new format number"
+
+
+def test_a_released_state_format_cannot_be_recorded_again(monkeypatch, tmp_path):
+    monkeypatch.setattr(recorded_formats, "DIRECTORY", tmp_path)
+    with pytest.raises(SystemExit, match=r"format 1 was released with 0\.1\.0"):
+        recorded_formats.write(1)
+    assert not list(tmp_path.iterdir())
+
+
+def test_all_files_name_the_same_version():
+    assert f'\nversion = "{appliance.__version__}"\n' in (REPOSITORY / "pyproject.toml").read_text()
+    semantic = re.sub(r"\.(dev\d+)$", r"-\1", appliance.__version__)
+    assert f"\nversion: {semantic}\n" in (REPOSITORY / "ansible/galaxy.yml").read_text()
+
+
+def test_without_history_the_error_names_the_commit_and_the_fix(monkeypatch, tmp_path):
+    monkeypatch.setattr("tests.compatibility.releases.CHECKOUT", str(tmp_path))
+    with pytest.raises(NoHistoryError, match=r"0\.1\.0 is commit a0c9a11.*git fetch --unshallow"):
+        install(RELEASES[0], tmp_path)

@@ -1,0 +1,87 @@
+"""The suite's own tables leave no test out, and the gate covers every safety rule and operation."""
+
+import os
+import re
+import subprocess
+import sys
+
+import pytest
+
+from appliance.cluster.records import OperationKind
+from tests.harness.sweeper import REPOSITORY
+from tests.suite.__main__ import main, run, steps
+from tests.suite.stages import AREAS, STAGES, within
+
+TESTS = REPOSITORY / "tests"
+FILES = sorted(str(file.relative_to(TESTS)) for file in TESTS.rglob("test_*.py"))
+OPERATIONS = {
+    *OperationKind,
+    *("bootstrap", "shutdown", "config", "tag", "pause", "maintenance", "schedule", "add-member", "remove-member"),
+    *("passwords", "certificates", "recover", "transfer-leader"),
+}
+
+
+def test_every_test_file_belongs_to_exactly_one_stage():
+    assert [file for file in FILES if sum(stage.holds(file) for stage in STAGES) != 1] == []
+
+
+def test_every_test_file_belongs_to_an_area():
+    subjects = tuple(path for name, paths in AREAS.items() if name != "fast" for path in paths)
+    assert [file for file in FILES if not within(file, subjects)] == []
+
+
+@pytest.mark.parametrize("area", AREAS)
+def test_an_area_runs_each_of_its_files_once(area):
+    assert [path for path in AREAS[area] if not (TESTS / path).exists()] == []
+    parts = [stage.limited_to(AREAS[area]) for stage in STAGES]
+    selected = sorted(file for part in parts for file in FILES if part.holds(file))
+    assert selected == [file for file in FILES if within(file, AREAS[area])]
+
+
+def test_each_stage_of_all_can_be_started_alone():
+    assert list(steps("all", ())) == ["lint", *(stage.name for stage in STAGES)]
+    assert [list(steps(name, ())) for name in steps("all", ())] == [[name] for name in steps("all", ())]
+
+
+def test_the_gate_has_a_cluster_test_for_each_safety_rule_and_operation():
+    (page,) = (REPOSITORY / "docs").rglob("safety.md")
+    rules = set(re.findall(r"^### (R\d+a?) ", page.read_text(), re.MULTILINE))
+    marks = (mark for file in FILES for mark in re.findall(r"mark\.gate\((.*?)\)", (TESTS / file).read_text()))
+    assert len(rules) >= 20
+    assert {name for mark in marks for name in re.findall(r'"(.*?)"', mark)} == rules | OPERATIONS
+
+
+def test_a_failed_stage_fails_the_run_and_the_later_ones_still_run(capsys):
+    assert run({"first": lambda: (1, "2 tests"), "second": lambda: (0, "3 tests")}, filtered=False) == 1
+    assert re.search(
+        r"first +0:00  FAILED  2 tests\nsecond +0:00  passed  3 tests\ntotal .*FAILED", capsys.readouterr().out
+    )
+
+
+def test_a_run_that_selects_no_test_fails():
+    empty, passing = (lambda: (5, "0 tests")), (lambda: (0, "1 tests"))
+    assert run({"first": empty, "second": passing}, filtered=False) == 1
+    assert run({"first": empty, "second": passing}, filtered=True) == 0
+    assert run({"first": empty}, filtered=True) == 1
+
+
+def test_an_unknown_name_is_refused_with_the_known_ones(capsys):
+    assert main(["rafts"]) == 2
+    assert re.search(r"no stage or area 'rafts'.*compatibility.*areas: raft", capsys.readouterr().err, re.DOTALL)
+
+
+@pytest.mark.parametrize(("options", "code"), [((), 0), (("--speed-limits",), 1)])
+def test_a_missed_speed_limit_fails_only_the_benchmark(tmp_path, options, code):
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = timing\n")
+    (tmp_path / "test_it.py").write_text("def test_it(speed):\n    speed('it', 2, 1)\n")
+    plugins = ["--disable-plugin-autoload", "-p", "tests.suite.plugin"]
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", *plugins, "-m", "timing", "--junitxml=report.xml", *options],
+        cwd=tmp_path,
+        env={**os.environ, "PYTHONPATH": str(REPOSITORY)},
+        capture_output=True,
+        timeout=60,
+        check=False,
+    )
+    assert done.returncode == code, done
+    assert "test_it: it: 2 s (limit 1)" in (tmp_path / "report.xml").read_text()
