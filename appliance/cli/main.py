@@ -1,6 +1,7 @@
-"""The command `appliance`: how every ending becomes an exit code. What it understands: appliance/cli/commands/.
+"""Entry point of `appliance`: assembles the commands and converts every outcome to an exit code.
 
-Imports late: `--help` reads nothing but typer and those files.
+The commands are declared in appliance/cli/commands/. They import their implementations when they run, so that `--help`
+loads little more than typer.
 """
 
 import os
@@ -34,8 +35,10 @@ from appliance.cli.output import OutputError, say
 
 app = typer.Typer(
     name="appliance",
-    help="Three PostgreSQL hosts in, one highly available PostgreSQL out.",
-    epilog="--config, --api and --token may stand anywhere. Without them: the node on this host, else your demo.",
+    help="Run and manage a highly available PostgreSQL cluster.",
+    epilog="--config, --api and --token can appear anywhere on the command line. Without --config or --api, "
+    "commands use the current context, then the node on this host, then your demo cluster. Run "
+    "`appliance COMMAND --help` for details on a command.",
     pretty_exceptions_enable=False,
     rich_markup_mode=None,
     no_args_is_help=True,
@@ -60,9 +63,23 @@ app.add_typer(demo.app, name="demo")
 
 @app.callback()
 def anywhere(
-    config: Annotated[str, typer.Option(metavar="FILE", help="A node's file, or a demo's directory.")] = "",
-    api: Annotated[str, typer.Option(metavar="URL", help="A node's API; several with commas between.")] = "",
-    token: Annotated[str, typer.Option(help="Bearer token for --api ($APPLIANCE_TOKEN does not show in ps).")] = "",
+    config: Annotated[
+        str, typer.Option(metavar="FILE", help="Use this node.yml, or the demo cluster in this directory.")
+    ] = "",
+    api: Annotated[
+        str,
+        typer.Option(
+            metavar="URL", help="Connect to the HTTP API at this URL. Separate the URLs of several nodes with commas."
+        ),
+    ] = "",
+    token: Annotated[
+        str,
+        typer.Option(
+            metavar="TOKEN",
+            help="Authenticate to the HTTP API with this bearer token. Prefer $APPLIANCE_TOKEN, which is not "
+            "visible in the process list.",
+        ),
+    ] = "",
 ) -> None:
     given = {"APPLIANCE_CONFIG": config, "APPLIANCE_API": api, "APPLIANCE_TOKEN": token}
     os.environ.update({name: value for name, value in given.items() if value})
@@ -80,7 +97,7 @@ def main() -> None:
 
 
 def run(arguments: Sequence[str]) -> int:
-    """One command line; every ending is a code and, if bad, one line on stderr that says what and what would do."""
+    """Run one command line and return its exit code. Errors are reported on stderr."""
     if COMPLETION in os.environ:
         from typer.completion import completion_init  # type: ignore[attr-defined]  # its module exports nothing
 
@@ -112,7 +129,7 @@ def run(arguments: Sequence[str]) -> int:
 
 
 def _drop_output() -> None:
-    """The reader went away, or its disk is full: nothing more to say, and nothing to flush at exit."""
+    """Redirect stdout to /dev/null after a closed pipe or a full disk, so that the flush at exit cannot fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 

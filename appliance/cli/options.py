@@ -1,4 +1,4 @@
-"""Options that several commands share, and how their texts are read."""
+"""Options and arguments that several commands share, and parsers for their values."""
 
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
@@ -10,16 +10,53 @@ import typer
 from appliance.cli.exits import Code, CommandError
 from appliance.cli.output import Format
 
-Output = Annotated[Format, typer.Option("--output", "-o", help="JSON is the API's object.")]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only run the checks; 4 if one stands in the way.")]
-Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Follow it to its end, or print its id and exit with 5.")]
-Timeout = Annotated[str, typer.Option(metavar="DURATION", help="How long to wait, like 30s or 2min.")]
-Interval = Annotated[str, typer.Option(metavar="DURATION", help="Between two looks.")]
-Reason = Annotated[str, typer.Option(help="Goes into the history.")]
-At = Annotated[str, typer.Option("--at", "--scheduled", metavar="TIME", help="2027-01-31T02:00+01:00, or +2h.")]
+Output = Annotated[
+    Format,
+    typer.Option(
+        "--output",
+        "-o",
+        help="Select the output format. json and yaml print all fields; name prints only the first column.",
+    ),
+]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
+DryRun = Annotated[
+    bool,
+    typer.Option(
+        "--dry-run", help="Run the checks and change nothing. Fail with exit code 4 if a check does not pass."
+    ),
+]
+Wait = Annotated[
+    bool,
+    typer.Option(
+        "--wait/--no-wait",
+        help="Wait for the operation to finish. With --no-wait, print the operation ID and return exit code 5.",
+    ),
+]
+WaitForMember = Annotated[
+    bool,
+    typer.Option(
+        "--wait/--no-wait", help="Wait until the change is complete. With --no-wait, return as soon as it is accepted."
+    ),
+]
+Timeout = Annotated[str, typer.Option(metavar="DURATION", help="Stop waiting after this time, such as 30s or 2min.")]
+Interval = Annotated[str, typer.Option(metavar="DURATION", help="Refresh at this interval.")]
+Reason = Annotated[str, typer.Option(metavar="TEXT", help="Record this reason in the event history.")]
+At = Annotated[
+    str,
+    typer.Option(
+        "--at",
+        "--scheduled",
+        metavar="TIME",
+        help="Schedule the operation for a time with a time zone (2027-01-31T02:00+01:00) or after a delay (+2h).",
+    ),
+]
 
-For = Annotated[str, typer.Option("--for", metavar="DURATION", help="It ends by itself after that, like 30min.")]
+For = Annotated[
+    str,
+    typer.Option(
+        "--for", metavar="DURATION", help="End automatically after this time, such as 30min. Default: no time limit."
+    ),
+]
 
 ANYWHERE = ("--config", "--api", "--token")
 
@@ -36,14 +73,17 @@ def _expect_cluster(name: str) -> str:
 
 
 Cluster = Annotated[
-    str, typer.Argument(metavar="[CLUSTER]", help="Only if this is its name.", callback=_expect_cluster)
+    str,
+    typer.Argument(
+        metavar="CLUSTER", help="Fail with exit code 2 unless the cluster has this name.", callback=_expect_cluster
+    ),
 ]
 
 
 def hoisted(arguments: Sequence[str]) -> list[str]:
-    """Move the options that may stand anywhere to the front, where the parser wants them.
+    """Move the global options to the front, where the parser expects them.
 
-    After `join` a token is the one to join with.
+    After `join`, --token is that command's own option and stays in place.
     """
     front: list[str] = []
     rest: list[str] = []
@@ -66,7 +106,7 @@ def hoisted(arguments: Sequence[str]) -> list[str]:
 
 
 def seconds(option: str, text: str, *, at_least_s: float = 0.0) -> float:
-    """A duration with its unit; a bare number is seconds."""
+    """Parse a duration such as 2min. A number without a unit is in seconds."""
     from appliance.cluster.config_values import ConfigError, duration_s
 
     try:
@@ -79,7 +119,7 @@ def seconds(option: str, text: str, *, at_least_s: float = 0.0) -> float:
 
 
 def bytes_of(option: str, text: str) -> int:
-    """A size with its unit, like 100MB; a bare number is bytes."""
+    """Parse a size such as 100MB. A number without a unit is in bytes."""
     from appliance.cluster.config_values import ConfigError, size_bytes
 
     try:
@@ -89,7 +129,7 @@ def bytes_of(option: str, text: str) -> int:
 
 
 def moment(option: str, text: str) -> str | None:
-    """When something is to happen, in RFC 3339; None when the option is not there."""
+    """Convert a scheduled time to RFC 3339. Return None if the option is omitted or is `now`."""
     if text in {"", "now"}:
         return None
     if text.startswith("+"):
@@ -105,7 +145,10 @@ def moment(option: str, text: str) -> str | None:
 
 
 def named(option: str, text: str | None) -> str:
-    """Empty when the option is not there. A script's empty variable must not stand for anybody."""
+    """Return a member name, or an empty string if the option is omitted.
+
+    Reject a blank name, so that an unset variable in a script does not select the default member.
+    """
     if text is not None and not text.strip():
         raise CommandError(Code.USAGE, f"{option}: {text!r} names nobody; name a member")
     return text or ""

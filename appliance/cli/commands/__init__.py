@@ -1,1 +1,4 @@
-"""The command line's commands, by group: what each understands. What it does is in `appliance/cli/`, imported late."""
+"""Command declarations and help texts, one module per group.
+
+The implementations are in `appliance/cli/` and are imported only when a command runs.
+"""

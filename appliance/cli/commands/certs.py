@@ -1,4 +1,4 @@
-"""`appliance certs`."""
+"""The `appliance certs` commands, which manage the cluster's CA and its members' certificates as local files."""
 
 from typing import Annotated
 
@@ -7,25 +7,29 @@ import typer
 from appliance.cli.options import Output
 from appliance.cli.output import Format
 
-app = typer.Typer(
-    help="The cluster's certificate authority and its members' certificates, as files.", no_args_is_help=True
-)
-rotate_ca_app = typer.Typer(
-    help="Another authority, without an outage: both are trusted meanwhile.", no_args_is_help=True
-)
+app = typer.Typer(help="Manage TLS certificates and the certificate authority (CA).", no_args_is_help=True)
+rotate_ca_app = typer.Typer(help="Replace the CA without downtime.", no_args_is_help=True)
 app.add_typer(rotate_ca_app, name="rotate-ca")
 
-AuthorityDirectory = Annotated[str, typer.Option("--dir", metavar="DIR", help="Where ca.crt and ca.key lie.")]
-ValidFor = Annotated[str, typer.Option("--valid-for", metavar="LIFE", help="Like 12h, 90d or 10y.")]
+AuthorityDirectory = Annotated[
+    str, typer.Option("--dir", metavar="DIR", help="Use this directory for ca.crt and ca.key.")
+]
+ValidFor = Annotated[
+    str,
+    typer.Option("--valid-for", metavar="DURATION", help="Set the certificate's lifetime, such as 12h, 90d or 10y."),
+]
 
 
 @app.command()
 def init(
-    cluster: Annotated[str, typer.Option(metavar="NAME", help="As in every node's file.")],
+    cluster: Annotated[str, typer.Option(metavar="NAME", help="Create the CA for this cluster, as named in node.yml.")],
     directory: AuthorityDirectory,
     valid_for: ValidFor = "10y",
 ) -> int:
-    """Make the authority of a cluster: ca.crt, which every node trusts, and ca.key, which issues."""
+    """Create the cluster's certificate authority (CA).
+
+    Writes ca.crt, which every node must trust, and ca.key, which signs member certificates. Keep ca.key secret.
+    """
     from appliance.cli import certs
 
     return certs.init(cluster, directory, valid_for)
@@ -33,17 +37,28 @@ def init(
 
 @app.command()
 def issue(
-    member: Annotated[str, typer.Argument(metavar="MEMBER", help="The node's name.")],
+    member: Annotated[
+        str, typer.Argument(metavar="MEMBER", help="Issue the certificate for this member, as named in its node.yml.")
+    ],
     directory: AuthorityDirectory,
     host: Annotated[
         list[str] | None,
-        typer.Option(metavar="HOST", help="A name or address of its PostgreSQL; may be repeated."),
+        typer.Option(
+            metavar="HOST",
+            help="Include this host name or IP address of the member's PostgreSQL. Can be repeated. Default: the "
+            "member name.",
+        ),
     ] = None,
     valid_for: ValidFor = "365d",
-    out: Annotated[str, typer.Option(metavar="DIR", help="Where to write them. Default: --dir.")] = "",
-    replace: Annotated[bool, typer.Option("--replace", help="Overwrite MEMBER.crt and MEMBER.key.")] = False,
+    out: Annotated[str, typer.Option(metavar="DIR", help="Write the files to this directory. Default: --dir.")] = "",
+    replace: Annotated[
+        bool, typer.Option("--replace", help="Overwrite MEMBER.crt and MEMBER.key if they exist.")
+    ] = False,
 ) -> int:
-    """Make a key and a certificate for a member: MEMBER.key and MEMBER.crt."""
+    """Issue a private key and a certificate for a member.
+
+    Writes MEMBER.key and MEMBER.crt.
+    """
     from appliance.cli import certs
 
     return certs.issue(member, host or [], directory, valid_for, out, replace=replace)
@@ -51,10 +66,13 @@ def issue(
 
 @app.command()
 def show(
-    files: Annotated[list[str] | None, typer.Argument(metavar="FILE", help="Default: those of this node.")] = None,
+    files: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="FILE", help="Read these certificate files. Default: this node's certificate and CA."),
+    ] = None,
     output: Output = Format.TABLE,
 ) -> int:
-    """Whom each certificate is for, who signed it, from when until when, and when to renew it."""
+    """Show each certificate's issuer, expiry and renewal date."""
     from appliance.cli import certs
 
     return certs.show(files or [], output)
@@ -62,7 +80,10 @@ def show(
 
 @app.command()
 def renew() -> int:
-    """Renew this node's certificate now; needs the authority's key here. Nodes that have it do so by themselves."""
+    """Renew this node's certificate now.
+
+    Requires the CA's private key on this host. Nodes that have the key also renew automatically. No restart is needed.
+    """
     from appliance.cli import certs
 
     return certs.renew()
@@ -70,7 +91,11 @@ def renew() -> int:
 
 @rotate_ca_app.command()
 def begin(directory: AuthorityDirectory, valid_for: ValidFor = "10y") -> int:
-    """Make a new authority, which issues from now on; the present one stays trusted."""
+    """Create a new CA and keep trusting the old one.
+
+    The new CA signs all certificates from now on, and ca.crt contains both CAs. Next, copy ca.crt to every node,
+    reissue or renew every member's certificate, and run `appliance certs rotate-ca finish`.
+    """
     from appliance.cli import certs
 
     return certs.begin_rotation(directory, valid_for)
@@ -81,11 +106,20 @@ def finish(
     directory: AuthorityDirectory,
     leave_out: Annotated[
         list[str] | None,
-        typer.Option(metavar="MEMBER", help="It is shut out if it needs the old authority; may be repeated."),
+        typer.Option(
+            metavar="MEMBER",
+            help="Skip the check for this member. It is locked out if it still depends on the old CA. Can be repeated.",
+        ),
     ] = None,
-    unasked: Annotated[bool, typer.Option("--unasked", help="Go by the directory alone: ask no node.")] = False,
+    unasked: Annotated[
+        bool, typer.Option("--unasked", help="Check only the files in --dir, without contacting the cluster.")
+    ] = False,
 ) -> int:
-    """Trust the new authority alone; refused while a member of the cluster still needs the old one."""
+    """Remove the old CA from ca.crt.
+
+    Fails with exit code 4 while a member still depends on the old CA or has not reported its certificate. Afterwards,
+    copy ca.crt to every node.
+    """
     from appliance.cli import certs
 
     return certs.finish_rotation(directory, leave_out or [], unasked=unasked)

@@ -1,4 +1,4 @@
-"""What stands right after `appliance`: the cluster and this node."""
+"""Top-level commands that inspect or change the cluster, or run this host's node."""
 
 import os
 from pathlib import Path
@@ -17,6 +17,7 @@ from appliance.cli.options import (
     Reason,
     Timeout,
     Wait,
+    WaitForMember,
     Yes,
     moment,
     named,
@@ -29,10 +30,16 @@ app = typer.Typer()
 
 @app.command()
 def node(
-    check: Annotated[bool, typer.Option("--check", help="Only say whether the file is right.")] = False,
-    sample: Annotated[bool, typer.Option("--sample", help="Print a commented file.")] = False,
+    check: Annotated[
+        bool,
+        typer.Option("--check", help="Validate node.yml, its certificates and its PostgreSQL parameters, then exit."),
+    ] = False,
+    sample: Annotated[bool, typer.Option("--sample", help="Print a commented sample node.yml, then exit.")] = False,
 ) -> int:
-    """Run the node of --config FILE: what systemd starts."""
+    """Run the node process on this host.
+
+    The node reads the file given with --config, by default /etc/appliance/node.yml. The systemd unit runs this command.
+    """
     from appliance.cli.node import run
 
     return run(Path(os.environ.get("APPLIANCE_CONFIG", "")), check=check, sample=sample)
@@ -44,9 +51,13 @@ def bootstrap(
     timeout: Timeout = "120s",
     output: Output = Format.TABLE,
     dry_run: DryRun = False,
-    yes: Yes = False,  # noqa: ARG001  # as everywhere; but nothing can be lost, so nothing is asked
+    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; bootstrap cannot lose data, so it never asks
 ) -> int:
-    """Make the cluster's first data directory, once, on any node, after the nodes are up."""
+    """Initialize a new cluster and start its first primary.
+
+    Run this once, after all nodes have started. The node that receives the command runs initdb and becomes the primary.
+    The standbys then take a base backup automatically. This command never asks for confirmation.
+    """
     from appliance.cli.change import bootstrap
 
     return bootstrap(seconds("--timeout", timeout), wait, output, dry_run)
@@ -55,15 +66,31 @@ def bootstrap(
 @app.command()
 def join(
     token: Annotated[
-        str, typer.Option(help="What `appliance members add` has printed; - reads it from standard input.")
+        str,
+        typer.Option(
+            metavar="TOKEN",
+            help="Use this join token, as printed by `appliance members add`. Pass - to read it from standard input.",
+        ),
     ],
     address: Annotated[
-        str, typer.Option(metavar="HOST:PORT", help="Raft address of this node, as the others reach it.")
+        str,
+        typer.Option(
+            metavar="HOST:PORT",
+            help="Advertise this Raft address to the other members. Required unless node.yml exists.",
+        ),
     ] = "",
-    host: Annotated[list[str] | None, typer.Option(help="A further name for the certificate; may be repeated.")] = None,
+    host: Annotated[
+        list[str] | None,
+        typer.Option(metavar="HOST", help="Add this host name or IP address to the certificate. Can be repeated."),
+    ] = None,
     timeout: Timeout = "30s",
 ) -> int:
-    """Make this host a member of a running cluster: fetches its certificate, and writes --config unless it is there."""
+    """Join this host to a running cluster.
+
+    First create a join token with `appliance members add`. This command registers the member, fetches its certificate
+    if the cluster uses TLS, and writes node.yml (--config) unless the file exists. Start the node afterwards. If the
+    command is interrupted, run it again.
+    """
     from appliance.cli.join import Here, join
 
     return join(
@@ -75,12 +102,21 @@ def join(
 
 @app.command()
 def status(
-    watch: Annotated[bool, typer.Option("--watch", "-w", help="Show it again and again.")] = False,
+    watch: Annotated[bool, typer.Option("--watch", "-w", help="Refresh the output until interrupted.")] = False,
     interval: Interval = "1s",
-    exit_code: Annotated[bool, typer.Option("--exit-code", help="10: degraded, 11: critical.")] = False,
+    exit_code: Annotated[
+        bool,
+        typer.Option(
+            "--exit-code", help="Return exit code 10 if the cluster is degraded, or exit code 11 if it is critical."
+        ),
+    ] = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """How the cluster is, and what would make it better. 3: no quorum, this is the last known view."""
+    """Show cluster health, members and replication lag.
+
+    Each problem is listed with a suggested fix. Without a quorum, the command prints the last known state and returns
+    exit code 3.
+    """
     from appliance.cli import status
 
     interval_s = seconds("--interval", interval, at_least_s=0.1)
@@ -89,7 +125,10 @@ def status(
 
 @app.command()
 def top(interval: Interval = "1s") -> int:
-    """The cluster on a full screen, live. Keys: s switchover, e explain, c connect, q quit."""
+    """Monitor the cluster in a live, full-screen view.
+
+    Keys: s (switchover), e (explain), c (connection strings), q (quit).
+    """
     from appliance.cli.top.screens import top
 
     return top(seconds("--interval", interval, at_least_s=0.1))
@@ -99,10 +138,11 @@ def top(interval: Interval = "1s") -> int:
 def switchover(
     _cluster: Cluster = "",
     source: Annotated[
-        str | None, typer.Option("--from", metavar="MEMBER", help="Only if it is primary, else 7.")
+        str | None,
+        typer.Option("--from", metavar="MEMBER", help="Fail with exit code 7 unless MEMBER is the current primary."),
     ] = None,
     to: Annotated[
-        str | None, typer.Option(metavar="MEMBER", help="The new primary. Default: the best candidate.")
+        str | None, typer.Option(metavar="MEMBER", help="Promote this member. Default: the best candidate.")
     ] = None,
     at: At = "",
     reason: Reason = "",
@@ -112,7 +152,10 @@ def switchover(
     timeout: Timeout = "60s",
     output: Output = Format.TABLE,
 ) -> int:
-    """Move the primary role to another member without losing a commit."""
+    """Move the primary role to a standby without data loss.
+
+    Use this while the primary is running. Writes are interrupted briefly, and the old primary becomes a standby.
+    """
     from appliance.cli.change import Manner, switchover
 
     manner = Manner(yes, dry_run, wait, seconds("--timeout", timeout), output)
@@ -121,15 +164,25 @@ def switchover(
 
 @app.command()
 def restart(
-    members: Annotated[list[str] | None, typer.Argument(metavar="[MEMBER]...")] = None,
-    everybody: Annotated[bool, typer.Option("--all", help="Every member that has a PostgreSQL.")] = False,
-    pending: Annotated[bool, typer.Option("--pending", help="Only where a parameter waits for it.")] = False,
-    role: Annotated[str, typer.Option(help="Only who is primary, or standby.")] = "",
+    members: Annotated[list[str] | None, typer.Argument(metavar="MEMBER", help="Restart these members.")] = None,
+    everybody: Annotated[bool, typer.Option("--all", help="Restart all members that run PostgreSQL.")] = False,
+    pending: Annotated[
+        bool, typer.Option("--pending", help="Restart only members with a parameter change that is pending a restart.")
+    ] = False,
+    role: Annotated[
+        str, typer.Option(metavar="ROLE", help="Restart only members with this role: primary or standby.")
+    ] = "",
     below_version: Annotated[
-        str, typer.Option("--below-version", metavar="X.Y", help="Only where PostgreSQL is older than this.")
+        str,
+        typer.Option(
+            "--below-version",
+            metavar="X.Y",
+            help="Restart only those selected members that run a PostgreSQL version older than this.",
+        ),
     ] = "",
     rolling: Annotated[
-        bool, typer.Option("--rolling", help="The primary hands over, instead of being restarted where it is.")
+        bool,
+        typer.Option("--rolling", help="Switch over before restarting the primary, instead of restarting it in place."),
     ] = False,
     at: At = "",
     reason: Reason = "",
@@ -139,7 +192,14 @@ def restart(
     timeout: Timeout = "10min",
     output: Output = Format.TABLE,
 ) -> int:
-    """Restart PostgreSQL, one member after the other: standbys first, and each is back before the next one goes."""
+    """Restart PostgreSQL on members, one at a time.
+
+    Name the members, or select them with --all, --pending or --role. Standbys restart first, and each member must be
+    back before the next one stops.
+
+    If you lowered a parameter that must be at least as high on standbys as on the primary, such as max_connections, the
+    primary restarts first and in place, even with --rolling.
+    """
     from appliance.cli.change import Manner
     from appliance.cli.work import Chosen, restart, without_cluster
 
@@ -151,7 +211,9 @@ def restart(
 
 @app.command()
 def reload(
-    members: Annotated[list[str] | None, typer.Argument(metavar="[MEMBER]...")] = None,
+    members: Annotated[
+        list[str] | None, typer.Argument(metavar="MEMBER", help="Reload these members. Default: all members.")
+    ] = None,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -159,7 +221,11 @@ def reload(
     timeout: Timeout = "60s",
     output: Output = Format.TABLE,
 ) -> int:
-    """Have PostgreSQL's files, and the tags and parameters of node.yml, read again. `config` needs no reload."""
+    """Reload PostgreSQL's configuration files and node.yml.
+
+    Use this after editing files by hand. Only `tags` and `postgresql.parameters` are reloaded from node.yml; its other
+    settings require a restart of the node process. Changes made with `appliance config` need no reload.
+    """
     from appliance.cli.change import Manner
     from appliance.cli.work import reload, without_cluster
 
@@ -169,10 +235,14 @@ def reload(
 
 @app.command()
 def reinit(
-    members: Annotated[list[str], typer.Argument(metavar="MEMBER")],
+    members: Annotated[list[str], typer.Argument(metavar="MEMBER", help="Reinitialize this standby.")],
     source: Annotated[
         str | None,
-        typer.Option("--from", metavar="MEMBER", help="Whom to copy. Default: by clonefrom, else the primary."),
+        typer.Option(
+            "--from",
+            metavar="MEMBER",
+            help="Take the base backup from this member. Default: a standby tagged clonefrom, otherwise the primary.",
+        ),
     ] = None,
     reason: Reason = "",
     yes: Yes = False,
@@ -181,7 +251,10 @@ def reinit(
     timeout: Timeout = "24h",
     output: Output = Format.TABLE,
 ) -> int:
-    """Replace a standby's data directory by a new copy. The old one is kept until the copy streams."""
+    """Reinitialize a standby from a new base backup.
+
+    The old data directory is kept until the standby is streaming again.
+    """
     from appliance.cli.change import Manner
     from appliance.cli.work import reinit, without_cluster
 
@@ -194,22 +267,25 @@ def reinit(
 
 @app.command()
 def failover(
-    to: Annotated[str, typer.Option(metavar="MEMBER", help="The new primary.")],
+    to: Annotated[str, typer.Option(metavar="MEMBER", help="Promote this member.")],
     _cluster: Cluster = "",
     allow_data_loss: Annotated[
         bool,
-        typer.Option("--allow-data-loss", help="Even if commits that it lacks are lost: shows how much, and asks."),
+        typer.Option("--allow-data-loss", help="Promote the member even if it lacks acknowledged commits."),
     ] = False,
     cluster: Annotated[
-        str, typer.Option(metavar="NAME", help="With --allow-data-loss --yes: the cluster's name, else typed.")
+        str,
+        typer.Option(
+            metavar="NAME", help="Confirm data loss with the cluster name. Required with --allow-data-loss --yes."
+        ),
     ] = "",
     stopped: Annotated[
         str,
         typer.Option(
             "--stopped",
             metavar="MEMBER",
-            help="With --allow-data-loss --yes, where failsafe_mode lets the last primary go on without the others:"
-            " its name, to state that its host is off, else typed. False, there are two primaries.",
+            help="Confirm that the host of MEMBER, the old primary, is powered off. Required with "
+            "--allow-data-loss --yes if it could still accept writes.",
         ),
     ] = "",
     reason: Reason = "",
@@ -219,12 +295,18 @@ def failover(
     timeout: Timeout = "60s",
     output: Output = Format.TABLE,
 ) -> int:
-    """Make a member the primary although the present one is lost.
+    """Promote a standby when the primary is lost.
 
-    Refused if an acknowledged commit could be lost by it, or, in asynchronous mode, more than maximum_lag_on_failover.
-    --allow-data-loss lifts that for this member: it shows the last known position of the lost primary, what every
-    candidate has and the difference in bytes, and asks for the name of the cluster. No more than was shown is given up,
-    and it goes into the history.
+    The failover is refused if it could lose an acknowledged commit or, in asynchronous mode, more WAL than
+    maximum_lag_on_failover.
+
+    With --allow-data-loss, the command shows the last known WAL position of the primary and how many bytes each
+    candidate is behind. You confirm by typing the cluster name. The failover is aborted if the known loss turns out to
+    be larger than shown. Commits after the last known position are not counted and can also be lost. The loss is
+    recorded in `appliance history`.
+
+    In a paused cluster or with failsafe_mode, the old primary may still accept writes. Power off its host, then confirm
+    by typing its name or with --stopped. If it is still running, the result is split brain.
     """
     from appliance.cli.change import Manner
     from appliance.cli.failover import Stated, failover, failover_with_loss
@@ -246,7 +328,11 @@ def pause(
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Have nothing happen by itself: no failover, no restart. What you ask for is done, and PostgreSQL goes on."""
+    """Disable automatic failover and restarts.
+
+    PostgreSQL keeps running, even without its node process, and operations that you request are still carried out. A
+    primary that fails during the pause is not replaced automatically.
+    """
     from appliance.cli.change import Manner
     from appliance.cli.rest import pause
 
@@ -255,7 +341,7 @@ def pause(
 
 @app.command()
 def resume(_cluster: Cluster = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE) -> int:
-    """End a pause."""
+    """Re-enable automatic failover and restarts after a pause."""
     from appliance.cli.change import Manner
     from appliance.cli.rest import resume
 
@@ -264,19 +350,21 @@ def resume(_cluster: Cluster = "", yes: Yes = False, dry_run: DryRun = False, ou
 
 @app.command()
 def maintenance(
-    what: Annotated[str, typer.Argument(metavar="on|off")],
-    member: Annotated[str, typer.Argument(metavar="MEMBER")],
+    what: Annotated[str, typer.Argument(metavar="on|off", help="Start (on) or end (off) maintenance.")],
+    member: Annotated[str, typer.Argument(metavar="MEMBER", help="Apply the change to this member.")],
     for_: For = "",
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
-    wait: Wait = True,
+    wait: WaitForMember = True,
     timeout: Timeout = "60s",
     output: Output = Format.TABLE,
 ) -> int:
-    """Take a member out of service while somebody works on its host, or put it back.
+    """Take a member out of service, or put it back.
 
-    A primary hands over; no commit waits for it, /replica answers 503 there, and what is wrong with it is no alarm.
+    Use this before working on the member's host. If the member is the primary, a switchover happens first. During
+    maintenance, the member is not a synchronous standby, its /replica endpoint returns HTTP 503, and its problems do
+    not affect cluster health.
     """
     from appliance.cli.change import Manner
     from appliance.cli.rest import begin_maintenance, end_maintenance
@@ -291,10 +379,16 @@ def maintenance(
 
 @app.command()
 def explain(
-    member: Annotated[str, typer.Argument(metavar="MEMBER", help="Only this one. Default: everybody.")] = "",
+    member: Annotated[
+        str, typer.Argument(metavar="MEMBER", help="Explain only this member. Default: all members.")
+    ] = "",
     output: Output = Format.TABLE,
 ) -> int:
-    """Why who is primary, who could be and why not, why there was or was no failover. 3: no quorum, the last known."""
+    """Explain failover decisions and which standbys are eligible.
+
+    Shows why the current primary was elected, which standbys can be promoted and why the others cannot, and why a
+    failover did or did not happen. Without a quorum, the command prints the last known state and returns exit code 3.
+    """
     from appliance.cli.explain import explain
 
     return explain(member, output)
@@ -303,10 +397,13 @@ def explain(
 @app.command()
 def history(
     _cluster: Cluster = "",
-    limit: Annotated[int, typer.Option(min=1, help="How many, newest first.")] = 20,
+    limit: Annotated[int, typer.Option(metavar="N", min=1, help="Show at most this many entries.")] = 20,
     output: Output = Format.TABLE,
 ) -> int:
-    """Who was primary when, and why it changed."""
+    """Show past failovers and switchovers.
+
+    Lists each change of primary with its time, timeline, reason and any accepted data loss, newest first.
+    """
     from appliance.cli import reads
 
     return reads.history(output, limit)
@@ -314,7 +411,11 @@ def history(
 
 @app.command()
 def doctor(output: Output = Format.TABLE) -> int:
-    """What is wrong, or would be when it matters, on every host; each with its remedy. 10: degraded, 11: critical."""
+    """Check the cluster and its hosts, and suggest fixes.
+
+    Reports current problems, and latent faults that would matter during a failure. Returns exit code 10 if the cluster
+    is degraded, or exit code 11 if it is critical.
+    """
     from appliance.cli.doctor import doctor
 
     return doctor(output)
@@ -322,11 +423,14 @@ def doctor(output: Output = Format.TABLE) -> int:
 
 @app.command()
 def events(
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on with what happens.")] = False,
-    limit: Annotated[int, typer.Option(min=1, help="How many of the past ones.")] = 30,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Print new events until interrupted.")] = False,
+    limit: Annotated[int, typer.Option(metavar="N", min=1, help="Show at most this many past events.")] = 30,
     output: Output = Format.TABLE,
 ) -> int:
-    """What happened to the cluster, who wanted it, and why."""
+    """Show the cluster's event history.
+
+    Each event includes the requester and the reason, if known.
+    """
     from appliance.cli.events import events
 
     return events(follow, limit, output)
@@ -334,15 +438,41 @@ def events(
 
 @app.command()
 def dsn(
-    role: Annotated[str, typer.Option(help="rw, ro or any.")] = "rw",
+    role: Annotated[
+        str,
+        typer.Option(
+            metavar="ROLE", help="Connect to the primary (rw), preferably to a standby (ro), or to any member (any)."
+        ),
+    ] = "rw",
     form: Annotated[
-        str, typer.Option("--format", "-f", help="uri, kv, env, service, jdbc, npgsql, sqlalchemy or django.")
+        str,
+        typer.Option(
+            "--format",
+            "-f",
+            metavar="FORMAT",
+            help="Use this syntax: uri, kv, env, service, jdbc, npgsql, sqlalchemy or django.",
+        ),
     ] = "uri",
-    via: Annotated[str, typer.Option(help="members, vip or pgbouncer.")] = "members",
-    ca: Annotated[str, typer.Option(help="Where the client has the cluster's ca.crt, if not at its place here.")] = "",
+    via: Annotated[
+        str,
+        typer.Option(
+            metavar="ROUTE",
+            help="Connect directly (members), through the virtual IP (vip) or through PgBouncer (pgbouncer).",
+        ),
+    ] = "members",
+    ca: Annotated[
+        str,
+        typer.Option(
+            metavar="FILE", help="Use this path to the cluster's ca.crt on the client. Default: tls.ca in node.yml."
+        ),
+    ] = "",
     output: Output = Format.TABLE,
 ) -> int:
-    """The connection string of the cluster: names every member, finds the primary by itself."""
+    """Print a connection string for applications.
+
+    By default, the string lists every member that runs PostgreSQL, so that clients find the primary after a failover.
+    On a member's host, it includes the application's user and password.
+    """
     from appliance.cli import dsn
     from appliance.cli.options import one_of
 
@@ -352,7 +482,7 @@ def dsn(
 
 @app.command()
 def version(output: Output = Format.TABLE) -> int:
-    """The version of this command."""
+    """Print the version of this program."""
     from appliance.cli import reads
 
     return reads.version(output)

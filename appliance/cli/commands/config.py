@@ -1,4 +1,4 @@
-"""`appliance config`."""
+"""The `appliance config` commands, which manage the cluster configuration and generate proxy configurations."""
 
 from typing import Annotated
 
@@ -7,15 +7,24 @@ import typer
 from appliance.cli.options import DryRun, Output, Reason, Yes
 from appliance.cli.output import Format
 
-app = typer.Typer(help="The configuration document, which all nodes share.", no_args_is_help=True)
+app = typer.Typer(help="Show or change the cluster configuration.", no_args_is_help=True)
 
-_File = Annotated[str, typer.Argument(metavar="FILE", help="YAML or JSON; - for standard input.")]
-_Version = Annotated[int | None, typer.Argument(metavar="[VERSION]", help="As `config history` shows it.")]
+_File = Annotated[str, typer.Argument(metavar="FILE", help="Read this YAML or JSON file. Pass - for standard input.")]
+_Version = Annotated[
+    int | None,
+    typer.Argument(
+        metavar="[VERSION]",
+        help="Show this version, as listed by `appliance config history`. Default: the current version.",
+    ),
+]
 
 
 @app.command()
 def show(version: _Version = None, output: Output = Format.TABLE) -> int:
-    """What it says, or said; what it does not say has its default."""
+    """Show the cluster configuration.
+
+    Settings that are not listed have their default values.
+    """
     from appliance.cli import config
 
     return config.show(version, output)
@@ -23,10 +32,15 @@ def show(version: _Version = None, output: Output = Format.TABLE) -> int:
 
 @app.command()
 def get(
-    key: Annotated[str, typer.Argument(help="Like synchronous_mode, or postgresql.parameters.work_mem.")],
+    key: Annotated[
+        str, typer.Argument(help="Print this setting, such as synchronous_mode or postgresql.parameters.work_mem.")
+    ],
     output: Output = Format.TABLE,
 ) -> int:
-    """One setting."""
+    """Print the value of one setting.
+
+    Fails with exit code 1 if the setting is not set, which means that its default applies.
+    """
     from appliance.cli import config
 
     return config.get(key, output)
@@ -34,13 +48,21 @@ def get(
 
 @app.command("set")
 def change(
-    settings: Annotated[list[str], typer.Argument(metavar="KEY=VALUE...", help="KEY=null: back to its default.")],
+    settings: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="KEY=VALUE...", help="Set KEY to VALUE, which is parsed as YAML. KEY=null restores the default."
+        ),
+    ],
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Change settings, all of them or none: synchronous_mode=on postgresql.parameters.work_mem=64MB."""
+    """Change one or more settings atomically.
+
+    Example: `appliance config set synchronous_mode=on postgresql.parameters.work_mem=64MB`.
+    """
     from appliance.cli import config
     from appliance.cli.change import Manner
 
@@ -49,7 +71,10 @@ def change(
 
 @app.command()
 def edit(reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE) -> int:
-    """Change the document in $EDITOR."""
+    """Edit the cluster configuration in a text editor.
+
+    Uses $VISUAL, $EDITOR or vi, in that order. Requires a terminal.
+    """
     from appliance.cli import config
     from appliance.cli.change import Manner
 
@@ -59,13 +84,22 @@ def edit(reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output:
 @app.command()
 def apply(
     file: _File,
-    replace: Annotated[bool, typer.Option("--replace", help="It is all that the document says.")] = False,
+    replace: Annotated[
+        bool,
+        typer.Option(
+            "--replace",
+            help="Replace the whole configuration. Settings that are not in the file return to their defaults.",
+        ),
+    ] = False,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Change what a file says; null takes a setting back to its default."""
+    """Merge settings from a file into the cluster configuration.
+
+    A null value restores the setting's default.
+    """
     from appliance.cli import config
     from appliance.cli.change import Manner
 
@@ -74,15 +108,30 @@ def apply(
 
 @app.command()
 def validate(file: _File, output: Output = Format.TABLE) -> int:
-    """Whether a file could be the document: asks the PostgreSQL of every member, and changes nothing."""
+    """Validate a configuration file without applying it.
+
+    The file is treated as the whole cluster configuration, and PostgreSQL on each member checks the parameters. Fails
+    with exit code 4 if the configuration would be rejected.
+    """
     from appliance.cli import config
 
     return config.validate(file, output)
 
 
 @app.command()
-def diff(old: _Version = None, new: _Version = None, output: Output = Format.TABLE) -> int:
-    """Between two versions; the last change without any."""
+def diff(
+    old: Annotated[
+        int | None, typer.Argument(metavar="[VERSION]", help="Compare from this version. Default: the previous one.")
+    ] = None,
+    new: Annotated[
+        int | None, typer.Argument(metavar="[VERSION]", help="Compare to this version. Default: the current one.")
+    ] = None,
+    output: Output = Format.TABLE,
+) -> int:
+    """Compare two versions of the cluster configuration.
+
+    Without arguments, shows the most recent change.
+    """
     from appliance.cli import config
 
     return config.diff(old, new, output)
@@ -90,7 +139,7 @@ def diff(old: _Version = None, new: _Version = None, output: Output = Format.TAB
 
 @app.command()
 def history(output: Output = Format.TABLE) -> int:
-    """The last versions: since when, by whom, and why."""
+    """List recent versions with their time, author and reason."""
     from appliance.cli import config
 
     return config.history(output)
@@ -98,13 +147,16 @@ def history(output: Output = Format.TABLE) -> int:
 
 @app.command()
 def rollback(
-    version: Annotated[int, typer.Argument(help="As `config history` shows it.")],
+    version: Annotated[int, typer.Argument(help="Restore this version, as listed by `appliance config history`.")],
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Have the document say again what it said in that version."""
+    """Restore an earlier version of the cluster configuration.
+
+    The restored settings are saved as a new version.
+    """
     from appliance.cli import config
     from appliance.cli.change import Manner
 
@@ -113,11 +165,21 @@ def rollback(
 
 @app.command()
 def haproxy(
-    primary_port: Annotated[int, typer.Option(min=1, max=65535, help="For writes.")] = 5000,
-    replica_port: Annotated[int, typer.Option(min=1, max=65535, help="For reads.")] = 5001,
-    ca: Annotated[str, typer.Option(metavar="FILE", help="Where HAProxy has ca.crt; for `http.tls`.")] = "",
+    primary_port: Annotated[
+        int, typer.Option(metavar="PORT", min=1, max=65535, help="Listen on this port for connections to the primary.")
+    ] = 5000,
+    replica_port: Annotated[
+        int, typer.Option(metavar="PORT", min=1, max=65535, help="Listen on this port for read-only connections.")
+    ] = 5001,
+    ca: Annotated[
+        str,
+        typer.Option(
+            metavar="FILE",
+            help="Use this path to ca.crt on the HAProxy host, for health checks when `http.tls` is enabled.",
+        ),
+    ] = "",
 ) -> int:
-    """Print a whole haproxy.cfg for this cluster."""
+    """Print a complete haproxy.cfg for this cluster."""
     from appliance.cli import proxies
 
     return proxies.haproxy(primary_port, replica_port, ca)
@@ -125,7 +187,11 @@ def haproxy(
 
 @app.command()
 def pgbouncer() -> int:
-    """Print a pgbouncer.ini for this host: its node leads it to the primary, and pauses it for a switchover."""
+    """Print a pgbouncer.ini for this host.
+
+    Requires a `pgbouncer` section in node.yml. The node points PgBouncer at the current primary and pauses it during a
+    switchover.
+    """
     from appliance.cli import proxies
 
     return proxies.pgbouncer()

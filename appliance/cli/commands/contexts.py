@@ -1,4 +1,4 @@
-"""`appliance contexts`."""
+"""The `appliance contexts` commands, which save connection settings for remote clusters under a name."""
 
 from typing import Annotated
 
@@ -7,14 +7,14 @@ import typer
 from appliance.cli.options import Output
 from appliance.cli.output import Format
 
-app = typer.Typer(help="Clusters by name, for your own machine. $APPLIANCE_CONTEXT names one.", no_args_is_help=True)
+app = typer.Typer(help="Save and select connection settings for remote clusters.", no_args_is_help=True)
 
-_Name = Annotated[str, typer.Argument(metavar="NAME")]
+_Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the context.")]
 
 
 @app.command("list")
 def listed(output: Output = Format.TABLE) -> int:
-    """Those that there are, and which one is in use."""
+    """List the saved contexts and mark the current one."""
     from appliance.cli import contexts
 
     return contexts.listed(output)
@@ -23,11 +23,18 @@ def listed(output: Output = Format.TABLE) -> int:
 @app.command()
 def add(
     name: _Name,
-    urls: Annotated[str, typer.Argument(metavar="URL[,URL...]", help="Nodes' APIs, like http://10.0.0.11:8008.")],
-    token_file: Annotated[str, typer.Option(metavar="FILE", help="What lies in it is shown to the API.")] = "",
-    ca: Annotated[str, typer.Option(metavar="FILE", help="The cluster's ca.crt, for https.")] = "",
+    urls: Annotated[
+        str, typer.Argument(metavar="URL[,URL...]", help="Connect to these node APIs, such as http://10.0.0.11:8008.")
+    ],
+    token_file: Annotated[str, typer.Option(metavar="FILE", help="Read the API token from this file.")] = "",
+    ca: Annotated[
+        str, typer.Option(metavar="FILE", help="Verify HTTPS connections with this copy of the cluster's ca.crt.")
+    ] = "",
 ) -> int:
-    """Remember a cluster. The first one is in use from then on."""
+    """Save a cluster's API URLs and credentials as a context.
+
+    Replaces a context with the same name. If no context is selected, the new one becomes the current context.
+    """
     from appliance.cli import contexts
 
     return contexts.add(name, urls, token_file, ca)
@@ -35,7 +42,11 @@ def add(
 
 @app.command()
 def use(name: _Name) -> int:
-    """Let commands without --api and --config go there; `none`: to this host's own node again."""
+    """Select the current context.
+
+    Commands use it unless --api, --config or $APPLIANCE_CONTEXT is given. Pass `none` as NAME to return to this host's
+    node.
+    """
     from appliance.cli import contexts
 
     return contexts.use(name)
@@ -43,7 +54,7 @@ def use(name: _Name) -> int:
 
 @app.command()
 def remove(name: _Name) -> int:
-    """Forget one."""
+    """Delete a saved context."""
     from appliance.cli import contexts
 
     return contexts.remove(name)

@@ -1,4 +1,4 @@
-"""`appliance demo`."""
+"""The `appliance demo` commands, which run a disposable cluster on one machine."""
 
 from typing import Annotated
 
@@ -7,22 +7,30 @@ import typer
 from appliance.cli.options import Output, Timeout, seconds
 from appliance.cli.output import Format
 
-app = typer.Typer(help="A cluster on this machine, to try things.", no_args_is_help=True)
+app = typer.Typer(help="Run a demo cluster on this machine.", no_args_is_help=True)
 
-Directory = Annotated[str, typer.Option("--dir", metavar="DIR", help="Where the demo lives.")]
+Directory = Annotated[str, typer.Option("--dir", metavar="DIR", help="Use this demo directory instead of the default.")]
 
 
 @app.command()
 def up(
     directory: Directory = "",
-    nodes: Annotated[int, typer.Option(min=1, max=7, help="How many.")] = 3,
+    nodes: Annotated[int, typer.Option(metavar="N", min=1, max=7, help="Create this many nodes.")] = 3,
     ttl: Annotated[
-        str, typer.Option(help="Lease: how long a primary without contact stays writable. Default: 6s.")
+        str,
+        typer.Option(
+            metavar="DURATION",
+            help="Set the lease duration: how long a primary can accept writes without reaching a quorum. Default: 6s.",
+        ),
     ] = "",
-    detach: Annotated[bool, typer.Option("--detach", help="Leave it in the background.")] = False,
+    detach: Annotated[bool, typer.Option("--detach", help="Run the cluster in the background.")] = False,
     timeout: Timeout = "120s",
 ) -> int:
-    """Start a cluster on loopback and keep it running; Ctrl-C ends it, its data stays."""
+    """Start a demo cluster on the loopback interface.
+
+    Ctrl-C stops the cluster and keeps its data. An existing demo starts again as it was created, ignoring --nodes and
+    --ttl.
+    """
     from appliance.cli.demo import up
 
     asked = up.Asked(nodes, ttl, seconds("--timeout", timeout))
@@ -31,7 +39,7 @@ def up(
 
 @app.command()
 def status(directory: Directory = "", output: Output = Format.TABLE) -> int:
-    """Its connection string, members and processes."""
+    """Show the demo's connection string, members and processes."""
     from appliance.cli.demo import status
 
     return status.status(directory, output)
@@ -40,9 +48,15 @@ def status(directory: Directory = "", output: Output = Format.TABLE) -> int:
 @app.command()
 def kill_primary(
     directory: Directory = "",
-    host: Annotated[bool, typer.Option("--host", help="Everything of that node; it starts again after 5 s.")] = False,
+    host: Annotated[
+        bool,
+        typer.Option(
+            "--host",
+            help="Simulate a host failure by killing all of the node's processes. The node restarts after 5 seconds.",
+        ),
+    ] = False,
 ) -> int:
-    """kill -9 of the primary's postmaster."""
+    """Crash the primary by sending SIGKILL to its postmaster."""
     from appliance.cli.demo import kill
 
     return kill.kill_primary(directory, host=host)
@@ -51,10 +65,16 @@ def kill_primary(
 @app.command()
 def load(
     directory: Directory = "",
-    duration: Annotated[str, typer.Option("--seconds", help="How long. Default: until Ctrl-C.")] = "",
+    duration: Annotated[
+        str, typer.Option("--seconds", metavar="DURATION", help="Stop after this time. Default: run until Ctrl-C.")
+    ] = "",
     output: Output = Format.TABLE,
 ) -> int:
-    """Write one row a commit; say what the longest gap was, and whether every acknowledged row is there."""
+    """Run a write load and check for lost commits.
+
+    Inserts one row per transaction, then reports the longest write interruption. Fails with exit code 1 if an
+    acknowledged row is missing.
+    """
     from appliance.cli.demo import load
 
     return load.load(directory, seconds("--seconds", duration) if duration else None, output)
@@ -63,9 +83,9 @@ def load(
 @app.command()
 def down(
     directory: Directory = "",
-    keep: Annotated[bool, typer.Option("--keep", help="End the processes, leave the data.")] = False,
+    keep: Annotated[bool, typer.Option("--keep", help="Stop the processes, but keep the data.")] = False,
 ) -> int:
-    """End every process of the demo and remove its directory."""
+    """Stop the demo cluster and delete its data."""
     from appliance.cli.demo import down
 
     return down.down(directory, keep=keep)

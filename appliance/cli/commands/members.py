@@ -1,18 +1,18 @@
-"""`appliance members`."""
+"""The `appliance members` commands, which list, add, tag and remove cluster members."""
 
 from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, Timeout, Wait, Yes, named, seconds
+from appliance.cli.options import DryRun, Output, Reason, Timeout, WaitForMember, Yes, named, seconds
 from appliance.cli.output import Format
 
-app = typer.Typer(help="The members of the cluster.", no_args_is_help=True)
+app = typer.Typer(help="List, add, tag or remove cluster members.", no_args_is_help=True)
 
 
 @app.command("list")
 def list_members(output: Output = Format.TABLE) -> int:
-    """All members: role, addresses, and whether their replica has a vote."""
+    """List members with their roles, addresses and Raft votes."""
     from appliance.cli import members
 
     return members.members(output)
@@ -20,12 +20,21 @@ def list_members(output: Output = Format.TABLE) -> int:
 
 @app.command()
 def add(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The new node's, or that of one to be replaced.")],
-    role: Annotated[str, typer.Option(help="data, witness or learner.")] = "data",
-    valid_for: Annotated[str, typer.Option(metavar="DURATION", help="How long it can be used.")] = "1h",
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Name of the new member, or of the member to replace.")],
+    role: Annotated[
+        str,
+        typer.Option(
+            metavar="ROLE",
+            help="Set the role: data (PostgreSQL and a Raft vote), witness (vote only) or learner (PostgreSQL only).",
+        ),
+    ] = "data",
+    valid_for: Annotated[str, typer.Option(metavar="DURATION", help="Expire the join token after this time.")] = "1h",
     output: Output = Format.TABLE,
 ) -> int:
-    """Let one node join: prints the command to run there. It holds a secret, and serves once."""
+    """Create a join token for a new or replacement member.
+
+    Prints the `appliance join` command to run on the new host. The token works once. Keep it as secret as a password.
+    """
     from appliance.cli import join
 
     return join.invite(name, role, valid_for, output)
@@ -33,14 +42,23 @@ def add(
 
 @app.command()
 def tag(
-    member: Annotated[str, typer.Argument(metavar="MEMBER")],
-    tags: Annotated[list[str], typer.Argument(metavar="TAG=VALUE...", help="TAG=null: as its own node.yml says.")],
+    member: Annotated[str, typer.Argument(metavar="MEMBER", help="Set the tags on this member.")],
+    tags: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="TAG=VALUE...",
+            help="Set TAG to VALUE. TAG=null removes the override, so that node.yml applies again.",
+        ),
+    ],
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Set tags of a member, like nofailover=true, above those of its node.yml."""
+    """Set tags on a member, such as nofailover=true.
+
+    These tags override those in the member's node.yml. No restart is needed.
+    """
     from appliance.cli.change import Manner
     from appliance.cli.rest import tag
 
@@ -49,16 +67,25 @@ def tag(
 
 @app.command()
 def remove(
-    member: Annotated[str, typer.Argument(metavar="MEMBER")],
-    force: Annotated[bool, typer.Option("--force", help="Also one whose PostgreSQL runs.")] = False,
+    member: Annotated[str, typer.Argument(metavar="MEMBER", help="Remove this member.")],
+    force: Annotated[
+        bool,
+        typer.Option(
+            "--force", help="Remove the member even if it is still running, or the cluster has no working primary."
+        ),
+    ] = False,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
-    wait: Wait = True,
+    wait: WaitForMember = True,
     timeout: Timeout = "60s",
     output: Output = Format.TABLE,
 ) -> int:
-    """Take a member out of the cluster for good."""
+    """Remove a member from the cluster permanently.
+
+    Stop the member's node first. If the cluster has only two voters, use --force while both run and stop the node
+    afterwards. The member's data stays on its disk. It can return only with a new join token.
+    """
     from appliance.cli import members
     from appliance.cli.change import Manner
 

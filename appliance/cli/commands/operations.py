@@ -1,4 +1,4 @@
-"""`appliance operations`."""
+"""The `appliance operations` commands, which track requested operations such as switchovers and restarts."""
 
 from typing import Annotated
 
@@ -7,20 +7,28 @@ import typer
 from appliance.cli.options import DryRun, Output, Timeout, Yes, seconds
 from appliance.cli.output import Format
 
-app = typer.Typer(help="What was asked for: scheduled, under way and past.", no_args_is_help=True)
+app = typer.Typer(help="Track or cancel operations such as switchovers and restarts.", no_args_is_help=True)
 
 
 @app.command("list")
 def list_operations(output: Output = Format.TABLE) -> int:
-    """The last 50, newest first."""
+    """List the last 50 operations, newest first.
+
+    Includes scheduled, running and finished operations.
+    """
     from appliance.cli import reads
 
     return reads.operations(output)
 
 
 @app.command()
-def show(operation: Annotated[str, typer.Argument(metavar="ID")], output: Output = Format.TABLE) -> int:
-    """One operation with its phases."""
+def show(
+    operation: Annotated[
+        str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance operations list`.")
+    ],
+    output: Output = Format.TABLE,
+) -> int:
+    """Show an operation and its phases."""
     from appliance.cli import reads
 
     return reads.operation(operation, output)
@@ -28,9 +36,17 @@ def show(operation: Annotated[str, typer.Argument(metavar="ID")], output: Output
 
 @app.command()
 def wait(
-    operation: Annotated[str, typer.Argument(metavar="ID")], timeout: Timeout = "60s", output: Output = Format.TABLE
+    operation: Annotated[
+        str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance operations list`.")
+    ],
+    timeout: Timeout = "60s",
+    output: Output = Format.TABLE,
 ) -> int:
-    """Follow one to its end. 1: it failed; 5: it has not ended in time."""
+    """Wait for an operation to finish.
+
+    Returns exit code 1 if the operation failed or was cancelled, or exit code 5 if it has not finished before the
+    timeout.
+    """
     from appliance.cli import reads
     from appliance.cli.change import wait
 
@@ -39,12 +55,17 @@ def wait(
 
 @app.command()
 def cancel(
-    operation: Annotated[str, typer.Argument(metavar="ID")],
+    operation: Annotated[
+        str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance operations list`.")
+    ],
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Begin nothing more of it. A switchover that has stopped the primary already comes to its end."""
+    """Cancel a scheduled or running operation.
+
+    No further steps are started. A switchover that has already stopped the primary runs to completion.
+    """
     from appliance.cli import reads, work
     from appliance.cli.change import Manner
 

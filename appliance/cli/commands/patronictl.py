@@ -1,4 +1,7 @@
-"""Names that fingers know from patronictl; not in the help. The cluster's name, which it asks for, may stand or not."""
+"""Command and option names from patronictl, accepted for compatibility and hidden from the command list.
+
+Unlike in patronictl, the cluster name is always optional.
+"""
 
 from collections.abc import Sequence
 from typing import Annotated
@@ -26,7 +29,7 @@ _OPTIONS = {
 
 
 def translated(arguments: Sequence[str]) -> list[str]:
-    """With patronictl's options in our words; those that may stand anywhere come first."""
+    """Replace patronictl's option names with ours. The global options must already be at the front."""
     at = 0
     while at < len(arguments) and arguments[at].startswith(ANYWHERE):
         at += 1 if "=" in arguments[at] else 2
@@ -38,11 +41,13 @@ def translated(arguments: Sequence[str]) -> list[str]:
 @app.command("list", hidden=True)
 def list_members(
     _cluster: Cluster = "",
-    watch: Annotated[bool, typer.Option("-W")] = False,
-    _extended: Annotated[bool, typer.Option("--extended", "-e")] = False,
+    watch: Annotated[bool, typer.Option("-W", help="Refresh the output every 2 seconds.")] = False,
+    _extended: Annotated[
+        bool, typer.Option("--extended", "-e", help="Accepted for compatibility; has no effect.")
+    ] = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """`appliance status`."""
+    """Show the cluster status, like `appliance status`."""
     from appliance.cli import status
 
     return status.watch(output, 2.0) if watch else status.status(output, exit_code=False)
@@ -51,10 +56,10 @@ def list_members(
 @app.command(hidden=True)
 def topology(
     _cluster: Cluster = "",
-    watch: Annotated[bool, typer.Option("-W")] = False,
+    watch: Annotated[bool, typer.Option("-W", help="Refresh the output every 2 seconds.")] = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Each member below the one that it streams from."""
+    """Show the members as a replication tree, each below its upstream."""
     from appliance.cli import status
 
     if watch:
@@ -64,7 +69,10 @@ def topology(
 
 @app.command("show-config", hidden=True)
 def show_config(_cluster: Cluster = "", output: Output = Format.YAML) -> int:
-    """The configuration document alone, as `edit-config --replace` takes it."""
+    """Print the cluster configuration without its version.
+
+    The output is valid input for `appliance edit-config --replace`.
+    """
     from appliance.cli import config
 
     return config.show_document(output)
@@ -73,14 +81,24 @@ def show_config(_cluster: Cluster = "", output: Output = Format.YAML) -> int:
 @app.command("edit-config", hidden=True)
 def edit_config(
     _cluster: Cluster = "",
-    settings: Annotated[list[str] | None, typer.Option("--set", "-s", metavar="KEY=VALUE")] = None,
-    parameters: Annotated[list[str] | None, typer.Option("--pg", "-p", metavar="PARAMETER=VALUE")] = None,
-    apply: Annotated[str, typer.Option(metavar="FILE")] = "",
-    replace: Annotated[str, typer.Option(metavar="FILE")] = "",
-    yes: Annotated[bool, typer.Option("--force", "--yes", "-y")] = False,
+    settings: Annotated[
+        list[str] | None, typer.Option("--set", "-s", metavar="KEY=VALUE", help="Change this setting. Can be repeated.")
+    ] = None,
+    parameters: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--pg", "-p", metavar="PARAMETER=VALUE", help="Change this PostgreSQL parameter. Can be repeated."
+        ),
+    ] = None,
+    apply: Annotated[str, typer.Option(metavar="FILE", help="Merge the settings from this file.")] = "",
+    replace: Annotated[str, typer.Option(metavar="FILE", help="Replace the whole configuration with this file.")] = "",
+    yes: Annotated[bool, typer.Option("--force", "--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """`appliance config edit`, `set` and `apply`."""
+    """Change the cluster configuration, like `appliance config`.
+
+    Without --set, --pg, --apply or --replace, opens an editor.
+    """
     from appliance.cli import config
     from appliance.cli.change import Manner
 
@@ -95,13 +113,18 @@ def edit_config(
 
 @app.command(hidden=True)
 def flush(
-    cluster_or_event: Annotated[str, typer.Argument()] = "",
-    member_or_event: Annotated[str, typer.Argument()] = "",
-    event: Annotated[str, typer.Argument()] = "",
-    yes: Annotated[bool, typer.Option("--force", "--yes", "-y")] = False,
+    cluster_or_event: Annotated[
+        str, typer.Argument(help="Cluster name, member name, or the operation to cancel: restart or switchover.")
+    ] = "",
+    member_or_event: Annotated[str, typer.Argument(help="Member name, or the operation to cancel.")] = "",
+    event: Annotated[str, typer.Argument(help="Operation to cancel, after a cluster name and a member name.")] = "",
+    yes: Annotated[bool, typer.Option("--force", "--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """`appliance schedule cancel` for all that is scheduled: `flush [CLUSTER] [MEMBER] restart|switchover`."""
+    """Cancel all scheduled restarts or switchovers.
+
+    The syntax is `appliance flush [CLUSTER] [MEMBER] restart|switchover`.
+    """
     from appliance.cli.change import Manner
     from appliance.cli.work import flush
 

@@ -1,4 +1,4 @@
-"""`appliance raft`."""
+"""The `appliance raft` commands, which inspect Raft, transfer its leadership and recover from a lost quorum."""
 
 from typing import Annotated
 
@@ -7,12 +7,15 @@ import typer
 from appliance.cli.options import DryRun, Output, Yes, named
 from appliance.cli.output import Format
 
-app = typer.Typer(help="The consensus below the cluster.", no_args_is_help=True)
+app = typer.Typer(help="Inspect Raft, move its leader or recover a lost quorum.", no_args_is_help=True)
 
 
 @app.command()
 def status(output: Output = Format.TABLE) -> int:
-    """The replica of a node that runs: who leads, who has how much of the log, what the disk takes."""
+    """Show the Raft state of a running node.
+
+    Includes the Raft leader, the term, each peer's log position and the journal's fsync latency.
+    """
     from appliance.cli import raft
 
     return raft.status(output)
@@ -21,16 +24,22 @@ def status(output: Output = Format.TABLE) -> int:
 @app.command()
 def transfer_leader(
     to: Annotated[
-        str | None, typer.Option(metavar="MEMBER", help="Default: the voter that has most of the log.")
+        str | None,
+        typer.Option(
+            metavar="MEMBER",
+            help="Make this member the Raft leader. Default: the other voter with the most complete log.",
+        ),
     ] = None,
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Hand the raft leadership to another voter. The primary stays where it is: for that there is `switchover`.
+    """Transfer Raft leadership to another voting member.
 
-    By itself the primary's node hands it on to another host, so that losing its own is noticed sooner. One that was
-    given to it by hand stays there for 60 s at least.
+    This does not move the PostgreSQL primary; use `appliance switchover` for that.
+
+    The primary's node normally passes Raft leadership to another host, so that its own failure is detected sooner. If
+    you transfer leadership to that node, it stays there for at least 60 seconds.
     """
     from appliance.cli import raft
     from appliance.cli.change import Manner
@@ -41,11 +50,17 @@ def transfer_leader(
 @app.command()
 def show(
     directory: Annotated[
-        str, typer.Option("--dir", metavar="DIR", help="A replica's directory. Default: the one of --config.")
+        str,
+        typer.Option(
+            "--dir", metavar="DIR", help="Read this Raft directory. Default: the directory configured in node.yml."
+        ),
     ] = "",
     output: Output = Format.TABLE,
 ) -> int:
-    """What this host's copy of the log holds, while its node does not run."""
+    """Summarize the Raft log of a stopped node on this host.
+
+    Changes nothing. Save the output of `-o json` to pass it to `appliance raft recover --with` on another host.
+    """
     from appliance.cli import recover
 
     return recover.show(directory, output)
@@ -54,25 +69,44 @@ def show(
 @app.command()
 def recover(
     copies: Annotated[
-        list[str] | None, typer.Option("--with", metavar="FILE", help="Another host's `raft show -o json`; repeat it.")
+        list[str] | None,
+        typer.Option(
+            "--with",
+            metavar="FILE",
+            help="Read another survivor's `appliance raft show -o json` output from this file. Can be repeated.",
+        ),
     ] = None,
     dead: Annotated[
-        list[str] | None, typer.Option("--dead", metavar="MEMBER", help="Gone for good; repeat it.")
+        list[str] | None,
+        typer.Option("--dead", metavar="MEMBER", help="Declare this member permanently lost. Can be repeated."),
     ] = None,
     data: Annotated[
         str | None,
         typer.Option(
-            "--keep-data", metavar="MEMBER", help="One of the dead, of whose host the data is left all the same."
+            "--keep-data",
+            metavar="MEMBER",
+            help="Use the data directory of this --dead member, whose Raft journal is lost but whose data survives.",
         ),
     ] = None,
     allow_data_loss: Annotated[
-        bool, typer.Option("--allow-data-loss", help="Accept that acknowledged commits may be missing.")
+        bool,
+        typer.Option(
+            "--allow-data-loss",
+            help="Accept that acknowledged commits may be lost. No surviving log can rule this out.",
+        ),
     ] = False,
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """When a majority is gone for good: let the cluster go on from this host alone. Its node must not run."""
+    """Recover the cluster after permanent loss of its quorum.
+
+    Makes this host the only Raft voter. Stop the node process on every surviving host, then run this on the one with
+    the most complete Raft log. Account for every other member with --with or --dead.
+
+    Make sure that the lost hosts cannot start again. If a majority of them returns, two clusters accept writes (split
+    brain).
+    """
     from appliance.cli import recover
 
     lost = [named("--dead", name) for name in dead or []]

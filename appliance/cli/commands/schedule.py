@@ -1,4 +1,4 @@
-"""`appliance schedule`."""
+"""The `appliance schedule` commands, which list and cancel operations that were scheduled with --at."""
 
 from typing import Annotated
 
@@ -7,12 +7,12 @@ import typer
 from appliance.cli.options import DryRun, Output, Yes
 from appliance.cli.output import Format
 
-app = typer.Typer(help="Switchovers and restarts with a time of their own.", no_args_is_help=True)
+app = typer.Typer(help="List or cancel scheduled switchovers and restarts.", no_args_is_help=True)
 
 
 @app.command("list")
 def list_scheduled(output: Output = Format.TABLE) -> int:
-    """What is to happen, and when."""
+    """List the operations scheduled with --at, earliest first."""
     from appliance.cli import reads
 
     return reads.scheduled(output)
@@ -20,12 +20,14 @@ def list_scheduled(output: Output = Format.TABLE) -> int:
 
 @app.command()
 def cancel(
-    operation: Annotated[str, typer.Argument(metavar="ID")],
+    operation: Annotated[
+        str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance schedule list`.")
+    ],
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Drop one."""
+    """Cancel a scheduled operation."""
     from appliance.cli import reads, work
     from appliance.cli.change import Manner
 

@@ -1,4 +1,4 @@
-"""`appliance tokens`."""
+"""The `appliance tokens` commands, which manage bearer tokens for the HTTP API."""
 
 from typing import Annotated
 
@@ -7,12 +7,12 @@ import typer
 from appliance.cli.options import DryRun, Output, Yes
 from appliance.cli.output import Format
 
-app = typer.Typer(help="Who may ask for what over HTTP.", no_args_is_help=True)
+app = typer.Typer(help="Manage access tokens for the HTTP API.", no_args_is_help=True)
 
 
 @app.command("list")
 def listed(output: Output = Format.TABLE) -> int:
-    """Whose there are, what they may, and until when."""
+    """List the API tokens with their scopes and expiry times."""
     from appliance.cli import tokens
 
     return tokens.listed(output)
@@ -20,12 +20,31 @@ def listed(output: Output = Format.TABLE) -> int:
 
 @app.command()
 def create(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="Whose it is; goes into the history.")],
-    right: Annotated[str, typer.Option("--scope", "--right", help="read, operate or admin.")] = "read",
-    valid_for: Annotated[str, typer.Option(metavar="DURATION", help="Like 90d; else until it is revoked.")] = "",
+    name: Annotated[
+        str,
+        typer.Argument(
+            metavar="NAME", help="Name of the token's owner. The event history records it as the requester."
+        ),
+    ],
+    right: Annotated[
+        str, typer.Option("--scope", "--right", metavar="SCOPE", help="Grant this scope: read, operate or admin.")
+    ] = "read",
+    valid_for: Annotated[
+        str,
+        typer.Option(
+            metavar="DURATION", help="Expire the token after this time, such as 90d. Default: valid until revoked."
+        ),
+    ] = "",
     output: Output = Format.TABLE,
 ) -> int:
-    """Make one and print it, this once."""
+    """Create an API token and print it.
+
+    The token cannot be shown again.
+
+    The read scope allows no changes. The operate scope allows routine changes, such as switchovers and restarts. The
+    admin scope is required to add or remove members, create or revoke tokens, and change sensitive settings such as
+    archive_command or pg_hba.
+    """
     from appliance.cli import tokens
 
     return tokens.create(name, right, valid_for, output)
@@ -33,12 +52,14 @@ def create(
 
 @app.command()
 def revoke(
-    token: Annotated[str, typer.Argument(metavar="NAME|ID")],
+    token: Annotated[
+        str, typer.Argument(metavar="NAME|ID", help="Name or ID of the token, as listed by `appliance tokens list`.")
+    ],
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Take it back."""
+    """Revoke an API token."""
     from appliance.cli import tokens
     from appliance.cli.change import Manner
 

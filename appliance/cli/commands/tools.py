@@ -1,4 +1,4 @@
-"""What helps people and their other tools: logs, psql, a report, checks for monitoring, completion."""
+"""Top-level commands for diagnostics and integration: logs, psql, report, check and completion."""
 
 from typing import Annotated
 
@@ -15,14 +15,24 @@ app = typer.Typer()
 def logs(
     members: Annotated[
         list[str] | None,
-        typer.Option("--member", metavar="MEMBER", help="Only its; repeat it.", autocompletion=known_members),
+        typer.Option(
+            "--member",
+            metavar="MEMBER",
+            help="Show only this member's lines. Can be repeated.",
+            autocompletion=known_members,
+        ),
     ] = None,
-    level: Annotated[str, typer.Option(help="debug, info, warning or error, and what is worse.")] = "info",
-    since: Annotated[str, typer.Option(metavar="DURATION", help="How far back.")] = "1h",
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on with what is logged.")] = False,
+    level: Annotated[
+        str, typer.Option(metavar="LEVEL", help="Show lines of this level or higher: debug, info, warning or error.")
+    ] = "info",
+    since: Annotated[str, typer.Option(metavar="DURATION", help="Show lines no older than this.")] = "1h",
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Print new lines until interrupted.")] = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """What the nodes have logged, of all members together; each remembers its last 2000 lines."""
+    """Show the merged logs of all node processes.
+
+    Each node keeps its last 2000 lines in memory. PostgreSQL's own log is not included.
+    """
     from appliance.cli.logs import logs
 
     names = [named("--member", name) for name in members or ()]
@@ -32,12 +42,26 @@ def logs(
 @app.command()
 def psql(
     arguments: Annotated[
-        list[str] | None, typer.Argument(metavar="[-- ARGS]", help="For psql, like -c 'SELECT 1'.")
+        list[str] | None,
+        typer.Argument(metavar="-- ARGS", help="Pass these arguments to psql, for example: -- -c 'SELECT 1'."),
     ] = None,
-    role: Annotated[str, typer.Option(help="rw, ro or any.")] = "rw",
-    superuser: Annotated[bool, typer.Option("--superuser", help="On the host itself, over the unix socket.")] = False,
+    role: Annotated[
+        str,
+        typer.Option(
+            metavar="ROLE", help="Connect to the primary (rw), preferably to a standby (ro), or to any member (any)."
+        ),
+    ] = "rw",
+    superuser: Annotated[
+        bool,
+        typer.Option(
+            "--superuser", help="Connect as postgres over this host's Unix socket. On a standby, add `--role any`."
+        ),
+    ] = False,
 ) -> int:
-    """psql where it finds the wanted role, as the application's."""
+    """Open psql on the primary or a standby.
+
+    Connects as the application user from `bootstrap.application` in node.yml. Run this on a member's host.
+    """
     from appliance.cli import dsn
     from appliance.cli.options import one_of
     from appliance.cli.psql import psql
@@ -47,10 +71,19 @@ def psql(
 
 @app.command()
 def report(
-    file: Annotated[str, typer.Option(metavar="FILE", help="Default: appliance-report-TIME.zip here.")] = "",
+    file: Annotated[
+        str,
+        typer.Option(
+            metavar="FILE", help="Write to this file. Default: appliance-report-TIME.zip in the current directory."
+        ),
+    ] = "",
     output: Output = Format.TABLE,
 ) -> int:
-    """Put into one file what somebody needs who is to help; passwords, tokens and keys are left out."""
+    """Collect diagnostics in a ZIP file for troubleshooting.
+
+    The file contains the cluster's state, history, configuration and node logs, and this host's node.yml and PostgreSQL
+    log. Passwords, tokens and keys are left out.
+    """
     from appliance.cli.report import report
 
     return report(file, output)
@@ -59,12 +92,29 @@ def report(
 @app.command()
 def check(
     member: Annotated[
-        str, typer.Argument(metavar="[MEMBER]", help="Default: the cluster.", autocompletion=known_members)
+        str,
+        typer.Argument(
+            metavar="MEMBER", help="Check only this member. Default: the whole cluster.", autocompletion=known_members
+        ),
     ] = "",
-    warning_lag: Annotated[str, typer.Option(metavar="SIZE", help="Like 100MB.")] = "0",
-    critical_lag: Annotated[str, typer.Option(metavar="SIZE", help="Like 1GB.")] = "0",
+    warning_lag: Annotated[
+        str,
+        typer.Option(
+            metavar="SIZE", help="Report WARNING at this replication lag, such as 100MB. 0 disables the threshold."
+        ),
+    ] = "0",
+    critical_lag: Annotated[
+        str,
+        typer.Option(
+            metavar="SIZE", help="Report CRITICAL at this replication lag, such as 1GB. 0 disables the threshold."
+        ),
+    ] = "0",
 ) -> int:
-    """One line for Nagios and its like: 0 OK, 1 WARNING, 2 CRITICAL, 3 UNKNOWN."""
+    """Run a Nagios-compatible health check.
+
+    Prints one line with performance data. The exit codes follow the Nagios convention: 0 OK, 1 WARNING, 2 CRITICAL, 3
+    UNKNOWN.
+    """
     from appliance.cli.options import bytes_of
     from appliance.cli.probe import check
 
@@ -72,8 +122,13 @@ def check(
 
 
 @app.command()
-def completion(shell: Annotated[str, typer.Argument(metavar="SHELL", help="bash, zsh or fish.")]) -> int:
-    """What has a shell complete this command: eval "$(appliance completion bash)"."""
+def completion(
+    shell: Annotated[str, typer.Argument(metavar="SHELL", help="Print the script for this shell: bash, zsh or fish.")],
+) -> int:
+    """Print a shell completion script.
+
+    To enable completion in bash, run `eval "$(appliance completion bash)"`.
+    """
     from appliance.cli.completion import script
 
     return script(shell)

@@ -1,4 +1,4 @@
-"""`appliance upgrade` and `appliance passwords`."""
+"""The `appliance upgrade` and `appliance passwords` commands."""
 
 from typing import Annotated
 
@@ -7,13 +7,17 @@ import typer
 from appliance.cli.options import DryRun, Output, Timeout, Yes, seconds
 from appliance.cli.output import Format
 
-upgrade = typer.Typer(help="Another version of the appliance.", no_args_is_help=True)
-passwords = typer.Typer(help="The passwords that the appliance has made.", no_args_is_help=True)
+upgrade = typer.Typer(help="Prepare for an upgrade of pg-appliance.", no_args_is_help=True)
+passwords = typer.Typer(help="Rotate the PostgreSQL passwords that pg-appliance manages.", no_args_is_help=True)
 
 
 @upgrade.command()
 def check(output: Output = Format.TABLE) -> int:
-    """Whether a node may be restarted now with the version of this command. 4: it may not."""
+    """Check whether a node can be restarted with this version.
+
+    Run this after installing the new version and before restarting the node. Fails with exit code 4 if the versions are
+    incompatible, an operation is running, or the cluster is unhealthy and cannot tolerate losing a member.
+    """
     from appliance.cli.upgrade import check
 
     return check(output)
@@ -21,13 +25,24 @@ def check(output: Output = Format.TABLE) -> int:
 
 @passwords.command()
 def rotate(
-    application: Annotated[bool, typer.Option("--application", help="The application's too; see `dsn`.")] = False,
+    application: Annotated[
+        bool,
+        typer.Option(
+            "--application",
+            help="Also change the application user's password. The old one stops working at once; get the new one "
+            "from `appliance dsn`.",
+        ),
+    ] = False,
     yes: Yes = False,
     dry_run: DryRun = False,
     timeout: Timeout = "30s",
     output: Output = Format.TABLE,
 ) -> int:
-    """New passwords for replication and rewind, on the primary's host. Connections that stand go on."""
+    """Generate new passwords for the replication and rewind roles.
+
+    Run this on the primary's host. Existing connections stay open. Offline members fetch the new passwords when they
+    reconnect.
+    """
     from appliance.cli.change import Manner
     from appliance.cli.passwords import rotate
 
