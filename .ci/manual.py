@@ -1,4 +1,4 @@
-"""Prints appliance(1), made of the command line's own help."""
+"""Print the man page appliance(1), generated from the `--help` texts and the exit codes."""
 
 import sys
 
@@ -6,7 +6,7 @@ from typer import Context
 from typer.main import get_command
 
 from appliance import __version__
-from appliance.cli.exits import Code
+from appliance.cli.exits import MEANINGS, Code
 from appliance.cli.main import app
 
 
@@ -16,7 +16,9 @@ def text(words):
 
 def described(command, name):
     context = Context(command)
-    yield from (f".SS {text(' '.join([name, *command.collect_usage_pieces(context)]))}", text(command.help or ""))
+    yield f".SS {text(' '.join([name, *command.collect_usage_pieces(context)]))}"
+    for paragraph in filter(None, [*(command.help or "").split("\n\n"), command.epilog]):
+        yield from (".PP", text(paragraph))
     for form, meaning in filter(None, (parameter.get_help_record(context) for parameter in command.params)):
         yield from (".TP", f".B {text(form)}", text(meaning))
     for word, below in getattr(command, "commands", {}).items():
@@ -26,11 +28,12 @@ def described(command, name):
 
 def manual():
     yield from (f'.TH APPLIANCE 1 "" "pg-appliance {__version__}"', ".SH NAME")
-    yield from (r"appliance \- a highly available PostgreSQL of three hosts", ".SH COMMANDS")
+    yield from (r"appliance \- run and manage a highly available PostgreSQL cluster", ".SH COMMANDS")
     yield from described(get_command(app), "appliance")
     yield ".SH EXIT STATUS"
     for code in Code:
-        yield from (".TP", str(code.value), code.name.lower().replace("_", " "))
+        yield from (".TP", str(code.value), text(MEANINGS[code]))
+    yield from (".PP", text("`appliance check` uses the Nagios exit codes instead."))
     yield from (".SH FILES", "/etc/appliance/node.yml, /var/lib/appliance, /usr/share/doc/pg-appliance")
 
 
