@@ -104,7 +104,9 @@ def edit(reason: str, manner: Manner) -> int:
         raise CommandError(Code.REFUSED, "config edit needs a terminal; `config set` and `config apply` do not")
     held = _get()
     text = yaml.safe_dump(dict(held["document"]), sort_keys=False, allow_unicode=True) if held["document"] else ""
-    head = f"# Version {held['version']}. What is not here has its default; see docs/configuration.md.\n"
+    head = (
+        f"# Version {held['version']}. What is not here has its default; see docs/reference/cluster-configuration.md.\n"
+    )
     return _propose("config edit", held, _document(_edited(head + text), "the edited text"), reason, manner)
 
 

@@ -101,7 +101,8 @@ def _by_way_of(via: Via, role: Role, hosts: list[tuple[str, int]], config: NodeC
         return [(config.vip.addresses[key], config.postgresql.port)]
     missing = f"vip.{key}" if via is Via.VIP else via
     raise CommandError(
-        Code.REFUSED, f"--via {via}: the node.yml of {config.name} has no {missing}; see docs/routing.md"
+        Code.REFUSED,
+        f"--via {via}: the node.yml of {config.name} has no {missing}; see docs/how-to/connect-applications.md",
     )
 
 

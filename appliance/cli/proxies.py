@@ -1,4 +1,4 @@
-"""Whole configurations for HAProxy and PgBouncer (docs/routing.md)."""
+"""Whole configurations for HAProxy and PgBouncer (docs/how-to/connect-applications.md)."""
 
 import sys
 from collections.abc import Iterator
