@@ -10,8 +10,8 @@ from appliance.cluster.values import NodeRole
 from appliance.node.config import NodeConfig
 from appliance.node.config_problems import ConfigProblem, known_keys
 from appliance.node.config_sample import SAMPLE
+from tests.manual import configuration as reference
 
-DOCUMENTATION = Path(__file__).parents[2] / "docs" / "configuration.md"
 MINIMAL = {"name": "pg1", "cluster": "shop", "members": {"pg1": "10.0.0.11:7400"}}
 
 
@@ -322,11 +322,31 @@ def test_the_commented_part_of_the_sample_is_what_stands_without_it():
     assert NodeConfig.read(document) == NodeConfig.read({k: document[k] for k in ("name", "cluster", "members")})
 
 
-@pytest.mark.parametrize("key", [*known_keys(NodeConfig), *KNOWN_KEYS])
-def test_the_documentation_explains_every_key(key):
-    sections = {"raft", "http", "postgresql", "initdb", "bootstrap", "tls", "tags", "log", "watchdog", "webhooks"}
+@pytest.mark.parametrize("path", reference.PAGES, ids=lambda path: path.name)
+def test_reference_page_is_up_to_date(path):
+    page = path.read_text()
 
-    assert key in sections or f"`{key}`" in DOCUMENTATION.read_text()
+    assert page == reference.updated(page, reference.PAGES[path]()), "run: python -m tests.manual.configuration"
+
+
+@pytest.mark.parametrize(
+    ("page", "keys"), [("node-yml.md", tuple(known_keys(NodeConfig))), ("cluster-configuration.md", KNOWN_KEYS)]
+)
+def test_reference_page_describes_every_key(page, keys):
+    described = reference.descriptions((reference.REFERENCE / page).read_text())
+    sections = {key.rpartition(".")[0] for key in keys}
+
+    assert [key for key in keys if key not in sections and not described.get(key)] == []
+
+
+def test_reference_update_follows_the_code_and_keeps_descriptions():
+    head = f"{reference.HEADER}\n| --- | --- | --- | --- |\n"
+    other_table = "\n| A | B | C | D |\n| --- | --- | --- | --- |\n| `ttl` | is | left | alone |\n"
+    before = "| `removed` | size | `1MB` | Old. |\n| `ttl` | size | `30s` | The lease. |\n"
+    after = "| `ttl` | duration | `6s` | The lease. |\n| `added` | boolean | `true` |  |\n"
+    keys = [reference.Key("ttl", "duration", "`6s`"), reference.Key("added", "boolean", "`true`")]
+
+    assert reference.updated(head + before + other_table, keys) == head + after + other_table
 
 
 @pytest.mark.parametrize(

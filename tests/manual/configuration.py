@@ -1,0 +1,196 @@
+"""Update the tables of keys in the two configuration references: `python -m tests.manual.configuration`.
+
+Keys, types and defaults come from the code. Descriptions, and the table that a key belongs to, come from the page.
+A new key gets a row with an empty description, which fails tests/unit/test_node_config.py until it is filled in.
+"""
+
+import inspect
+import math
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from pathlib import Path
+from types import NoneType, UnionType
+from typing import Annotated, Literal, Union, get_args, get_origin, get_type_hints
+
+from pydantic import BaseModel, StrictBool
+
+from appliance.cluster import config as cluster
+from appliance.cluster import config_values as readers
+from appliance.node import config_values as values
+from appliance.node.config import NodeConfig
+
+REFERENCE = Path(__file__).parents[2] / "docs" / "reference"
+HEADER = "| Key | Type | Default | Description |"
+ROW = re.compile(r"\| `(?P<key>[^`]+)` \|[^|]*\|[^|]*\|(?P<description>.*)\|")
+STATE_DIR = Path("/STATE_DIR")
+
+NODE_TYPES = (
+    (StrictBool, "boolean"),
+    (int, "integer"),
+    (str, "string"),
+    (values.AbsolutePath, "path"),
+    (values.ApplyDelay, "duration"),
+    (values.ElectionTimeout, "two durations"),
+    (values.Listen, "address"),
+    (values.ListenList, "addresses"),
+    (values.NodeName, "name"),
+    (values.Priority, "integer"),
+    (values.Program, "command"),
+    (values.Reachable, "address"),
+    (values.Seconds, "duration"),
+    (values.SegmentMb, "size"),
+    (values.SqlName, "SQL name"),
+    (values.Vip, "IP address"),
+    (values.Zone, "name"),
+)
+CLUSTER_TYPES = {
+    readers.count: "integer",
+    readers.duration_s: "duration",
+    readers.flag: "boolean",
+    readers.ignored: "list",
+    readers.lag: "size",
+    readers.lines: "list",
+    readers.parameters: "mapping",
+    readers.recovery_conf: "mapping",
+    readers.share: "percentage",
+    readers.size_bytes: "size",
+    readers.slots: "mapping",
+    readers.zones: "list",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Key:
+    name: str
+    type: str
+    default: str
+
+    def row(self, description: str) -> str:
+        return f"| `{self.name}` | {self.type} | {self.default} | {description} |"
+
+
+def node_keys() -> list[Key]:
+    """List the keys of node.yml, without the sections that only hold other keys."""
+    minimal = {"name": "n", "cluster": "c", "members": {"n": "host:1"}, "state_dir": STATE_DIR}
+    return list(_model_keys(NodeConfig, NodeConfig.read(minimal), ""))
+
+
+def _model_keys(model: type[BaseModel], loaded: BaseModel | None, prefix: str) -> Iterator[Key]:
+    hints = get_type_hints(model, include_extras=True)
+    for name, field in model.model_fields.items():
+        key, hint, value = prefix + (field.alias or name), _without_none(hints[name]), getattr(loaded, name, None)
+        if isinstance(hint, type) and issubclass(hint, BaseModel):
+            yield from _model_keys(hint, value, f"{key}.")
+            continue
+        kind = _node_type(key, hint)
+        if not field.is_required():
+            default = _default(field.default << 20 if hint == values.SegmentMb else field.default, kind)
+        elif isinstance(value, Path):  # filled in from state_dir before the model is validated
+            default = f"`<state_dir>/{value.relative_to(STATE_DIR)}`"
+        else:
+            default = "required"
+        yield Key(key, kind, default)
+
+
+def _without_none(hint: object) -> object:
+    if get_origin(hint) in {Union, UnionType}:
+        (hint,) = (option for option in get_args(hint) if option is not NoneType)
+    return hint
+
+
+def _node_type(key: str, hint: object) -> str:
+    for known, name in NODE_TYPES:
+        if hint == known:
+            return name
+    if get_origin(hint) is Annotated:
+        hint = get_args(hint)[0]
+    if get_origin(hint) is Literal:
+        return _choices(get_args(hint))
+    if isinstance(hint, type) and issubclass(hint, Enum):
+        return _choices(member.value for member in hint)
+    if get_origin(hint) in {Mapping, tuple}:
+        return "list" if get_origin(hint) is tuple else "mapping"
+    raise LookupError(f"{key}: add a name for the type {hint} to NODE_TYPES")
+
+
+def cluster_keys() -> list[Key]:
+    """List the keys of the cluster configuration, with the defaults of an empty one."""
+    policy, keys = cluster.read_policy({}), []
+    for key in cluster.KNOWN_KEYS:
+        section, _, name = key.rpartition(".")
+        field, reader = cluster._SECTIONS[section][name]
+        allowed = inspect.getclosurevars(reader).nonlocals.get("allowed")
+        kind = _choices(allowed) if allowed else CLUSTER_TYPES[reader]
+        keys.append(Key(key, kind, _default(getattr(policy, field), kind)))
+    return keys
+
+
+def _choices(allowed) -> str:
+    return ", ".join(f"`{choice}`" for choice in allowed)
+
+
+def _default(value, kind: str) -> str:
+    """Format a default as it would be written in YAML."""
+    if kind == "boolean":
+        return f"`{str(value).lower()}`"
+    if value in (None, math.inf) or (not value and not isinstance(value, int | float)):
+        return "not set"
+    match kind:
+        case "duration":
+            return f"`{_duration(value)}`"
+        case "two durations":
+            return f"`[{', '.join(map(_duration, value))}]`"
+        case "size":
+            return f"`{value >> 20}MB`" if value % (1 << 20) == 0 else f"`{value}`"
+        case "percentage":
+            return f"`{100 * value:g}%`"
+    return f"`{value}`"
+
+
+def _duration(seconds: float) -> str:
+    return f"{seconds:g}s" if seconds >= 1 else f"{1000 * seconds:g}ms"
+
+
+PAGES = {REFERENCE / "node-yml.md": node_keys, REFERENCE / "cluster-configuration.md": cluster_keys}
+
+
+def _rows(lines: list[str]) -> Iterator[tuple[int, re.Match[str]]]:
+    """Find the rows of the tables that start with HEADER, with their line numbers."""
+    inside = False
+    for number, line in enumerate(lines):
+        inside = line == HEADER or (inside and line.startswith("|"))
+        if inside and (row := ROW.fullmatch(line)):
+            yield number, row
+
+
+def descriptions(page: str) -> dict[str, str]:
+    return {row["key"]: row["description"].strip() for _, row in _rows(page.splitlines())}
+
+
+def updated(page: str, keys: list[Key]) -> str:
+    """Rewrite the rows of known keys, drop the other rows, and add each new key after its predecessor in the code."""
+    lines, described = page.splitlines(), descriptions(page)
+    places = {row["key"]: number for number, row in _rows(lines)}
+    output = [[line] for line in lines]
+    for number, _ in _rows(lines):
+        output[number] = []
+    place = lines.index(HEADER) + 1
+    for key in keys:
+        place = places.get(key.name, place)
+        output[place].append(key.row(described.get(key.name, "")))
+    return "".join(f"{line}\n" for group in output for line in group)
+
+
+def main() -> None:
+    for path, keys in PAGES.items():
+        page = updated(path.read_text(), keys())
+        path.write_text(page)
+        for key, description in descriptions(page).items():
+            if not description:
+                print(f"{path.name}: {key} needs a description")
+
+
+if __name__ == "__main__":
+    main()
