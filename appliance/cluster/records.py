@@ -208,7 +208,7 @@ class Standstill:
     """when it had ended, by the wall clock of the raft leader"""
     seconds: float
     code: str
-    """as `explain` gave it then (docs/reasons.md)"""
+    """as `explain` gave it then (docs/reference/reason-codes.md)"""
     text: str
 
 

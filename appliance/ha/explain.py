@@ -1,7 +1,7 @@
 """Why it is as it is: who is primary and why, who could be and why not, why there was or was no failover.
 
 Pure, from the agreed state, its history and what the members last reported. Every answer has a stable code
-(docs/reasons.md) and a sentence with the numbers.
+(docs/reference/reason-codes.md) and a sentence with the numbers.
 """
 
 from collections.abc import Callable, Mapping

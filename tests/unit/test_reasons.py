@@ -1,4 +1,4 @@
-"""Every code that a refusal, check or finding can carry is explained in docs/reasons.md."""
+"""Every code that a refusal, check or finding can carry is explained in docs/reference/reason-codes.md."""
 
 import ast
 import re
@@ -28,12 +28,12 @@ def named(function):
 
 def test_every_code_is_explained():
     found = set().union(*(codes(path) for path in (ROOT / "appliance").rglob("*.py")))
-    explained = set(re.findall(r"`([a-z]+\.[a-z_]+)`", (ROOT / "docs" / "reasons.md").read_text()))
+    explained = set(re.findall(r"`([a-z]+\.[a-z_]+)`", (ROOT / "docs/reference/reason-codes.md").read_text()))
     assert len(found) > 100
     assert found - explained == set()
 
 
 def test_every_test_that_stands_for_a_scenario_of_patroni_is_there():
-    cited = re.findall(r"`(\S+\.py)::(\w+)`", (ROOT / "docs" / "patroni.md").read_text())
+    cited = re.findall(r"`(\S+\.py)::(\w+)`", (ROOT / "docs/how-to/migrate-from-patroni.md").read_text())
     assert len(cited) > 30
     assert [name for file, name in cited if f"def {name}" not in (ROOT / "tests" / file).read_text()] == []
