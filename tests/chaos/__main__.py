@@ -1,4 +1,4 @@
-"""Random faults on real nodes with clients that write: `./dev chaos`, see docs/reliability.md.
+"""Random faults on real nodes with clients that write: `./dev chaos`, see docs/internals/reliability.md.
 
 Each node has a host of its own, a network namespace, with a wall clock and a small disk; PostgreSQL is real. The seed
 is the schedule of faults; the machine's timing does the rest. Needs root. Exit 1 when a promise was broken: then a

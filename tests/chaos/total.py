@@ -1,4 +1,4 @@
-"""All recorded runs since the product's core last changed, added up: the table of docs/reliability.md."""
+"""All recorded runs since the product's core last changed, added up for docs/internals/reliability.md."""
 
 import json
 from collections import Counter
