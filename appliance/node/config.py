@@ -1,4 +1,5 @@
-"""The node's own file, `node.yml`: what is local to one machine. Read once, frozen, checked as a whole.
+"""The node's own file, `node.yml`: what is local to one machine. Immutable, and validated as a whole.
+A reload takes only the tags and PostgreSQL parameters from the changed file.
 
 What all nodes share is the configuration document in the replicated state (appliance.cluster.config); `bootstrap`
 only carries its first version.

@@ -2,6 +2,7 @@
 
 import json
 import signal
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -10,8 +11,9 @@ from appliance import __version__
 from tests.compatibility.interface import observed
 from tests.harness.installation import THIS
 from tests.harness.ledger import Ledger, expect_same_everywhere
-from tests.harness.operating import do, shown
+from tests.harness.operating import shown, tagged
 from tests.harness.processes import send
+from tests.nodes.test_synchronous import waited_for
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -27,17 +29,17 @@ def test_a_rolling_upgrade_under_a_writer_with_failovers_between_the_versions(ol
         assert checked.returncode == 0, checked
 
         # A failover from the old version to the new one, decided by an old Raft leader.
-        prefer(cluster, first, raft_leader=second)
-        primary.lose_host()
-        ledger.wait_for_writes(30, [first])
+        with only_candidate(cluster, first, raft_leader=second):
+            primary.lose_host()
+            ledger.wait_for_writes(30, [first])
         primary.start()
         assert cluster.wait_whole() is first
 
         # And back, decided by the new version.
         upgrade(cluster, second)
-        prefer(cluster, primary, raft_leader=second)
-        send(first.postmaster, signal.SIGKILL)
-        ledger.wait_for_writes(30, [primary])
+        with only_candidate(cluster, primary, raft_leader=second):
+            send(first.postmaster, signal.SIGKILL)
+            ledger.wait_for_writes(30, [primary])
         assert cluster.wait_whole() is primary
         assert versions(primary) == {
             primary.name: old.release.version,
@@ -50,8 +52,6 @@ def test_a_rolling_upgrade_under_a_writer_with_failovers_between_the_versions(ol
         audit = ledger.audit(cluster.wait_whole())
     audit.expect_no_loss()
     assert [node for node, _ in audit.epochs()][:3] == [primary.name, first.name, primary.name]
-    for node in cluster:
-        do(cluster.primary(), "members", "tag", node.name, "failover_priority=null")
     expect_upgraded(old, state)
     assert interface - observed(old) == set()
     expect_old_command_line_works(old)
@@ -86,12 +86,16 @@ def upgrade(cluster, node):
     assert not standby or (node.postmaster, node.guard()) == before
 
 
-def prefer(cluster, candidate, raft_leader):
-    """Make `candidate` the only member that the next election may promote."""
-    for node in cluster.standbys():
-        do(cluster.primary(), "members", "tag", node.name, f"failover_priority={int(node is candidate)}")
-    cluster.wait_whole()
-    cluster.lead(raft_leader)
+@contextmanager
+def only_candidate(cluster, candidate, *, raft_leader):
+    """Make `candidate` the only synchronous standby, and so the only member that the next election can promote."""
+    (other,) = (node for node in cluster.standbys() if node is not candidate)
+    with tagged(cluster, other, failover_priority=0):
+        cluster.wait_until(
+            lambda: waited_for(cluster) == (1, {candidate.name}), 30, "only the candidate is synchronous"
+        )
+        cluster.lead(raft_leader)
+        yield
 
 
 def versions(node):

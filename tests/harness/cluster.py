@@ -126,7 +126,9 @@ class Cluster:
         write(Path(node.config["tls"]["ca"]).with_name("ca.key"), key)
 
     def bootstrap(self, on: str = "n1") -> None:
-        self.wait_until(lambda: len(self[on].view()["members"]) == len(self.nodes), 15, "all nodes have announced")
+        self.wait_until(
+            lambda: len(self[on].view()["members"]) == len(self.nodes), START_LIMIT_S, "all nodes have announced"
+        )
         answer = self[on].post("bootstrap")
         assert answer.status in {200, 202}, answer.body
 

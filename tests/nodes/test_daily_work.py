@@ -1,4 +1,4 @@
-"""What operators of Patroni do every day, with its words and its routes (docs/patroni.md has the whole list)."""
+"""Everyday Patroni tasks, with its commands and routes. docs/how-to/migrate-from-patroni.md lists them all."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""One life of a cluster on each release of PostgreSQL that `./dev test` has found: all that speaks to its programs."""
+"""One life of a cluster on each release of PostgreSQL that `./dev test releases` provides."""
 
 import os
 import signal

@@ -79,7 +79,10 @@ AREAS = {
         "ui/test_terminal.py",
     ),
     "ansible": ("lab", "vagrant"),
-    "docs": ("unit/test_reasons.py", "unit/test_node_config.py"),
+    "docs": (
+        *("unit/test_docs.py", "unit/test_reasons.py", "unit/test_node_config.py", "unit/cli/test_help.py"),
+        "nodes/test_tutorial.py",
+    ),
     "harness": (
         *("unit/test_ledger.py", "unit/test_processes.py", "unit/test_nothing_is_skipped.py", "unit/test_suite.py"),
         "unit/chaos",

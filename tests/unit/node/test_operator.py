@@ -121,7 +121,7 @@ def test_who_is_not_connected_is_not_waited_for(heard, monkeypatch, speed):
 
 
 def test_one_that_was_ended_a_moment_ago_does_not_pass_for_alive(heard):
-    """`members remove` right after its node process has ended, as docs/operations.md says it."""
+    """`members remove` right after its node process has ended, as in docs/how-to/manage-members.md."""
     consensus = Deciding(state())
     consensus.members = consensus.members.without("pg3")
     heard.update(everybody())
