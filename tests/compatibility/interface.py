@@ -13,6 +13,8 @@ HEALTH_ROUTES = (
     *("/sync", "/synchronous", "/async", "/asynchronous", "/quorum", "/read-only-sync", "/read-only-quorum"),
     *("/liveness", "/readiness", "/replica?lag=1GB", "/replica?replication_state=streaming"),
 )
+DATA = {"before", "after"}
+"""The keys below these fields of an event depend on what has happened."""
 DOCUMENTS = ("/patroni", "/cluster", "/history", "/config")
 READS = (
     *("status", "members list", "history", "events", "explain", "operations list", "schedule list", "config history"),
@@ -48,7 +50,7 @@ def _fields(value: object, path: str, members: set[str]) -> Iterator[str]:
         for key, inner in value.items():
             below = f"{path}.{'MEMBER' if key in members else key}"
             yield below
-            yield from _fields(inner, below, members)
+            yield from _fields(inner, below, members) if key not in DATA else ()
     elif isinstance(value, list):
         for inner in value:
             yield from _fields(inner, f"{path}[]", members)

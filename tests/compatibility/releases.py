@@ -14,6 +14,12 @@ from tests.harness.sweeper import REPOSITORY
 
 CHECKOUT = os.environ.get("APPLIANCE_TEST_CHECKOUT", str(REPOSITORY))
 INSTALL_LIMIT_S = 300
+_IMPORT_ALL = """
+import appliance, importlib, pkgutil
+for module in pkgutil.walk_packages(appliance.__path__, "appliance."):
+    if ".top." not in module.name:
+        importlib.import_module(module.name)
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +48,9 @@ def install(release: Release, parent: Path = Path(sys.prefix)) -> Installation:
             with tempfile.TemporaryDirectory() as sources:
                 _run("tar", "-x", "-C", sources, input=archive)
                 pip = (sys.executable, "-m", "pip", "--python", home / "bin" / "python")
-                _run(*pip, "install", "--quiet", "--disable-pip-version-check", sources)
+                _run(*pip, "install", "--quiet", "--disable-pip-version-check", "--no-compile", sources)
+            # Nodes cannot write bytecode here. Importing compiles what they need, a fraction of what is installed.
+            _run(home / "bin" / "python", "-I", "-c", _IMPORT_ALL)
             (home / "complete").touch()
     return Installation(home / "bin" / "python")
 
