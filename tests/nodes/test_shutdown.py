@@ -69,10 +69,9 @@ def test_a_standby_that_is_shut_down_holds_no_commit_up(cluster, speed):
             if standby is first:
                 cluster.wait_until(lambda: waited_for(cluster) == (1, {second.name}), 5, "it is waited for no more")
             ledger.wait_for_writes(5)
-            if standby is first:
-                first.start()
-                cluster.wait_whole()
-                wait_settled(cluster)
+            standby.start()
+            cluster.wait_whole()
+            wait_settled(cluster)
         audit = ledger.audit(cluster.primary())
     audit.expect_uninterrupted()
     speed("longest gap", audit.longest_gap_s(), 1)
@@ -112,9 +111,11 @@ def test_r7_without_the_last_primarys_host_the_others_go_on_after_all_were_shut_
     """Commits waited for nobody in the end, as all standbys were about to go: but who has all its WAL lacks none."""
     old = cluster.primary()
     others = cluster.standbys()
+    cluster.lead(others[0])
     with Ledger(cluster) as ledger:
         ledger.wait_for_writes(5)
-        for node in cluster:
+        # If the Raft leader learns of the standbys' shutdown first, the primary continues alone and they lack its WAL.
+        for node in (old, *others):
             node.tell(signal.SIGINT)
         for node in cluster:
             assert node.wait(60) == 0
