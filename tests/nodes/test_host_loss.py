@@ -17,7 +17,6 @@ LOADED_BYTES = 20 << 20
 
 
 @pytest.mark.cluster(settings={"ttl": "60s"})
-@pytest.mark.gate("R9")
 def test_r9_a_lost_primary_is_replaced_before_its_lease_ends_and_comes_back(cluster, speed):
     """The lease lasts far longer than the test waits for writes."""
     old = cluster.primary()

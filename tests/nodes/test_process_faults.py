@@ -42,7 +42,7 @@ def test_a_node_process_killed_for_good_takes_its_postgresql_along(cluster, spee
     _lose_node_process(cluster, speed, signal.SIGKILL)
 
 
-@pytest.mark.gate("R4")
+@pytest.mark.gate("R4", "R9")
 def test_a_stopped_node_process_takes_its_postgresql_along(cluster, speed):
     _lose_node_process(cluster, speed, signal.SIGSTOP)
 

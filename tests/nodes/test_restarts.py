@@ -22,7 +22,6 @@ pytestmark = pytest.mark.cluster(settings=ASYNCHRONOUS | LONG)
 """In asynchronous mode no election starts before the lease expires."""
 
 
-@pytest.mark.gate
 def test_a_killed_node_process_of_the_primary_is_not_noticed(cluster, speed):
     primary = cluster.primary()
     before = _lives(primary)

@@ -1,10 +1,13 @@
 """Run the gate, one stage, one area or everything, and print the duration of each stage (`./dev test`)."""
 
 import os
+import signal
 import subprocess
 import sys
+import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from xml.etree import ElementTree
@@ -24,6 +27,8 @@ LINTERS = (
     (TOOLS / "lint-imports",),
     ("sh", "-n", "dev"),
 )
+LOWEST_PRIORITY = ("sh", "-c", '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec nice -n 19 "$@"', "sh")
+"""For a new session: Linux divides the CPU between sessions first (autogroup in sched(7))."""
 Step = Callable[[], tuple[int, str]]
 """Returns an exit code as pytest's, and a summary."""
 
@@ -49,16 +54,43 @@ def lint() -> tuple[int, str]:
 def test(stage: Stage, options: Sequence[str], *, gate: bool) -> tuple[int, str]:
     if stage.every_major and not gate:
         servers.provide()
-    report = REPORTS / f"{stage.name}.xml"
-    report.unlink(missing_ok=True)
-    command = [
-        *(sys.executable, "-m", "pytest", "-q", "--durations=5", f"--junitxml={report}", *stage.options),
+    return subprocess.run(_command(stage, options, gate=gate), check=False).returncode, _counted(_report(stage))
+
+
+@contextmanager
+def in_background(stage: Stage, options: Sequence[str]) -> Iterator[Step]:
+    """Start the stage's part of the gate at the lowest priority; yield the step that waits for it."""
+    command = [*LOWEST_PRIORITY, *_command(stage, ("-n", "0", "--timeout=1800", *options), gate=True)]
+    with tempfile.TemporaryFile("w+") as output:
+        process = subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True)
+
+        def finish() -> tuple[int, str]:
+            code = process.wait()
+            output.seek(0)
+            print(output.read(), end="")
+            return code, f"{_counted(_report(stage))}, in the background"
+
+        try:
+            yield finish
+        finally:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGKILL)
+                process.wait()
+
+
+def _report(stage: Stage) -> Path:
+    return REPORTS / f"{stage.name}.xml"
+
+
+def _command(stage: Stage, options: Sequence[str], *, gate: bool) -> list[str]:
+    _report(stage).unlink(missing_ok=True)
+    return [
+        *(sys.executable, "-m", "pytest", "-q", "--durations=5", f"--junitxml={_report(stage)}", *stage.options),
         *(f"tests/{path}" for path in stage.paths),
         *(f"--ignore=tests/{path}" for path in stage.without),
         *(("-m", stage.gate) if gate else ()),
         *options,
     ]
-    return subprocess.run(command, check=False).returncode, _counted(report)
 
 
 def _counted(report: Path) -> str:
@@ -113,8 +145,14 @@ def main(arguments: list[str]) -> int:
     if not (selected := steps(name, arguments)):
         print(f"dev: there is no stage or area {name!r}\n{usage()}", file=sys.stderr)
         return 2
+    for number in (signal.SIGHUP, signal.SIGTERM):
+        signal.signal(number, signal.default_int_handler)
     try:
-        return run(selected, filtered=bool(arguments))
+        with ExitStack() as stack:
+            for stage in (stage for stage in STAGES if stage.background and not name):
+                del selected[stage.name]  # and wait for it last
+                selected[stage.name] = stack.enter_context(in_background(stage, arguments))
+            return run(selected, filtered=bool(arguments))
     except KeyboardInterrupt:
         return 130
 

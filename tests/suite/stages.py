@@ -26,6 +26,8 @@ class Stage:
     options: tuple[str, ...] = ("-n", "2", "--dist", "worksteal")
     every_major: bool = False
     """Outside the gate it needs every supported PostgreSQL major version."""
+    background: bool = False
+    """It does not depend on real time, so the gate runs it on the CPU time that the other stages leave."""
 
     def holds(self, path: str) -> bool:
         return within(path, self.paths) and not within(path, self.without)
@@ -40,24 +42,48 @@ def within(path: str, parents: tuple[str, ...]) -> bool:
     return any(PurePath(path).is_relative_to(parent) for parent in parents)
 
 
-_BY_FILE = ("-n", "2", "--dist", "loadfile")
+def _workers(count: int) -> tuple[str, ...]:
+    """For tests that mostly wait. At most four: each worker has a quarter of the test ports."""
+    return ("-n", str(count), "--dist", "worksteal")
+
+
+_BY_FILE = ("-n", "2", "--dist", "loadfile", "--no-loadscope-reorder")
 """The tests of a file share a cluster."""
 _SERIAL = ("-n", "0")
 _OPERATIONS = ("nodes/test_killed_operations.py",)
 _CHAOS = ("nodes/test_load.py", "netns/test_chaos.py")
 
 STAGES = (
-    Stage("unit", "unit tests", ("unit",), OPT_OUT),
-    Stage("simulation", "simulated Raft groups and clusters, and the model", ("simulation", "model"), OPT_OUT),
-    Stage("replicas", "real Raft replicas without PostgreSQL", ("raft",), OPT_OUT),
-    Stage("servers", "real PostgreSQL and the guard, without node processes", ("postgres",), OPT_OUT, every_major=True),
+    Stage("unit", "unit tests", ("unit",), OPT_OUT, options=_workers(3)),
+    Stage(
+        "simulation",
+        "simulated Raft groups and clusters, and the model",
+        ("simulation", "model"),
+        OPT_OUT,
+        background=True,
+    ),
+    Stage("replicas", "real Raft replicas without PostgreSQL", ("raft",), OPT_OUT, options=_workers(4)),
+    Stage(
+        "servers",
+        "real PostgreSQL and the guard, without node processes",
+        ("postgres",),
+        OPT_OUT,
+        options=_workers(3),
+        every_major=True,
+    ),
     Stage("nodes", "real clusters on loopback", ("nodes",), OPT_IN, _OPERATIONS + _CHAOS, _BY_FILE, every_major=True),
     Stage("network", "partitions and virtual IPs in network namespaces", ("netns",), OPT_IN, _CHAOS, _BY_FILE),
-    Stage("compatibility", "upgrades from earlier releases, and the stable names", ("compatibility",), OPT_OUT),
+    Stage(
+        "compatibility",
+        "upgrades from earlier releases, and the stable names",
+        ("compatibility",),
+        OPT_OUT,
+        options=_BY_FILE,
+    ),
     Stage("ui", "the status page in a browser, and `appliance top`", ("ui",), OPT_IN, options=_SERIAL),
     Stage("chaos", "random faults, and load on the API", _CHAOS, OPT_IN, options=_SERIAL),
     Stage("operations", "each operation with each crash in each phase", _OPERATIONS, OPT_IN, options=_SERIAL),
-    Stage("playbooks", "playbooks and Vagrantfile, without hosts", ("lab/test_files.py",), OPT_OUT),
+    Stage("playbooks", "playbooks and Vagrantfile, without hosts", ("lab/test_files.py",), OPT_OUT, background=True),
     Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, ("lab/test_files.py",), _SERIAL),
     Stage("vagrant", "`vagrant up` on the lab's hosts and on emulated machines", ("vagrant",), None, options=_SERIAL),
 )
