@@ -20,37 +20,51 @@ READS = (
     *("status", "members list", "history", "events", "explain", "operations list", "schedule list", "config history"),
     *("raft status", "tokens list", "doctor", "version"),
 )
+MEASURED_LATER = {"appliance_clock_drift"}
+"""Absent for the first 30 s of a Raft leader."""
+Interface = set[tuple[str, str]]
+"""Pairs of a place, such as a JSON object or a metric, and a name in it."""
 
 
-def observed(old: OldCluster) -> set[str]:
+def observed(old: OldCluster) -> Interface:
     """Return health answers, fields and metrics of the primary and of a standby, and the fields of `-o json`."""
     cluster = old.cluster
     primary = cluster.wait_whole()
     standby = next(node for node in cluster.standbys() if node.name != "n3")  # n3 has the tag noloadbalance
-    found = {
-        f"{role}: {line}" for role, node in (("primary", primary), ("standby", standby)) for line in _http(old, node)
-    }
+    cluster.lead(standby)
+    found = {*_http(old, primary, "primary"), *_http(old, standby, "standby")}
     for words in READS:
         document = json.loads(primary.command(*words.split(), "-o", "json").stdout)
         found.update(_fields(document, f"appliance {words} ", set(cluster.nodes)))
     return found
 
 
-def _http(old: OldCluster, node: Node) -> Iterator[str]:
+def missing(before: Interface, after: Interface) -> Interface:
+    """Ignore places that are gone as a whole: a list of findings may be empty now, and an optional object null."""
+    places = {place for place, _ in after}
+    return {(place, name) for place, name in before - after if place in places}
+
+
+def _http(old: OldCluster, node: Node, role: str) -> Iterator[tuple[str, str]]:
     with old.http(node) as http:
-        yield from (f"GET {route} {http.get(route).status_code}" for route in HEALTH_ROUTES)
+        for route in (*HEALTH_ROUTES, *DOCUMENTS, "/metrics"):
+            yield f"{role} GET {route} status", str(http.get(route).status_code)
         for route in DOCUMENTS:
-            yield from _fields(http.get(route).json(), f"GET {route} ", set(old.cluster.nodes))
-        for family in text_string_to_metric_families(http.get("/metrics").text):
-            yield from (f"metric {sample.name} {label}" for sample in family.samples for label in sample.labels)
+            yield from _fields(http.get(route).json(), f"{role} GET {route} ", set(old.cluster.nodes))
+        samples = (
+            sample for family in text_string_to_metric_families(http.get("/metrics").text) for sample in family.samples
+        )
+        for sample in (sample for sample in samples if sample.name not in MEASURED_LATER):
+            yield f"{role} metrics", sample.name
+            yield from ((f"{role} labels of {sample.name}", label) for label in sample.labels)
 
 
-def _fields(value: object, path: str, members: set[str]) -> Iterator[str]:
+def _fields(value: object, path: str, members: set[str]) -> Iterator[tuple[str, str]]:
     if isinstance(value, dict):
         for key, inner in value.items():
-            below = f"{path}.{'MEMBER' if key in members else key}"
-            yield below
-            yield from _fields(inner, below, members) if key not in DATA else ()
+            name = "MEMBER" if key in members else key
+            yield path, name
+            yield from _fields(inner, f"{path}.{name}", members) if key not in DATA else ()
     elif isinstance(value, list):
         for inner in value:
             yield from _fields(inner, f"{path}[]", members)

@@ -7,10 +7,10 @@ import pytest
 
 from appliance import __version__
 from tests.compatibility.checks import expect_old_command_line_works, expect_upgraded, stored_state, versions
-from tests.compatibility.interface import observed
+from tests.compatibility.interface import missing, observed
 from tests.harness.installation import THIS
 from tests.harness.ledger import Ledger
-from tests.harness.operating import shown, tagged
+from tests.harness.operating import do, shown, tagged
 from tests.harness.processes import send
 from tests.nodes.test_synchronous import waited_for
 
@@ -52,7 +52,9 @@ def test_a_rolling_upgrade_under_a_writer_with_failovers_between_the_versions(ol
     audit.expect_no_loss()
     assert [node for node, _ in audit.epochs()][:3] == [primary.name, first.name, primary.name]
     expect_upgraded(old, state)
-    assert interface - observed(old) == set()
+    if cluster.primary() is not primary:  # on a slow machine its new node process can miss the lease
+        do(primary, "switchover", "--to", primary.name)
+    assert missing(interface, observed(old)) == set()
     expect_old_command_line_works(old)
 
 

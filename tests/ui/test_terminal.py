@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.node import REPOSITORY
+from tests.harness.sweeper import REPOSITORY
 
 
 class Terminal:
