@@ -71,6 +71,7 @@ BY_LEASE = {"failover": {"fencing": "lease"}}
 
 @pytest.mark.parametrize("document", [None, BY_LEASE], ids=["", "fenced by lease from then on"])
 @pytest.mark.parametrize("nodes", [3, 4])
+@pytest.mark.slow
 def test_somebody_is_appointed_and_opens_though_one_is_dead_for_ever(nodes, document):
     """Also if the configuration changes just then, perhaps in the middle of an election."""
     listed = BOTH if nodes == 3 else sync_set(1, "n1", "n2", "n3")

@@ -10,6 +10,7 @@ from tests.model.clauses import BOTH, NONE, ONE
 from tests.model.model import Model
 from tests.model.search import walk
 from tests.model.world import Budget, agreed, running, sync_set
+from tests.suite.seeds import portions
 
 SEEDS, STEPS = 25, 200
 PLENTY = Budget(writes=8, elections=6, changes=8, crashes=6, deaths=1, losses=1, copies=1, cuts=4, late=4)
@@ -36,13 +37,14 @@ WORLDS = {
 }
 
 
+@pytest.mark.parametrize("seeds", portions(SEEDS))
 @pytest.mark.parametrize("name", WORLDS)
-def test_a_walk_is_safe(name):
+def test_a_walk_is_safe(name, seeds):
     large = WORLDS[name]
     start = agreed(large.nodes, *large.listed, fencing=large.fencing, wanted_k=large.wanted_k, mode=large.mode)
     model = Model(start, late_reports=large.late_reports)
     checks = Checks(model)
-    for seed in range(SEEDS):
+    for seed in seeds:
         story = []
         for step, world in walk(model, running(large.nodes, *large.listed, left=PLENTY), Random(seed), STEPS):
             story.append(step)

@@ -86,6 +86,7 @@ def _command(stage: Stage, options: Sequence[str], *, gate: bool) -> list[str]:
     _report(stage).unlink(missing_ok=True)
     return [
         *(sys.executable, "-m", "pytest", "-q", "--durations=5", f"--junitxml={_report(stage)}", *stage.options),
+        "--continue-on-collection-errors",  # otherwise pytest exits as if interrupted, and the later stages do not run
         *(f"tests/{path}" for path in stage.paths),
         *(f"--ignore=tests/{path}" for path in stage.without),
         *(("-m", stage.gate) if gate else ()),

@@ -10,6 +10,7 @@ import pytest
 from appliance.cluster.records import OperationKind
 from tests.harness.sweeper import REPOSITORY
 from tests.suite.__main__ import main, run, steps
+from tests.suite.seeds import portions
 from tests.suite.stages import AREAS, STAGES, within
 
 TESTS = REPOSITORY / "tests"
@@ -49,6 +50,12 @@ def test_the_gate_has_a_cluster_test_for_each_safety_rule_and_operation():
     marks = (mark for file in FILES for mark in re.findall(r"mark\.gate\((.*?)\)", (TESTS / file).read_text()))
     assert len(rules) >= 20
     assert {name for mark in marks for name in re.findall(r'"(.*?)"', mark)} == rules | OPERATIONS
+
+
+@pytest.mark.parametrize("count", [15, 25, 40])
+def test_the_portions_of_a_randomized_test_cover_every_seed_once(count):
+    assert [seed for portion in portions(count) for seed in portion.values[0]] == list(range(count))
+    assert [bool(portion.marks) for portion in portions(count)].count(False) == 1
 
 
 def test_a_failed_stage_fails_the_run_and_the_later_ones_still_run(capsys):

@@ -20,18 +20,16 @@ import pytest
 from appliance.cluster.commands import SetConfig
 from tests.simulation.cluster.profiles import FAULTS, PROFILES, Profile
 from tests.simulation.cluster.world import World, lines
+from tests.suite.seeds import portions
 
 SEEDS = 15
-"""Of each profile; the gate runs the first portion. More: `./dev simulate --cluster --seeds A..B`."""
-PORTION = 5
+"""Of each profile; the gate runs a sample. More: `./dev simulate --cluster --seeds A..B`."""
 
 
-@pytest.mark.parametrize(
-    "first", [0, *(pytest.param(first, marks=pytest.mark.slow) for first in range(PORTION, SEEDS, PORTION))]
-)
+@pytest.mark.parametrize("seeds", portions(SEEDS))
 @pytest.mark.parametrize("profile", PROFILES)
-def test_nothing_is_lost_and_there_is_a_primary_soon_after_healing(profile, first):
-    for seed in range(first, first + PORTION):
+def test_nothing_is_lost_and_there_is_a_primary_soon_after_healing(profile, seeds):
+    for seed in seeds:
         result = World(seed, profile).run()
         assert result.violation is None, "\n".join(list(lines(result))[-80:])
 

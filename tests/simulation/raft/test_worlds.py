@@ -8,18 +8,16 @@ import pytest
 from tests.simulation.raft.profiles import PROFILES, TABLES, draw
 from tests.simulation.raft.story import lines
 from tests.simulation.raft.world import World
+from tests.suite.seeds import portions
 
 SEEDS = 40
-"""Of each profile; the gate runs the first portion."""
-PORTION = 5
+"""Of each profile; the gate runs a sample."""
 
 
-@pytest.mark.parametrize(
-    "first", [0, *(pytest.param(first, marks=pytest.mark.slow) for first in range(PORTION, SEEDS, PORTION))]
-)
+@pytest.mark.parametrize("seeds", portions(SEEDS))
 @pytest.mark.parametrize("profile", PROFILES)
-def test_safe_at_all_times_and_well_after_healing(profile, first):
-    for seed in range(first, first + PORTION):
+def test_safe_at_all_times_and_well_after_healing(profile, seeds):
+    for seed in seeds:
         result = World(seed, profile).run()
         assert result.violation is None, "\n".join(list(lines(result))[-80:])
 
