@@ -11,13 +11,14 @@ import random
 import resource
 import sys
 import time
-import tracemalloc
+from functools import partial
 
 import msgpack
 
 from raft import codec
 from raft.codec import HELLO_LIMIT_BYTES, CodecError, FrameReader, decode, decode_log, encode, encode_log
 from raft.messages import to_wire
+from tests.harness.memory import peak_bytes
 from tests.harness.raft_messages import every_message
 
 INTRODUCTION = {
@@ -176,15 +177,10 @@ def try_stream(bodies, chance):
         raise FindingError(stream, error) from error
 
 
-def peak_bytes(body):
-    tracemalloc.start()
-    try:
-        for read in (lambda data: decode(data, PLAIN_TYPES), decode_log):
-            with contextlib.suppress(CodecError):
-                read(body)
-        return tracemalloc.get_traced_memory()[1]
-    finally:
-        tracemalloc.stop()
+def decode_both_ways(body):
+    for read in (lambda data: decode(data, PLAIN_TYPES), decode_log):
+        with contextlib.suppress(CodecError):
+            read(body)
 
 
 def resident_bytes():
@@ -210,7 +206,7 @@ def run(inputs, seed, report=lambda line: None):
         if number % 16 == 0:
             try_stream([chance.choice(corpus), body], chance)
         if number % 500 == 0:
-            peak = peak_bytes(body)
+            peak = peak_bytes(partial(decode_both_ways, body))
             worst_bytes = max(worst_bytes, peak)
             if peak > PEAK_FLOOR_BYTES + PEAK_PER_BYTE * len(body):
                 raise FindingError(body, MemoryError(f"{peak} bytes for an input of {len(body)}"))

@@ -1,7 +1,6 @@
 """The codec: what is sent arrives, and nothing else does."""
 
 import struct
-import tracemalloc
 from contextlib import suppress
 from hashlib import sha256
 
@@ -15,6 +14,7 @@ from raft.codec import CodecError, FrameReader, OtherProtocol, decode, decode_lo
 from raft.entries import COMMAND, MEMBERS
 from raft.messages import TYPES, to_wire
 from raft.snapshot import Snapshot
+from tests.harness.memory import peak_bytes
 from tests.harness.raft_messages import append, every_message
 
 INTRODUCTION = {
@@ -144,15 +144,13 @@ def test_any_structure_is_a_message_or_a_codec_error(structure):
     ],
 )
 def test_what_is_deep_or_wide_is_junk_and_takes_no_memory(body):
-    tracemalloc.start()
-    try:
+    def refuse():
         with pytest.raises(CodecError):
             decode(body, EVERY_TYPE)
         with pytest.raises(CodecError):
             decode_log(body)
-        assert tracemalloc.get_traced_memory()[1] < 200_000
-    finally:
-        tracemalloc.stop()
+
+    assert peak_bytes(refuse) < 200_000
 
 
 @pytest.mark.parametrize(
@@ -161,8 +159,8 @@ def test_what_is_deep_or_wide_is_junk_and_takes_no_memory(body):
 @pytest.mark.parametrize("kind", [MEMBERS, COMMAND])
 def test_what_is_wide_within_an_entry_takes_no_memory(wide, kind):
     """An array is made as long as it claims to be before its first element is read."""
-    tracemalloc.start()
-    try:
+
+    def refuse():
         if kind == MEMBERS:
             with pytest.raises(CodecError):
                 decode_log(appended(packed((1, kind + wide))))
@@ -170,9 +168,8 @@ def test_what_is_wide_within_an_entry_takes_no_memory(wide, kind):
             assert unpack(wide) is None, "what no applier has packed"
             with pytest.raises(ValueError):  # noqa: PT011  in the words of msgpack, which has none for some
                 Snapshot.unpack(sha256(wide).digest() + wide)
-        assert tracemalloc.get_traced_memory()[1] < 4 * len(wide) + 500_000
-    finally:
-        tracemalloc.stop()
+
+    assert peak_bytes(refuse) < 4 * len(wide) + 500_000
 
 
 def test_another_protocol_is_named_before_its_fields_are_looked_at():
