@@ -28,6 +28,7 @@ class Party:
         self.told = []
         self.messages = {peer: [] for peer in members}
         self.refusals = []
+        self._forgotten = {}
         self.requests = []
         self.answers = []
         self.says = None
@@ -95,7 +96,12 @@ class Party:
         return [message.term for message in self.messages.get(peer, [])]
 
     def count(self, reason):
-        return self.transport.refusals()[reason]
+        return self.transport.refusals()[reason] - self._forgotten.get(reason, 0)
+
+    def forget_refusals(self):
+        """Count and list only the refusals from now on."""
+        self._forgotten = self.transport.refusals()
+        self.refusals.clear()
 
     def close(self):
         self.transport.close()

@@ -1,6 +1,9 @@
 """Replicas of one cluster, in this process, on loopback."""
 
+import os
+import tempfile
 import time
+from pathlib import Path
 
 import pytest
 
@@ -8,6 +11,14 @@ from raft import Refused, Replica, ReplicaConfig, Unknown
 from tests.harness.certificates import Certificates
 from tests.harness.places import free_ports
 from tests.raft.appender import Appender
+from tests.suite.plugin import SCRATCH
+
+
+@pytest.fixture
+def tmp_path():
+    """Replace pytest's own with a directory in memory: a stalled disk would time out elections and handshakes."""
+    with tempfile.TemporaryDirectory(dir=os.environ.get(SCRATCH), ignore_cleanup_errors=True) as directory:
+        yield Path(directory)
 
 
 def eventually(claim, limit_s=10):

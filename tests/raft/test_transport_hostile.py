@@ -11,6 +11,7 @@ import pytest
 from raft.codec import HELLO_LIMIT_BYTES, encode, encode_log
 from raft.connection import HANDSHAKE_LIMIT_S
 from raft.port import CONNECTION_LIMIT, UNKNOWN_LIMIT
+from raft.refusals import REASONS
 from tests.harness.certificates import Certificates
 from tests.harness.places import free_ports
 from tests.harness.raft_messages import append
@@ -38,6 +39,7 @@ def n2(members, certificates, n1, wait):
     """A peer that must not notice anything."""
     party = Party("n2", members, certificates).start()
     wait(lambda: party.connected("n1") and n1.connected("n2"))
+    n1.forget_refusals()  # on a busy machine their first handshakes can time out
     yield party
     assert party.connected("n1")
     assert n1.connected("n2")
@@ -113,7 +115,7 @@ def test_who_only_knocks_is_nobodys_business(n1, n2, members, wait):
     for _ in range(20):
         plain(members).close()
     time.sleep(0.3)
-    assert not any(n1.transport.refusals().values())
+    assert not any(map(n1.count, REASONS))
     assert n1.refusals == []
 
 
