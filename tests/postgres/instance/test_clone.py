@@ -160,6 +160,7 @@ def test_leftovers_of_an_earlier_node_process_are_ended(pair, slow_clone):
     job = slow_clone(standby, primary)
     while not new_copy(standby.data_dir).exists():
         time.sleep(0.005)
+    os.killpg(job._process.pid, signal.SIGSTOP)  # or pg_basebackup dies of SIGPIPE at its next progress line
     os.kill(job._process.pid, signal.SIGKILL)  # the task alone; pg_basebackup lives on
     assert Job.kill_leftovers(standby.root / "job") >= 1
     assert Job.kill_leftovers(standby.root / "job") == 0
