@@ -130,9 +130,9 @@ def lag(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, 
     source = primary.report if primary is not None else None
     known = state.last_known.lsn if state.last_known is not None else 0
     ahead = max(known, source.lsn if source is not None else 0)
-    lag = max(0, ahead - (flushed_lsn(seen.report, source) if seen is not None else 0))
-    limit = policy.maximum_lag_on_failover_bytes
-    detail = f"replication lag is {lag} bytes, maximum_lag_on_failover is {limit}"
+    flushed = flushed_lsn(seen.report, source) if seen is not None else 0
+    lag, limit = max(0, ahead - flushed), policy.maximum_lag_on_failover_bytes
+    detail = f"replication lag is {f'{lag} bytes' if flushed else 'unknown'}, maximum_lag_on_failover is {limit}"
     wait = "" if lag <= limit else ": wait until it has caught up"
     return Check("candidate.lagging", name, lag <= limit, f"{detail}{wait}")
 

@@ -73,12 +73,13 @@ def test_an_unknown_or_present_primary_is_no_target():
     assert switchover(expected="pg2") == ("cluster.primary_name", "")
 
 
-def test_the_first_failure_ends_a_candidates_list_and_says_the_numbers():
-    checks = candidate_checks(state(), ALL | heard(report("pg2", lsn=0)), POLICY, "pg2")
+@pytest.mark.parametrize(("lsn", "lag"), [(1, f"{LSN - 1} bytes"), (0, "unknown")])
+def test_the_first_failure_ends_a_candidates_list_and_says_the_numbers(lsn, lag):
+    checks = candidate_checks(state(), ALL | heard(report("pg2", lsn=lsn)), POLICY, "pg2")
 
     assert not checks[-1].ok
     assert all(c.ok for c in checks[:-1])
-    behind = f"replication lag is {LSN} bytes, maximum_lag_on_failover is {LIMIT}"
+    behind = f"replication lag is {lag}, maximum_lag_on_failover is {LIMIT}"
     assert checks[-1].detail == f"{behind}: wait until it has caught up"
 
 

@@ -73,7 +73,9 @@ def test_d20_what_is_older_than_what_is_remembered_is_refused():
     applier = new()
     applied(applier, 2, "a", b"one", born=1)
     refused = applied(applier, 3 + REMEMBERED_ENTRIES, "a", b"one", born=1)
-    assert isinstance(refused, Refused)
+    age = 2 + REMEMBERED_ENTRIES
+    as_in_0_1_0 = f"submitted {age} log entries ago, over {REMEMBERED_ENTRIES}: see what became of it, and try anew"
+    assert refused == Refused(as_in_0_1_0, age + 1), "snapshots store this text, so all versions must agree on it"
     assert applier.state == (b"one",)
 
 
