@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.harness.cluster import FAILOVER_LIMIT_S, LEASE_LIMIT_S, TTL_S
+from tests.harness.cluster import FAILOVER_LIMIT_S, LEASE_LIMIT_S, TTL_S, Cluster
 from tests.harness.ledger import Ledger, expect_early_election, expect_same_everywhere
 from tests.harness.processes import send
 
@@ -133,3 +133,17 @@ def _lose_node_process(cluster, speed, number):
 
 def another_primary(cluster, old):
     return next((node for node in cluster if node is not old and node.writable()), None)
+
+
+def test_r4_a_node_process_that_restarts_late_in_its_lease_keeps_its_primary():
+    """It returns after 60 % of ttl, when a process that had failed to renew would stop PostgreSQL."""
+    with Cluster(settings={"ttl": "20s"}) as cluster:
+        primary = cluster.up().primary()
+        cluster.lead(cluster.standbys()[0])
+        postmaster = primary.postmaster
+        with Ledger(cluster) as ledger:
+            primary.end(signal.SIGTERM)
+            time.sleep(12)
+            primary.start()
+            assert (cluster.wait_whole(), primary.postmaster) == (primary, postmaster)
+            ledger.audit(primary).expect_uninterrupted()

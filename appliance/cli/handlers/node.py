@@ -1,5 +1,6 @@
 """`appliance node`: check a file, print a sample, or run the node."""
 
+import gc
 import sys
 from pathlib import Path
 
@@ -28,6 +29,9 @@ def run(path: Path, *, check: bool, sample: bool) -> int:
         members = counted(len(config.members), "member")
         say(sys.stdout, f"{path} is valid: node {config.name} of cluster {config.cluster}, {members}")
         return Code.DONE
+    gc.disable()  # collections take a tenth of the import time, while a restarted primary's lease runs out
     from appliance.node.daemon import run as run_node
 
+    gc.freeze()
+    gc.enable()
     return run_node(config, path.absolute())

@@ -81,7 +81,8 @@ def fence_without_lease(state: ClusterState, seen: Observation, policy: Policy) 
     if not is_writable(seen) or held is None or not needs_lease(held, seen):
         return None
     # A node process that has just started has had no time to renew. Until then the guard's deadline is enough.
-    enough_s = policy.guard_margin_s if seen.contact_s is None else policy.fence_below_s
+    starting = seen.contact_s is None or (lease is not None and lease.adopted)
+    enough_s = policy.guard_margin_s if starting else policy.fence_below_s
     if lease is not None and lease.epoch == held.epoch and lease.left_s > enough_s:
         return None
     left = f"{lease.left_s:.1f} s of lease left" if lease is not None else "no lease"

@@ -377,6 +377,8 @@ class WatchdogSeen:
 class LeaseSeen:
     epoch: int
     left_s: float
+    adopted: bool = False
+    """taken over from an earlier node process, and not renewed since"""
 
 
 @dataclass(frozen=True, slots=True)

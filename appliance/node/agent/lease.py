@@ -1,6 +1,6 @@
 """The holder's side of the lease (R3). It counts on this host's clock, from before the renewal was requested."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from appliance.cluster.config import Policy
 from appliance.guard.client import Deadline, GuardStatus
@@ -12,15 +12,16 @@ class Lease:
     epoch: int
     until_s: float
     """CLOCK_BOOTTIME"""
+    adopted: bool = False
 
     def seen(self, now_s: float) -> LeaseSeen:
-        return LeaseSeen(self.epoch, self.until_s - now_s)
+        return LeaseSeen(self.epoch, self.until_s - now_s, self.adopted)
 
     def renewed(self, epoch: int, asked_s: float, policy: Policy) -> "Lease":
         """Return the lease after a request sent at `asked_s` was confirmed. It never shortens within an epoch."""
         until_s = asked_s + policy.lease_s
         if epoch == self.epoch:
-            return replace(self, until_s=max(self.until_s, until_s))
+            return Lease(epoch, max(self.until_s, until_s))
         return Lease(epoch, until_s)
 
     def deadline(self, policy: Policy) -> Deadline:
@@ -39,4 +40,4 @@ def adopted(status: GuardStatus) -> Lease:
     """
     if status.deadline_s is None or status.deadline_epoch is None:
         return NO_LEASE
-    return Lease(status.deadline_epoch, status.deadline_s)
+    return Lease(status.deadline_epoch, status.deadline_s, adopted=True)

@@ -397,6 +397,13 @@ def test_r4_a_node_process_that_has_just_begun_leaves_an_adopted_primary_to_the_
     assert rule(state(), replace(begun, lease=None)) == "fence_without_lease"
 
 
+def test_r4_contact_with_a_quorum_does_not_fence_an_adopted_primary_before_its_first_renewal():
+    begun = primary(contact_s=0.0, lease=LeaseSeen(4, POLICY.guard_margin_s + 0.01, adopted=True))
+
+    assert rule(state(), begun) == "at_rest"
+    assert rule(state(), replace(begun, lease=LeaseSeen(4, POLICY.guard_margin_s, True))) == "fence_without_lease"
+
+
 def test_r4_the_lease_of_another_epoch_is_no_lease():
     assert rule(state(), primary(lease=LeaseSeen(3, 5.0))) == "fence_without_lease"
     assert rule(state(), primary(lease=None)) == "fence_without_lease"

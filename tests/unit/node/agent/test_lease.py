@@ -53,7 +53,9 @@ def test_a_new_node_process_adopts_what_the_guard_still_knows():
     lease = Lease(4, 106.0)
     deadline = lease.deadline(POLICY)
 
-    assert adopted(status(deadline_s=deadline.at_s, deadline_epoch=4)) == Lease(4, deadline.at_s)
+    assert adopted(status(deadline_s=deadline.at_s, deadline_epoch=4)) == Lease(4, deadline.at_s, adopted=True)
+    assert Lease(4, deadline.at_s, adopted=True).seen(103.0).adopted
+    assert not Lease(4, deadline.at_s, adopted=True).renewed(4, 103.0, POLICY).adopted
     assert deadline.at_s < lease.until_s, "never longer than what was held, whatever the margin is"
     assert adopted(status()) == NO_LEASE
     assert adopted(status(deadline_s=5.0)) == NO_LEASE
