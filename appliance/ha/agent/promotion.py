@@ -42,9 +42,12 @@ def promote(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
         return fencing.let_go(
             held, f"PostgreSQL was already promoted to timeline {held.timeline}, but restarted as a standby"
         )
+    name = f"elected primary of epoch {held.epoch}"
+    if instance is not None and not _has_loaded(state, seen, instance):  # needs no lease, so it overlaps that request
+        return Decision(f"{name}: loading its synchronous set", (ApplySettings(),))
     if not holds_lease(state, seen, policy):
-        return Decision(f"elected primary of epoch {held.epoch}: waiting for the lease")
-    preparing = _prepare_without_sql(held, seen) if instance is None else _prepare(state, held, seen, instance)
+        return Decision(f"{name}: waiting for the lease")
+    preparing = _prepare_without_sql(held, seen) if instance is None else _prepare(held, seen, instance)
     return preparing or _signal(held, seen)
 
 
@@ -55,10 +58,12 @@ def _await_answer(held: Appointment, seen: Observation, policy: Policy) -> Decis
     return Decision(f"promoting to timeline {held.timeline} ({seen.promoting_s:.1f} s)")
 
 
-def _prepare(state: ClusterState, held: Appointment, seen: Observation, instance: InstanceSeen) -> Decision | None:
+def _has_loaded(state: ClusterState, seen: Observation, instance: InstanceSeen) -> bool:
+    return instance.sync_version == state.sync_now.version and instance.admits is connection_gate.admits(state, seen)
+
+
+def _prepare(held: Appointment, seen: Observation, instance: InstanceSeen) -> Decision | None:
     name = f"elected primary of epoch {held.epoch}"
-    if instance.sync_version != state.sync_now.version or instance.admits is not connection_gate.admits(state, seen):
-        return Decision(f"{name}: loading its synchronous set", (ApplySettings(),))
     if (instance.timeline, instance.lsn) < (held.start.timeline, held.start.lsn) and instance.replay_waits:
         return Decision(f"{name}: waiting for its WAL to reach the position that it voted with")
     if instance.replayed_lsn >= held.start.lsn and instance.timeline >= held.start.timeline:
