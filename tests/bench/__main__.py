@@ -16,7 +16,9 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from pathlib import Path
 
+from tests.bench.compare import compare
 from tests.bench.events import EVENTS, PARTITIONS, Seen, form, host_lost
 from tests.bench.health import health
 from tests.bench.idle import idle
@@ -118,8 +120,13 @@ def main() -> int:
     parser.add_argument("--minutes", type=float, default=30.0, help="of `load`, which runs only when it is named")
     parser.add_argument("-o", "--output", choices=["table", "json"], default="table")
     parser.add_argument("--clear", action="store_true", help="nodes without certificates: nothing is encrypted")
+    parser.add_argument(
+        "--compare", type=Path, metavar="PYTHON", help="alternate with the version that this interpreter has installed"
+    )
     options = parser.parse_args()
-    for result in measure(options):
+    if options.compare and not (options.only and set(options.only) <= EVENTS.keys()):
+        parser.error(f"--compare needs --only with some of {', '.join(EVENTS)}")
+    for result in compare(options.compare, options.only, options.runs) if options.compare else measure(options):
         if options.output == "json":
             median = statistics.median(result.runs)
             fields = {"name": result.name, "unit": result.unit, "median": median, "runs": result.runs}

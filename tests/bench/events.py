@@ -19,7 +19,7 @@ AWAY_S = 0.1
 LATE_S = 2.0
 """failure_timeout: too long, however quick its start."""
 BACK_LIMIT_S = 60.0
-_crashes_s: list[float] = []
+_crashes_s: dict[Cluster, list[float]] = {}
 _STREAMING = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"
 
 
@@ -68,9 +68,10 @@ def switchover(cluster: Cluster) -> Seen:
 
 def postmaster_killed(cluster: Cluster) -> Seen:
     """Stay below the rate at which the cluster restarts a crashed primary in place instead of failing over (R11)."""
-    if len(_crashes_s) >= CRASH_LOOP - 1:
-        time.sleep(max(0.0, _crashes_s[1 - CRASH_LOOP] + CRASH_WINDOW_S + 5.0 - time.monotonic()))
-    _crashes_s.append(time.monotonic())
+    crashes_s = _crashes_s.setdefault(cluster, [])
+    if len(crashes_s) >= CRASH_LOOP - 1:
+        time.sleep(max(0.0, crashes_s[1 - CRASH_LOOP] + CRASH_WINDOW_S + 5.0 - time.monotonic()))
+    crashes_s.append(time.monotonic())
     with writing(cluster) as ledger:
         pid = cluster.primary().postmaster
         assert pid is not None

@@ -1,0 +1,34 @@
+"""This version against another one. Their clusters run side by side and take turns, so both meet the same noise."""
+
+import statistics
+import time
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from tests.bench.events import EVENTS
+from tests.bench.result import Result
+from tests.harness.cluster import Cluster
+from tests.harness.installation import Installation
+
+
+def compare(python: Path, names: Sequence[str], runs: int) -> Iterator[Result]:
+    """`python` is the interpreter of the other version's installation, and `names` are rows of EVENTS."""
+    with Cluster() as ours, Cluster() as theirs:
+        for node in theirs:
+            node.installation = Installation(python.absolute())
+        clusters, times = [ours.up(), theirs.up()], defaultdict(list)
+        for _ in range(runs):
+            clusters.reverse()
+            for name, cluster in ((name, cluster) for name in names for cluster in clusters):
+                ours.wait_whole()
+                theirs.wait_whole()
+                time.sleep(1.0)
+                seen = EVENTS[name][0](cluster)
+                seen.audit.expect_no_loss()
+                for row, seconds in seen.times.items():
+                    times[row, cluster].append(seconds)
+    for row, what in (row for name in names for row in EVENTS[name][1].items()):
+        mine, other = times[row, ours], times[row, theirs]
+        notes = f"{statistics.median(mine):.2f} s against {statistics.median(other):.2f} s"
+        yield Result(row, what, "times", tuple(a / b for a, b in zip(mine, other, strict=True)), notes)
