@@ -46,7 +46,7 @@ from appliance.node.instance.manager import LocalPostgres
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.probe_client import ProbeClient
 from appliance.node.instance.watches.cascade import CascadeWatch
-from appliance.node.instance.watches.durability import DurabilityWatch
+from appliance.node.instance.watches.durability import QUIET_S, DurabilityWatch
 from appliance.node.instance.watches.latent_faults import LatentFaults
 from appliance.node.instance.watches.readiness import ReadinessWatch
 from appliance.node.instance.watches.replay import ReplayWatch
@@ -98,6 +98,7 @@ class Observer:
         self._watchdog = section
         self._probe = probe
         self._answered_s = self._seen_s = boottime_s()
+        self._election_step: tuple[object, float] = (None, 0.0)
         self._job_ended_s: float | None = None
         self._shut_down_s: float | None = None
         self._source, self._silent_since_s = "", boottime_s()
@@ -147,7 +148,8 @@ class Observer:
             self._compared(self._instance(state, self.answer, found.control)) if self.answer is not None else None
         )
         self._detached = instance is not None and not (instance.receiver_running or instance.upstream)
-        self._faults.look(instance, self._local.credentials, now_s, self._local.configuration.repaired_files)
+        if not self._changing_primary(state, now_s) or instance is None:
+            self._faults.look(instance, self._local.credentials, now_s, self._local.configuration.repaired_files)
         refuses = postmaster is not None and self._local.monitor.refusal != ""
         if instance is not None or not state.initialised or refuses:
             # A server that never ran is not unresponsive: the first start gets as much time as any other. Neither is
@@ -231,6 +233,13 @@ class Observer:
         sources = (self._settings, self._faults, self._archive, self._readiness)
         alerts = (alert for source in sources for alert in source.alerts)
         return replace(seen, alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)))
+
+    def _changing_primary(self, state: ClusterState, now_s: float) -> bool:
+        """Return whether an election has just advanced. Clients are then waiting, and diagnostics can wait instead."""
+        step = (state.epoch, state.election is None, state.appointment is not None and state.appointment.opened)
+        if step != self._election_step[0]:
+            self._election_step = (step, now_s)
+        return now_s - self._election_step[1] < QUIET_S
 
     def _from_files(
         self,

@@ -9,8 +9,8 @@ from appliance.postgres.config.settings import NOBODY
 from appliance.postgres.util.errors import PostgresError
 
 CHECK_S = 1.0
-_QUIET_S = 0.2
-"""A failover is a quick series of reloads; the checks wait for its end."""
+QUIET_S = 0.7
+"""A failover is a quick series of reloads, and then a standby connects. Checks wait for its end."""
 _VALID_S = 10.0
 
 
@@ -34,7 +34,7 @@ class DurabilityWatch:
         if answer is not None:
             loaded = (answer.postmaster_start_time, answer.conf_load_time, answer.in_recovery, policy.synchronous_mode)
             if loaded != self._loaded[0]:
-                self._loaded, self._tried_s = (loaded, now_s), now_s + _QUIET_S - CHECK_S
+                self._loaded, self._tried_s = (loaded, now_s), now_s + QUIET_S - CHECK_S
             if answer.in_recovery:
                 self._exceptions = None
             if now_s - self._tried_s >= CHECK_S:
