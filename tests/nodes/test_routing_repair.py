@@ -57,3 +57,28 @@ def test_a_pgbouncer_that_restarted_with_another_target_is_corrected(pooled):
     finally:
         node.tell(signal.SIGCONT)
     cluster.wait_until(lambda: not refusal(node), LIMIT_S, "PgBouncer serves clients again")
+
+
+def test_a_client_that_connects_before_the_promotion_does_not_leave_pgbouncer_read_only():
+    """PgBouncer still points at the lost primary when that returns as a standby, and caches `in_hot_standby`."""
+    (port,) = free_ports(1)
+    with Cluster(config={"tls": None}) as cluster:  # with TLS, every reload closes the server connections
+        primary, host = cluster["n1"], cluster["n3"]
+        primary.config["postgresql"]["pre_promote"] = "/bin/sleep 3"
+        cluster["n2"].config["tags"] = host.config["tags"] = {"nofailover": True}
+        host.config["pgbouncer"] = {"port": port}
+        cluster.start()
+        cluster.bootstrap()
+        cluster.wait_until(lambda: [node.writable() for node in cluster] == [True, False, False], LIMIT_S, "all are up")
+        bouncer = Bouncer(host.directory / "pgbouncer", port, host.command("config", "pgbouncer").stdout)
+        try:
+            cluster.wait_until(lambda: not refusal(host), LIMIT_S, "PgBouncer serves clients")
+            primary.lose_host()
+            bouncer.send(signal.SIGKILL)  # its restart empties the cache
+            cluster.wait_until(lambda: host.view()["primary"] is None, LIMIT_S, "an election is open")
+            primary.start()
+            cluster.wait_until(lambda: "read-only" in refusal(host), LIMIT_S, "a client reaches the standby")
+            cluster.wait_until(primary.writable, LIMIT_S, "it is promoted")
+            cluster.wait_until(lambda: not refusal(host), LIMIT_S, "PgBouncer serves clients again")
+        finally:
+            bouncer.stop()
