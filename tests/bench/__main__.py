@@ -126,6 +126,10 @@ def main() -> int:
     options = parser.parse_args()
     if options.compare and not (options.only and set(options.only) <= EVENTS.keys()):
         parser.error(f"--compare needs --only with some of {', '.join(EVENTS)}")
+    if options.compare and (options.mode != "quorum" or options.clear):
+        parser.error("--compare runs both clusters with the default settings; remove --mode and --clear")
+    if options.compare and not options.compare.is_file():
+        parser.error(f"--compare: {options.compare} is not a Python interpreter")
     for result in compare(options.compare, options.only, options.runs) if options.compare else measure(options):
         if options.output == "json":
             median = statistics.median(result.runs)
