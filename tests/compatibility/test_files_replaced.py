@@ -53,7 +53,11 @@ def test_an_old_node_process_starts_its_guard_probe_and_jobs_from_the_new_files(
         for (walsender,) in old.order("SELECT pid FROM pg_stat_replication"):
             send(walsender, signal.SIGSTOP)
         old.order("SET synchronous_commit = local; CREATE TABLE diverged AS SELECT 1")
+        # Stopped, it cannot vote. With the most WAL it would be elected again, and would need no rewind.
+        old.tell(signal.SIGSTOP)
         send(old.postmaster, signal.SIGKILL)
+        cluster.wait_until(lambda: first.writable() or second.writable(), HEAL_LIMIT_S, "a standby is promoted")
+        old.tell(signal.SIGCONT)
         cluster.wait_until(lambda: ("rewind", "done") in old.jobs(), HEAL_LIMIT_S, "the old primary is rewound")
         assert cluster.wait_whole() is not old
         assert ("clone", "done") in second.jobs()
