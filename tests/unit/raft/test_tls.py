@@ -205,9 +205,10 @@ def test_a_renewed_certificate_is_used_for_the_next_connection(certs):
 
 
 def test_what_the_next_connection_shows_is_known_with_its_end(certs):
-    own = contexts(certs.member("n1", valid_for=9 * DAY), "n1")
+    issued = now()
+    own = contexts(certs.member("n1", issued=issued, valid_for=9 * DAY), "n1")
     before = own.current()
-    certs.member("n1", valid_for=90 * DAY)
+    certs.member("n1", issued=issued, valid_for=90 * DAY)
     assert own.current().expires_at == before.expires_at + 81 * DAY
 
 
