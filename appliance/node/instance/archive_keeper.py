@@ -25,6 +25,7 @@ from appliance.postgres.client.status_query import ServerStatus
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, remove_durably, write_atomically, write_if_changed
 from appliance.postgres.wal.archive_status import ArchiveStatus, inherited_segments, segment_start
+from appliance.postgres.wal.fork_segments import keep_fork_segments
 from appliance.postgres.wal.segments import is_segment
 from appliance.postgres.wal.timeline_history import history_path, real_histories
 
@@ -131,6 +132,7 @@ class ArchiveKeeper:
         now_s = boottime_s()
         if record.planned != timeline:
             if self._primary_since[0] != timeline:
+                keep_fork_segments(self._wal_dir, timeline, inputs.segment_bytes)
                 self._primary_since = (timeline, now_s)
             record = replace(record, archived=_known(inputs, record, timeline))
             if now_s - self._primary_since[1] < HEAR_OLD_PRIMARY_S and self._may_hear_more(inputs, record, timeline):
