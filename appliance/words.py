@@ -1,4 +1,6 @@
-"""Format counts, sizes and durations consistently for the command line and the status page."""
+"""Format counts, sizes, durations and times consistently for the command line and the status page."""
+
+import time
 
 
 def counted(number: int, noun: str) -> str:
@@ -24,3 +26,8 @@ def span(seconds: float) -> str:
         if seconds >= 2 * length_s:
             return f"{seconds // length_s:.0f} {unit}"
     return f"{seconds:.{int(seconds < 10)}f} s"
+
+
+def utc(unix_s: float) -> str:
+    """Format a time as `2026-12-26 13:05:00+00`, which `--to` accepts. Fractions of a second are dropped."""
+    return time.strftime("%Y-%m-%d %H:%M:%S+00", time.gmtime(unix_s))

@@ -12,6 +12,7 @@ from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.http.problem import ProblemError
 from appliance.api.page import feed
 from appliance.api.v1 import cluster, docs, maintenance, operations, reads, tokens
+from appliance.features.backup import routes as backup
 from appliance.features.reload import routes as reload
 
 ROUTERS = (
@@ -19,6 +20,7 @@ ROUTERS = (
     reads.router,
     operations.router,
     reload.router,
+    backup.router,
     maintenance.router,
     tokens.router,
     cluster.router,

@@ -10,6 +10,7 @@ from appliance.api.patroni.documents import EMULATED_VERSION, failsafe_document,
 from appliance.cluster.records import Change, Phase
 from appliance.cluster.state import HISTORY_LIMIT, OPERATIONS_LIMIT, ClusterState
 from appliance.cluster.values import NodeRole
+from appliance.features.backup.metrics import backup_metrics
 from appliance.features.slots.metrics import slot_metrics
 from appliance.status.cluster import members_view
 from appliance.status.current import CurrentStatus
@@ -43,6 +44,7 @@ def metrics(published: NodeSnapshot, now_s: float) -> str:
     _patroni(page, patroni_document(published, now_s), present)
     _node(page, present)
     slot_metrics(page, present)
+    backup_metrics(page, present)
     _cluster(page, present)
     _agreed(page, published.state)
     _raft(page, published.raft)

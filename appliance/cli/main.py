@@ -32,6 +32,7 @@ from appliance.cli.completion import VARIABLE as COMPLETION
 from appliance.cli.options import hoisted
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import OutputError, say
+from appliance.features.backup import commands as backup
 
 app = typer.Typer(
     name="appliance",
@@ -50,6 +51,7 @@ app.add_typer(tools.app)
 app.add_typer(patronictl.app)
 app.add_typer(operations.app, name="operations")
 app.add_typer(schedule.app, name="schedule")
+app.add_typer(backup.app, name="backup")
 app.add_typer(members.app, name="members")
 app.add_typer(configuration.app, name="config")
 app.add_typer(tokens.app, name="tokens")

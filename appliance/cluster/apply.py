@@ -22,6 +22,10 @@ from appliance.cluster import (
     synchronous,
     wording,
 )
+from appliance.cluster.backup import tasks
+from appliance.cluster.backup.commands import BeginTask, EndTask, NameStanza, NoteCatalog, Restored, RestoreStaged
+from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
+from appliance.cluster.backup.values import Backups
 from appliance.cluster.commands import (
     AbandonBootstrap,
     AddApiToken,
@@ -31,6 +35,7 @@ from appliance.cluster.commands import (
     BeginBootstrap,
     BeginScheduled,
     BeginStep,
+    BootstrapFromBackup,
     CancelOperation,
     ChangeSync,
     Command,
@@ -64,7 +69,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.config import read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.events import chronicled
-from appliance.cluster.records import Change, Config, HistoryEntry
+from appliance.cluster.records import Change, Config, HistoryEntry, Phase
 from appliance.cluster.state import CONFIGS_KEPT, ClusterState
 from appliance.cluster.values import (
     UNENDED,
@@ -108,6 +113,9 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return _remove_member(state, command)
         case BeginBootstrap():
             return _begin_bootstrap(state, command)
+        case BootstrapFromBackup():
+            begun = _begin_bootstrap(state, command.begin)
+            return begun if isinstance(begun, str) else replace(begun, bootstrap_plan=command.plan)
         case AbandonBootstrap():
             return _abandon_bootstrap(state, command)
         case FinishBootstrap():
@@ -179,6 +187,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return join_tokens.revoke(state, command)
         case RaiseFormat():
             return _raise_format(state, command)
+        case NameStanza() | NoteCatalog() | BeginTask() | EndTask() | RestoreStaged() | Restored():
+            return tasks.step(state, command)
         case _:
             assert_never(command)
 
@@ -238,6 +248,7 @@ def _begin_bootstrap(state: ClusterState, command: BeginBootstrap) -> ClusterSta
         name=command.cluster,
         bootstrap=Bootstrap(command.node, command.operation),
         failed_bootstrap=None,
+        bootstrap_plan=None,
         config=Config(
             state.config.version + 1, command.document, command.order.at, command.order.requester, "bootstrap"
         ),
@@ -248,7 +259,7 @@ def _abandon_bootstrap(state: ClusterState, command: AbandonBootstrap) -> Cluste
     if state.bootstrap is None or state.bootstrap.node != command.node:
         return f"bootstrap.not_yours: {command.node} is not initializing the cluster"
     failed = FailedBootstrap(command.node, state.bootstrap.operation, command.reason)
-    return replace(state, bootstrap=None, failed_bootstrap=failed)
+    return replace(state, bootstrap=None, bootstrap_plan=None, failed_bootstrap=failed)
 
 
 def _finish_bootstrap(state: ClusterState, command: FinishBootstrap) -> ClusterState | str:
@@ -265,6 +276,7 @@ def _finish_bootstrap(state: ClusterState, command: FinishBootstrap) -> ClusterS
         state,
         system_identifier=command.system_identifier,
         bootstrap=None,
+        bootstrap_plan=None,
         members={**state.members, member.name: member},
         epoch=1,
         appointment=Appointment(
@@ -428,7 +440,14 @@ def _recovered(state: ClusterState, command: Recovered) -> ClusterState | str:
     if held is not None:
         for name in (name for name, member in members.items() if not member.incarnation):
             held = synchronous.without_holder(held, name)
-    return replace(state, recovery=Recovery(command.number, kept), members=members, appointment=held)
+    # The lost majority may have archived timelines whose numbers are assigned again, so the stanza is left to it.
+    backups = Backups(restored_timeline=state.backups.restored_timeline)
+    recovered = replace(state, recovery=Recovery(command.number, kept), members=members, appointment=held)
+    running = state.running_task()
+    if running is not None:
+        ended = operations.advance(recovered, AdvanceOperation(running.id, Phase.FAILED, command.at, "quorum recovery"))
+        recovered = recovered if isinstance(ended, str) else ended
+    return replace(recovered, backups=backups)
 
 
 def _set_config(state: ClusterState, command: SetConfig) -> ClusterState | str:
@@ -438,7 +457,12 @@ def _set_config(state: ClusterState, command: SetConfig) -> ClusterState | str:
     if problem is not None and problem != _unusable(state, state.config.document):  # if equal, a member left
         return problem
     changed = Config(state.config.version + 1, command.document, command.at, command.requester, command.reason)
-    return replace(state, config=changed, configs=(*state.configs, state.config)[-CONFIGS_KEPT:])
+    backups = state.backups
+    if backups.stanza and not read_policy(command.document).backup.enabled:
+        if (running := state.running_task()) is not None:
+            return f"operation.running: {running.kind} {running.id} is using the repository; wait for it or cancel it"
+        backups = replace(backups, catalog=None, version=0, retry=None, failures=0)
+    return replace(state, config=changed, configs=(*state.configs, state.config)[-CONFIGS_KEPT:], backups=backups)
 
 
 def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None:
@@ -448,6 +472,8 @@ def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None
     """
     if (size := len(json.dumps(document))) > DOCUMENT_LIMIT_BYTES:
         return f"config.invalid: the configuration is {size} bytes; the limit is {DOCUMENT_LIMIT_BYTES}"
+    if "backup" in document and state.format < BACKUPS_SINCE_FORMAT:
+        return "config.invalid: backup: needs state format 2; start and upgrade every member first"
     try:
         policy = read_policy(document)
     except ConfigError as error:

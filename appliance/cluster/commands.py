@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
+from appliance.cluster.backup.commands import BackupCommand
+from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.records import (
     BY_ITSELF,
     AcceptedLoss,
@@ -51,6 +53,14 @@ class BeginBootstrap:
     operation: str = ""
     """request ID, by which the requester recognizes a failure"""
     order: Order = field(default_factory=Order)
+
+
+@dataclass(frozen=True, slots=True)
+class BootstrapFromBackup:
+    """Begin a bootstrap that restores another cluster's backup instead of running initdb."""
+
+    begin: BeginBootstrap
+    plan: RestorePlan
 
 
 @dataclass(frozen=True, slots=True)
@@ -420,6 +430,8 @@ Command = (
     | UseToken
     | RevokeToken
     | RaiseFormat
+    | BootstrapFromBackup
+    | BackupCommand
 )
 
 

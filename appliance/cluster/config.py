@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from appliance.cluster import config_parsers as read
+from appliance.cluster.backup import policy as backup_policy
+from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.config_parsers import ConfigError, duration_s, size_bytes
 from appliance.cluster.state import ClusterState
 
@@ -62,6 +64,7 @@ class Policy:
     """role-specific overrides of `parameters`"""
     pg_hba: tuple[str, ...] = ()
     pg_ident: tuple[str, ...] = ()
+    backup: BackupPolicy = field(default_factory=BackupPolicy)
 
     def parameters_of(self, *, in_recovery: bool) -> Mapping[str, str]:
         """Return the PostgreSQL parameters for a standby or a primary."""
@@ -70,7 +73,7 @@ class Policy:
     @property
     def archives(self) -> bool:
         """Whether archiving is on, so that a shutdown may have to wait for the archiver."""
-        return self.parameters.get("archive_mode", "off") not in {"off", "false", "no", "0"}
+        return self.backup.enabled or self.parameters.get("archive_mode", "off") not in {"off", "false", "no", "0"}
 
     @property
     def lease_s(self) -> float:
@@ -137,11 +140,12 @@ _POSTGRESQL: Mapping[str, tuple[str, _Reader]] = {
     "recovery_conf": ("restore_command", read.recovery_conf),
     "use_pg_rewind": ("use_pg_rewind", read.flag),
 }
-_SECTIONS = {"": _TOP, "failover": _FAILOVER, "postgresql": _POSTGRESQL}
+_SECTIONS = {"": _TOP, "failover": _FAILOVER, "postgresql": _POSTGRESQL, "backup": backup_policy.SETTINGS}
 KNOWN_KEYS = (
     *_TOP,
     *(f"failover.{k}" for k in _FAILOVER),
     *(f"postgresql.{k}" for k in _POSTGRESQL),
+    *(f"backup.{k}" for k in backup_policy.SETTINGS),
 )
 
 
@@ -187,7 +191,7 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
             problems += error.problems
     if problems:
         raise ConfigError(*problems)
-    policy = replace(Policy(), **values)  # type: ignore[arg-type]  # each reader returns its field's type
+    policy = replace(Policy(), **backup_policy.nested(values))  # type: ignore[arg-type]  # typed by the readers
     if "fencing" not in values and policy.synchronous_mode == "off":
         policy = replace(policy, fencing="lease")
     if "primary_stop_timeout_s" not in values and policy.synchronous_mode == "off":
@@ -198,7 +202,7 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
         policy = replace(policy, renew_interval_s=derived)
     longest_s = max(election_max_s, ELECTION_MAX_S)  # `apply` passes no timeout: all nodes must refuse alike
     times = _contradictory_times(policy, longest_s, derived="renew_interval_s" not in values)
-    if problems := [*_contradictory_modes(policy), *times]:
+    if problems := [*_contradictory_modes(policy), *_second_archiver(policy), *times]:
         raise ConfigError(*problems)
     return policy
 
@@ -260,6 +264,11 @@ def _least_ttl_s(policy: Policy, elections_s: float, *, derived: bool) -> float:
     growing_s = elections_s / (0.6 - 1 / 12)
     least_s = growing_s if growing_s / 12 <= longest_s else (longest_s + elections_s) / 0.6
     return math.ceil(least_s * 100) / 100
+
+
+def _second_archiver(policy: Policy) -> Iterator[str]:
+    for name in ("parameters", "parameters_primary", "parameters_standby") if policy.backup.enabled else ():
+        yield from backup_policy.second_archiver(f"postgresql.{name}", getattr(policy, name))
 
 
 def _contradictory_modes(policy: Policy) -> Iterator[str]:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from appliance.cluster import data_loss, progress, synchronous
 from appliance.cluster.commands import Appoint, OpenElection
 from appliance.cluster.config import policy_in_force, read_policy
-from appliance.cluster.records import AcceptedLoss, Change, HistoryEntry, OperationKind
+from appliance.cluster.records import AcceptedLoss, Change, HistoryEntry, OperationKind, Phase
 from appliance.cluster.state import HISTORY_LIMIT, TIMELINES_KEPT, ClusterState
 from appliance.cluster.timelines import descent, trimmed
 from appliance.cluster.values import (
@@ -150,6 +150,8 @@ def may_open(state: ClusterState) -> str | None:
         return "cluster.uninitialised: the cluster has not been bootstrapped yet"
     if state.lease in {LeaseStatus.HELD, LeaseStatus.CONTESTED} and not fences_by_votes(state):
         return f"lease.held: {state.appointment.node} holds the lease of epoch {state.appointment.epoch}"
+    if (restore := state.restore_in(Phase.STOPPING)) is not None:
+        return f"operation.running: restore {restore.id} is stopping the cluster"
     if state.pause is not None and state.running_operation() is None:
         return (
             "cluster.paused: automatic failover is paused; run `appliance failover --to MEMBER` or `appliance resume`"

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from appliance.cluster import wording
+from appliance.cluster.backup.commands import BeginTask, EndTask, Restored, RestoreStaged
 from appliance.cluster.commands import (
     AddApiToken,
     AdvanceOperation,
@@ -44,6 +45,7 @@ from appliance.cluster.state import EVENTS_KEPT, FORMAT, ClusterState
 from appliance.cluster.values import Scalar, SyncSet
 
 _OPERATIONS = StartOperation | AdvanceOperation | BeginScheduled | BeginStep | EndStep | CancelOperation
+_TASKS = BeginTask | EndTask | RestoreStaged | Restored
 _UTC = re.compile(r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d(?:\.\d+)?)(?:Z|\+00:00)", re.ASCII)
 _CHANGES_KEPT = 16
 _VALUE_CHARACTERS = 120
@@ -126,6 +128,8 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
             yield from _primary(before, command, after)
         case StartOperation() | AdvanceOperation() | BeginScheduled() | BeginStep() | EndStep() | CancelOperation():
             yield from _operation(command, after)
+        case BeginTask() | EndTask() | RestoreStaged() | Restored():
+            yield from _operation(command, after)
         case SetConfig():
             order = Order(command.requester, command.reason, command.at)
             text = wording.CONFIG_CHANGED.render(after.format, version=after.config.version)
@@ -175,7 +179,7 @@ def _primary(
             yield _event("primary.ended", node, text, Order("", command.reason, command.at))
 
 
-def _operation(command: _OPERATIONS, after: ClusterState) -> Iterator[Event]:
+def _operation(command: _OPERATIONS | _TASKS, after: ClusterState) -> Iterator[Event]:
     found = next((operation for operation in after.operations if operation.id == command.id), None)
     if found is not None:
         mark = found.marks[-1]

@@ -6,6 +6,7 @@ Only one switchover or failover runs at a time, and a member takes part in only 
 from dataclasses import replace
 
 from appliance.cluster import wording
+from appliance.cluster.backup.values import Task
 from appliance.cluster.commands import (
     AdvanceOperation,
     BeginScheduled,
@@ -20,14 +21,17 @@ from appliance.cluster.values import Appointment, LeaseStatus, NodeRole
 
 SCHEDULED_LIMIT = 20
 _ORDER = tuple(Phase)
+_TASKS = frozenset({OperationKind.BACKUP, OperationKind.DRILL, OperationKind.RESTORE})
 
 
-def start(state: ClusterState, command: StartOperation) -> ClusterState | str:
+def start(state: ClusterState, command: StartOperation, task: Task | None = None) -> ClusterState | str:
     """Record an operation, and start it unless it is scheduled for later."""
     if any(o.id == command.id for o in state.operations):
         return f"operation.known: operation {command.id} already exists"
     if not state.initialised or state.appointment is None:
         return "epoch.moved: the cluster has not been bootstrapped yet"
+    if task is None and command.kind in _TASKS:
+        return f"operation.kind: a {command.kind} is started by its own command"
     operation = Operation(
         id=command.id,
         kind=command.kind,
@@ -44,6 +48,7 @@ def start(state: ClusterState, command: StartOperation) -> ClusterState | str:
         rolling=command.rolling,
         due_unix_s=command.due_unix_s,
         wish=command.wish,
+        task=task,
     )
     later = command.due_unix_s is not None
     written = _schedule(state, operation) if later else _begin(state, replace(operation, marks=()), command.at)
@@ -63,12 +68,28 @@ def _schedule(state: ClusterState, operation: Operation) -> Operation | str:
 
 def _begin(state: ClusterState, operation: Operation, at: str) -> Operation | str:
     """Return the started operation, or why it cannot start."""
+    if operation.kind in _TASKS:
+        source = state.primary or "" if operation.kind is OperationKind.RESTORE else ""
+        begun = (PhaseMark(Phase.REQUESTED, at), PhaseMark(Phase.RUNNING, at))
+        return replace(operation, phase=Phase.RUNNING, source=source, marks=begun)
+    if (restoring := restore_refuses(state, operation.kind)) is not None:
+        return restoring
     refused = _move_refused(state, operation) if operation.kind.moves_primary else _steps_refused(state, operation)
     if refused is not None:
         return refused
     source = state.primary or "" if operation.kind.moves_primary else operation.source
     marks = (*operation.marks, PhaseMark(Phase.REQUESTED, at))
     return replace(operation, phase=Phase.REQUESTED, source=source, marks=marks)
+
+
+def restore_refuses(state: ClusterState, kind: OperationKind) -> str | None:
+    """Let nothing but a reload or an urgent failover run beside a restore of the whole cluster (R19)."""
+    restore = state.restore_in(*Phase)
+    if restore is None or kind is OperationKind.RELOAD:
+        return None
+    if kind is OperationKind.FAILOVER and restore.phase is not Phase.STOPPING:
+        return None
+    return f"operation.running: restore {restore.id} is in progress ({restore.phase}); wait for it or cancel it"
 
 
 def _move_refused(state: ClusterState, operation: Operation) -> str | None:
@@ -166,7 +187,7 @@ def advance(state: ClusterState, command: AdvanceOperation) -> ClusterState | st
         return f"operation.phase: {command.id} is already {operation.phase}"
     if operation.phase is Phase.SCHEDULED and not command.phase.ended:
         return f"operation.phase: {command.id} is scheduled and has not started"
-    return _with(state, _moved(operation, command.phase, command.at, command.detail))
+    return replaced(state, _moved(operation, command.phase, command.at, command.detail))
 
 
 def begin_scheduled(state: ClusterState, command: BeginScheduled) -> ClusterState | str:
@@ -178,7 +199,7 @@ def begin_scheduled(state: ClusterState, command: BeginScheduled) -> ClusterStat
     steps = tuple(Step(name) for name in command.members)
     due = replace(operation, epoch=command.epoch, steps=steps, rolling=command.rolling)
     begun = _begin(state, due, command.at)
-    return begun if isinstance(begun, str) else _with(state, begun)
+    return begun if isinstance(begun, str) else replaced(state, begun)
 
 
 def begin_step(state: ClusterState, command: BeginStep) -> ClusterState | str:
@@ -198,7 +219,7 @@ def begin_step(state: ClusterState, command: BeginStep) -> ClusterState | str:
     steps = _in_place(operation.steps, waiting, begun)
     detail = wording.STEP_SWITCHES_OVER if moves else wording.STEP_STARTED
     moved = _moved(operation, Phase.RUNNING, command.at, detail.render(state.format, node=command.member))
-    return _with(state, replace(moved, steps=steps))
+    return replaced(state, replace(moved, steps=steps))
 
 
 def end_step(state: ClusterState, command: EndStep) -> ClusterState | str:
@@ -209,15 +230,19 @@ def end_step(state: ClusterState, command: EndStep) -> ClusterState | str:
     if step is None or step.member != command.member:
         return f"operation.step: the current step is not for {command.member}"
     steps = _in_place(operation.steps, step, replace(step, done=True))
-    return _with(state, replace(_moved(operation, Phase.RUNNING, command.at, command.detail), steps=steps))
+    return replaced(state, replace(_moved(operation, Phase.RUNNING, command.at, command.detail), steps=steps))
 
 
 def cancel(state: ClusterState, command: CancelOperation) -> ClusterState | str:
-    """Cancel the steps that have not started. A switchover or failover past the phase `requested` must finish."""
+    """Cancel the steps that have not started. A switchover or failover past the phase `requested` must finish.
+
+    So must a restore that has replaced the data.
+    """
     operation = _open(state, command.id)
     if isinstance(operation, str):
         return operation
-    if operation.kind.moves_primary and _ORDER.index(operation.phase) > _ORDER.index(Phase.REQUESTED):
+    last = Phase.REQUESTED if operation.kind.moves_primary else Phase.STOPPING
+    if _ORDER.index(operation.phase) > _ORDER.index(last):
         return (
             f"operation.too_late: {operation.kind} {operation.id} is already {operation.phase} and can no longer be"
             " cancelled"
@@ -226,7 +251,7 @@ def cancel(state: ClusterState, command: CancelOperation) -> ClusterState | str:
         return f"operation.too_late: the primary {state.primary} is being restarted; try again in a moment"
     cancelled = wording.CANCELLED.render(state.format, requester=command.requester)
     detail = f"{cancelled}: {command.reason}" if command.reason else cancelled
-    return _with(state, _moved(operation, Phase.CANCELLED, command.at, detail))
+    return replaced(state, _moved(operation, Phase.CANCELLED, command.at, detail))
 
 
 def _open(state: ClusterState, name: str) -> Operation | str:
@@ -247,5 +272,5 @@ def _in_place(steps: tuple[Step, ...], old: Step, new: Step) -> tuple[Step, ...]
     return (*steps[:at], new, *steps[at + 1 :])
 
 
-def _with(state: ClusterState, operation: Operation) -> ClusterState:
+def replaced(state: ClusterState, operation: Operation) -> ClusterState:
     return replace(state, operations=tuple(operation if o.id == operation.id else o for o in state.operations))

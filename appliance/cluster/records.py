@@ -4,17 +4,21 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from appliance.cluster.backup.values import Task
 from appliance.cluster.values import NodeRole, Position, Scalar
 
 
 class OperationKind(StrEnum):
-    """Switchover and failover change the primary. The other kinds process members one at a time."""
+    """Switchover and failover change the primary. Restart, reload and reinit process members one at a time."""
 
     SWITCHOVER = "switchover"
     FAILOVER = "failover"
     RESTART = "restart"
     RELOAD = "reload"
     REINIT = "reinit"
+    BACKUP = "backup"
+    DRILL = "drill"
+    RESTORE = "restore"
 
     @property
     def moves_primary(self) -> bool:
@@ -129,6 +133,8 @@ class Operation:
     """scheduled start time; None starts immediately"""
     wish: RestartWish | None = None
     """for a restart or reload; a scheduled one selects its members when it is due"""
+    task: Task | None = None
+    """set if it uses the backup repository"""
 
     @property
     def step(self) -> Step | None:
@@ -148,6 +154,7 @@ class Change(StrEnum):
     FAILOVER = "failover"
     SWITCHOVER = "switchover"
     REAPPOINTED = "reappointed"
+    RESTORE = "restore"
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ It never contains secrets or volatile facts such as live positions, lag or "last
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from appliance.cluster.backup.values import Backups, RestorePlan
 from appliance.cluster.records import (
     ApiToken,
     Config,
@@ -91,6 +92,9 @@ class ClusterState:
     recovery: Recovery = field(default_factory=Recovery)
     reached: Mapping[str, Reached] = field(default_factory=dict)
     """by member, a few seconds old (R13b); empty before format 2"""
+    backups: Backups = field(default_factory=Backups)
+    bootstrap_plan: RestorePlan | None = None
+    """the backup that the running bootstrap restores instead of running initdb"""
 
     @property
     def primary(self) -> str | None:
@@ -150,6 +154,15 @@ class ClusterState:
     def running_operation(self) -> Operation | None:
         """Return the running switchover or failover; there is at most one."""
         return next((o for o in self.under_way if o.kind.moves_primary), None)
+
+    def running_task(self) -> Operation | None:
+        """Return the operation that uses the backup repository; there is at most one."""
+        return next((o for o in self.operations if o.task is not None and not o.phase.ended), None)
+
+    def restore_in(self, *phases: Phase) -> Operation | None:
+        """Return the restore of the whole cluster if it is in one of these phases (R19)."""
+        found = self.running_task()
+        return found if found is not None and found.kind is OperationKind.RESTORE and found.phase in phases else None
 
     @property
     def under_way(self) -> tuple[Operation, ...]:

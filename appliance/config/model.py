@@ -17,6 +17,7 @@ from appliance.cluster.addresses import join_address, split_address
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.values import NodeRole
+from appliance.config.backup import BackupSection
 from appliance.config.errors import ConfigProblem, problems_of
 from appliance.config.parsers import WILDCARDS, AbsolutePath, NodeName, Reachable
 from appliance.config.paths import DEFAULT_STATE_DIR, SOCKET
@@ -63,6 +64,7 @@ class NodeConfig(Section):
     webhooks: WebhooksSection = Field(NO_WEBHOOKS, description="a section with urls, secret_file, timeout")
     vip: VipSection | None = Field(None, description="a section with primary, replica, interface")
     pgbouncer: PgbouncerSection | None = Field(None, description="a section with port, drain_timeout, pause_timeout")
+    backup: BackupSection | None = Field(None, description="a section with repository, secrets_file")
     log: LogSection = Field(description="a section with level, format")
     watchdog: WatchdogSection = Field(description="off, automatic or required, or a section with mode, device")
 
@@ -133,6 +135,11 @@ class NodeConfig(Section):
     def pgbouncer_dir(self) -> Path:
         """The directory for PgBouncer's socket and the files that the node writes for it."""
         return self.state_dir / "pgbouncer"
+
+    @property
+    def backup_dir(self) -> Path:
+        """The directory for the generated pgBackRest configuration and the files of backup jobs."""
+        return self.state_dir / "backup"
 
     def advice(self) -> tuple[str, ...]:
         """Return warnings about settings that are valid but probably unintended."""
@@ -294,6 +301,8 @@ def _paths_fit(config: NodeConfig) -> Iterator[str]:
         ("postgresql.socket_dir", postgresql.socket_dir),
         ("http.socket", config.http.socket),
         ("http.token_file", config.http.token_file),
+        ("backup.repository.path", config.backup.repository.path if config.backup else None),
+        ("backup.secrets_file", config.backup.secrets_file if config.backup else None),
     ):
         if inner is not None and inner.is_relative_to(postgresql.data_dir):
             yield (

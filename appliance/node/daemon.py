@@ -20,8 +20,10 @@ from appliance.cluster.addresses import split_address
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, NodeRole
 from appliance.config.model import NodeConfig
+from appliance.features.backup.runtime.service import BackupService
 from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
+from appliance.ha.model.reports import Report
 from appliance.node.agent.callbacks import Callbacks
 from appliance.node.agent.executor import Executor
 from appliance.node.agent.failsafe import Failsafe
@@ -206,6 +208,7 @@ class _Node:
         validator = ConfigValidator(config, self._binaries, lambda: local.parameters)
         self._router = Router(config, vips, self._binaries, self._replica, self._events)
         self._passwords = PasswordSync(local, self._replica, self._events)
+        self._backups = BackupService(config, self._binaries, self._replica, self._events)
         self._peer_handler = PeerHandler(
             self._coordinator,
             handler,
@@ -216,6 +219,7 @@ class _Node:
             self._replica,
             self._events,
             self._router.pause,
+            self._backups.answer,
         )
         self._gateway = NodeGateway(config, self._replica, self._join_server, self._binaries)
         self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, self._events)
@@ -261,9 +265,12 @@ class _Node:
             events=self._events,
             publish=self._show,
             certificate=lambda: None if self._renewal is None else self._renewal.seen,
-            amend=lambda report: replace(self._router.amend(report), passwords_at=self._passwords.rotated_at),
+            amend=self._amend,
         )
         self._state: ClusterState | None = None
+
+    def _amend(self, report: Report) -> Report:
+        return replace(self._backups.amend(self._router.amend(report)), passwords_at=self._passwords.rotated_at)
 
     def _sql_metrics(self) -> SqlMetrics | None:
         section, file = self._config.postgresql, self._config.http.queries
@@ -301,6 +308,7 @@ class _Node:
             self._api.stop(API_STOP_LIMIT_S)
             self._gateway.close()
             self._notifier.stop()
+            self._backups.stop()
             if self._gateway.queries is not None:
                 self._gateway.queries.stop()
             if self._renewal is not None:
@@ -315,6 +323,7 @@ class _Node:
         self._notifier.start()
         if self._gateway.queries is not None:
             self._gateway.queries.start()
+        self._backups.begin()
         self._loop.adopt()
         self._loop.step()
         self._api.start()
@@ -324,6 +333,7 @@ class _Node:
         self._gateway.publish(shown)
         self._passwords.see(shown)
         self._callbacks.see(shown)
+        self._backups.see(shown)
 
     def _make_api(self) -> "ApiServer":
         from appliance.api.http.auth import Admission

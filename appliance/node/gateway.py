@@ -10,6 +10,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.pg_parameters import refused_at_bootstrap
+from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestion
 from appliance.ha.model.requests import Bootstrap, extra_wait_s
 from appliance.node.agent.failsafe import Failsafe
 from appliance.node.diagnostics.config_validator import ConfigValidator
@@ -81,7 +82,9 @@ class PeerHandler:
         replica: Replica[ClusterState],
         events: EventLog,
         pause_pooler: Callable[[int], bytes],
+        backups: Callable[[str, BackupQuestion], BackupAnswer],
     ) -> None:
+        self._backups = backups
         self._pause_pooler = pause_pooler
         self._replica = replica
         self._events = events
@@ -92,7 +95,7 @@ class PeerHandler:
         self._credentials = credentials
         self._failsafe = failsafe
 
-    def handle(self, peer: str, payload: bytes) -> bytes | Callable[[], bytes]:
+    def handle(self, peer: str, payload: bytes) -> bytes | Callable[[], bytes]:  # noqa: C901
         """Handle one message. Raise MessageError, which the sender receives, if it is unreadable or not allowed."""
         match decode(payload):
             case SendReport() as message if message.report.node == peer:
@@ -114,6 +117,8 @@ class PeerHandler:
                 return encode(self._failsafe.ask(message).result(PROMISE_LIMIT_S))
             case Admit() | Certify() as question:
                 return lambda: encode(self._join_server.answer(question))
+            case asked if isinstance(asked, BackupQuestion):
+                return lambda: encode(self._backups(peer, asked))
             case other:
                 raise MessageError(f"{peer} is not allowed to send this {type(other).__name__} message")
 
@@ -241,7 +246,8 @@ class NodeGateway:
         if not isinstance(request.wish, Bootstrap):
             return request
         config, node = self._config, request.wish.node or self._config.name
-        wish = Bootstrap(node, config.cluster, config.bootstrap.config, self._bootstrap_problem())
+        document, problem = config.bootstrap.config, self._bootstrap_problem()
+        wish = replace(request.wish, node=node, cluster=config.cluster, document=document, objection=problem)
         return replace(request, wish=wish)
 
     def _bootstrap_problem(self) -> str:

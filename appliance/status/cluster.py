@@ -10,6 +10,7 @@ from appliance.cluster.addresses import parse_address
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import HistoryEntry, Operation
 from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Scalar
+from appliance.features.backup.status import BackupView, backup_view
 from appliance.features.slots.status import SlotView, slot_views
 from appliance.ha.model.observation import Drift, Pending, WatchdogSeen
 from appliance.ha.model.reports import CertificateSeen, Copying, ReportSeen
@@ -170,6 +171,8 @@ class ClusterView:
     coordinating: str
     """this node's activity as Raft leader; empty on other nodes"""
     rule: str
+    backup: BackupView | None
+    """null if backups are not enabled"""
 
 
 def cluster_view(published: NodeSnapshot, now_s: float) -> ClusterView:
@@ -193,6 +196,7 @@ def cluster_view(published: NodeSnapshot, now_s: float) -> ClusterView:
         sync=_sync(present),
         members=members_view(published, now_s),
         slots=tuple(slot_views(present)),
+        backup=backup_view(present),
         raft=_raft(published),
         config_version=state.config.version,
         format=state.format,

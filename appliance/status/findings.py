@@ -8,6 +8,7 @@ from typing import Literal
 
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
+from appliance.features.backup.status import backup_findings
 from appliance.features.slots.status import slot_findings
 from appliance.ha.election import clock_drift
 from appliance.ha.model import storage
@@ -55,6 +56,7 @@ def _all(present: CurrentStatus) -> tuple[Finding, ...]:
         *slot_findings(present),
         *_latent_faults(present),
         *_alerts(present),
+        *backup_findings(present),
     )
 
 

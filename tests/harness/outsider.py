@@ -58,7 +58,9 @@ class Outsider:
         (self.data_dir / "postmaster.pid").unlink(missing_ok=True)
         (hba := self.directory / "hba.conf").write_text("local all all trust\nhost all all 127.0.0.1/32 trust\n")
         options = f"-p {self.port} -k {self.directory} -c hba_file={hba} -c shared_buffers=16MB"
-        as_postgres("pg_ctl", "-D", self.data_dir, "-l", self.directory / "log", "-o", options, "start")
+        log = self.directory / "log"
+        started = as_postgres("pg_ctl", "-D", self.data_dir, "-l", log, "-o", options, "start", check=False)
+        assert started.returncode == 0, log.read_text() if log.exists() else started
 
     def kill(self) -> None:
         kill_all(self.directory)

@@ -25,7 +25,7 @@ from appliance.api.v1.schemas import (
     TransferBody,
     Transferred,
 )
-from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.api.v1.submission import REFUSALS, accepted, expect_backups
 from appliance.cluster.config_parsers import ConfigError, duration_s
 from appliance.cluster.records import Right
 from appliance.ha.model import requests
@@ -83,8 +83,11 @@ router = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error
 @router.post("/bootstrap", status_code=202, response_model=None, responses=_BOOTSTRAPPED)
 async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> JSONResponse:
     """Initialize the cluster. Call this once, on any node."""
-    dispatcher = asked.dispatcher
-    reply = await accepted(dispatcher, asked.for_(requests.Bootstrap(), body.reason), dry_run=asked.dry_run)
+    dispatcher, wish = asked.dispatcher, requests.Bootstrap()
+    if body.from_backup is not None:
+        expect_backups(asked)
+        wish = requests.Bootstrap(stanza=body.from_backup.stanza, target=body.from_backup.target.value())
+    reply = await accepted(dispatcher, asked.for_(wish, body.reason), dry_run=asked.dry_run)
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
     done = await dispatcher.initialised(asked.id, asked.wait_s)

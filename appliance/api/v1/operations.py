@@ -14,7 +14,7 @@ from appliance.api.http.dispatcher import SEEN_LIMIT_S
 from appliance.api.http.problem import ProblemError, problem
 from appliance.api.v1.dependencies import Submitted, answer
 from appliance.api.v1.schemas import DryRun, FailoverBody, ReinitBody, RestartBody, SwitchoverBody
-from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation
+from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation, expect_backups
 from appliance.cluster.records import Operation, RestartWish
 from appliance.ha.model import requests
 
@@ -57,7 +57,13 @@ async def restart(asked: Submitted, body: RestartBody = RestartBody()) -> JSONRe
 @router.post("/reinits", status_code=202, response_model=None, responses=BEGUN)
 async def reinit(asked: Submitted, body: ReinitBody) -> JSONResponse:
     """Reinitialize a standby from a new base backup. The old data directory is kept until the standby streams."""
-    return await begin_operation(asked, requests.Reinit(body.member, body.source), body.reason)
+    wish = requests.Reinit(body.member, body.source)
+    if body.source == "backup" and body.source not in asked.dispatcher.gateway.published().state.members:
+        expect_backups(asked)
+        wish = requests.Reinit(body.member, from_backup=True, delta=body.delta)
+    elif body.delta:
+        raise ProblemError(problem(422, "request.invalid", "delta: is possible only from the backup repository"))
+    return await begin_operation(asked, wish, body.reason)
 
 
 @router.delete("/operations/{operation}", response_model=None, responses=_CANCELLED)

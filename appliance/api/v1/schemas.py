@@ -1,12 +1,14 @@
 """Request bodies of `/api/v1`, and the response models that are not in `appliance.status`."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Annotated, Literal
+from dataclasses import dataclass, replace
+from typing import Annotated, Literal, Self
 
-from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, model_validator
+from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, StrictBool, model_validator
 from pydantic_core import PydanticCustomError
 
+from appliance.cluster.backup.values import Target
+from appliance.cluster.lsn import parse_lsn
 from appliance.cluster.records import AcceptedLoss, Event, HistoryEntry, Operation, Right
 from appliance.cluster.values import NodeRole
 from appliance.ha.election.candidates import Prospect
@@ -16,6 +18,7 @@ from appliance.status.snapshot import HostCheck
 
 NAME_LIMIT = 200
 KEYS_LIMIT = 32
+_FIRST_YEAR = 1971
 Name = Annotated[str, Field(max_length=NAME_LIMIT)]
 _From = Annotated[Name, Field(alias="from", description="Refuse the request unless this member is the primary.")]
 Text = Annotated[str, Field(max_length=1000)]
@@ -36,7 +39,44 @@ class Body(BaseModel):
         return data
 
 
+class TargetBody(Body):
+    """The point to restore. Give exactly one of `time`, `lsn`, `name` and `latest`."""
+
+    time: Annotated[AwareDatetime | None, Field(description="A time with a time zone.")] = None
+    lsn: Annotated[str | None, Field(pattern=r"^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$")] = None
+    name: Annotated[str | None, Field(pattern=r"^[^\x00-\x1f]{1,63}$", description="A restore point.")] = None
+    latest: Annotated[StrictBool, Field(description="The last archived commit.")] = False
+    timeline: Annotated[int | None, Field(strict=True, ge=1, lt=1 << 32, description="Null means the current one.")] = (
+        None
+    )
+    backup: Annotated[Name, Field(description="The label of the backup to start from. Empty selects one.")] = ""
+
+    @model_validator(mode="after")
+    def _one_target(self) -> Self:
+        if sum((self.time is not None, self.lsn is not None, self.name is not None, self.latest)) != 1:
+            raise PydanticCustomError("one_target", "give exactly one of time, lsn, name and latest")
+        if self.time is not None and self.time.year < _FIRST_YEAR:
+            raise PydanticCustomError("time_too_early", "the time is before any backup")
+        return self
+
+    def value(self) -> Target:
+        target = Target(timeline=self.timeline or 0, backup=self.backup)
+        if self.time is not None:
+            return replace(target, kind="time", unix_s=self.time.timestamp())
+        if self.lsn is not None:
+            return replace(target, kind="lsn", lsn=parse_lsn(self.lsn))
+        return target if self.name is None else replace(target, kind="name", name=self.name)
+
+
+class FromBackupBody(Body):
+    stanza: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$", description="It is only read.")]
+    target: TargetBody
+
+
 class BootstrapBody(Body):
+    from_backup: Annotated[FromBackupBody | None, Field(description="Restore a backup instead of running initdb.")] = (
+        None
+    )
     reason: Text = ""
 
 
@@ -68,8 +108,15 @@ class ReinitBody(Body):
     member: Annotated[Name, Field(min_length=1, description="The standby to reinitialize.")]
     source: Annotated[
         Name,
-        Field(alias="from", description="The source of the base backup. Empty selects by tags, or else the primary."),
+        Field(
+            alias="from",
+            description="The source of the base backup: a member, or `backup` for the repository. Empty selects by"
+            " tags, or else the primary.",
+        ),
     ] = ""
+    delta: Annotated[StrictBool, Field(description="With `backup`: reuse the old files instead of keeping them.")] = (
+        False
+    )
     reason: Text = ""
 
 

@@ -8,6 +8,7 @@ from appliance.api.http.dispatcher import SEEN_LIMIT_S, Dispatcher, find
 from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import Submission, answer
 from appliance.api.v1.schemas import DryRun
+from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model import requests
@@ -96,10 +97,22 @@ async def begin_operation(asked: Submission, wish: requests.Request, reason: str
 def _same_request(known: Operation, wish: requests.Request) -> None:
     """Raise ProblemError if an idempotency key is reused for a different request."""
     loss = isinstance(wish, requests.Failover) and wish.allow_data_loss
-    if (known.kind.value, known.target, known.allow_data_loss) != (wish.kind, spec_of(wish.kind).target(wish), loss):
+    if (known.kind.value, known.target, known.allow_data_loss) != (wish.kind, _target(wish, known.target), loss):
         detail = f"key {known.id} was already used for a {known.kind}{f' of {known.target}' if known.target else ''}"
         hint = "a new request needs a new Idempotency-Key"
         raise ProblemError(problem(422, "idempotency.mismatch", detail, hint=hint, operation=known.id))
+
+
+def _target(wish: requests.Request, otherwise: str) -> str:
+    target = spec_of(wish.kind).target
+    return otherwise if target is None else target(wish)
+
+
+def expect_backups(asked: Submission) -> None:
+    """Refuse a request that the Raft leader might not understand, or might take for one without a backup."""
+    if asked.dispatcher.gateway.published().state.format < BACKUPS_SINCE_FORMAT:
+        hint = "start and upgrade every member first"
+        raise ProblemError(problem(409, "backup.format", "backups need state format 2", hint=hint))
 
 
 def _as_asked(epoch: int, request: OperatorRequest) -> Operation:
@@ -110,7 +123,7 @@ def _as_asked(epoch: int, request: OperatorRequest) -> Operation:
         requester=request.requester,
         reason=request.reason,
         source="",
-        target=spec_of(request.wish.kind).target(request.wish),
+        target=_target(request.wish, ""),
         epoch=epoch,
         phase=Phase.REQUESTED,
         message="accepted; not applied on this node yet",

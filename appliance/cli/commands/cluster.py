@@ -24,6 +24,8 @@ from appliance.cli.options import (
 )
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
+from appliance.features.backup import options as targets
+from appliance.features.backup.commands import restore
 from appliance.features.reload.commands import reload
 
 app = typer.Typer()
@@ -48,8 +50,23 @@ def node(
 
 @app.command()
 def bootstrap(
+    from_backup: Annotated[
+        str | None,
+        typer.Option(metavar="STANZA", help="Restore this stanza of the repository instead of running initdb."),
+    ] = None,
+    to: targets.To = "",
+    to_lsn: targets.ToLsn = "",
+    to_name: targets.ToName = "",
+    latest: targets.Latest = False,
+    timeline: targets.Timeline = None,
+    backup: targets.BackupLabel = "",
     wait: Wait = True,
-    timeout: Timeout = "120s",
+    timeout: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DURATION", help="Stop waiting after this time. Default: 120s, or 24h with --from-backup."
+        ),
+    ] = None,
     output: Output = Format.TABLE,
     dry_run: DryRun = False,
     yes: Yes = False,  # noqa: ARG001  # accepted for consistency; bootstrap cannot lose data, so it never asks
@@ -58,10 +75,19 @@ def bootstrap(
 
     Run this once, after all nodes have started. The node that receives the command runs initdb and becomes the primary.
     The standbys then take a base backup automatically. This command never asks for confirmation.
+
+    With --from-backup and a target, the node restores another cluster's backup. That stanza is only read.
     """
     from appliance.cli.handlers.operation import bootstrap
 
-    return bootstrap(seconds("--timeout", timeout), wait, output, dry_run)
+    body: dict[str, object] = {}
+    if from_backup is not None:
+        target = targets.target_of(to, to_lsn, to_name, timeline, backup, latest=latest)
+        body["from_backup"] = {"stanza": from_backup, "target": target}
+    elif any((to, to_lsn, to_name, latest, timeline, backup)):
+        raise CommandError(Code.USAGE, "a restore target needs --from-backup STANZA")
+    limit = timeout if timeout is not None else "24h" if body else "120s"
+    return bootstrap(seconds("--timeout", limit), wait, output, dry_run, body)
 
 
 @app.command()
@@ -211,6 +237,7 @@ def restart(
 
 
 app.command()(reload)
+app.command()(restore)
 
 
 @app.command()
@@ -221,9 +248,13 @@ def reinit(
         typer.Option(
             "--from",
             metavar="MEMBER",
-            help="Take the base backup from this member. Default: a standby tagged clonefrom, otherwise the primary.",
+            help="Take the base backup from this member, or from the repository with `backup`. Default: a standby "
+            "tagged clonefrom, otherwise the primary.",
         ),
     ] = None,
+    delta: Annotated[
+        bool, typer.Option("--delta", help="With --from backup: reuse the old files. The old directory is not kept.")
+    ] = False,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -241,8 +272,10 @@ def reinit(
     names = without_cluster([named("MEMBER", name) for name in members])
     if len(names) != 1:
         raise CommandError(Code.USAGE, "reinit takes exactly one member name")
+    if delta and source != "backup":
+        raise CommandError(Code.USAGE, "--delta needs --from backup")
     manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
-    return reinit(names[0], named("--from", source), reason, manner)
+    return reinit(names[0], named("--from", source), reason, manner, delta=delta)
 
 
 @app.command()

@@ -179,6 +179,8 @@ def _show_progress(bar: Bar, client: Client, operation: Document) -> None:
     """Update the bar from the bytes copied by a base backup, or else from the number of finished steps."""
     steps = operation["steps"]
     to_come = [step["member"] for step in steps if not step["done"]]
+    if task := operation.get("task"):
+        to_come = [name for name in (task["member"] or _fetch(client, "cluster").get("primary"),) if name]
     member = _fetch(client, f"members/{to_come[0]}") if to_come else {}
     bar.words = f"{member['name']}: {member['doing']}" if member else f"{operation['kind']}: {operation['phase']}"
     if copy := member.get("copying"):
@@ -223,11 +225,11 @@ def operation_table(operations: Sequence[Document]) -> Table:
     return Table(["ID", "KIND", "FROM", "TO", "PHASE", "BY", "MESSAGE"], rows)
 
 
-def bootstrap(timeout_s: float, wait: bool, output: Format, dry_run: bool = False) -> int:
+def bootstrap(timeout_s: float, wait: bool, output: Format, dry_run: bool = False, body: Document | None = None) -> int:
     """Initialize the cluster. No confirmation is needed, because a node with existing data refuses."""
     client = connect()
     operation = secrets.token_hex(8)
-    answer = client.change("/api/v1/bootstrap", {}, operation=operation, dry_run=dry_run)
+    answer = client.change("/api/v1/bootstrap", body or {}, operation=operation, dry_run=dry_run)
     if dry_run:
         emit_checks("bootstrap", answer, output)
         return Code.DONE

@@ -51,9 +51,9 @@ def _version(text: str) -> int:
     return int(found[1]) * 10000 + int(found[2] or 0)
 
 
-def reinit(member: str, source: str, reason: str, manner: RunOptions) -> int:
+def reinit(member: str, source: str, reason: str, manner: RunOptions, *, delta: bool = False) -> int:
     question = f"Replace the data directory of {member} with a new base backup{f' from {source}' if source else ''}?"
-    body = {"member": member, "from": source, "reason": reason}
+    body = {"member": member, "from": source, "reason": reason, **({"delta": True} if delta else {})}
     return carry_out(ChangeRequest("reinit", "/api/v1/reinits", body, question), manner)
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from appliance.cli.client.api import Client, Document, connect
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, redraw, rendered, say
+from appliance.features.backup.cli import status_lines as backup_lines
 from appliance.words import size
 
 _SLOTS_SHOWN = 8
@@ -239,6 +240,7 @@ def _facts(view: Document) -> Iterator[str]:
     operation = view["operation"]
     if operation is not None:
         yield f"In progress {operation['kind']} {operation['id']}: {operation['phase']}"
+    yield from _titled("Backups", backup_lines(view.get("backup")))  # a node of 0.1.0 does not send the field
     yield from _titled("Slots", _slots(view["slots"]))
     yield from _titled("Drift", (f"{m['name']}: {drift_words(d)}" for m in view["members"] for d in m["drift"]))
     yield from _certificates(view["members"])

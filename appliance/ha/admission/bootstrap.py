@@ -2,7 +2,7 @@
 
 from appliance.cluster import durability
 from appliance.cluster.apply import apply
-from appliance.cluster.commands import BeginBootstrap
+from appliance.cluster.commands import BeginBootstrap, BootstrapFromBackup
 from appliance.cluster.config import read_policy
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
@@ -64,5 +64,6 @@ def _initialised(state: ClusterState) -> str:
     return f"cluster {state.name} is already bootstrapped, system identifier {state.system_identifier}"
 
 
-def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> BeginBootstrap:
-    return BeginBootstrap(request.cluster, request.node, request.document, context.id, order=context.order)
+def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> BeginBootstrap | BootstrapFromBackup:
+    begin = BeginBootstrap(request.cluster, request.node, request.document, context.id, order=context.order)
+    return begin if request.plan is None else BootstrapFromBackup(begin, request.plan)

@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from appliance.cluster.backup.commands import BeginTask
+from appliance.cluster.backup.values import Task
 from appliance.cluster.commands import (
     CancelOperation,
     StartOperation,
@@ -190,7 +192,10 @@ def check_reinit(request: requests.Reinit, context: RequestContext) -> tuple[Che
     return (*reinit_checks(state, reports, request.member), *named)
 
 
-def reinit_command(request: requests.Reinit, context: RequestContext) -> StartOperation:
+def reinit_command(request: requests.Reinit, context: RequestContext) -> StartOperation | BeginTask:
+    if request.from_backup:
+        task = Task(request.member, plan=request.plan, delta=request.delta)
+        return BeginTask(context.id, OperationKind.REINIT, task, context.order)
     start = context.start(OperationKind.REINIT, request.member)
     return replace(start, members=(request.member,), source=request.source)
 

@@ -22,6 +22,7 @@ from appliance.ha.agent import (
     pause,
     promotion,
     quorum_recovery,
+    restore,
     startup,
     storage,
     sync_apply,
@@ -190,6 +191,7 @@ RULES: tuple[Rule, ...] = (
     storage.give_up_stalled,
     quorum_recovery.begin_notes,
     fencing.give_back_after_fence,
+    restore.stop_for_restore,
     fencing.crashed,
     fencing.without_watchdog,
     fencing.hand_over,
@@ -199,6 +201,9 @@ RULES: tuple[Rule, ...] = (
     retire,
     quorum_recovery.mark_kept,
     announce,
+    restore.install_restored,
+    restore.stop_superseded,
+    restore.restore_first,
     startup.initialise,
     pledge,
     storage.pass_on,
@@ -210,6 +215,8 @@ RULES: tuple[Rule, ...] = (
     startup.await_lease,
     settle_incarnation,
     operations.rebuild_on_request,
+    restore.yield_directory,
+    restore.restore_standby,
     startup.rebuild,
     startup.start_standby,
     operations.restart,
@@ -235,6 +242,7 @@ RULES: tuple[Rule, ...] = (
     discard_replaced,
     connection_gate.await_confirmation,
     slots.advance_slots,
+    storage.remove_wal,
 )
 
 ACTIVE_IN_PAUSE: frozenset[Rule] = frozenset(

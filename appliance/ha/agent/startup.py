@@ -240,6 +240,8 @@ def was_given_up(state: ClusterState, seen: Observation) -> bool:
     held, timeline = state.appointment, seen.directory.timeline
     if held is None:
         return False
+    if 0 < timeline < state.backups.restored_timeline:
+        return True
     left = switch_point(state.timelines, held.timeline, timeline)
     until = held.timeline if left is None else left.number
     return any(h.lost is not None and timeline < h.timeline <= until for h in state.history)

@@ -10,6 +10,7 @@ from appliance.ha.agent.fencing import let_go
 from appliance.ha.model.actions import (
     Action,
     ApplySettings,
+    Checkpoint,
     Decision,
     FeatureAction,
     Follow,
@@ -27,17 +28,23 @@ from appliance.ha.model.actions import (
     StopPostgres,
 )
 from appliance.ha.model.observation import Observation
-from appliance.ha.model.predicates import is_writable, may_resume
+from appliance.ha.model.predicates import is_writable, may_resume, wait_after_failed_checkpoint
 from appliance.ha.model.storage import (
+    MIB,
     WRITE_PATIENCE_S,
+    YIELD_FLOORS,
     Room,
     hangs,
     hung_after_s,
     least_room,
     may_hang,
     room,
+    wal_floors,
     why_stalled,
 )
+
+_RELEASED_BYTES = 64 * MIB
+"""One checkpoint is run for each such amount of released WAL."""
 
 _NEEDS_DISK = (
     ApplySettings,
@@ -149,6 +156,26 @@ def refuse_writes(state: ClusterState, seen: Observation, policy: Policy) -> Dec
         return None
     what = "making new transactions read-only" if wanted.refuses_writes else "allowing writes again"
     return Decision(f"{least_room(seen.storage)}: {what}", (ApplySettings(),))
+
+
+def remove_wal(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Run a checkpoint on a nearly full primary when slots or the archive have released WAL.
+
+    Only a checkpoint removes WAL, and a primary that refuses writes would not run one for a long time.
+    """
+    instance, floors = seen.instance, wal_floors(seen.storage)
+    if instance is None or instance.in_recovery or floors is None or floors >= YIELD_FLOORS:
+        return None
+    busy = any(operation.task is None for operation in state.under_way)  # they wait for a checkpoint of their own
+    if busy or seen.checkpointing or wait_after_failed_checkpoint(seen):
+        return None
+    needed_lsn = instance.lsn - max(instance.slot_wal.values(), default=0)
+    if seen.archived is not None:
+        needed_lsn = min(needed_lsn, seen.archived.lsn)
+    purpose = f"removing WAL before {needed_lsn // _RELEASED_BYTES}"
+    if seen.checkpointed_operation == purpose:
+        return None
+    return Decision(f"{least_room(seen.storage)}: running a checkpoint to remove WAL", (Checkpoint(purpose),))
 
 
 def _needs_disk(action: Action) -> bool:

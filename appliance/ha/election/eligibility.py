@@ -5,6 +5,7 @@ from dataclasses import replace
 
 from appliance.cluster import operations, synchronous
 from appliance.cluster.config import Policy
+from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, Member, NodeRole
@@ -48,7 +49,7 @@ def cluster_checks(state: ClusterState, expected_primary: str, *, needs_primary:
 
 
 def idle_check(state: ClusterState, name: str = "") -> Check:
-    running = state.running_operation()
+    running = state.running_operation() or state.restore_in(Phase.STOPPING)
     if running is None:
         return Check("operation.running", name, True, "no switchover or failover is in progress")
     detail = f"{running.kind} {running.id} is in progress ({running.phase}): wait for it to finish"
@@ -215,8 +216,9 @@ def _archive(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tuple[Ch
 
 
 def _busy(state: ClusterState, target: str) -> tuple[Check, ...]:
-    """Reject a role change of a member that is being restarted or reinitialized."""
+    """Reject a role change of a member that is being restarted or reinitialized, and any during a restore."""
     refused = operations.busy(state, {name for name in (state.primary, target) if name})
+    refused = refused or operations.restore_refuses(state, OperationKind.SWITCHOVER)
     code, detail = Refusal.parse(refused)
     return (Check(code, "", False, detail),) if refused else ()
 

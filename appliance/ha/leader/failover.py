@@ -2,6 +2,7 @@
 
 from appliance.cluster import data_loss, elections, synchronous
 from appliance.cluster.commands import Appoint, Depose, OpenElection
+from appliance.cluster.records import Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, LeaseStatus, Vote
 from appliance.ha.election import outcome
@@ -29,7 +30,8 @@ def depose_silent_primary(now: Situation) -> Plan | None:
     held, lease = now.state.appointment, now.state.lease
     # If the votes do not fence the holder of a contested lease, the election must wait for that lease to expire. This
     # happens when data loss was accepted, or when `failover.fencing` changed to `lease` after the election opened.
-    unfenced = _accepts_loss(now.state) or not elections.fences_by_votes(now.state)
+    restores = now.state.restore_in(Phase.STOPPING) is not None  # R19: it needs no votes
+    unfenced = restores or _accepts_loss(now.state) or not elections.fences_by_votes(now.state)
     waits = lease is LeaseStatus.CONTESTED and unfenced
     if held is None or not (waits or lease is LeaseStatus.HELD):
         return None

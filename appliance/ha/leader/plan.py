@@ -24,6 +24,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.events import whom
 from appliance.cluster.records import OperationKind, Order, Phase
 from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
+from appliance.features.backup.rules.schedule import name_stanza, start_due
 from appliance.ha.election.eligibility import switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.failover import appoint, depose_silent_primary, drop_target, open_election
@@ -197,6 +198,8 @@ RULES: tuple[Rule, ...] = (
     raise_format,
     note_position,
     note_standstill,
+    name_stanza,
+    start_due,
 )
 
 

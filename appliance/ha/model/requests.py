@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal, Protocol
 
+from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.cluster.config import merged
 from appliance.cluster.records import AcceptedLoss, ApiToken, RestartWish
 from appliance.cluster.values import Scalar
@@ -26,6 +27,11 @@ class Bootstrap:
     """the initial cluster configuration, from that node's node.yml"""
     objection: str = ""
     """why that node cannot use the configuration; empty if it can"""
+    stanza: str = ""
+    """restore `target` from this stanza instead of running initdb"""
+    target: Target = field(default_factory=Target)
+    plan: RestorePlan | None = None
+    """set by the Raft leader"""
     kind: Literal["bootstrap"] = "bootstrap"
 
 
@@ -65,7 +71,16 @@ class Reinit:
     member: str
     source: str = ""
     """the member to copy from; empty: a standby with the tag clonefrom, else the primary"""
+    from_backup: bool = False
+    delta: bool = False
+    """with `from_backup`: reuse the files of the present directory, which is then not kept"""
+    plan: RestorePlan | None = None
+    """set by the Raft leader"""
     kind: Literal["reinit"] = "reinit"
+
+    @property
+    def reads_repository(self) -> bool:
+        return self.from_backup
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,5 +161,9 @@ class Configure:
 
 
 def extra_wait_s(request: Request) -> float:
-    """Return the additional time that the Raft leader may need to test PostgreSQL settings on every member."""
-    return 15.0 if isinstance(request, Configure) and (request.whole or "postgresql" in request.patch) else 0.0
+    """Return the additional time that the Raft leader may need for tests on the members."""
+    if isinstance(request, Configure):
+        slow = request.whole or not {"postgresql", "backup"}.isdisjoint(request.patch)
+    else:
+        slow = isinstance(request, Bootstrap) or getattr(request, "reads_repository", False)
+    return 15.0 if slow else 0.0

@@ -15,6 +15,7 @@ from appliance.cluster.commands import Command, stamped
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import standby_names
+from appliance.features.backup.runtime import handlers as backup
 from appliance.features.reload import runtime as reload
 from appliance.features.slots import runtime as slots
 from appliance.guard.client import Deadline, GuardClient
@@ -80,7 +81,7 @@ from raft import Applied, Outcome, Refused, Replica, ReplicaError
 CHECKPOINT_LIMIT_S = 600.0
 CREDENTIALS_LIMIT_S = 2.0
 REWINDS_BEFORE_CLONE = 3
-HANDLERS: Handlers = {**reload.HANDLERS, **slots.HANDLERS}
+HANDLERS: Handlers = {**reload.HANDLERS, **slots.HANDLERS, **backup.HANDLERS}
 
 
 class Executor:

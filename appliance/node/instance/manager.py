@@ -17,6 +17,7 @@ from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, SyncSet
 from appliance.config.model import NodeConfig
+from appliance.features.backup.host import archive_parameters
 from appliance.guard.client import Deadline, GuardClient
 from appliance.guard.linux import look_at
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
@@ -93,7 +94,7 @@ class LocalPostgres:
     """Used by the control loop only."""
 
     def __init__(self, config: NodeConfig, binaries: Binaries, guard: GuardClient, monitor: Monitor) -> None:
-        self._config = config
+        self.config = config
         self.parameters: Mapping[str, str] = config.postgresql.parameters
         """This node's own parameters, which override the cluster's."""
         self._guard = guard
@@ -134,7 +135,7 @@ class LocalPostgres:
         credentials.store(self._credentials_file)
         write_passfile(self._passfile, credentials)
         if credentials.application is not None:
-            write_if_changed(self._config.application_password_file, credentials.application + "\n")
+            write_if_changed(self.config.application_password_file, credentials.application + "\n")
         self.credentials = credentials
 
     def take_newer(self, credentials: Credentials | None) -> None:
@@ -150,33 +151,34 @@ class LocalPostgres:
         if now_s - self._reserved_s < _RESERVE_AGAIN_S or is_full(storage) or may_hang(storage):
             return
         self._reserved_s = now_s
-        keep_reserve(self._config.state_dir)
+        keep_reserve(self.config.state_dir)
         if os.path.exists(self.data_dir / "PG_VERSION"):  # unlike Path.exists, it raises nothing
             keep_reserve(self.data_dir)
 
     def settings(self, state: ClusterState, policy: Policy, upstream: str) -> Settings:
         """Return the desired settings. `upstream` is a member's name, or empty for none."""
-        section, sync = self._config.postgresql, to_load(state, self._config.name)
+        section, sync = self.config.postgresql, to_load(state, self.config.name)
         in_recovery = (self.data_dir / STANDBY_SIGNAL).exists()
         kept = {"wal_level": "logical"} if self._needs_logical(policy) else {}
-        member = state.members.get(self._config.name)
+        member = state.members.get(self.config.name)
         late = member.tags.get("apply_delay") if member is not None else None
         delay = {"recovery_min_apply_delay": str(late)} if late else {}
+        archiving = archive_parameters(self.config, state, policy, self._configured(policy))
         restore = ""
-        if upstream and state.appointment is not None and restores(state, policy, self._config.name):
+        if upstream and state.appointment is not None and restores(state, policy, self.config.name):
             upstream, restore = "", archive.filtered(policy.restore_command, state.appointment.timeline)
         return Settings(
-            cluster_name=self._config.name,
+            cluster_name=self.config.name,
             port=section.port,
             unix_socket_dir=section.socket_dir,
             listen=",".join(section.listen_hosts),
-            parameters={**self.configuration.usable(policy, self._configured(policy)), **kept, **delay},
+            parameters={**self.configuration.usable(policy, self._configured(policy)), **kept, **delay, **archiving},
             hba=policy.pg_hba,
             ident=policy.pg_ident,
             primary_conninfo=self._conninfo(state, upstream) if upstream else "",
-            primary_slot_name=slot_name(self._config.name) if upstream else "",
+            primary_slot_name=slot_name(self.config.name) if upstream else "",
             restore_command=restore,
-            synchronous_standby_names=_names(waits_for(state, self._config.name, in_recovery=in_recovery), state),
+            synchronous_standby_names=_names(waits_for(state, self.config.name, in_recovery=in_recovery), state),
             sync_version=sync.version if sync is not None else NOT_APPOINTED,
             votes=self._may_win(state),
             certificate=self.certificate(),
@@ -216,10 +218,10 @@ class LocalPostgres:
 
     def _may_win(self, state: ClusterState) -> bool:
         """Return whether this member may become primary, automatically or at an operator's request."""
-        member = state.members.get(self._config.name)
+        member = state.members.get(self.config.name)
         kept_out = member is not None and (member.nofailover or member.maintenance is not None)
         chosen = state.election.target if state.election is not None else state.primary
-        return not kept_out or chosen == self._config.name
+        return not kept_out or chosen == self.config.name
 
     def _needs_logical(self, policy: Policy) -> tuple[str, ...]:
         """Return the logical slots that would keep PostgreSQL from starting with the configured wal_level."""
@@ -229,12 +231,12 @@ class LocalPostgres:
 
     def certificate(self) -> Certificate | None:
         """Return the certificate with the current version of its files; None without TLS."""
-        tls = self._config.tls
+        tls = self.config.tls
         return Certificate.found(tls.ca, tls.cert, tls.key) if tls is not None else None
 
     def _conninfo(self, state: ClusterState, member: str, *, database: bool = False) -> str:
         host, port = split_address(state.members[member].postgres)
-        name = self._config.name
+        name = self.config.name
         if not database:
             name = synchronous.own_standby_name(state, name, read_incarnation(self.data_dir).id)
         return conninfo(
@@ -244,7 +246,7 @@ class LocalPostgres:
             passfile=self._passfile,
             dbname="postgres" if database else "",
             application_name=name,
-            ca=self._config.tls.ca if self._config.tls is not None else None,
+            ca=self.config.tls.ca if self.config.tls is not None else None,
             major=self.binaries.major,
         )
 
@@ -363,7 +365,7 @@ class LocalPostgres:
         check_mounted(self.data_dir, self.binaries.major)
         write_settings(self.data_dir, settings, floor)
         make_missing(self.data_dir, last_words(self.log_file, self.log_begin))
-        self._config.postgresql.socket_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.config.postgresql.socket_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._guard.clean(self.data_dir)
         remove_stale_lock(self.data_dir, settings.socket)
         remove_shadows(self.data_dir / "pg_wal")
@@ -415,27 +417,29 @@ class LocalPostgres:
         return settle_history(self.data_dir / "pg_wal", timeline)
 
     def initialise(self, state: ClusterState, policy: Policy) -> None:
-        """Generate and store the passwords, then start the job for initdb, the roles and a trial start."""
-        section = self._config.bootstrap.application
+        """Start the job for initdb, the roles and a trial start."""
+        self._begin(self.first_directory(state, policy))
+
+    def first_directory(self, state: ClusterState, policy: Policy) -> Initialise:
+        """Generate and store the passwords, and describe the first data directory."""
+        section = self.config.bootstrap.application
         if self.credentials is None or (section is not None and self.credentials.application is None):
             # Passwords of an earlier attempt may lack the application's. Without a cluster they are not in use yet.
             self.keep_credentials(Credentials.generate(application=section is not None))
         assert self.credentials is not None
-        initdb = self._config.initdb
-        self._begin(
-            Initialise(
-                self.binaries,
-                self.data_dir,
-                self.credentials,
-                application_role=section.user if section is not None else "",
-                application_database=section.database if section is not None else "",
-                wal_dir=self._config.postgresql.wal_dir,
-                options=InitdbOptions(initdb.locale, initdb.encoding, initdb.wal_segsize),
-                settings=replace(self.settings(state, policy, ""), refuses_writes=False),
-                incarnation=new_incarnation(state.recovery.number),
-                post_bootstrap=self._config.bootstrap.post_bootstrap or (),
-                restore=self._config.bootstrap.restore or (),
-            )
+        initdb = self.config.initdb
+        return Initialise(
+            self.binaries,
+            self.data_dir,
+            self.credentials,
+            application_role=section.user if section is not None else "",
+            application_database=section.database if section is not None else "",
+            wal_dir=self.config.postgresql.wal_dir,
+            options=InitdbOptions(initdb.locale, initdb.encoding, initdb.wal_segsize),
+            settings=replace(self.settings(state, policy, ""), refuses_writes=False),
+            incarnation=new_incarnation(state.recovery.number),
+            post_bootstrap=self.config.bootstrap.post_bootstrap or (),
+            restore=self.config.bootstrap.restore or (),
         )
 
     def clone(self, state: ClusterState, source: str, *, keep_present: bool) -> None:
@@ -446,8 +450,8 @@ class LocalPostgres:
                 self.data_dir,
                 self._conninfo(state, source),
                 self._conninfo(state, source, database=True),
-                self._config.postgresql.wal_dir,
-                slot_name(self._config.name) if source == state.primary else "",
+                self.config.postgresql.wal_dir,
+                slot_name(self.config.name) if source == state.primary else "",
                 new_incarnation(state.recovery.number),
                 keep_present,
             )
@@ -469,20 +473,28 @@ class LocalPostgres:
         self._begin(Discard(self.data_dir))
 
     def _begin(self, spec: Spec) -> None:
+        self._end_discard()
+        self.job = Job.start(spec, self._job_directory)
+
+    def launch(self, kind: str, module: str, spec: str) -> None:
+        """Start a feature's job on the data directory."""
+        self._end_discard()
+        self.job = Job.launch(kind, module, spec, self._job_directory)
+
+    def _end_discard(self) -> None:
         if self.job is not None:  # a discard job, which need not finish before a clone
             self.job.kill()
-        self.job = Job.start(spec, self._job_directory)
 
     def settle(self) -> None:
         """Kill an earlier node process's job, and finish an installation that it left incomplete (R12)."""
         Job.kill_leftovers(self._job_directory)
-        remove_leftovers(self._config.state_dir)
+        remove_leftovers(self.config.state_dir)
         settle(self.data_dir)
         self.configuration.last_good.put_back()
 
     def archive_keeper(self) -> ArchiveKeeper:
-        section = self._config.postgresql
-        return ArchiveKeeper(self._config.state_dir, self.data_dir, Monitor(section.socket_dir, section.port))
+        section = self.config.postgresql
+        return ArchiveKeeper(self.config.state_dir, self.data_dir, Monitor(section.socket_dir, section.port))
 
     def fileno_of_job(self) -> int | None:
         return self.job.fileno() if self.job is not None else None

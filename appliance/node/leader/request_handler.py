@@ -13,6 +13,7 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.config.tags import problem_of
+from appliance.features.backup.runtime import examine as backups
 from appliance.ha.admission.members import never_announced
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import Prospect, prospect
@@ -70,6 +71,9 @@ class RequestHandler:
         checks = spec.checks(wish, context)
         if spec.refused_by(checks) is None:  # only now, as a trial start loads the libraries in the settings
             checks += self._examined(wish, context.state)
+        if spec.refused_by(checks) is None:
+            wish, more = backups.examine(wish, context, self._replica)
+            checks += more
         failed = spec.refused_by(checks)
         if failed is not None:
             what = f"{failed.candidate}: {failed.detail}" if failed.candidate else failed.detail

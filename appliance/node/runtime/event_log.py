@@ -16,6 +16,9 @@ CATALOGUE = frozenset(
     {
         "action.done",
         "action.failed",
+        "archive.dropped",
+        "archive.filled",
+        "backup.failed",
         "callback.ended",
         "certificate.problem",
         "certificate.renewed",

@@ -7,10 +7,11 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import lru_cache
-from typing import Any
+from typing import Any, get_args
 
 from appliance.cluster.codec import from_json, to_json
 from appliance.cluster.values import NodeRole
+from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestion
 from appliance.ha.model.reports import ClockReading, Report, ReportSeen
 from appliance.status.snapshot import LogLine, OperatorAnswer, OperatorRequest
 
@@ -211,6 +212,8 @@ KINDS: Mapping[str, type] = {
         Certify,
         Certified,
         Declined,
+        *get_args(BackupQuestion),
+        BackupAnswer,
     )
 }
 

@@ -138,6 +138,10 @@ def discard(copy: Path, data_dir: Path) -> Path | None:
     return _remove_copy(discarded(data_dir), data_dir)
 
 
+def remove_discarded(data_dir: Path) -> None:
+    _remove_copy(discarded(data_dir), data_dir)
+
+
 def discard_replaced(data_dir: Path) -> bool:
     """Remove the replaced directory once the new copy streams, and return whether there was one.
 

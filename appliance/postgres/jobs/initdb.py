@@ -1,7 +1,7 @@
 """Create a new cluster with initdb and add the roles in single-user mode, so it is unreachable until complete."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from appliance.postgres.client.conninfo import keywords
@@ -36,28 +36,38 @@ _SINGLE_USER = (
 )
 
 
-def initialise(spec: Initialise, progress: Progress) -> None:
-    """Create the first data directory. Raise PostgresError if `data_dir` is not empty."""
+def initialise(spec: Initialise, progress: Progress, fill: Callable[[Path], None] | None = None) -> None:
+    """Create the first data directory. Raise PostgresError if `data_dir` is not empty.
+
+    `fill` takes the place of initdb: it creates the unfinished copy for the given data directory.
+    """
     data_dir = spec.data_dir.resolve()
     if data_dir.exists() and any(data_dir.iterdir()):
         raise PostgresError(f"{data_dir} is not empty; a new cluster needs an empty or missing data_dir")
     wal_dir = own_name(spec.wal_dir / data_dir.name) if spec.wal_dir else None
     growing = begin_copy(data_dir, [wal_dir] if wal_dir else [])
     try:
-        _grow(spec, growing, wal_dir, progress)
+        if fill is not None:
+            fill(data_dir)
+        else:
+            _create(spec, growing, wal_dir, progress)
+        _finish(spec, growing, progress)
     except (PostgresError, OSError, ValueError):
         discard_attempt(data_dir)
         raise
     install_copy(data_dir)
 
 
-def _grow(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Progress) -> None:
+def _create(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Progress) -> None:
     if spec.restore:
         restore(spec, growing, wal_dir, progress)
     else:
         progress.phase("initdb")
         _run_initdb(_initdb(spec, growing, wal_dir))
         keep_originals(growing)
+
+
+def _finish(spec: Initialise, growing: Path, progress: Progress) -> None:
     progress.phase("creating roles")
     _execute(spec, growing)
     if spec.settings is not None:

@@ -52,8 +52,8 @@ class JobStatus:
 class Job:
     """A child process; only one at a time may use a job directory. Used only by the thread that started it."""
 
-    def __init__(self, spec: Spec, directory: Path, process: subprocess.Popen[bytes]) -> None:
-        self.kind = kind_of(spec)
+    def __init__(self, kind: str, directory: Path, process: subprocess.Popen[bytes]) -> None:
+        self.kind = kind
         self._directory = directory
         self._process = process
         self._exit_descriptor = _watch_exit(process)
@@ -63,19 +63,24 @@ class Job:
     @classmethod
     def start(cls, spec: Spec, directory: Path) -> Self:
         """Start a job. Its own `directory` belongs with the node's state, outside the data directory."""
+        return cls.launch(kind_of(spec), "appliance.postgres.task", encode(spec), directory)
+
+    @classmethod
+    def launch(cls, kind: str, module: str, spec: str, directory: Path) -> Self:
+        """Start a job that `module` performs. It finds the text `spec` in SPEC_FILE."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         cls.kill_leftovers(directory)
         (directory / TOLD_FILE).unlink(missing_ok=True)
         note_file(directory / TOLD_FILE).unlink(missing_ok=True)
-        write_atomically(directory / SPEC_FILE, encode(spec))
+        write_atomically(directory / SPEC_FILE, spec)
         packages = str(Path(appliance.__file__).parents[1])  # the node may run from a checkout
         with (directory / LOG_FILE).open("wb") as log:
             process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "appliance.postgres.task", str(directory)],
+                [sys.executable, "-P", "-m", module, str(directory)],
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=directory, start_new_session=True,
                 env=environment({_MARK: str(directory), "PYTHONPATH": packages}),
             )  # fmt: skip
-        return cls(spec, directory, process)
+        return cls(kind, directory, process)
 
     def look(self) -> JobStatus:
         code = self._process.poll()

@@ -1,0 +1,63 @@
+"""The log commands of backups. They are part of the union in appliance.cluster.commands."""
+
+from dataclasses import dataclass
+
+from appliance.cluster.backup.values import Attempt, Catalog, Staged, Task
+from appliance.cluster.records import OperationKind, Order
+
+
+@dataclass(frozen=True, slots=True)
+class NameStanza:
+    """Name the cluster's stanza. Scheduled times up to `now_s` are not made up for."""
+
+    stanza: str
+    now_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class NoteCatalog:
+    stanza: str
+    version: int
+    """`Backups.version` when the listing started"""
+    catalog: Catalog
+
+
+@dataclass(frozen=True, slots=True)
+class BeginTask:
+    """Start a backup, a drill, a restore, or a reinitialization from the repository."""
+
+    id: str
+    kind: OperationKind
+    task: Task
+    order: Order
+
+
+@dataclass(frozen=True, slots=True)
+class EndTask:
+    """Record the result of a backup or a drill, or the failure of a restore."""
+
+    id: str
+    attempt: Attempt
+    catalog: Catalog | None = None
+    """listed after a backup"""
+    at: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreStaged:
+    """The restored directory is ready, so the primary stops (R19)."""
+
+    id: str
+    staged: Staged
+    at: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Restored:
+    """Make the restored directory the only one that counts (R19)."""
+
+    id: str
+    at: str = ""
+
+
+BackupCommand = NameStanza | NoteCatalog | BeginTask | EndTask | RestoreStaged | Restored

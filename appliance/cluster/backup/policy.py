@@ -1,0 +1,96 @@
+"""The section `backup` of the cluster configuration."""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from appliance.cluster import config_parsers as read
+from appliance.cluster.config_parsers import ConfigError
+
+DAY_S = 86400
+ARCHIVE_PARAMETERS = frozenset({"archive_mode", "archive_command", "archive_library", "archive_timeout"})
+"""The appliance sets these while backups are enabled."""
+
+_WEEK_S = 7 * DAY_S
+_DAYS = ("thu", "fri", "sat", "sun", "mon", "tue", "wed")
+"""Unix time starts on a Thursday."""
+_TIME_OF_DAY = re.compile(r"([a-z,]+) +([01]?[0-9]|2[0-3]):([0-5][0-9])")
+_MOST_KEPT_DAYS = 36500
+_LONGEST_ARCHIVE_TIMEOUT_S = DAY_S
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    offsets_s: tuple[int, ...] = ()
+    """ascending times within the week of Unix time; empty: never"""
+
+    def last_s(self, now_s: float) -> float:
+        """Return the latest due time up to `now_s`, or 0 if the schedule is off."""
+        return max((now_s // 1 - (now_s // 1 - offset) % _WEEK_S for offset in self.offsets_s), default=0.0)
+
+    def next_s(self, now_s: float) -> float | None:
+        return min((now_s // 1 + _WEEK_S - (now_s // 1 - offset) % _WEEK_S for offset in self.offsets_s), default=None)
+
+
+def schedule(key: str, value: object) -> Schedule:
+    """Parse `off`, `hourly`, `daily 01:00` or `mon,thu 01:00`. Times are UTC."""
+    text = value.strip().lower() if isinstance(value, str) else "off" if value is False else ""
+    if text == "off":
+        return Schedule()
+    if text == "hourly":
+        return Schedule(tuple(range(0, _WEEK_S, 3600)))
+    found = _TIME_OF_DAY.fullmatch(re.sub(r", +", ",", text))
+    days = set() if found is None else set(_DAYS) if found[1] == "daily" else set(found[1].split(","))
+    if found is None or not days <= set(_DAYS):
+        raise ConfigError(f"{key}: {value!r} is not a schedule; write 'daily 01:00', 'mon,thu 01:00', hourly or off")
+    return Schedule(tuple(sorted(_DAYS.index(day) * DAY_S + int(found[2]) * 3600 + int(found[3]) * 60 for day in days)))
+
+
+def _days(key: str, value: object) -> int:
+    days, rest_s = divmod(read.duration_s(key, value), DAY_S)
+    if rest_s or not 1 <= days <= _MOST_KEPT_DAYS:
+        raise ConfigError(f"{key}: {value!r} is not a whole number of days; write for example 14d")
+    return int(days)
+
+
+def _archive_timeout_s(key: str, value: object) -> int:
+    seconds = read.duration_s(key, value)
+    if seconds % 1 or not 1 <= seconds <= _LONGEST_ARCHIVE_TIMEOUT_S:
+        raise ConfigError(f"{key}: {value!r} is not a whole number of seconds from 1s to 1d; write for example 60s")
+    return int(seconds)
+
+
+@dataclass(frozen=True, slots=True)
+class BackupPolicy:
+    enabled: bool = False
+    full: Schedule = schedule("", "sun 01:00")  # noqa: RUF009  # immutable
+    incremental: Schedule = schedule("", "daily 01:00")  # noqa: RUF009
+    drill: Schedule = schedule("", "sat 03:00")  # noqa: RUF009
+    keep_days: int = 14
+    source: str = "primary"
+    archive_timeout_s: int = 60
+    when_full: str = "drop_wal"
+
+
+SETTINGS: Mapping[str, tuple[str, Callable[[str, object], object]]] = {
+    "enabled": ("backup.enabled", read.flag),
+    "full": ("backup.full", schedule),
+    "incremental": ("backup.incremental", schedule),
+    "drill": ("backup.drill", schedule),
+    "keep": ("backup.keep_days", _days),
+    "from": ("backup.source", read.choice("primary", "standby")),
+    "archive_timeout": ("backup.archive_timeout_s", _archive_timeout_s),
+    "when_full": ("backup.when_full", read.choice("drop_wal", "refuse_writes")),
+}
+
+
+def nested(values: Mapping[str, object]) -> dict[str, object]:
+    """Collect the parsed settings of this section under the field `backup`."""
+    own = {name.removeprefix("backup."): value for name, value in values.items() if name.startswith("backup.")}
+    others = {name: value for name, value in values.items() if not name.startswith("backup.")}
+    return {**others, "backup": replace(BackupPolicy(), **own)}  # type: ignore[arg-type]  # typed by the readers
+
+
+def second_archiver(section: str, parameters: Mapping[str, str]) -> Iterator[str]:
+    for name in sorted(ARCHIVE_PARAMETERS.intersection(map(str.lower, parameters))):
+        yield f"{section}.{name}: is set by the appliance while backup.enabled is true; remove it"

@@ -1,0 +1,137 @@
+"""Apply the log commands of backups. Only one task uses the repository at a time, so expiry disturbs no restore."""
+
+from dataclasses import replace
+from typing import assert_never
+
+from appliance.cluster import operations
+from appliance.cluster.backup import restore
+from appliance.cluster.backup.commands import (
+    BackupCommand,
+    BeginTask,
+    EndTask,
+    NameStanza,
+    NoteCatalog,
+    Restored,
+    RestoreStaged,
+)
+from appliance.cluster.backup.values import SINCE_FORMAT, Attempt, Backups, Catalog, Task
+from appliance.cluster.commands import AdvanceOperation, StartOperation
+from appliance.cluster.config import read_policy
+from appliance.cluster.records import Operation, OperationKind, Phase
+from appliance.cluster.state import ClusterState
+
+_MESSAGE_LIMIT = 1000
+_YIELDING = frozenset({OperationKind.BACKUP, OperationKind.DRILL})
+"""A restore is urgent, so it cancels these."""
+
+
+def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:
+    if state.format < SINCE_FORMAT or not state.initialised:
+        return "backup.format: backups need a bootstrapped cluster in which every member is upgraded"
+    match command:
+        case NameStanza():
+            return _name_stanza(state, command)
+        case NoteCatalog():
+            if (command.stanza, command.version) != (state.backups.stanza, state.backups.version):
+                return "backup.catalog: a newer listing of the repository is already recorded"
+            return _disabled(state) or replace(state, backups=_listed(state.backups, command.catalog))
+        case BeginTask():
+            return _disabled(state) or _begin(state, command)
+        case EndTask():
+            return _end(state, command)
+        case RestoreStaged():
+            return restore.staged(state, command)
+        case Restored():
+            return restore.restored(state, command)
+        case _:
+            assert_never(command)
+
+
+def _disabled(state: ClusterState) -> str | None:
+    if read_policy(state.config.document).backup.enabled:
+        return None
+    return "backup.disabled: backups are not enabled; run `appliance config set backup.enabled=true`"
+
+
+def _name_stanza(state: ClusterState, command: NameStanza) -> ClusterState | str:
+    if state.backups.stanza:
+        return f"backup.stanza: the cluster already uses stanza {state.backups.stanza}"
+    due_s = command.now_s
+    return replace(
+        state,
+        backups=replace(state.backups, stanza=command.stanza, full_due_s=due_s, backup_due_s=due_s, drill_due_s=due_s),
+    )
+
+
+def _listed(backups: Backups, catalog: Catalog) -> Backups:
+    return replace(backups, catalog=catalog, version=backups.version + 1)
+
+
+def _begin(state: ClusterState, command: BeginTask) -> ClusterState | str:
+    task, kind, order, running = command.task, command.kind, command.order, state.running_task()
+    if kind is OperationKind.RESTORE and running is not None and running.kind in _YIELDING:
+        cancel = AdvanceOperation(running.id, Phase.CANCELLED, order.at, f"cancelled by restore {command.id}")
+        cancelled = operations.advance(state, cancel)
+        return cancelled if isinstance(cancelled, str) else _begin(cancelled, command)
+    if running is not None:
+        return f"operation.running: {running.kind} {running.id} is using the repository; wait for it or cancel it"
+    backups = _begun(state, kind, task)
+    if isinstance(backups, str):
+        return backups
+    assert state.appointment is not None
+    steps = (task.member,) if kind is OperationKind.REINIT else ()
+    target = task.member if kind in {OperationKind.REINIT, OperationKind.RESTORE} else ""
+    start = StartOperation(
+        command.id, kind, order.requester, order.reason, target, state.appointment.epoch, order.at, members=steps
+    )
+    return operations.start(replace(state, backups=backups), start, task)
+
+
+def _begun(state: ClusterState, kind: OperationKind, task: Task) -> Backups | str:
+    """Record the due time, which is accepted only once."""
+    backups = state.backups
+    if task.member and task.member not in state.members:
+        return f"member.unknown: {task.member} is not a cluster member"
+    if kind in {OperationKind.RESTORE, OperationKind.REINIT}:
+        if task.plan is None or not task.member or task.plan.stanza != backups.stanza:
+            return f"restore.plan: a {kind} needs a member and a backup of stanza {backups.stanza}"
+        return (restore.start_refused(state, task) if kind is OperationKind.RESTORE else None) or backups
+    last_s = {
+        OperationKind.DRILL: backups.drill_due_s,
+        OperationKind.BACKUP: backups.full_due_s if task.full else backups.backup_due_s,
+    }.get(kind)
+    if last_s is None:
+        return f"operation.kind: a {kind} does not use the repository"
+    if 0 < task.due_s <= last_s:
+        return f"backup.due: a {kind} was already started for this scheduled time"
+    if kind is OperationKind.DRILL:
+        return replace(backups, drill_due_s=max(last_s, task.due_s))
+    full_due_s = max(backups.full_due_s, task.due_s if task.full else 0.0)
+    retry = backups.retry if backups.retry is not None and backups.retry.full and not task.full else None
+    return replace(backups, full_due_s=full_due_s, backup_due_s=max(backups.backup_due_s, task.due_s), retry=retry)
+
+
+def _end(state: ClusterState, command: EndTask) -> ClusterState | str:
+    running, attempt = state.running_task(), replace(command.attempt, message=command.attempt.message[:_MESSAGE_LIMIT])
+    if running is None or running.id != command.id:
+        return f"operation.ended: {command.id} is not in progress"
+    if running.kind not in _YIELDING and (attempt.ok or running.phase is not Phase.RUNNING):
+        return f"operation.phase: {command.id} is already {running.phase}"
+    backups = _ended(state.backups, running, attempt)
+    if command.catalog is not None and backups.catalog is not None:
+        backups = _listed(backups, command.catalog)
+    phase = Phase.DONE if attempt.ok else Phase.FAILED
+    ending = AdvanceOperation(command.id, phase, command.at, attempt.message)
+    return operations.advance(replace(state, backups=backups), ending)
+
+
+def _ended(backups: Backups, operation: Operation, attempt: Attempt) -> Backups:
+    assert operation.task is not None
+    if operation.kind is OperationKind.DRILL:
+        return replace(backups, last_drill=attempt, passed_drill=attempt if attempt.ok else backups.passed_drill)
+    if operation.kind is not OperationKind.BACKUP:
+        return backups
+    if attempt.ok:
+        return replace(backups, last_backup=attempt, failures=0)
+    retry = backups.retry or replace(operation.task, due_s=0.0)
+    return replace(backups, last_backup=attempt, failures=backups.failures + 1, retry=retry)

@@ -1,0 +1,161 @@
+"""Backups, restores and drills in the cluster state. It holds neither the repository's location nor a secret.
+
+All times are Unix times.
+"""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from appliance.cluster.values import Position
+
+SINCE_FORMAT = 2
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    label: str
+    full: bool
+    timeline: int
+    start_lsn: int
+    stop_lsn: int
+    started_s: float
+    finished_s: float
+    size_bytes: int
+    """of the restored files"""
+    stored_bytes: int
+    """what it added to the repository"""
+    key: str = ""
+    """names the request or due time that it was taken for"""
+    abandoned: bool = False
+    """it is not part of the listed history, which a restore or a failover has left before the backup's end"""
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """A range in which every moment can be restored: from the end of a backup to the last commit before a gap."""
+
+    start_s: float
+    end_s: float
+    start_lsn: int
+    end_lsn: int
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """WAL of the cluster's history that the repository lacks."""
+
+    start_lsn: int
+    end_lsn: int
+
+
+@dataclass(frozen=True, slots=True)
+class Catalog:
+    """What a listing of the repository showed for the history of one timeline. Entries are oldest first."""
+
+    timeline: int
+    listed_s: float
+    archived_lsn: int = 0
+    """the end of the newest archived segment"""
+    backups: tuple[Backup, ...] = ()
+    """also those of abandoned timelines"""
+    windows: tuple[Window, ...] = ()
+    gaps: tuple[Gap, ...] = ()
+
+    @property
+    def open_gap(self) -> Gap | None:
+        """A gap after the last window. No later moment can be restored until a new backup is taken."""
+        return next((gap for gap in self.gaps if self.windows and gap.start_lsn >= self.windows[-1].end_lsn), None)
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The point that an operator wants to restore."""
+
+    kind: Literal["latest", "time", "lsn", "name"] = "latest"
+    unix_s: float = 0.0
+    lsn: int = 0
+    name: str = ""
+    timeline: int = 0
+    """0: the cluster's current timeline, or the repository's newest one"""
+    backup: str = ""
+    """empty: the best one for this target"""
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePlan:
+    """A target resolved against the repository. A restore reads nothing but this backup and this WAL."""
+
+    stanza: str
+    target: Target
+    backup: Backup
+    timeline: int
+    history: tuple[Position, ...]
+    """where each ancestor of `timeline` ended, oldest first"""
+    end_lsn: int
+    """the end of the window, at a segment boundary"""
+    segment_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class Staged:
+    """A restored data directory that is complete and on disk, beside the one in use (R19)."""
+
+    incarnation: str
+    end: Position
+    """its shutdown checkpoint"""
+    fork: Position
+    """where its timeline left the restored history"""
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """The details of a backup, a drill, a restore, or a reinitialization from the repository."""
+
+    member: str = ""
+    """the member that does the work; empty for a backup that the current primary takes"""
+    full: bool = False
+    key: str = ""
+    """identifies a backup across retries, so that it is taken once"""
+    due_s: float = 0.0
+    """the scheduled time that it is started for; 0 if it is not scheduled"""
+    plan: RestorePlan | None = None
+    delta: bool = False
+    """the member's data directory is given up, and its files are reused"""
+    timeline: int = 0
+    """the timeline that a restore continues on"""
+    staged: Staged | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """The result of a backup or a drill."""
+
+    ok: bool
+    ended_s: float
+    seconds: float
+    """for a drill: how long the restore took, without the checks"""
+    message: str
+    size_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Backups:
+    stanza: str = ""
+    """this cluster's part of the repository; a quorum recovery takes a new one"""
+    catalog: Catalog | None = None
+    """None until the stanza has been created and listed"""
+    version: int = 0
+    """counts the catalogs since backups were enabled, so that an older listing cannot replace a newer one"""
+    full_due_s: float = 0.0
+    backup_due_s: float = 0.0
+    drill_due_s: float = 0.0
+    """the last scheduled times for which a full backup, any backup and a drill were started"""
+    last_backup: Attempt | None = None
+    failures: int = 0
+    """consecutive failed backups"""
+    retry: Task | None = None
+    """the backup that failed last, until it is started again"""
+    last_drill: Attempt | None = None
+    passed_drill: Attempt | None = None
+    restored_timeline: int = 0
+    """the timeline of the last restore of the whole cluster; lower ones were written before it (R19)"""

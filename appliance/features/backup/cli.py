@@ -1,0 +1,73 @@
+"""Print backups: `backup list`, `backup check`, and the lines in `status`."""
+
+import secrets
+import time
+
+from appliance.cli.client.api import Document, connect
+from appliance.cli.handlers.check_table import refused
+from appliance.cli.handlers.operation import emit_checks
+from appliance.cli.term.exits import Code
+from appliance.cli.term.output import Format, Table, emit
+from appliance.cluster.lsn import format_lsn
+from appliance.words import size, span, utc
+
+
+def listed(output: Format) -> int:
+    answer = connect().get("/api/v1/backups")
+    if not answer.ok:
+        raise refused("backup list", answer)
+    view = answer.body
+    rows = [
+        [
+            backup["label"],
+            "full" if backup["full"] else "incremental",
+            utc(backup["finished_s"]),
+            span(backup["finished_s"] - backup["started_s"]),
+            f"{backup['timeline']}{' (abandoned)' * backup['abandoned']}",
+            size(backup["size_bytes"]),
+            size(backup["stored_bytes"]),
+        ]
+        for backup in view["backups"]
+    ]
+    table = Table(["BACKUP", "TYPE", "FINISHED", "TOOK", "TIMELINE", "SIZE", "STORED"], rows)
+    ranges = [(window["start_lsn"], f"can be restored: {_range(window)}") for window in view["windows"]]
+    ranges += [(gap["start_lsn"], f"gap in the WAL archive: {_lsns(gap)}") for gap in view["gaps"]]
+    text = [f"stanza {view['stanza']}", *table.lines(), *(line for _, line in sorted(ranges)), *_drill(view)]
+    emit(view, table, output, text=text)
+    return Code.DONE
+
+
+def check(output: Format) -> int:
+    answer = connect().change("/api/v1/backups/check", {}, operation=secrets.token_hex(8))
+    emit_checks("backup check", answer, output)
+    return Code.DONE
+
+
+def status_lines(view: Document | None) -> list[str]:
+    if view is None:
+        return []
+    lines = [f"can be restored: {utc(w['start_s'])} to {utc(w['end_s'])}" for w in view["windows"][-3:]]
+    last = f"last backup {_ago(view['backups'][-1]['finished_s'])}" if view["backups"] else "no backup yet"
+    lines.append(" · ".join((last, *_drill(view))))
+    if (running := view["running"]) is not None:
+        lines.append(f"{running['kind']} {running['id']}: {view['progress'] or running['phase']}")
+    return lines
+
+
+def _drill(view: Document) -> list[str]:
+    if (drill := view["last_drill"]) is None:
+        return ["no restore drill yet"]
+    result = f"restored in {span(drill['seconds'])}" if drill["ok"] else "failed"
+    return [f"last drill {_ago(drill['ended_s'])}: {result}"]
+
+
+def _ago(unix_s: float) -> str:
+    return f"{span(max(0.0, time.time() - unix_s))} ago"
+
+
+def _range(window: Document) -> str:
+    return f"{utc(window['start_s'])} to {utc(window['end_s'])} ({_lsns(window)})"
+
+
+def _lsns(bounds: Document) -> str:
+    return f"{format_lsn(bounds['start_lsn'])} to {format_lsn(bounds['end_lsn'])}"

@@ -1,0 +1,108 @@
+"""`appliance backup` and `appliance restore`."""
+
+from typing import Annotated
+
+import typer
+
+from appliance.cli.options import DryRun, Output, Reason, Timeout, Wait, Yes, named, seconds
+from appliance.cli.term.output import Format
+from appliance.features.backup.options import BackupLabel, Latest, Timeline, To, ToLsn, ToName, target_of
+
+app = typer.Typer(help="Take, list and test backups.", no_args_is_help=True)
+
+
+@app.command()
+def now(
+    full: Annotated[bool, typer.Option("--full", help="Copy all files, not only the changed ones.")] = False,
+    reason: Reason = "",
+    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; a backup never asks
+    dry_run: DryRun = False,
+    wait: Wait = True,
+    timeout: Timeout = "24h",
+    output: Output = Format.TABLE,
+) -> int:
+    """Take a backup now.
+
+    The backup is incremental unless --full is given or no full backup exists. Expired backups are removed afterwards.
+    """
+    from appliance.cli.handlers.operation import ChangeRequest, RunOptions, carry_out
+
+    change = ChangeRequest("backup", "/api/v1/backups", {"full": full, "reason": reason}, "")
+    return carry_out(change, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
+
+
+@app.command("list")
+def listed(output: Output = Format.TABLE) -> int:
+    """List the backups and the recovery windows."""
+    from appliance.features.backup.cli import listed
+
+    return listed(output)
+
+
+@app.command()
+def check(output: Output = Format.TABLE) -> int:
+    """Test the repository and WAL archiving.
+
+    Every member writes and reads a test file, the primary archives a WAL segment, and the recovery windows are
+    computed again. A failed check gives exit code 4.
+    """
+    from appliance.features.backup.cli import check
+
+    return check(output)
+
+
+@app.command()
+def drill(
+    reason: Reason = "",
+    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; a drill never asks
+    dry_run: DryRun = False,
+    wait: Wait = True,
+    timeout: Timeout = "24h",
+    output: Output = Format.TABLE,
+) -> int:
+    """Prove that the newest backup can be restored.
+
+    A standby restores it beside its data directory, replays the archived WAL, runs pg_amcheck and removes the copy. The
+    cluster is not affected. The result includes the measured restore time.
+    """
+    from appliance.cli.handlers.operation import ChangeRequest, RunOptions, carry_out
+
+    change = ChangeRequest("drill", "/api/v1/drills", {"reason": reason}, "")
+    return carry_out(change, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
+
+
+def restore(
+    to: To = "",
+    to_lsn: ToLsn = "",
+    to_name: ToName = "",
+    latest: Latest = False,
+    timeline: Timeline = None,
+    backup: BackupLabel = "",
+    member: Annotated[
+        str | None,
+        typer.Option(
+            "--member", metavar="MEMBER", help="Restore on this member. Default: a standby with enough space."
+        ),
+    ] = None,
+    delta: Annotated[
+        bool, typer.Option("--delta", help="Overwrite that standby's data directory instead of restoring beside it.")
+    ] = False,
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    wait: Wait = True,
+    timeout: Timeout = "24h",
+    output: Output = Format.TABLE,
+) -> int:
+    """Restore the whole cluster to an earlier point in time.
+
+    One member restores while the cluster keeps serving. Then the primary stops, that member takes over, and the others
+    are rebuilt. Commits after the target are given up, but stay in the repository: `--latest --timeline N` undoes the
+    restore.
+    """
+    from appliance.cli.handlers.operation import ChangeRequest, RunOptions, carry_out
+
+    target = target_of(to, to_lsn, to_name, timeline, backup, latest=latest)
+    body = {"target": target, "member": named("--member", member), "delta": delta, "reason": reason}
+    change = ChangeRequest("restore", "/api/v1/restores", body, "Replace the data of the whole cluster?")
+    return carry_out(change, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))

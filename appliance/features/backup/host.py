@@ -1,0 +1,159 @@
+"""This host's access to the repository: the secrets file, and the pgBackRest configuration generated from node.yml."""
+
+import os
+import re
+import shlex
+import shutil
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from appliance.cluster.config import Policy
+from appliance.cluster.state import ClusterState
+from appliance.config.backup import BackupSection, S3Section
+from appliance.config.model import NodeConfig
+from appliance.features.backup.jobs.specs import Site
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import write_if_changed
+
+SECRETS = ("s3_key", "s3_secret", "cipher_pass")
+_SECRETS_LIMIT_BYTES = 64 << 10
+_SECRET_LINE = re.compile(r"([A-Za-z0-9_]+)[ \t]*[:=][ \t]*(.*)")
+_NO_SECTION = "its node.yml has no section `backup`; add the same one as on the other members and restart the node"
+
+
+def site_of(config: NodeConfig, binaries: Binaries, policy: Policy) -> Site:
+    section = config.postgresql
+    prepared = {name.lower(): value for name, value in policy.parameters.items()}.get("max_prepared_transactions", "")
+    return Site(
+        program=_program(config),
+        directory=str(config.backup_dir),
+        bin_dir=str(binaries.directory),
+        data_dir=str(section.data_dir),
+        wal_dir=str(section.wal_dir or ""),
+        socket_dir=str(section.socket_dir),
+        port=section.port,
+        prepared_transactions=int(prepared) if prepared.isdecimal() else 0,
+    )
+
+
+def _program(config: NodeConfig) -> str:
+    """Return the path of pgBackRest. Its bare name is searched in PATH, so a later installation is found."""
+    return str(config.backup.program) if config.backup is not None and config.backup.program else "pgbackrest"
+
+
+def archive_parameters(
+    config: NodeConfig, state: ClusterState, policy: Policy, given: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the PostgreSQL parameters for archiving. `given` are the operator's own parameters."""
+    stanza = state.backups.stanza
+    if not policy.backup.enabled:
+        own = any(name.lower() in {"archive_mode", "archive_command", "archive_library"} for name in given)
+        # archive_mode stays on until a restart, and PostgreSQL would retain all WAL without a command.
+        return {"archive_command": "true"} if stanza and not own else {}
+    site = (f"--config={config.backup_dir / Site.CONFIG_FILE}", f"--pg1-path={config.postgresql.data_dir}")
+    command = shlex.join((_program(config), *site, f"--stanza={stanza}", "archive-push")).replace("%", "%%")
+    return {
+        "archive_mode": "on",
+        "archive_command": f"{command} %p" if stanza else "",
+        "archive_timeout": f"{policy.backup.archive_timeout_s}s",
+    }
+
+
+def prepare(config: NodeConfig) -> None:
+    """Write the pgBackRest configuration with mode 0600. Raise PostgresError if this host cannot use a repository."""
+    section = config.backup
+    if section is None:
+        raise PostgresError(_NO_SECTION)
+    if shutil.which(_program(config)) is None:
+        raise PostgresError(f"{_program(config)} is not installed; install the package pgbackrest")
+    secrets = read_secrets(section.secrets_file) if section.secrets_file is not None else {}
+    options = dict(_options(section, secrets, config.backup_dir))
+    if broken := [name for name, value in options.items() if len(value.splitlines()) != 1]:
+        raise PostgresError(f"backup: the value for pgBackRest's {broken[0]} contains a line break; remove it")
+    lines = (f"{name}={value}\n" for name, value in options.items())
+    try:
+        config.backup_dir.mkdir(mode=0o700, exist_ok=True)
+        head = "# Written by pg-appliance and overwritten by it: change node.yml instead.\n[global]\n"
+        write_if_changed(config.backup_dir / Site.CONFIG_FILE, head + "".join(lines))
+    except OSError as error:
+        raise PostgresError(f"cannot write to {config.backup_dir}: {error.strerror}") from error
+
+
+def _options(section: BackupSection, secrets: Mapping[str, str], directory: Path) -> Iterator[tuple[str, str]]:
+    if section.repository.s3 is not None:
+        yield from _s3_options(section.repository.s3, secrets)
+    else:
+        yield "repo1-path", str(section.repository.path)
+    if "cipher_pass" in secrets:
+        yield from (("repo1-cipher-type", "aes-256-cbc"), ("repo1-cipher-pass", secrets["cipher_pass"]))
+    yield from {
+        "repo1-bundle": "y",
+        "compress-type": "zst",
+        "process-max": str(section.processes),
+        "expire-auto": "n",
+        "start-fast": "y",
+        "lock-path": str(directory / "lock"),
+        "log-level-file": "off",
+        "log-timestamp": "n",
+    }.items()
+
+
+def _s3_options(s3: S3Section, secrets: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    yield from {
+        "repo1-type": "s3",
+        "repo1-path": f"/{s3.prefix.strip('/')}",
+        "repo1-s3-endpoint": s3.host,
+        "repo1-storage-port": str(s3.port),
+        "repo1-s3-bucket": s3.bucket,
+        "repo1-s3-region": s3.region,
+        "repo1-s3-uri-style": s3.uri_style,
+        "repo1-s3-key-type": s3.key_type,
+    }.items()
+    if s3.ca_file is not None:
+        yield "repo1-storage-ca-file", str(s3.ca_file)
+    if s3.key_type == "shared":
+        if missing := [name for name in ("s3_key", "s3_secret") if name not in secrets]:
+            raise PostgresError(f"backup.secrets_file: {' and '.join(missing)} must be set for an S3 repository")
+        yield from (("repo1-s3-key", secrets["s3_key"]), ("repo1-s3-key-secret", secrets["s3_secret"]))
+
+
+def read_secrets(path: Path) -> dict[str, str]:
+    """Read the secrets file. Raises PostgresError, whose message never contains a value."""
+    where = f"backup.secrets_file: {path}"
+    try:
+        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
+            found, raw = os.fstat(file.fileno()), file.read(_SECRETS_LIMIT_BYTES + 1) or b""
+    except OSError as error:
+        raise PostgresError(f"{where} cannot be read: {error.strerror}") from error
+    if found.st_mode & (0o037 if found.st_uid == 0 else 0o077):
+        raise PostgresError(f"{where} is accessible to other users; run `chmod 600 {path}`")
+    if len(raw) > _SECRETS_LIMIT_BYTES:
+        raise PostgresError(f"{where} is larger than {_SECRETS_LIMIT_BYTES >> 10} kB; name the right file")
+    try:
+        return parse_secrets(raw.decode("utf-16" if raw[:2] in {b"\xff\xfe", b"\xfe\xff"} else "utf-8-sig"))
+    except UnicodeDecodeError:
+        raise PostgresError(f"{where} is not UTF-8 text; save it as UTF-8") from None
+    except ValueError as error:
+        raise PostgresError(f"{where}: {error}") from None
+
+
+def parse_secrets(text: str) -> dict[str, str]:
+    """Parse lines of `name: value`. A value is taken as typed, without one pair of enclosing quotes."""
+    found: dict[str, str] = {}
+    for number, raw in enumerate(re.split(r"\r\n|\r|\n", text), 1):
+        line = raw.strip()
+        if not line or line.startswith("#") or line == "---":
+            continue
+        match = _SECRET_LINE.fullmatch(line)
+        if match is None or match[1] not in SECRETS:
+            raise ValueError(f"line {number} is not of the form `NAME: VALUE`; the names are {', '.join(SECRETS)}")
+        name, value = match.groups()
+        if len(value) >= 2 and value[0] == value[-1] and value[0] in "'\"":
+            value = value[1:-1]
+        if name in found:
+            raise ValueError(f"line {number} sets {name} a second time; remove one")
+        if not value or value != value.strip() or not value.isprintable():
+            raise ValueError(f"line {number}: {name} is empty, has outer spaces or contains a control character")
+        found[name] = value
+    return found

@@ -1,0 +1,117 @@
+"""Restore the files of a backup as a new copy of a data directory, with this host's layout (R12)."""
+
+import shutil
+from collections import Counter
+from collections.abc import Mapping
+from pathlib import Path
+
+from appliance.cluster.backup.values import RestorePlan
+from appliance.features.backup.jobs.specs import Site
+from appliance.features.backup.repository import Contents, Repository
+from appliance.ha.model.storage import floor_bytes
+from appliance.postgres.datadir import host_files
+from appliance.postgres.datadir.layout import entries_below, is_tablespace_data
+from appliance.postgres.datadir.swap import begin_copy, discard_attempt, discarded, location_of, remove_discarded
+from appliance.postgres.jobs import placement
+from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.jobs.source import Source, log_patterns
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import sync_directory
+from appliance.words import size
+
+_REPLAY_BYTES = 1 << 30
+"""Replay keeps about max_wal_size of WAL, of which this is the default."""
+_SPARE_FLOORS = 1.5
+"""A restore leaves the running server enough space to accept writes."""
+
+
+def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: bool) -> str:
+    """Describe the space that a restore needs. Raise PostgresError if a disk has too little."""
+    data_dir = Path(site.data_dir).resolve()
+    places = {oid: _existing(location_of(path)) for oid, path in contents.tablespaces.items()}
+    places[""] = _existing(data_dir.parent)
+    needs = [(places[oid], count) for oid, count in contents.sizes.items()]
+    wal_bytes = min(plan.end_lsn - plan.backup.start_lsn + 2 * plan.segment_bytes, _REPLAY_BYTES)
+    needs.append((_existing(Path(site.wal_dir)) if site.wal_dir else places[""], wal_bytes))
+    needed, disks = Counter[int](), dict[int, Path]()
+    for place, count in needs:
+        device = place.stat().st_dev
+        needed[device] += count
+        disks.setdefault(device, place)
+    if delta and data_dir.is_dir():
+        for top in (data_dir, *(link.resolve() for link in data_dir.glob("pg_tblspc/*"))):
+            needed[top.stat().st_dev] -= _size_bytes(top)
+    shown = []
+    for device, place in disks.items():
+        usage = shutil.disk_usage(place)
+        free_bytes = max(0, usage.free - int(_SPARE_FLOORS * floor_bytes(usage.total)))
+        shown.append(f"{size(max(0, needed[device]))} in {place}, where {size(free_bytes)} are available")
+        if needed[device] > free_bytes:
+            raise PostgresError(f"the restore needs {shown[-1]}")
+    return f"the restore needs {'; '.join(shown)}"
+
+
+def _existing(path: Path) -> Path:
+    return next(place for place in (path, *path.parents) if place.exists())
+
+
+def _size_bytes(directory: Path) -> int:
+    try:
+        return sum(entry.stat(follow_symlinks=False).st_size for entry in entries_below(directory))
+    except FileNotFoundError:  # the running server removed a file
+        return _size_bytes(directory) if directory.exists() else 0
+
+
+def restore_files(
+    site: Site, binaries: Binaries, plan: RestorePlan, destination: Path, progress: Progress, *, delta: bool = False
+) -> tuple[Path, Contents]:
+    """Create the unfinished copy for `destination`, and return its path. `delta` consumes the data directory."""
+    repository, data_dir = Repository(site, plan.stanza), Path(site.data_dir).resolve()
+    progress.phase("reading the manifest")
+    contents = repository.contents(plan.backup.label)
+    discard_attempt(destination)
+    check_space(site, plan, contents, delta=delta)
+    source = Source(data_dir, contents.tablespaces, False, ())
+    where = placement.plan(
+        data_dir, host_files.predecessor(data_dir), source, Path(site.wal_dir) if site.wal_dir else None
+    )
+    copy = begin_copy(destination, where.written.values())
+    spaces = {oid: where.written[placement.tablespace_link(oid)] for oid in contents.tablespaces}
+    copy.mkdir(mode=0o700)
+    delta = delta and _reuse(data_dir, copy, spaces, binaries.major)
+    progress.phase("restoring files")
+    repository.restore(plan.backup.label, copy, spaces, progress.bytes, delta=delta)
+    if (wal_dir := where.written.get("pg_wal")) is not None:
+        shutil.move(copy / "pg_wal", wal_dir)
+        (copy / "pg_wal").symlink_to(wal_dir)
+    host_files.drop_source_files(copy, log_patterns(data_dir, "log", "*"), binaries.major)
+    if (old := host_files.predecessor(data_dir)) is not None:
+        host_files.keep_access(old, copy)
+        host_files.carry(old, copy, binaries.major)
+    placement.move_in(copy, where)
+    return copy, contents
+
+
+def _reuse(data_dir: Path, copy: Path, spaces: Mapping[str, Path], major: int) -> bool:
+    """Move the relation files of a directory that was given up into the copy, and remove the rest.
+
+    The directory is renamed first, so that nothing can start what is left of it.
+    """
+    if not (data_dir / "PG_VERSION").exists():
+        return False
+    host_files.save(data_dir, major)
+    old = discarded(data_dir)
+    remove_discarded(data_dir)
+    data_dir.rename(old)
+    sync_directory(old.parent)
+    shutil.copy(old / "PG_VERSION", copy)
+    if (old / "base").is_dir():
+        (old / "base").rename(copy / "base")
+    for oid, space in spaces.items():
+        for entry in (old / placement.tablespace_link(oid)).glob("*"):
+            if is_tablespace_data(entry.name, major):
+                space.mkdir(mode=0o700, parents=True, exist_ok=True)
+                shutil.move(entry.resolve(), space / entry.name)
+    remove_discarded(data_dir)
+    return True

@@ -1,0 +1,266 @@
+"""Replay archived WAL in a restored copy, with a private PostgreSQL that neither archives nor accepts clients.
+
+Recovery reads exactly the segments of the plan. It reaches its target, or the job fails.
+"""
+
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from appliance.cluster.backup.policy import ARCHIVE_PARAMETERS
+from appliance.cluster.backup.values import RestorePlan
+from appliance.cluster.lsn import format_lsn
+from appliance.cluster.values import Position
+from appliance.features.backup.jobs import tablespace_guard
+from appliance.features.backup.jobs.specs import Site
+from appliance.features.backup.repository import Contents, Repository
+from appliance.features.backup.windows import target_in_words
+from appliance.postgres.config.auto_conf import clean_auto_conf
+from appliance.postgres.config.include import INCLUDE_FILE, include_last
+from appliance.postgres.config.settings import (
+    CONTROLLED,
+    HBA_FILE,
+    IDENT_FILE,
+    STANDBY_SIGNAL,
+    SUPERUSER,
+    directory_options,
+    needed,
+    quoted,
+    server_environment,
+)
+from appliance.postgres.datadir.control import ControlState, read_control
+from appliance.postgres.datadir.swap import replaced
+from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text
+from appliance.postgres.util.log_errors import last_words
+from appliance.postgres.wal.archive_status import segment_start
+from appliance.postgres.wal.timeline_history import (
+    TimelineSwitch,
+    place_placeholders,
+    read_history,
+    settle_history,
+    tell_history,
+)
+
+PRIVATE_PORT = 1
+"""Only names the socket file; the server does not listen on TCP."""
+_RECOVERY_SIGNAL = "recovery.signal"
+_STALL_LIMIT_S = 3600.0
+_POLL_S = 0.02
+_STATUS_LINE = 7
+_FAILED = "appliance: "
+_PRIVATE = {
+    "listen_addresses": "",
+    "port": str(PRIVATE_PORT),
+    "unix_socket_permissions": "0700",
+    "ssl": "off",
+    "archive_mode": "off",
+    "hot_standby": "off",  # so that it reports "ready" only after recovery has finished
+    "primary_conninfo": "",
+    "primary_slot_name": "",
+    "synchronous_standby_names": "",
+    "recovery_min_apply_delay": "0",
+    "recovery_end_command": "",
+    "archive_cleanup_command": "",
+    "external_pid_file": "",
+    # No subscription, scheduler or other background worker may act on the outside world.
+    "max_worker_processes": "0",
+    "max_logical_replication_workers": "0",
+    "autovacuum": "off",
+    "default_transaction_read_only": "off",
+    "shared_buffers": "128MB",
+    "huge_pages": "off",
+    "dynamic_shared_memory_type": "mmap",
+    "fsync": "off",  # a copy that is kept is synced afterwards
+    "logging_collector": "off",
+    "log_destination": "stderr",
+    "log_min_messages": "warning",
+    "lc_messages": "C",
+}
+_TARGETS = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
+
+
+@dataclass(frozen=True, slots=True)
+class Replay:
+    """The files of the replay are in the current directory, which belongs to the job."""
+
+    site: Site
+    binaries: Binaries
+    plan: RestorePlan
+    copy: Path
+    contents: Contents
+    progress: Progress
+
+    def promote(self, timeline: int, meanwhile: Callable[[], None] = lambda: None) -> Position:
+        """Recover to the target, continue on `timeline` and shut down. Return where that timeline forked."""
+        wal_dir, target = self.copy / "pg_wal", _target(self.plan)
+        self._prepare(_RECOVERY_SIGNAL)
+        place_placeholders(wal_dir, self.plan.timeline, timeline)
+        with self._running(target, self._is_ready):
+            # Without a target, PostgreSQL takes a damaged record for the end of the WAL.
+            if not target and not _file("end").exists():
+                raise PostgresError(f"replay ended before {format_lsn(self.plan.end_lsn)}: the archived WAL is damaged")
+            meanwhile()
+        settle_history(wal_dir, timeline)
+        control, history = read_control(self.binaries, self.copy), read_history(wal_dir, timeline)
+        if (control.state, control.timeline) != (ControlState.SHUT_DOWN, timeline) or not history:
+            raise PostgresError(f"the restored copy is {control.state} on timeline {control.timeline}, not {timeline}")
+        return Position(history[-1].timeline, history[-1].switch_lsn)
+
+    def catch_up(self) -> None:
+        """Replay the whole plan and shut down as a standby."""
+        self._prepare(STANDBY_SIGNAL)
+        with self._running({}, _file("end").exists):
+            pass
+
+    def _prepare(self, signal_file: str) -> None:
+        control = read_control(self.binaries, self.copy)
+        if control.wal_segment_bytes != self.plan.segment_bytes:
+            raise PostgresError(f"the backup has WAL segments of {control.wal_segment_bytes} bytes, unlike its archive")
+        for name in (STANDBY_SIGNAL, _RECOVERY_SIGNAL, "postmaster.pid"):
+            (self.copy / name).unlink(missing_ok=True)
+        (self.copy / signal_file).touch(mode=0o600)
+        history = tuple(TimelineSwitch(fork.timeline, fork.lsn) for fork in self.plan.history)
+        tell_history(self.copy / "pg_wal", self.plan.timeline, history)
+        clean_auto_conf(self.copy, CONTROLLED | ARCHIVE_PARAMETERS)
+        include_last(self.copy)
+        (self.copy / HBA_FILE).write_text(f"local all {SUPERUSER} trust\n")  # only the socket's owner can connect
+        (self.copy / IDENT_FILE).write_text("")
+        for name in ("end", "fetched", "tail"):
+            _file(name).unlink(missing_ok=True)
+        _file("fetch.sh").write_text(self._script())
+
+    def _script(self) -> str:
+        """Render the restore_command. PostgreSQL takes any exit code up to 125 for the end of the archive."""
+        plan = self.plan
+        fetch = shlex.join(Repository(self.site, plan.stanza).fetch_command(self.copy))
+        ancestors = (f"elif [ $n -lt {self._number(fork.lsn)} ]; then t={fork.timeline:08X}" for fork in plan.history)
+        lines = [
+            'case "$1" in *.*) exit 1 ;; esac',
+            "n=$((0x${1#????????}))",
+            f"if [ $n -ge {self._number(plan.end_lsn)} ]; then : >{shlex.quote(str(_file('end')))}; exit 1",
+            *ancestors,
+            f"else t={plan.timeline:08X}; fi",
+            'case "$1" in "$t"*) ;; *) exit 1 ;; esac',
+            f'said=$({fetch} "$1" "$2" 2>&1) || {{ echo "{_FAILED}cannot restore WAL segment $1:" \\',
+            '  "${said:-it is not in the repository}" >&2; exit 126; }',
+            f'echo "$1" >{shlex.quote(str(_file("fetched")))}',
+        ]
+        if locations := self._used_locations():
+            guard = shlex.join([sys.executable, "-P", "-m", tablespace_guard.__name__, str(_file("tail"))])
+            lines.append(f'{guard} "$2" {shlex.join(locations)} || exit 126')
+        return "\n".join([*lines, ""])
+
+    def _number(self, lsn: int) -> str:
+        """Return the last 16 digits of the name of the segment that contains `lsn`, as a number of the shell."""
+        high, low = divmod(lsn, 1 << 32)
+        return f"$((0x{high:08X}{low // self.plan.segment_bytes:08X}))"
+
+    def _used_locations(self) -> list[str]:
+        """List this host's tablespaces that are newer than the backup. Replay would create them a second time."""
+        data_dir = Path(self.site.data_dir)
+        links = (link for home in (data_dir, replaced(data_dir)) for link in home.glob("pg_tblspc/*"))
+        return [
+            str(link.readlink()) for link in links if link.is_symlink() and link.name not in self.contents.tablespaces
+        ]
+
+    @contextmanager
+    def _running(self, target: Mapping[str, str], done: Callable[[], bool]) -> Iterator[None]:
+        include, log = self.copy / INCLUDE_FILE, _file("postgres.log")
+        kept = [line for line in (read_text(include) or "").splitlines() if not line.startswith("recovery_target")]
+        options = self._options()
+        # PostgreSQL accepts only one target, so those of postgresql.conf are cleared before it.
+        goal = {**{name: "" for name in _TARGETS if name not in target}, **target}
+        goal |= {"recovery_target_timeline": str(self.plan.timeline), "recovery_target_action": "promote"}
+        include.write_text("".join(f"{line}\n" for line in (*kept, *_lines(options), *_lines(goal))))
+        argv = [self.binaries.tool("postgres"), *directory_options(self.copy)]
+        with log.open("wb") as output:
+            process = subprocess.Popen(
+                [*argv, *(f"--{name}={value}" for name, value in options.items())],
+                stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=server_environment(),
+            )  # fmt: skip
+        try:
+            self._await(process, done)
+            yield
+            process.send_signal(signal.SIGINT)
+            if process.wait(_STALL_LIMIT_S) != 0:
+                raise PostgresError(f"the restored copy did not shut down cleanly: {self._reason()}")
+        except subprocess.TimeoutExpired as error:
+            raise PostgresError(f"the restored copy did not shut down within {_STALL_LIMIT_S:g} s") from error
+        finally:
+            _stop(process)
+        include.write_text("".join(f"{line}\n" for line in (*kept, *_lines(options))))
+
+    def _options(self) -> dict[str, str]:
+        prepared = needed(read_control(self.binaries, self.copy))["max_prepared_transactions"]
+        fetch = shlex.join(["sh", str(_file("fetch.sh"))]).replace("%", "%%")
+        return {
+            **_PRIVATE,
+            "unix_socket_directories": self.site.socket_dir,
+            "hba_file": str(self.copy / HBA_FILE),
+            "ident_file": str(self.copy / IDENT_FILE),
+            "max_prepared_transactions": str(max(prepared, self.site.prepared_transactions)),
+            "restore_command": f"{fetch} %f %p",
+        }
+
+    def _await(self, process: subprocess.Popen[bytes], done: Callable[[], bool]) -> None:
+        start_lsn, last, moved_s = self.plan.backup.start_lsn, "", time.monotonic()
+        end_lsn = self.plan.target.lsn if self.plan.target.kind == "lsn" else self.plan.end_lsn
+        self.progress.phase("replaying WAL")
+        while not done():
+            if process.poll() is not None:
+                raise PostgresError(f"recovery did not reach {target_in_words(self.plan.target)}: {self._reason()}")
+            name = (read_text(_file("fetched")) or "").strip()
+            if name != last and (lsn := segment_start(name, self.plan.segment_bytes)) is not None:
+                last, moved_s = name, time.monotonic()
+                self.progress.bytes(max(0, lsn - start_lsn), max(1, end_lsn - start_lsn))
+            if time.monotonic() - moved_s > _STALL_LIMIT_S:
+                raise PostgresError(f"recovery has made no progress for {_STALL_LIMIT_S:g} s")
+            time.sleep(_POLL_S)
+
+    def _is_ready(self) -> bool:
+        lines = (read_text(self.copy / "postmaster.pid") or "").split("\n")
+        return len(lines) > _STATUS_LINE and lines[_STATUS_LINE].strip() == "ready"
+
+    def _reason(self) -> str:
+        lines = (read_text(_file("postgres.log")) or "").splitlines()
+        own = next((line.removeprefix(_FAILED) for line in lines if line.startswith(_FAILED)), "")
+        return Repository(self.site).redacted(own or last_words(_file("postgres.log")) or "no reason was given")
+
+
+def _target(plan: RestorePlan) -> dict[str, str]:
+    """Return the settings for the target; none for the end of the window."""
+    target = plan.target
+    if target.kind == "time":
+        moment = datetime.fromtimestamp(target.unix_s, UTC).isoformat(" ", "microseconds")
+        return {"recovery_target_inclusive": "on", "recovery_target_time": moment}
+    if target.kind == "lsn" and target.lsn < plan.end_lsn:
+        return {"recovery_target_inclusive": "off", "recovery_target_lsn": format_lsn(target.lsn)}
+    return {"recovery_target_name": target.name} if target.kind == "name" else {}
+
+
+def _lines(values: Mapping[str, str]) -> list[str]:
+    return [f"{name} = {quoted(value)}" for name, value in values.items()]
+
+
+def _file(name: str) -> Path:
+    return Path(name).absolute()
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    """Stop a postmaster in immediate mode, which also stops its children and frees its shared memory."""
+    if process.poll() is None:
+        process.send_signal(signal.SIGQUIT)
+        try:
+            process.wait(10)
+        except subprocess.TimeoutExpired:
+            process.kill()

@@ -1,0 +1,194 @@
+"""The jobs that restore a backup: for the whole cluster, a standby, a new cluster, and the drill."""
+
+import json
+import os
+import time
+from dataclasses import replace
+from pathlib import Path
+
+from appliance.cluster.backup.values import RestorePlan, Staged, Target
+from appliance.cluster.codec import from_json, to_json
+from appliance.cluster.lsn import format_lsn
+from appliance.cluster.values import Position
+from appliance.features.backup import windows
+from appliance.features.backup.jobs.files import check_space, restore_files
+from appliance.features.backup.jobs.listing import list_repository
+from appliance.features.backup.jobs.replay import PRIVATE_PORT, Replay
+from appliance.features.backup.jobs.specs import (
+    CreateFirst,
+    CreateStandby,
+    Drill,
+    Install,
+    Listing,
+    Resolve,
+    Result,
+    Site,
+    Stage,
+)
+from appliance.features.backup.repository import Repository
+from appliance.features.backup.windows import TargetError
+from appliance.postgres.config.settings import SUPERUSER
+from appliance.postgres.datadir import host_files
+from appliance.postgres.datadir.control import read_control
+from appliance.postgres.datadir.directory import beside
+from appliance.postgres.datadir.incarnation import stored_incarnation, write_incarnation
+from appliance.postgres.datadir.layout import check_replaceable, make_links_relative
+from appliance.postgres.datadir.parking import unpark
+from appliance.postgres.datadir.swap import check_place, discard, discard_attempt, install_copy, keep_once, settle
+from appliance.postgres.jobs import specs as bootstrap
+from appliance.postgres.jobs.initdb import initialise
+from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text, sync_directory, write_atomically
+from appliance.postgres.util.subprocesses import run, stream
+from appliance.words import size, span
+
+_STAGED_FILE = "pgsql_tmp.appliance.staged"
+_SYNC_LIMIT_S = 3600.0
+_CHECK_SILENCE_S = 6 * 3600.0
+"""pg_amcheck prints nothing while it checks one large table."""
+_ARCHIVE_WAIT_S = 180.0
+
+
+def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
+    """Check a restore without changing anything."""
+    Repository(site).check_version(binaries.major)
+    try:
+        listed = list_repository(site, binaries, spec.listing)
+        plan = windows.resolve(spec.listing.stanza, spec.target, listed.history, listed.catalog)
+    except TargetError as error:
+        return Result(str(error), "restore.target")
+    contents = Repository(site, plan.stanza).contents(plan.backup.label)
+    try:
+        check_place(Path(site.data_dir))
+        check_replaceable(Path(site.data_dir))
+        return Result(check_space(site, plan, contents, delta=spec.delta), plan=plan)
+    except PostgresError as error:
+        return Result(str(error), "restore.space", plan=plan)
+
+
+def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Result:
+    """Restore beside the data directory. A finished copy is never redone: the log may already refer to it (R19)."""
+    place, began_s = site.restored_dir, time.monotonic()
+    noted = json.loads(read_text(place / _STAGED_FILE) or "{}")
+    if noted.get("operation") == spec.operation:
+        return Result(staged=from_json(Staged, noted["staged"]))
+    _remove(place)
+    copy, contents = restore_files(site, binaries, spec.plan, place, progress, delta=spec.delta)
+    fork = Replay(site, binaries, spec.plan, copy, contents, progress).promote(spec.timeline)
+    _sync(binaries, copy, progress)
+    staged = Staged(spec.incarnation.id, Position(spec.timeline, read_control(binaries, copy).checkpoint_lsn), fork)
+    write_incarnation(copy, spec.incarnation)
+    write_atomically(copy / _STAGED_FILE, json.dumps({"operation": spec.operation, "staged": to_json(staged)}))
+    install_copy(place)
+    return Result(seconds=time.monotonic() - began_s, staged=staged)
+
+
+def install(site: Site, spec: Install) -> Result:
+    """Replace the data directory with the restored one. The old one is kept like one that a clone replaced (R12)."""
+    data_dir, place = Path(site.data_dir), site.restored_dir
+    settle(data_dir)
+    if stored_incarnation(data_dir).id != spec.incarnation:
+        if stored_incarnation(place).id != spec.incarnation:
+            raise PostgresError(f"the restored data are missing from {place}; restore again with another --member")
+        unpark(data_dir.resolve())
+        discard_attempt(data_dir)
+        make_links_relative(place, place)
+        keep_once(data_dir, keep_present=True)
+        place.rename(beside(data_dir, "complete"))
+        sync_directory(place.parent)
+        settle(data_dir)
+    (data_dir / _STAGED_FILE).unlink(missing_ok=True)
+    host_files.forget(data_dir)
+    return Result()
+
+
+def clean_up(site: Site) -> Result:
+    for place in (site.restored_dir, site.drill_dir):
+        _remove(place)
+    return Result()
+
+
+def _remove(place: Path) -> None:
+    if place.exists():
+        discard(place, place)
+    discard_attempt(place)
+    beside(place, "outside").unlink(missing_ok=True)
+
+
+def create_standby(site: Site, binaries: Binaries, spec: CreateStandby, progress: Progress) -> Result:
+    data_dir = Path(site.data_dir)
+    settle(data_dir)
+    unpark(data_dir.resolve())
+    check_replaceable(data_dir)
+    try:
+        copy, contents = restore_files(site, binaries, spec.plan, data_dir.resolve(), progress, delta=spec.delta)
+        Replay(site, binaries, _up_to_slot(site, binaries, spec, progress), copy, contents, progress).catch_up()
+        _sync(binaries, copy, progress)
+        write_incarnation(copy, spec.incarnation)
+    except (PostgresError, OSError, ValueError):
+        discard_attempt(data_dir)
+        raise
+    install_copy(data_dir, keep_present=spec.keep_present)
+    host_files.forget(data_dir)
+    return Result()
+
+
+def _up_to_slot(site: Site, binaries: Binaries, spec: CreateStandby, progress: Progress) -> RestorePlan:
+    """Extend the plan until it reaches the WAL that the primary retains for this member."""
+    progress.phase("waiting for the archive")
+    target, until_s = Target(backup=spec.plan.backup.label), time.monotonic() + _ARCHIVE_WAIT_S
+    while True:
+        listed = list_repository(site, binaries, spec.listing, commit_times=False)
+        plan = windows.resolve(spec.plan.stanza, target, listed.history, listed.catalog)
+        if plan.end_lsn + plan.segment_bytes > spec.slot_lsn:
+            return plan
+        if time.monotonic() > until_s:
+            raise PostgresError(f"the archive ends at {format_lsn(plan.end_lsn)}, too far behind the primary")
+        time.sleep(1)
+
+
+def create_first(site: Site, binaries: Binaries, spec: CreateFirst, progress: Progress) -> Result:
+    def fill(data_dir: Path) -> None:
+        copy, contents = restore_files(site, binaries, spec.plan, data_dir, progress)
+        Replay(site, binaries, spec.plan, copy, contents, progress).promote(spec.plan.timeline + 1)
+
+    first = bootstrap.decode(spec.initialise)
+    assert isinstance(first, bootstrap.Initialise)
+    initialise(replace(first, restore=(site.program,)), progress, fill)
+    return Result()
+
+
+def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Result:
+    """Restore the newest backup up to the end of its window, check every table and B-tree index, and remove it."""
+    if not os.access(binaries.tool("pg_amcheck"), os.X_OK):
+        raise PostgresError(f"{binaries.tool('pg_amcheck')} is not installed; install PostgreSQL's client and contrib")
+    plan, began_s, restored_s = _newest(site, binaries, spec.listing), time.monotonic(), 0.0
+
+    def check() -> None:
+        nonlocal restored_s
+        restored_s = time.monotonic() - began_s
+        progress.phase("running pg_amcheck")
+        server = (f"--host={site.socket_dir}", f"--port={PRIVATE_PORT}", f"--username={SUPERUSER}", "--no-password")
+        argv = [binaries.tool("pg_amcheck"), *server, "--all", "--install-missing"]
+        stream(argv, lambda _: None, silence_limit_s=_CHECK_SILENCE_S)
+
+    try:
+        copy, contents = restore_files(site, binaries, plan, site.drill_dir, progress)
+        Replay(site, binaries, plan, copy, contents, progress).promote(plan.timeline + 1, check)
+    finally:
+        _remove(site.drill_dir)
+    restored = f"backup {plan.backup.label} ({size(plan.backup.size_bytes)}) was restored in {span(restored_s)}"
+    return Result(f"{restored}, and pg_amcheck found no corruption", "", restored_s, plan.backup.size_bytes)
+
+
+def _newest(site: Site, binaries: Binaries, listing: Listing) -> RestorePlan:
+    listed = list_repository(site, binaries, listing, commit_times=False)
+    end_lsn = listed.catalog.windows[-1].end_lsn if listed.catalog.windows else 0
+    return windows.resolve(listing.stanza, Target("lsn", lsn=end_lsn), listed.history, listed.catalog)
+
+
+def _sync(binaries: Binaries, copy: Path, progress: Progress) -> None:
+    progress.phase("syncing")
+    run([binaries.tool("initdb"), "--sync-only", "-D", str(copy)], limit_s=_SYNC_LIMIT_S)

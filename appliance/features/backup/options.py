@@ -1,0 +1,64 @@
+"""The command line options that name a restore target."""
+
+from typing import Annotated
+
+import typer
+
+from appliance.cli.options import seconds
+from appliance.cli.term.exits import Code, CommandError
+
+To = Annotated[
+    str,
+    typer.Option(
+        "--to",
+        metavar="TIME",
+        help="Restore to this time with a zone, such as '2026-12-26 13:05+00', or to a time ago, such as -10min.",
+    ),
+]
+ToLsn = Annotated[str, typer.Option("--to-lsn", metavar="LSN", help="Restore all WAL before this position.")]
+ToName = Annotated[
+    str, typer.Option("--to-name", metavar="NAME", help="Restore to this point of pg_create_restore_point().")
+]
+Latest = Annotated[bool, typer.Option("--latest", help="Restore to the last archived commit.")]
+Timeline = Annotated[
+    int | None,
+    typer.Option(metavar="N", min=1, help="Follow the history of this timeline. Default: the current one."),
+]
+BackupLabel = Annotated[
+    str, typer.Option("--backup", metavar="LABEL", help="Start from this backup. Default: chosen for the target.")
+]
+
+
+def target_of(to: str, lsn: str, name: str, timeline: int | None, backup: str, *, latest: bool) -> dict[str, object]:
+    """Return the target for the API. Fail with exit code 2 unless exactly one is given."""
+    given: dict[str, object] = {"time": to and _time(to), "lsn": lsn and _lsn(lsn), "name": name, "latest": latest}
+    chosen = {key: value for key, value in given.items() if value}
+    if len(chosen) != 1:
+        raise CommandError(Code.USAGE, "name exactly one target: --to, --to-lsn, --to-name or --latest")
+    return {**chosen, "timeline": timeline, "backup": backup}
+
+
+def _time(text: str) -> str:
+    from datetime import UTC, datetime, timedelta
+
+    written = text.strip()
+    try:
+        if written.startswith("-"):
+            return (datetime.now(UTC) - timedelta(seconds=seconds("--to", written[1:]))).isoformat()
+        found = datetime.fromisoformat(written.removesuffix(" UTC") + "Z" * written.endswith(" UTC"))
+    except (ValueError, OverflowError):
+        message = f"--to: {text!r} is not a valid time; use for example '2026-12-26 13:05+00' or -10min"
+        raise CommandError(Code.USAGE, message) from None
+    if found.tzinfo is None:
+        raise CommandError(Code.USAGE, f"--to: {text!r} has no time zone; use for example '{found.isoformat(' ')}+00'")
+    return found.isoformat()
+
+
+def _lsn(text: str) -> str:
+    from appliance.cluster.lsn import parse_lsn
+
+    try:
+        parse_lsn(text)
+    except ValueError as error:
+        raise CommandError(Code.USAGE, f"--to-lsn: {error}") from None
+    return text

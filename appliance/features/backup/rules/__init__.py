@@ -1,0 +1,1 @@
+"""The pure rules of backups: requests, schedules and the phases of a restore."""

@@ -1,0 +1,139 @@
+"""The requests `backup now`, `backup drill`, `backup check` and `restore`, and the checks that need no repository.
+
+runtime/examine.py then asks the members.
+"""
+
+from dataclasses import dataclass
+from typing import Any, ClassVar, Literal
+
+from appliance.cluster.backup import restore as stored
+from appliance.cluster.backup.commands import BeginTask
+from appliance.cluster.backup.values import RestorePlan, Target, Task
+from appliance.cluster.records import OperationKind, Right
+from appliance.cluster.refusal import Refusal
+from appliance.features.backup.rules import restore, schedule
+from appliance.features.backup.rules.members import archiving_primary, backup_member, drill_member, restore_members
+from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.model.checks import Check
+
+
+@dataclass(frozen=True, slots=True)
+class BackupRequest:
+    full: bool = False
+    kind: Literal["backup"] = "backup"
+
+
+@dataclass(frozen=True, slots=True)
+class DrillRequest:
+    kind: Literal["drill"] = "drill"
+
+
+@dataclass(frozen=True, slots=True)
+class CheckRequest:
+    """Always sent as a dry run: its checks are its result."""
+
+    reads_repository: ClassVar[bool] = True
+    kind: Literal["backup_check"] = "backup_check"
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreRequest:
+    reads_repository: ClassVar[bool] = True
+    target: Target
+    member: str = ""
+    """empty: the first suitable member with enough disk space"""
+    delta: bool = False
+    plan: RestorePlan | None = None
+    """set by the Raft leader, together with `member`"""
+    kind: Literal["restore"] = "restore"
+
+
+def enabled_check(context: RequestContext) -> Check:
+    stanza = context.state.backups.stanza
+    if not context.policy.backup.enabled:
+        detail = "backups are not enabled: run `appliance config set backup.enabled=true`"
+        return Check("backup.disabled", "", False, detail)
+    detail = f"backups use stanza {stanza}" if stanza else "backups were just enabled: try again in a moment"
+    return Check("backup.disabled", "", bool(stanza), detail)
+
+
+def _archiving_check(context: RequestContext) -> Check:
+    if name := archiving_primary(context.state, context.reports):
+        return Check("backup.not_archiving", name, True, "runs with archive_mode = on")
+    remedy = "if a restart is pending, run `appliance restart --pending --rolling`"
+    return Check("backup.not_archiving", "", False, f"no primary is running with archive_mode = on; {remedy}")
+
+
+def _idle_check(context: RequestContext) -> Check:
+    running = context.state.running_task()
+    if running is None:
+        return Check("operation.running", "", True, "no backup, drill or restore is in progress")
+    detail = f"{running.kind} {running.id} is in progress: wait for it with `appliance operations wait {running.id}`"
+    return Check("operation.running", "", False, detail)
+
+
+def _backup_checks(request: BackupRequest, context: RequestContext) -> tuple[Check, ...]:
+    return enabled_check(context), _archiving_check(context), _idle_check(context)
+
+
+def _backup_command(request: BackupRequest, context: RequestContext) -> BeginTask:
+    task = Task(backup_member(context.state, context.reports, context.policy), request.full, f"request-{context.id}")
+    return BeginTask(context.id, OperationKind.BACKUP, task, context.order)
+
+
+def _drill_checks(request: DrillRequest, context: RequestContext) -> tuple[Check, ...]:
+    catalog, member = context.state.backups.catalog, drill_member(context.state, context.reports, context.policy)
+    exists = catalog is not None and bool(catalog.windows)
+    found = "there is a backup" if exists else "there is no backup to restore yet: run `appliance backup now`"
+    where = "will restore the newest backup beside its data directory" if member else "no member is running PostgreSQL"
+    return (
+        enabled_check(context),
+        _idle_check(context),
+        Check("backup.none", "", exists, found),
+        Check("member.unreachable", member, bool(member), where),
+    )
+
+
+def _drill_command(request: DrillRequest, context: RequestContext) -> BeginTask:
+    task = Task(drill_member(context.state, context.reports, context.policy))
+    return BeginTask(context.id, OperationKind.DRILL, task, context.order)
+
+
+def candidates(request: RestoreRequest, context: RequestContext) -> list[str]:
+    """Return the members that may restore, best first. `--delta` needs a standby and a primary that stays."""
+    primary = context.state.primary
+    able = [name for name in restore_members(context.state, context.reports) if request.member in {"", name}]
+    return [name for name in able if primary not in {None, name}] if request.delta else able
+
+
+def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[Check, ...]:
+    state, able = context.state, candidates(request, context)
+    if context.right is not Right.ADMIN:
+        return (Check("access.right", "", False, f"a restore discards data, so it needs the scope {Right.ADMIN}"),)
+    if not (enabled := enabled_check(context)).ok:
+        return (enabled,)
+    if not able:
+        role = "a standby of a running primary" if request.delta else "a member with PostgreSQL"
+        detail = f"a restore needs {role} that is reporting, not in maintenance and not tagged nofailover"
+        return enabled, Check("restore.member", request.member, False, detail)
+    running = state.running_task()
+    yields = running is not None and running.kind in {OperationKind.BACKUP, OperationKind.DRILL}
+    idle = f"{running.kind} {running.id} will be cancelled" if running is not None else "no operation is in progress"
+    task = Task(able[0], timeline=state.highest_timeline + 1)
+    refused = stored.start_refused(state, task, ignored=running if yields else None)
+    if refused is None and state.primary is None:
+        refused = stored.may_still_write(state)
+    code, reason = Refusal.parse(refused)
+    return enabled, Check(code or "operation.running", "", refused is None, reason or idle)
+
+
+def _restore_command(request: RestoreRequest, context: RequestContext) -> BeginTask:
+    task = Task(request.member, plan=request.plan, delta=request.delta, timeline=context.state.highest_timeline + 1)
+    return BeginTask(context.id, OperationKind.RESTORE, task, context.order)
+
+
+BACKUP = OperationSpec(BackupRequest, _backup_checks, _backup_command, schedule.watch)
+DRILL = OperationSpec(DrillRequest, _drill_checks, _drill_command, schedule.watch)
+CHECK = OperationSpec(CheckRequest, lambda _, context: (enabled_check(context), _archiving_check(context)), None)
+RESTORE = OperationSpec(RestoreRequest, _restore_checks, _restore_command, restore.advance, target=None)
+SPECS: tuple[OperationSpec[Any], ...] = (BACKUP, DRILL, CHECK, RESTORE)

@@ -1,0 +1,59 @@
+"""Which member takes a backup, runs a drill or restores the cluster."""
+
+from collections.abc import Mapping
+
+from appliance.cluster import elections
+from appliance.cluster.config import Policy
+from appliance.cluster.state import ClusterState
+from appliance.cluster.values import NodeRole
+from appliance.ha.election.cascade import can_be_copied
+from appliance.ha.model.predicates import primary_report
+from appliance.ha.model.reports import FRESH_S, ReportSeen
+
+Reports = Mapping[str, ReportSeen]
+
+
+def archiving_primary(state: ClusterState, reports: Reports) -> str:
+    """Return the primary if it is running with archive_mode in effect, or an empty string."""
+    report = primary_report(state, reports)
+    if report is None or report.archived is None or report.node != state.primary:
+        return ""
+    return report.node if reports[report.node].age_s <= FRESH_S else ""
+
+
+def backup_member(state: ClusterState, reports: Reports, policy: Policy) -> str:
+    """Return the standby for `backup.from: standby`; empty if the primary takes the backup."""
+    standbys = _current_standbys(state, reports, policy) if policy.backup.source == "standby" else []
+    return next(iter(standbys), "")
+
+
+def drill_member(state: ClusterState, reports: Reports, policy: Policy) -> str:
+    """Return the standby with the most free disk space, or the primary if there is none."""
+    standbys = _current_standbys(state, reports, policy)
+    return max(standbys, key=lambda name: _free_bytes(reports[name]), default=state.primary or "")
+
+
+def restore_members(state: ClusterState, reports: Reports) -> list[str]:
+    """Return the members that can become the restored primary: standbys first, then by free disk space."""
+    held = state.appointment
+    able = [
+        name
+        for name, member in sorted(state.members.items())
+        if member.role is not NodeRole.WITNESS and not member.leaving and elections.excluded(state, name) is None
+        if name in reports and reports[name].age_s <= FRESH_S
+    ]
+    if held is not None and held.timeline == state.backups.restored_timeline:
+        # Its directory from the previous restore may not be installed yet.
+        able = [name for name in able if name != held.node or reports[name].report.incarnation == held.incarnation]
+    return sorted(able, key=lambda name: (name == state.primary, -_free_bytes(reports[name]) >> 30))
+
+
+def _current_standbys(state: ClusterState, reports: Reports, policy: Policy) -> list[str]:
+    others = (member for name, member in sorted(state.members.items()) if name != state.primary)
+    prompt = (member.name for member in others if not member.tags.get("apply_delay") and member.maintenance is None)
+    return [name for name in prompt if can_be_copied(state, reports, policy, name)]
+
+
+def _free_bytes(seen: ReportSeen) -> int:
+    storage = seen.report.storage
+    return (storage.data.free_bytes or 0) if storage is not None else 0

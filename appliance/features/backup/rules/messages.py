@@ -1,0 +1,67 @@
+"""Questions about the repository that one node asks another. Every answer is a `BackupAnswer`."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from appliance.cluster.backup.values import Catalog, RestorePlan, Target
+
+
+@dataclass(frozen=True, slots=True)
+class ProbeRepository:
+    """One step of the test that all members use the same repository with the same passphrase."""
+
+    token: str
+    step: Literal["write", "read", "remove"]
+    writer: str = ""
+    """the member whose test file is read"""
+
+
+@dataclass(frozen=True, slots=True)
+class FlushArchive:
+    """Asks the primary to archive everything up to now."""
+
+    relist: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ResolveTarget:
+    """Asks a member whether it could restore this target."""
+
+    stanza: str
+    target: Target
+    delta: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ServeBackup:
+    """Asks the primary to run a pgBackRest server for the backup that the sender takes."""
+
+    operation: str
+
+
+@dataclass(frozen=True, slots=True)
+class Server:
+    """How a standby's pgBackRest reaches the primary's."""
+
+    host: str
+    port: int
+    certificate: str
+    """self-signed, and used for this one backup; PEM"""
+    config_file: str
+    data_dir: str
+    socket_dir: str
+    postgres_port: int
+
+
+@dataclass(frozen=True, slots=True)
+class BackupAnswer:
+    problem: str = ""
+    code: str = ""
+    """the reason code of `problem`"""
+    detail: str = ""
+    catalog: Catalog | None = None
+    plan: RestorePlan | None = None
+    server: Server | None = None
+
+
+BackupQuestion = ProbeRepository | FlushArchive | ResolveTarget | ServeBackup

@@ -1,0 +1,203 @@
+"""Keep the catalog current, fill gaps in the archive, and drop WAL before it fills the primary's disk (R18)."""
+
+import shutil
+import time
+from contextlib import closing
+from dataclasses import replace
+
+from appliance.cluster.backup.commands import NoteCatalog
+from appliance.cluster.backup.values import Catalog, Gap
+from appliance.cluster.lsn import format_lsn
+from appliance.features.backup.host import prepare
+from appliance.features.backup.jobs.specs import ListRepository
+from appliance.features.backup.repository import Repository
+from appliance.features.backup.runtime.context import Context, listing_of
+from appliance.features.backup.windows import History
+from appliance.ha.model.observation import Alert
+from appliance.ha.model.storage import YIELD_FLOORS, hoards, wal_floors
+from appliance.node.runtime.clock import boottime_s
+from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.datadir.directory import inspect
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.wal.archive_status import ArchiveStatus
+from appliance.status.snapshot import NodeSnapshot
+
+LIST_EVERY_S = 60.0
+IDLE_LIST_EVERY_S = 300.0
+_RETRY_S = 5.0
+_PREPARE_EVERY_S = 10.0
+_LIST_LIMIT_S = 120.0
+_FLUSH_LIMIT_S = 6.0
+_PUSHES_AT_ONCE = 64
+
+
+def is_primary(shown: NodeSnapshot) -> bool:
+    instance, held = shown.seen.instance, shown.state.appointment
+    promoted = instance is not None and not instance.in_recovery and held is not None and held.opened
+    return promoted and shown.state.primary == shown.node
+
+
+class ArchiveWatch:
+    """`step` runs on one thread, which may wait for the repository. The other methods are callable from any thread."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._prepared_s = self._checked_s = self._pushed_s = -IDLE_LIST_EVERY_S
+        self._listed: tuple[object, int] = ((), 0)
+        """the occasion and the archived position of the last listing"""
+        self._host_problem = self._problem = ""
+
+    @property
+    def alerts(self) -> tuple[Alert, ...]:
+        problem = self._host_problem or self._problem
+        hint = "fix this member's access to the repository, then run `appliance backup check`"
+        return (Alert("backup.repository", f"cannot use the backup repository: {problem}", hint),) if problem else ()
+
+    def step(self) -> None:
+        shown, now_s = self._context.shown, boottime_s()
+        if not shown.policy.backup.enabled:
+            self._host_problem = self._problem = ""
+            return
+        if now_s - self._prepared_s >= _PREPARE_EVERY_S:
+            self._prepared_s, self._host_problem = now_s, self._prepare()
+        if self._host_problem or not shown.state.backups.stanza:
+            return
+        try:
+            self._fill_gaps(shown, now_s)
+            if is_primary(shown):
+                self._as_primary(shown, now_s)
+            else:
+                self._as_standby(shown, now_s)
+        except (PostgresError, OSError, ValueError) as error:
+            self._problem, self._checked_s = str(error), boottime_s()
+
+    def _prepare(self) -> str:
+        try:
+            prepare(self._context.config)
+        except PostgresError as error:
+            return str(error)
+        return ""
+
+    def _as_primary(self, shown: NodeSnapshot, now_s: float) -> None:
+        backups, listing = shown.state.backups, listing_of(shown.state, shown.reports)
+        catalog, age_s = backups.catalog, now_s - self._checked_s
+        if listing.settled_lsn is None or (self._problem and age_s < _RETRY_S):
+            return
+        occasion = (backups.stanza, listing.timeline, backups.last_backup)
+        moved = listing.settled_lsn != self._listed[1]
+        unsettled = (
+            catalog is None or self._problem or catalog.open_gap is not None or _behind(catalog, listing.timeline)
+        )
+        every_s = _RETRY_S if unsettled else LIST_EVERY_S if moved else IDLE_LIST_EVERY_S
+        if occasion == self._listed[0] and age_s < every_s and (catalog is not None or age_s < 1):
+            return
+        if occasion != self._listed[0] and catalog is not None and catalog.backups:
+            self._extend_window(catalog)
+        self._checked_s = now_s
+        self.relist(_LIST_LIMIT_S)
+        self._listed, self._problem = (occasion, listing.settled_lsn), ""
+
+    def _extend_window(self, catalog: Catalog) -> None:
+        """Archive a commit after a new backup. Without one, no time after it could be restored."""
+        if catalog.windows and catalog.windows[-1].end_s <= catalog.backups[-1].finished_s + 1:
+            time.sleep(min(2.0, max(0.0, catalog.backups[-1].finished_s + 1.1 - time.time())))
+            self.flush(strict=False)
+
+    def _as_standby(self, shown: NodeSnapshot, now_s: float) -> None:
+        """Check that this member could archive after a failover."""
+        every_s = 2 * _RETRY_S if self._problem else LIST_EVERY_S
+        if shown.state.backups.catalog is None or now_s - self._checked_s < every_s:
+            return
+        self._checked_s, stanza = now_s, shown.state.backups.stanza
+        found = stanza in Repository(self._context.site).stanzas()
+        self._problem = "" if found else f"stanza {stanza} is not in the repository; is it mounted and shared?"
+
+    def relist(self, limit_s: float) -> Catalog:
+        """List the repository and record the result. Only the primary calls this."""
+        shown = self._context.shown
+        backups = shown.state.backups
+        # A stanza that has disappeared is not created again: its path may be an empty mount point.
+        spec = ListRepository(listing_of(shown.state, shown.reports), create=backups.version == 0)
+        catalog = self._context.query(spec, limit_s).catalog
+        assert catalog is not None
+        self._context.propose(NoteCatalog(backups.stanza, backups.version, catalog))
+        return catalog
+
+    def flush(self, *, strict: bool = True) -> str:
+        """Archive a new commit, so that every earlier moment can be restored. Return the segment's name."""
+        section, until_s = self._context.config.postgresql, time.monotonic() + _FLUSH_LIMIT_S
+        with closing(Monitor(section.socket_dir, section.port)) as monitor:
+            monitor.execute("SELECT pg_current_xact_id()", limit_s=_FLUSH_LIMIT_S)
+            ((name,),) = monitor.execute("SELECT pg_walfile_name(pg_switch_wal())", limit_s=_FLUSH_LIMIT_S)
+        while not (self._context.wal_dir / "archive_status" / f"{name}.done").exists():
+            if time.monotonic() > until_s:
+                if strict:
+                    raise PostgresError(
+                        f"segment {name} was not archived within {_FLUSH_LIMIT_S:g} s; see postgres.log"
+                    )
+                break
+            time.sleep(0.02)
+        return name or ""
+
+    def _fill_gaps(self, shown: NodeSnapshot, now_s: float) -> None:
+        """Archive the missing segments that this member still has."""
+        catalog, instance = shown.state.backups.catalog, shown.seen.instance
+        if catalog is None or not catalog.gaps or now_s - self._pushed_s < _RETRY_S or instance is None:
+            return
+        listing, member = listing_of(shown.state, shown.reports), shown.state.members.get(shown.node)
+        current = member is not None and member.incarnation == shown.seen.directory.incarnation != ""
+        control = inspect(self._context.config.postgresql.data_dir, self._context.binaries).control
+        if not current or control is None or not instance.timeline == listing.timeline == catalog.timeline:
+            return
+        self._pushed_s, size = now_s, control.wal_segment_bytes
+        history, present = History(listing.timeline, listing.forks or (), size), set(_names(self._context))
+        numbers = (
+            n for gap in catalog.gaps for n in range(gap.start_lsn // size, min(gap.end_lsn, instance.lsn) // size)
+        )
+        for name in [name for name in map(history.file_of, numbers) if name in present][:_PUSHES_AT_ONCE]:
+            self._push(listing.stanza, name)
+
+    def _push(self, stanza: str, name: str) -> None:
+        """Push a copy, and only if the file still has its name afterwards: PostgreSQL may be recycling it."""
+        original, copy = self._context.wal_dir / name, self._context.config.backup_dir / name
+        try:
+            shutil.copyfile(original, copy)
+            if original.exists():
+                Repository(self._context.site, stanza).push(copy)
+                self._context.events.emit("archive.filled", segment=name)
+                self._listed = ((), 0)
+        except FileNotFoundError:
+            return
+        finally:
+            copy.unlink(missing_ok=True)
+
+
+def _behind(catalog: Catalog, timeline: int) -> bool:
+    return catalog.timeline != timeline
+
+
+def _names(context: Context) -> list[str]:
+    return [path.name for path in context.wal_dir.iterdir()]
+
+
+def drop_wal(context: Context) -> None:
+    """With `when_full: drop_wal`, give up unarchived WAL on a nearly full disk, once the gap is recorded."""
+    shown = context.shown
+    backups, seen, floors = shown.state.backups, shown.seen, wal_floors(shown.seen.storage)
+    if shown.policy.backup.when_full != "drop_wal" or floors is None or floors >= YIELD_FLOORS:
+        return
+    if not is_primary(shown) or seen.instance is None or seen.archived is None:
+        return
+    control = inspect(context.config.postgresql.data_dir, context.binaries).control
+    if control is None or not hoards(seen.storage, {"": seen.instance.lsn - seen.archived.lsn}):
+        return  # something else is filling the disk
+    size = control.wal_segment_bytes
+    gap = Gap(seen.archived.lsn - seen.archived.lsn % size, seen.instance.lsn - seen.instance.lsn % size)
+    if (catalog := backups.catalog) is not None and catalog.windows:
+        joined = [each for each in catalog.gaps if each.end_lsn >= gap.start_lsn]
+        whole = Gap(min(each.start_lsn for each in (gap, *joined)), gap.end_lsn)
+        gaps = (*(each for each in catalog.gaps if each not in joined), whole)
+        if not context.propose(NoteCatalog(backups.stanza, backups.version, replace(catalog, gaps=gaps))):
+            return
+    ArchiveStatus(context.wal_dir).settle(gap.end_lsn, 0, size)
+    context.events.emit("archive.dropped", "error", start=format_lsn(gap.start_lsn), end=format_lsn(gap.end_lsn))

@@ -1,0 +1,133 @@
+"""What the backup threads share: the latest status snapshot, the Raft log, and the way to start a job."""
+
+import json
+import secrets
+import shutil
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+from appliance.cluster.backup.commands import BackupCommand
+from appliance.cluster.codec import encode_command, from_json
+from appliance.cluster.commands import stamped
+from appliance.cluster.state import ClusterState
+from appliance.cluster.timelines import descent
+from appliance.cluster.values import Position
+from appliance.config.model import NodeConfig
+from appliance.features.backup.host import site_of
+from appliance.features.backup.jobs import specs
+from appliance.features.backup.jobs.specs import Listing, Result, Site
+from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestion
+from appliance.ha.model.predicates import primary_report
+from appliance.ha.model.reports import ReportSeen
+from appliance.node.runtime.clock import wall_time
+from appliance.node.runtime.event_log import EventLog
+from appliance.node.runtime.rpc import MessageError, decode, encode
+from appliance.postgres.jobs.runner import Job
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.wal.timeline_history import TimelineSwitch, without_empty
+from appliance.status.snapshot import NodeSnapshot
+from raft import Applied, Replica, ReplicaError
+
+MODULE = "appliance.features.backup.task"
+_PROPOSE_LIMIT_S = 2.0
+_POLL_S = 0.02
+
+
+class Context:
+    """Callable from any thread."""
+
+    def __init__(
+        self, config: NodeConfig, binaries: Binaries, replica: Replica[ClusterState], events: EventLog
+    ) -> None:
+        self.config = config
+        self.binaries = binaries
+        self.events = events
+        self._replica = replica
+        self.latest: NodeSnapshot | None = None
+        """written by the control loop only"""
+
+    @property
+    def shown(self) -> NodeSnapshot:
+        if self.latest is None:
+            raise PostgresError("the node process is still starting; try again")
+        return self.latest
+
+    @property
+    def site(self) -> Site:
+        return site_of(self.config, self.binaries, self.shown.policy)
+
+    def start(self, name: str, spec: specs.Spec) -> Job:
+        return Job.launch(name, MODULE, specs.encode(self.site, spec), self.config.backup_dir / name)
+
+    def result(self, name: str) -> Result:
+        found: Result = from_json(Result, json.loads((self.config.backup_dir / name / specs.RESULT_FILE).read_bytes()))
+        return found
+
+    def query(self, spec: specs.Spec, limit_s: float) -> Result:
+        """Run a short job and wait for it. Raises PostgresError."""
+        name, until_s = f"query-{secrets.token_hex(4)}", time.monotonic() + limit_s
+        job = self.start(name, spec)
+        try:
+            while (seen := job.look()).running:
+                if time.monotonic() > until_s:
+                    raise PostgresError(f"the repository did not respond within {limit_s:g} s")
+                time.sleep(_POLL_S if seen.seconds < 2 else 10 * _POLL_S)
+            if not seen.ok:
+                raise PostgresError(seen.error or "no reason was given")
+            return self.result(name)
+        finally:
+            job.kill()
+            shutil.rmtree(self.config.backup_dir / name, ignore_errors=True)
+
+    def end_leftovers(self) -> None:
+        """Kill the jobs of this or an earlier node process."""
+        directories = [path for path in self.config.backup_dir.glob("*") if path.is_dir()]
+        for directory in directories:
+            Job.kill_leftovers(directory)
+            if directory.name.startswith("query-"):
+                shutil.rmtree(directory, ignore_errors=True)
+
+    def propose(self, command: BackupCommand) -> bool:
+        raw = encode_command(stamped(command, wall_time()))
+        return isinstance(self._replica.propose(raw, secrets.token_hex(8), _PROPOSE_LIMIT_S).result(), Applied)
+
+    def ask(self, member: str, question: BackupQuestion, limit_s: float) -> BackupAnswer:
+        return ask(self._replica, (member,), question, limit_s)[member]
+
+    @property
+    def wal_dir(self) -> Path:
+        return self.config.postgresql.data_dir / "pg_wal"
+
+
+def ask(
+    replica: Replica[ClusterState], members: tuple[str, ...], question: BackupQuestion, limit_s: float
+) -> dict[str, BackupAnswer]:
+    """Ask several members at once. One that does not respond gets an answer with a problem."""
+    asked, answers = {name: replica.request(name, encode(question), limit_s) for name in members}, {}
+    for name, future in asked.items():
+        try:
+            found = decode(future.result())
+        except (ReplicaError, MessageError) as error:
+            found = BackupAnswer(f"did not respond: {error}", "member.unreachable")
+        answers[name] = found if isinstance(found, BackupAnswer) else BackupAnswer("sent an unexpected response")
+    return answers
+
+
+def listing_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Listing:
+    """Describe the cluster's current history: that of the newest timeline that was opened."""
+    opened = [timeline.number for timeline in state.timelines if timeline.switch_lsn is not None]
+    held = state.appointment
+    current = held.timeline if held is not None and held.opened else max(opened, default=0)
+    steps = descent(state.timelines, current, state.timelines[0].number)[::-1] if state.timelines else ()
+    switches = without_empty(tuple(TimelineSwitch(s.parent, s.switch_lsn) for s in steps if s.switch_lsn is not None))
+    report = primary_report(state, reports)
+    archived = report.archived if report is not None else None
+    return Listing(
+        stanza=state.backups.stanza,
+        timeline=current,
+        forks=tuple(Position(switch.timeline, switch.switch_lsn) for switch in switches),
+        settled_lsn=archived.lsn if archived is not None and archived.timeline == current else None,
+        known=state.backups.catalog,
+    )

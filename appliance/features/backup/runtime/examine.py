@@ -1,0 +1,163 @@
+"""The Raft leader's checks that need the repository. It asks the members, because a witness has no access itself."""
+
+import secrets
+import time
+from collections.abc import Iterator
+from dataclasses import replace
+
+from appliance.cluster.backup.values import RestorePlan, Target
+from appliance.cluster.config import read_policy
+from appliance.cluster.lsn import format_lsn
+from appliance.cluster.state import ClusterState
+from appliance.cluster.values import NodeRole
+from appliance.features.backup.rules.admission import CheckRequest, RestoreRequest, candidates, enabled_check
+from appliance.features.backup.rules.members import archiving_primary
+from appliance.features.backup.rules.messages import BackupAnswer, FlushArchive, ProbeRepository, ResolveTarget
+from appliance.features.backup.runtime.context import ask
+from appliance.features.backup.windows import target_in_words
+from appliance.ha.admission.spec import RequestContext
+from appliance.ha.model import requests
+from appliance.ha.model.checks import Check
+from appliance.words import size, span, utc
+from raft import Replica
+
+_PROBE_LIMIT_S = 9.0
+_FLUSH_LIMIT_S = 7.0
+_RESOLVE_LIMIT_S = 12.0
+_NEXT_MEMBER_S = 8.0
+"""No further member is asked after this time, so that the operator gets an answer."""
+
+Examined = tuple[requests.Request, tuple[Check, ...]]
+
+
+def examine(wish: requests.Request, context: RequestContext, replica: Replica[ClusterState]) -> Examined:
+    """Return the request with its resolved plan, and the further checks. Other requests pass unchanged."""
+    match wish:
+        case requests.Configure():
+            after, before = read_policy(wish.document(context.state.config.document)).backup, context.policy.backup
+            changed = after.enabled and (not before.enabled or after.source != before.source)
+            return wish, _shared(context, replica, needs_tls=after.source == "standby") if changed else ()
+        case requests.Bootstrap():
+            return _bootstrap(wish, context, replica)
+        case requests.Reinit(from_backup=True):
+            return _reinit(wish, context, replica)
+        case RestoreRequest():
+            return _restore(wish, context, replica)
+        case CheckRequest():
+            shared = _shared(context, replica, needs_tls=context.policy.backup.source == "standby")
+            return wish, (*shared, *_archive(context, replica))
+        case _:
+            return wish, ()
+
+
+def _check(code: str, member: str, answer: BackupAnswer, detail: str = "") -> Check:
+    return (
+        Check(answer.code or code, member, False, answer.problem)
+        if answer.problem
+        else Check(code, member, True, detail or answer.detail)
+    )
+
+
+def _shared(context: RequestContext, replica: Replica[ClusterState], *, needs_tls: bool) -> tuple[Check, ...]:
+    """Let every member write a test file, and read that of the first member."""
+    members = context.state.members.values()
+    names = tuple(sorted(m.name for m in members if m.role is not NodeRole.WITNESS and m.maintenance is None))
+    token = secrets.token_hex(8)
+    written = ask(replica, names, ProbeRepository(token, "write"), _PROBE_LIMIT_S)
+    writers = tuple(name for name in names if not written[name].problem)
+    read = ask(replica, writers[1:], ProbeRepository(token, "read", writers[0]), _PROBE_LIMIT_S) if writers else {}
+    ask(replica, writers, ProbeRepository(token, "remove"), _PROBE_LIMIT_S)
+    checks = []
+    for name, answer in written.items():
+        detail = f"{answer.detail} writes and reads the shared repository"
+        checks.append(_check("backup.repository", name, read.get(name, answer), detail))
+        if needs_tls and answer.code == "backup.no_tls":
+            checks.append(Check(answer.code, name, False, "backup.from: standby needs the section `tls` in node.yml"))
+    return tuple(checks)
+
+
+def _archive(context: RequestContext, replica: Replica[ClusterState]) -> Iterator[Check]:
+    primary = context.state.primary or ""
+    answer = ask(replica, (primary,), FlushArchive(relist=True), _FLUSH_LIMIT_S + _RESOLVE_LIMIT_S)[primary]
+    yield _check("archive.failing", primary, answer)
+    if (catalog := answer.catalog) is None:
+        return
+    ranges = ", ".join(f"{utc(window.start_s)} to {utc(window.end_s)}" for window in catalog.windows)
+    none = "no backup can be restored yet: run `appliance backup now`"
+    yield Check("backup.none", "", bool(ranges), f"can be restored: {ranges}" if ranges else none)
+    if (gap := catalog.open_gap) is not None:
+        missing = f"WAL from {format_lsn(gap.start_lsn)} to {format_lsn(gap.end_lsn)} is missing"
+        yield Check("backup.gap", "", False, f"{missing}; nothing after it can be restored until the next backup")
+
+
+def _bootstrap(wish: requests.Bootstrap, context: RequestContext, replica: Replica[ClusterState]) -> Examined:
+    policy = read_policy(wish.document).backup
+    checks = _shared(context, replica, needs_tls=policy.source == "standby") if policy.enabled else ()
+    if not wish.stanza:
+        return replace(wish, plan=None), checks
+    answer = ask(replica, (wish.node,), ResolveTarget(wish.stanza, wish.target), _RESOLVE_LIMIT_S)[wish.node]
+    return replace(wish, plan=answer.plan), (*checks, *_planned(wish.node, answer, context.state))
+
+
+def _reinit(wish: requests.Reinit, context: RequestContext, replica: Replica[ClusterState]) -> Examined:
+    if not (enabled := enabled_check(context)).ok:
+        return wish, (enabled,)
+    flushed = _flushed(context, replica)
+    question = ResolveTarget(context.state.backups.stanza, Target(), wish.delta)
+    answer = ask(replica, (wish.member,), question, _RESOLVE_LIMIT_S)[wish.member]
+    return replace(wish, plan=answer.plan), (flushed, *_planned(wish.member, answer, context.state))
+
+
+def _restore(wish: RestoreRequest, context: RequestContext, replica: Replica[ClusterState]) -> Examined:
+    state, until_s = context.state, time.monotonic() + _NEXT_MEMBER_S
+    flushed = _flushed(context, replica)
+    question, refusals = ResolveTarget(state.backups.stanza, wish.target, wish.delta), list[Check]()
+    for member in candidates(wish, context):
+        answer = ask(replica, (member,), question, _RESOLVE_LIMIT_S)[member]
+        checks = _planned(member, answer, state, "; or give up a standby's directory with --delta" * (not wish.delta))
+        if answer.plan is not None and not answer.problem:
+            loss = Check("restore.loss", "", True, _given_up(answer.plan, state, member, delta=wish.delta))
+            return replace(wish, member=member, plan=answer.plan), (flushed, *checks, loss)
+        refusals += checks
+        if answer.code == "restore.target" or time.monotonic() > until_s:
+            break
+    return wish, (*refusals, flushed)
+
+
+def _flushed(context: RequestContext, replica: Replica[ClusterState]) -> Check:
+    """Archive the primary's WAL up to now, so that recent targets are in the window."""
+    if context.state.primary is None:
+        return Check("archive.failing", "", True, "there is no primary, so WAL that is not archived is lost")
+    if not (primary := archiving_primary(context.state, context.reports)):
+        return Check("backup.not_archiving", context.state.primary, False, "is not running with archive_mode = on")
+    return _check("archive.failing", primary, ask(replica, (primary,), FlushArchive(), _FLUSH_LIMIT_S)[primary])
+
+
+def _planned(member: str, answer: BackupAnswer, state: ClusterState, space_hint: str = "") -> tuple[Check, ...]:
+    if answer.problem or (plan := answer.plan) is None:
+        problem = answer.problem + (space_hint if answer.code == "restore.space" else "")
+        return (Check(answer.code or "backup.repository", member, False, problem),)
+    end_lsn = plan.target.lsn if plan.target.kind == "lsn" else plan.end_lsn
+    wal = f"at most {size(end_lsn - plan.backup.start_lsn)} of WAL on timeline {plan.timeline}"
+    what = f"backup {plan.backup.label} ({size(plan.backup.size_bytes)}) and {wal}"
+    return (
+        Check("restore.target", "", True, f"restores {target_in_words(plan.target)} from {what}"),
+        Check("restore.space", member, True, answer.detail),
+        Check("restore.duration", "", True, _estimate(plan, state)),
+    )
+
+
+def _estimate(plan: RestorePlan, state: ClusterState) -> str:
+    drill = state.backups.passed_drill
+    if drill is None or not drill.size_bytes:
+        return "the duration is unknown, because no drill has measured it"
+    return f"takes about {span(drill.seconds * plan.backup.size_bytes / drill.size_bytes)}, going by the last drill"
+
+
+def _given_up(plan: RestorePlan, state: ClusterState, member: str, *, delta: bool) -> str:
+    directory = f"the data directory of {member} is overwritten at once; " if delta else ""
+    timeline = state.appointment.timeline if state.appointment is not None else 0
+    return (
+        f"{directory}every commit after {target_in_words(plan.target)} is given up, {member} becomes the primary, and"
+        f" the other members are rebuilt; timeline {timeline} stays in the repository for an undo"
+    )

@@ -1,0 +1,41 @@
+"""Start the jobs that replace this member's data directory. The control loop observes them like a clone."""
+
+from appliance.features.backup.actions import InstallRestored, RestoreFirst, RestoreStandby
+from appliance.features.backup.host import prepare, site_of
+from appliance.features.backup.jobs import specs
+from appliance.features.backup.runtime.context import MODULE, listing_of
+from appliance.node.agent.action_context import ActionContext, Handlers
+from appliance.node.runtime.local_state import new_incarnation
+from appliance.postgres.jobs.specs import encode
+
+
+def _launch(context: ActionContext, kind: str, spec: specs.Spec) -> bool:
+    site = site_of(context.local.config, context.local.binaries, context.policy)
+    context.local.launch(kind, MODULE, specs.encode(site, spec))
+    return True
+
+
+def _restore_first(action: RestoreFirst, context: ActionContext) -> bool:
+    prepare(context.local.config)
+    first = context.local.first_directory(context.state, context.policy)
+    return _launch(context, "initialise", specs.CreateFirst(action.plan, encode(first)))
+
+
+def _restore_standby(action: RestoreStandby, context: ActionContext) -> bool:
+    state = context.state
+    if context.local.credentials is None:
+        raise ValueError("this member does not have the passwords yet; reinitialize it from a member")
+    prepare(context.local.config)
+    slot_lsn = state.last_known.lsn if state.last_known is not None else 0
+    incarnation = new_incarnation(state.recovery.number)
+    spec = specs.CreateStandby(
+        listing_of(state, {}), action.plan, incarnation, action.delta, action.keep_present, slot_lsn
+    )
+    return _launch(context, "clone", spec)
+
+
+def _install(action: InstallRestored, context: ActionContext) -> bool:
+    return _launch(context, "install", specs.Install(action.incarnation))
+
+
+HANDLERS: Handlers = {RestoreFirst: _restore_first, RestoreStandby: _restore_standby, InstallRestored: _install}

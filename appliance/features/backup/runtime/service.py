@@ -1,0 +1,176 @@
+"""The node's backup service: two threads that start when backups are first enabled, and the answers to other nodes."""
+
+import os
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from typing import assert_never
+
+from appliance.cluster.backup.policy import second_archiver
+from appliance.cluster.state import ClusterState
+from appliance.cluster.values import NodeRole
+from appliance.config.model import NodeConfig
+from appliance.features.backup.host import prepare
+from appliance.features.backup.jobs.specs import Listing, Resolve
+from appliance.features.backup.repository import Repository
+from appliance.features.backup.rules.messages import (
+    BackupAnswer,
+    BackupQuestion,
+    FlushArchive,
+    ProbeRepository,
+    ResolveTarget,
+    ServeBackup,
+)
+from appliance.features.backup.runtime.archive import ArchiveWatch, drop_wal, is_primary
+from appliance.features.backup.runtime.context import Context, listing_of
+from appliance.features.backup.runtime.server import BackupServer
+from appliance.features.backup.runtime.tasks import TaskRunner
+from appliance.ha.agent.startup import copying, progress
+from appliance.ha.model.observation import Alert
+from appliance.ha.model.reports import Report
+from appliance.node.runtime.event_log import EventLog
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.status.snapshot import NodeSnapshot
+from raft import Replica
+
+QUERY_LIMIT_S = 11.0
+_IDLE_S = 1.0
+_BUSY_S = 0.1
+
+
+class BackupService:
+    """The control loop calls `see` and `amend`, which never wait. Failover does not depend on anything here."""
+
+    def __init__(
+        self, config: NodeConfig, binaries: Binaries, replica: Replica[ClusterState], events: EventLog
+    ) -> None:
+        self._context = context = Context(config, binaries, replica, events)
+        self._archive, self._tasks, self._server = ArchiveWatch(context), TaskRunner(context), BackupServer(context)
+        self._wakes = threading.Event(), threading.Event()
+        self._threads = [
+            threading.Thread(target=self._run, args=(step, wake), name=name, daemon=True)
+            for name, step, wake in zip(
+                ("backup", "catalog"), (self._step, self._archive.step), self._wakes, strict=True
+            )
+        ]
+        self._stopped = False
+        self._failures: dict[str, str] = {}
+
+    def begin(self) -> None:
+        """Kill the jobs of an earlier node process, and write the configuration before PostgreSQL can archive."""
+        self._context.end_leftovers()
+        if self._context.config.backup is not None:
+            with suppress(PostgresError):  # reported as an alert while backups are enabled
+                prepare(self._context.config)
+
+    def stop(self) -> None:
+        self._stopped = True
+        self._context.end_leftovers()
+
+    def see(self, shown: NodeSnapshot) -> None:
+        before, self._context.latest = self._context.latest, shown
+        if self._threads[0].ident is None:
+            if shown.state.backups.stanza and self._context.config.role is not NodeRole.WITNESS:
+                for thread in self._threads:
+                    thread.start()
+        elif before is not None and before.state is not shown.state:
+            for wake in self._wakes:
+                wake.set()
+
+    def amend(self, report: Report) -> Report:
+        """Add the progress of a task and the problems with the repository."""
+        shown = self._context.latest
+        if shown is None or not shown.policy.backup.enabled:
+            return report
+        # The catalog shows the gaps that really exist.
+        alerts = (*(alert for alert in report.alerts if alert.code != "archive.gap"), *self._archive.alerts)
+        failures = (
+            Alert("backup.service", f"cannot run backup tasks: {text}", "see its log") for text in self._failed()
+        )
+        report, job = replace(report, alerts=(*alerts, *failures)), self._tasks.progress
+        if job is None or report.progress:
+            return report
+        return replace(report, progress=progress(job), copying=copying(job), doing=f"{report.doing}; {progress(job)}")
+
+    def _failed(self) -> list[str]:
+        return [text for text in dict(self._failures).values() if text]
+
+    def _run(self, step: Callable[[], None], wake: threading.Event) -> None:
+        name = threading.current_thread().name
+        while not self._stopped:
+            try:
+                step()
+                self._failures[name] = ""
+            except Exception as error:  # noqa: BLE001  a fault in backups must not stop the node
+                if (text := f"{type(error).__name__}: {error}") != self._failures.get(name):
+                    self._context.events.emit("backup.failed", "error", error=text)
+                self._failures[name] = text
+            wake.wait(_BUSY_S if self._tasks.busy else _IDLE_S)
+            wake.clear()
+
+    def _step(self) -> None:
+        self._tasks.step()
+        self._server.step()
+        if self._context.shown.policy.backup.enabled:
+            drop_wal(self._context)
+
+    def answer(self, peer: str, question: BackupQuestion) -> BackupAnswer:
+        """Answer another node. Called on the replica's pool threads."""
+        try:
+            prepare(self._context.config)
+            match question:
+                case ProbeRepository():
+                    return self._probe(question)
+                case FlushArchive():
+                    return self._flush(question)
+                case ResolveTarget():
+                    return self._resolve(question)
+                case ServeBackup(operation):
+                    return BackupAnswer(server=self._server.start(operation, peer))
+                case _:
+                    assert_never(question)
+        except (PostgresError, OSError, ValueError) as error:
+            return BackupAnswer(str(error), "backup.repository")
+
+    def _probe(self, question: ProbeRepository) -> BackupAnswer:
+        context, repository = self._context, Repository(self._context.site)
+        if not question.token.isalnum():
+            raise ValueError("the name of the test file is invalid")
+        name = f"appliance-check-{question.token}-{question.writer or context.config.name}"
+        if question.step == "remove":
+            repository.remove_probe(name)
+            return BackupAnswer()
+        if question.step == "read":
+            if not repository.has_probe(name):
+                raise PostgresError(f"does not see what {question.writer} wrote: the repository is not shared")
+            return BackupAnswer()
+        version = repository.check_version(context.binaries.major)
+        if not os.access(context.binaries.tool("pg_waldump"), os.X_OK):
+            raise PostgresError(
+                f"{context.binaries.tool('pg_waldump')} is not installed; install the PostgreSQL server"
+            )
+        for problem in second_archiver("its node.yml: postgresql.parameters", context.config.postgresql.parameters):
+            raise PostgresError(problem)
+        repository.write_probe(name)
+        return BackupAnswer(detail=version, code="" if context.config.tls is not None else "backup.no_tls")
+
+    def _flush(self, question: FlushArchive) -> BackupAnswer:
+        if not is_primary(self._context.shown):
+            raise PostgresError("is not running as the primary")
+        try:
+            detail = f"archived segment {self._archive.flush()}"
+        except PostgresError as error:
+            return BackupAnswer(str(error), "archive.failing")
+        return BackupAnswer(detail=detail, catalog=self._archive.relist(QUERY_LIMIT_S) if question.relist else None)
+
+    def _resolve(self, question: ResolveTarget) -> BackupAnswer:
+        shown, wanted = self._context.shown, question.target.timeline
+        listing = listing_of(shown.state, shown.reports)
+        if question.stanza != listing.stanza or wanted not in {0, listing.timeline}:
+            listing = Listing(question.stanza, wanted)
+        result = self._context.query(Resolve(listing, question.target, question.delta), QUERY_LIMIT_S)
+        if result.code:
+            return BackupAnswer(result.message, result.code, plan=result.plan)
+        return BackupAnswer(detail=result.message, plan=result.plan)

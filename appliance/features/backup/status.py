@@ -1,0 +1,130 @@
+"""Backups in `status` and `doctor`."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from appliance.cluster.backup.values import Attempt, Backup, Catalog, Gap, Window
+from appliance.cluster.lsn import format_lsn
+from appliance.cluster.records import Operation, OperationKind
+from appliance.features.backup.rules.members import archiving_primary
+from appliance.ha.model.predicates import primary_report
+from appliance.status.current import CurrentStatus
+from appliance.status.snapshot import Finding
+from appliance.words import span, utc
+
+_STALE_S = 900.0
+"""The primary lists the repository at least every five minutes."""
+_OLD_DRILL_S = 31 * 86400.0
+_EMPTY = Catalog(0, 0.0)
+
+
+@dataclass(frozen=True, slots=True)
+class BackupView:
+    """Times are Unix times, and lists are oldest first."""
+
+    stanza: str
+    windows: tuple[Window, ...]
+    """the ranges that can be restored; each ends at its last archived commit"""
+    gaps: tuple[Gap, ...]
+    backups: tuple[Backup, ...]
+    """the newest 100"""
+    listed_s: float | None
+    """when the repository was last listed; null if never"""
+    archive_lag_bytes: int | None
+    """WAL that is not archived yet; null if unknown"""
+    last_backup: Attempt | None
+    last_drill: Attempt | None
+    passed_drill: Attempt | None
+    next_backup_s: float | None
+    next_drill_s: float | None
+    running: Operation | None
+    progress: str
+    """of the running operation"""
+
+
+def backup_view(present: CurrentStatus) -> BackupView | None:
+    """Return None if backups are not enabled."""
+    policy, backups, now_s = present.policy.backup, present.state.backups, present.published.wall_time
+    if not policy.enabled:
+        return None
+    catalog, running = backups.catalog or _EMPTY, present.state.running_task()
+    primary = primary_report(present.state, present.heard())
+    worker = None
+    if running is not None and running.task is not None:
+        worker = present.report(running.task.member or present.state.primary or "")
+    due = (schedule.next_s(now_s) for schedule in (policy.full, policy.incremental))
+    return BackupView(
+        stanza=backups.stanza,
+        windows=catalog.windows,
+        gaps=catalog.gaps,
+        backups=catalog.backups,
+        listed_s=catalog.listed_s or None,
+        archive_lag_bytes=max(0, primary.lsn - primary.archived.lsn) if primary and primary.archived else None,
+        last_backup=backups.last_backup,
+        last_drill=backups.last_drill,
+        passed_drill=backups.passed_drill,
+        next_backup_s=min(filter(None, due), default=None),
+        next_drill_s=policy.drill.next_s(now_s),
+        running=running,
+        progress=worker.report.progress if worker is not None else "",
+    )
+
+
+def backup_findings(present: CurrentStatus) -> Iterator[Finding]:
+    """Report what endangers a restore. Problems with the repository itself are alerts of the members."""
+    state, backups = present.state, present.state.backups
+    if not present.policy.backup.enabled or not state.initialised:
+        return
+    primary = primary_report(state, present.heard())
+    if primary is not None and "archive_mode" in primary.pending and not archiving_primary(state, present.heard()):
+        message = "backups are enabled, but the primary must be restarted before it archives WAL"
+        yield Finding("backup.not_archiving", "degraded", "", message, "run `appliance restart --pending --rolling`")
+    else:
+        yield from _catalog_findings(present)
+    if backups.last_backup is not None and not backups.last_backup.ok:
+        hint = "fix the cause; the backup is retried automatically, or run `appliance backup now`"
+        yield Finding("backup.failed", "degraded", "", f"the last backup failed: {backups.last_backup.message}", hint)
+    if backups.last_drill is not None and not backups.last_drill.ok:
+        message = f"the last restore drill failed: {backups.last_drill.message}"
+        hint = "fix the cause, take a new backup with `appliance backup now --full`, and run `appliance backup drill`"
+        yield Finding("backup.drill_failed", "degraded", "", message, hint)
+
+
+def _catalog_findings(present: CurrentStatus) -> Iterator[Finding]:
+    catalog, running = present.state.backups.catalog, present.state.running_task()
+    taking = running is not None and running.kind is OperationKind.BACKUP
+    hint = "a backup is in progress" if taking else "a backup starts automatically; see `appliance backup check`"
+    if catalog is None:
+        yield Finding("backup.none", "degraded", "", "the backup repository has not been listed yet", hint)
+    elif not catalog.windows:
+        yield Finding("backup.none", "degraded", "", "there is no backup that can be restored", hint)
+    elif (gap := catalog.open_gap) is not None:
+        message = (
+            f"WAL from {format_lsn(gap.start_lsn)} to {format_lsn(gap.end_lsn)} is missing from the repository, so"
+            f" nothing after {utc(catalog.windows[-1].end_s)} can be restored"
+        )
+        yield Finding("backup.gap", "critical", "", message, hint)
+    elif (age_s := present.published.wall_time - catalog.listed_s) > _STALE_S:
+        message = f"the backup repository was last listed {span(age_s)} ago"
+        yield Finding("backup.stale", "degraded", "", message, "run `appliance backup check`")
+
+
+def backup_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    view, now_s = backup_view(present), present.published.wall_time
+    if view is None:
+        if present.state.initialised:
+            own = "; the cluster has its own archive_command" if present.policy.archives else ""
+            remedy = "add the section `backup` to node.yml, and run `appliance config set backup.enabled=true`"
+            yield "backup.enabled", present.policy.archives, f"backups are not enabled{own}", remedy
+        return
+    if view.windows and view.backups:
+        last, age = view.windows[-1], span(max(0.0, now_s - view.backups[-1].finished_s))
+        detail = f"can be restored: {utc(last.start_s)} to {utc(last.end_s)}; the last backup is {age} old"
+        yield "backup.window", view.next_backup_s is not None, detail, "set backup.full or backup.incremental"
+    drill = view.passed_drill
+    if drill is None:
+        yield "backup.drill", False, "no restore drill has passed yet", "run `appliance backup drill`"
+    else:
+        age_s = max(0.0, now_s - drill.ended_s)
+        detail = f"a restore drill passed {span(age_s)} ago; the restore took {span(drill.seconds)}"
+        yield "backup.drill", age_s <= _OLD_DRILL_S, detail, "run `appliance backup drill`, and set backup.drill"

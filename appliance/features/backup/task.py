@@ -1,0 +1,77 @@
+"""The child process of a backup job: `python -m appliance.features.backup.task DIRECTORY`."""
+
+import json
+import os
+import sys
+from pathlib import Path
+from typing import assert_never
+
+from appliance.cluster.codec import to_json
+from appliance.features.backup import windows
+from appliance.features.backup.jobs import specs
+from appliance.features.backup.jobs.listing import list_repository
+from appliance.features.backup.jobs.specs import Result, Site
+from appliance.features.backup.repository import Repository
+from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.jobs.runner import SPEC_FILE, TOLD_FILE
+from appliance.postgres.util.binaries import Binaries, find
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import write_atomically
+
+
+def main(directory: Path) -> int:
+    site, spec = specs.decode((directory / SPEC_FILE).read_text())
+    (directory / SPEC_FILE).unlink()  # that of a bootstrap holds passwords
+    (directory / specs.RESULT_FILE).unlink(missing_ok=True)
+    progress = Progress(directory / TOLD_FILE)
+    try:
+        result = _perform(site, find(Path(site.bin_dir)), spec, progress)
+        write_atomically(directory / specs.RESULT_FILE, json.dumps(to_json(result)))
+    except (PostgresError, OSError, ValueError) as error:
+        progress.failed(str(error))
+        return 1
+    progress.done()
+    return 0
+
+
+def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progress) -> Result:
+    match spec:
+        case specs.ListRepository():
+            if spec.create:
+                Repository(site, spec.listing.stanza).create()
+            return Result(catalog=windows.shortened(list_repository(site, binaries, spec.listing).catalog))
+        case specs.TakeBackup():
+            from appliance.features.backup.jobs.backup import take_backup
+
+            return take_backup(site, binaries, spec, progress)
+        case specs.Serve():
+            argv = Repository(site).server_command(spec)
+            return os.execvp(argv[0], argv)  # noqa: S606
+        case _:
+            return _restore(site, binaries, spec, progress)
+
+
+def _restore(site: Site, binaries: Binaries, spec: specs.RestoreSpec, progress: Progress) -> Result:
+    from appliance.features.backup.jobs import restore
+
+    match spec:
+        case specs.Resolve():
+            return restore.resolve(site, binaries, spec)
+        case specs.Drill():
+            return restore.drill(site, binaries, spec, progress)
+        case specs.Stage():
+            return restore.stage(site, binaries, spec, progress)
+        case specs.Install():
+            return restore.install(site, spec)
+        case specs.CleanUp():
+            return restore.clean_up(site)
+        case specs.CreateStandby():
+            return restore.create_standby(site, binaries, spec, progress)
+        case specs.CreateFirst():
+            return restore.create_first(site, binaries, spec, progress)
+        case _:
+            assert_never(spec)
+
+
+if __name__ == "__main__":
+    sys.exit(main(Path(sys.argv[1])))

@@ -1,0 +1,150 @@
+"""Compute what can be restored from a listing of the repository. No I/O.
+
+One file counts for each segment number: that of the newest timeline in the history that began in or before it. Diverged
+WAL may be in the repository too, and is ignored.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from itertools import pairwise
+
+from appliance.cluster.backup.values import Backup, Catalog, Gap, RestorePlan, Target, Window
+from appliance.cluster.lsn import format_lsn
+from appliance.cluster.values import Position
+from appliance.postgres.wal.segments import segment_name
+from appliance.words import utc
+
+BACKUPS_KEPT = 100
+RANGES_KEPT = 20
+"""These limit the catalog in the cluster state. A restore sees the whole repository."""
+_ROUNDING_S = 1.0
+"""pgBackRest records whole seconds."""
+
+
+class TargetError(ValueError):
+    """The target cannot be restored. The message names the cause."""
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    timeline: int
+    forks: tuple[Position, ...]
+    """where each ancestor ended, oldest first"""
+    segment_bytes: int
+
+    def timeline_of(self, segment: int) -> int:
+        at = bisect_right(self.forks, segment, key=lambda fork: fork.lsn // self.segment_bytes)
+        return self.forks[at].timeline if at < len(self.forks) else self.timeline
+
+    def file_of(self, segment: int) -> str:
+        return segment_name(self.timeline_of(segment), segment * self.segment_bytes + 1, self.segment_bytes)
+
+    def contains(self, timeline: int, lsn: int) -> bool:
+        return timeline == self.timeline or any(fork.timeline == timeline and lsn <= fork.lsn for fork in self.forks)
+
+
+def runs(history: History, files: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+    """Return the unbroken LSN ranges of the history among `files`, which are pairs of timeline and segment number."""
+    found: list[list[int]] = []
+    for segment in sorted({segment for timeline, segment in files if history.timeline_of(segment) == timeline}):
+        if found and found[-1][1] == segment:
+            found[-1][1] += 1
+        else:
+            found.append([segment, segment + 1])
+    return [(first * history.segment_bytes, end * history.segment_bytes) for first, end in found]
+
+
+def catalog(
+    history: History,
+    backups: Sequence[Backup],
+    archived: Sequence[tuple[int, int]],
+    last_commit_s: Callable[[int, int], float],
+    listed_s: float,
+    settled_lsn: int | None,
+) -> Catalog:
+    """Build the catalog. WAL from `settled_lsn` on is still to be archived, so its absence is no gap."""
+    windows = []
+    for start_lsn, end_lsn in archived:
+        if first := next(iter(_within(history, backups, start_lsn, end_lsn)), None):
+            start_s = first.finished_s + _ROUNDING_S
+            end_s = max(start_s, last_commit_s(first.stop_lsn, end_lsn))
+            windows.append(Window(start_s, end_s, first.stop_lsn, end_lsn))
+    holes = [(before[1], after[0]) for before, after in pairwise(archived)]
+    if settled_lsn is not None and archived:
+        limit_lsn = settled_lsn - settled_lsn % history.segment_bytes
+        holes = [(start, min(end, limit_lsn)) for start, end in (*holes, (archived[-1][1], limit_lsn))]
+    gaps = (Gap(start, end) for start, end in holes if windows and windows[0].start_lsn <= start < end)
+    archived_lsn = archived[-1][1] if archived else 0
+    marked = (replace(b, abandoned=not history.contains(b.timeline, b.stop_lsn)) for b in backups)
+    return Catalog(history.timeline, listed_s, archived_lsn, tuple(marked), tuple(windows), tuple(gaps))
+
+
+def shortened(whole: Catalog) -> Catalog:
+    backups, windows, gaps = whole.backups[-BACKUPS_KEPT:], whole.windows[-RANGES_KEPT:], whole.gaps[-RANGES_KEPT:]
+    return Catalog(whole.timeline, whole.listed_s, whole.archived_lsn, backups, windows, gaps)
+
+
+def _within(history: History, backups: Iterable[Backup], start_lsn: int, end_lsn: int) -> list[Backup]:
+    """Return the backups of this history that become consistent with the WAL in the range."""
+    ours = (backup for backup in backups if history.contains(backup.timeline, backup.stop_lsn))
+    return [backup for backup in ours if start_lsn <= backup.start_lsn and backup.stop_lsn <= end_lsn]
+
+
+def resolve(stanza: str, target: Target, history: History, found: Catalog) -> RestorePlan:
+    """Choose the backup and the WAL for a target. Raises TargetError."""
+    if not found.windows:
+        raise TargetError(f"stanza {stanza} has no backup that can be restored on timeline {history.timeline}")
+    window = _window(target, found)
+    ours = [b for b in _within(history, found.backups, 0, window.end_lsn) if b.stop_lsn >= window.start_lsn]
+    usable = [backup for backup in ours if _precedes(backup, target)]
+    if target.backup:
+        chosen = next((backup for backup in usable if backup.label == target.backup), None)
+        if chosen is None:
+            labels = ", ".join(backup.label for backup in usable[-5:])
+            raise TargetError(f"backup {target.backup} does not exist or cannot reach the target; these can: {labels}")
+    else:  # The position of a restore point is unknown, so only the oldest backup is certain to precede it.
+        chosen = usable[0] if target.kind == "name" else usable[-1]
+    return RestorePlan(stanza, target, chosen, history.timeline, history.forks, window.end_lsn, history.segment_bytes)
+
+
+def _precedes(backup: Backup, target: Target) -> bool:
+    if target.kind == "time":
+        return backup.finished_s + _ROUNDING_S <= target.unix_s
+    return target.kind != "lsn" or backup.stop_lsn <= target.lsn
+
+
+def _window(target: Target, found: Catalog) -> Window:
+    last = found.windows[-1]
+    if target.kind == "time":
+        # PostgreSQL recognizes a time only by a later commit.
+        window = next((w for w in found.windows if w.start_s <= target.unix_s < w.end_s), None)
+        shown, asked = [f"{utc(w.start_s)} to {utc(w.end_s)}" for w in found.windows], utc(target.unix_s)
+    elif target.kind == "lsn":
+        window = next((w for w in found.windows if w.start_lsn <= target.lsn <= w.end_lsn), None)
+        shown = [f"{format_lsn(w.start_lsn)} to {format_lsn(w.end_lsn)}" for w in found.windows]
+        asked = format_lsn(target.lsn)
+    elif target.kind == "latest" and (found.archived_lsn > last.end_lsn or found.open_gap is not None):
+        end = format_lsn(last.end_lsn)
+        raise TargetError(
+            f"the WAL archive has a gap at {end}, so later commits cannot be restored; take a new backup, or restore"
+            f" up to the gap with --to-lsn {end}"
+        )
+    else:
+        return last
+    if window is None:
+        hint = "; use --latest for the last archived commit" if target.unix_s >= last.end_s else ""
+        raise TargetError(f"{asked} is outside the recovery windows: {', '.join(shown[-5:])}{hint}")
+    return window
+
+
+def target_in_words(target: Target) -> str:
+    match target.kind:
+        case "time":
+            return utc(target.unix_s)
+        case "lsn":
+            return f"LSN {format_lsn(target.lsn)}"
+        case "name":
+            return f"restore point {target.name!r}"
+        case "latest":
+            return "the last archived commit"
