@@ -27,8 +27,20 @@ def _prefix(major: int) -> Path | None:
             print(f"dev: PostgreSQL {major} is left out: install it, or micromamba", file=sys.stderr)
             return None
         print(f"dev: installing PostgreSQL {major}", file=sys.stderr)
-        shutil.rmtree(own, ignore_errors=True)
-        create = ["micromamba", "create", "--quiet", "--yes", "--prefix", own, "--override-channels"]
-        subprocess.run([*create, "-c", "conda-forge", f"postgresql={major}"], check=True, timeout=INSTALL_LIMIT_S)
-        (own / "complete").touch()
+        _install(own, f"postgresql={major}")
     return own
+
+
+def s3_program() -> str:
+    """Return the path of SeaweedFS, a real S3 server. It is installed from conda-forge if it is not in PATH."""
+    own = Path(sys.prefix, "seaweedfs")
+    if (found := shutil.which("weed")) is None and not (own / "complete").exists():
+        _install(own, "seaweedfs")
+    return found or str(own / "bin" / "weed")
+
+
+def _install(prefix: Path, package: str) -> None:
+    shutil.rmtree(prefix, ignore_errors=True)
+    create = ["micromamba", "create", "--quiet", "--yes", "--prefix", prefix, "--override-channels"]
+    subprocess.run([*create, "-c", "conda-forge", package], check=True, timeout=INSTALL_LIMIT_S)
+    (prefix / "complete").touch()

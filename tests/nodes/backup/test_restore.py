@@ -10,6 +10,8 @@ from tests.harness.backups import run, settled
 from tests.harness.cluster import Cluster
 from tests.nodes.backup.rows import expect_everywhere, insert, now, rows
 
+pytestmark = pytest.mark.timeout(400)
+
 
 @pytest.mark.gate("R19", "backup", "drill", "restore")
 def test_r19_a_dropped_table_comes_back_on_every_member(backed_up):
