@@ -102,8 +102,6 @@ def plainly_restored(cluster: Cluster, node: Node, *options: str) -> Iterator[Ou
     with Outsider(cluster.directory) as server:
         stanza, place = f"--stanza={backups(node)['stanza']}", f"--pg1-path={server.data_dir}"
         pgbackrest(node, "restore", stanza, place, "--archive-mode=off", *options)
-        (server.data_dir / "appliance.conf").write_text("")
-        server.configure()
         server.start()
         cluster.wait_until(lambda: server.sql("SELECT NOT pg_is_in_recovery()")[0][0], LIMIT_S, "recovery has ended")
         yield server

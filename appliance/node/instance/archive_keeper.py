@@ -173,7 +173,8 @@ class ArchiveKeeper:
         status = self._settled(inputs, stopped.archived, directory.timeline)
         archived = _progress(stopped, status, 0, inputs.segment_bytes)
         rewinding = (self._inputs or inputs).seen.directory.incarnation != directory.incarnation
-        return record if rewinding else replace(stopped, archived=archived)
+        # A restored directory has archived nothing itself, which says nothing about the WAL before it.
+        return record if rewinding or not archived.lsn else replace(stopped, archived=archived)
 
     def _plan(self, inputs: Inputs, known: Archived | None, timeline: int) -> tuple[str, ...]:
         """List the inherited files that may be missing from the archive."""
