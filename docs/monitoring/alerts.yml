@@ -116,3 +116,64 @@ groups:
         annotations:
           summary: "{{ $labels.name }} has local settings that would not apply after a failover"
           description: "Run `appliance doctor` to list them."
+      # The backup rules are silent unless backups are enabled. Their age limits suit the default schedule.
+      # The end of the recovery window is the last archived commit. It stands still on an idle database, so no rule
+      # uses its age.
+      - alert: ApplianceNoBackup
+        expr: max by (scope) (appliance_backup_enabled) == 1 unless on (scope)
+          appliance_backup_window_start_timestamp_seconds
+        for: 6h
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: backups are enabled, but there is no backup that can be restored"
+          description: "Run `appliance backup check`. `appliance status` shows the progress of a running backup."
+      - alert: ApplianceBackupTooOld
+        expr: time() - max by (scope) (appliance_backup_last_success_timestamp_seconds) > 36 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the newest backup is {{ $value | humanizeDuration }} old"
+          description: "Run `appliance backup now`, and check the schedule in backup.full and backup.incremental."
+      - alert: ApplianceBackupFailed
+        expr: max by (scope) (appliance_backup_last_backup_failed) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the last backup failed, and no retry has succeeded yet"
+          description: "Run `appliance status` to see the error, and `appliance backup check` to test the repository."
+      - alert: ApplianceDrillFailed
+        expr: max by (scope) (appliance_backup_last_drill_failed) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the last restore drill failed, so the backups may be unusable"
+          description: "Run `appliance status` to see the error. Fix the cause, then run `appliance backup drill`."
+      - alert: ApplianceDrillTooOld
+        expr: time() - max by (scope) (appliance_backup_last_drill_timestamp_seconds) > 15 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the last restore drill passed {{ $value | humanizeDuration }} ago"
+          description: "Run `appliance backup drill`, and check the schedule in backup.drill."
+      - alert: ApplianceNoDrill
+        expr: max by (scope) (appliance_backup_enabled) == 1 unless on (scope)
+          appliance_backup_last_drill_timestamp_seconds
+        for: 8d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: no restore drill has passed yet"
+          description: "Run `appliance backup drill`, and check the schedule in backup.drill."
+      - alert: ApplianceArchiveGap
+        expr: max by (scope) (appliance_archive_open_gap) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: WAL is missing from the archive, so later commits cannot be restored"
+          description: "A backup starts automatically and opens a new recovery window. Run `appliance backup check`."
+      - alert: ApplianceArchiveLags
+        expr: max by (scope) (appliance_archive_lag_bytes) > 128 * 1024 * 1024
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $value | humanize1024 }}B of WAL is not archived yet"
+          description: "The members retain this WAL on their disks. Run `appliance backup check`."

@@ -8,7 +8,12 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.unit.api.building import published
+from appliance.cluster.backup.policy import BackupPolicy
+from appliance.cluster.backup.values import Attempt, Backup, Backups, Catalog, Window
+from appliance.cluster.config import Policy
+from appliance.ha.model.archiving import Archived
+from appliance.ha.model.reports import ReportSeen
+from tests.unit.api.building import LSN, published, report
 from tests.unit.api.test_metrics import families
 
 MONITORING = Path(__file__).parents[3] / "docs" / "monitoring"
@@ -22,9 +27,23 @@ def expressions(name):
     return [rule["expr"] for group in yaml.safe_load(text)["groups"] for rule in group["rules"]]
 
 
+def with_backups():
+    """A cluster with a backup and a passed drill, because a metric without a value is omitted."""
+    seen, own = published(), report("pg1", primary=True, archived=Archived(2, LSN))
+    catalog = Catalog(2, 30.0, LSN, (Backup("F", True, 2, 0, 1, 10.0, 20.0, 1, 1),), (Window(20.0, 30.0, 1, LSN),))
+    backups = Backups("shop-1", catalog, passed_drill=Attempt(True, 40.0, 5.0, "passed"))
+    return replace(
+        seen,
+        state=replace(seen.state, backups=backups),
+        policy=Policy(backup=BackupPolicy(enabled=True)),
+        report=own,
+        reports={**seen.reports, "pg1": ReportSeen(own, 0.3)},
+    )
+
+
 @pytest.mark.parametrize("name", ["alerts.yml", "grafana.json"])
 def test_every_metric_that_is_asked_for_exists(name):
-    seen = published()
+    seen = with_backups()
     kinds = families(replace(seen, raft=replace(seen.raft, certificate_expires_s=2e9)))[0]
     there = set(kinds) | {
         f"{one}_{part}" for one, kind in kinds.items() if kind == "summary" for part in ("sum", "count")
