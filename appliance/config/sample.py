@@ -92,6 +92,22 @@ members:                           # Raft address of each member, the same on ev
 #   drain_timeout: 3s              # how long a switchover waits for open transactions
 #   pause_timeout: 15s             # a paused PgBouncer is always resumed after this long
 
+# backup:                          # the same on every node; then run `appliance config set backup.enabled=true`
+#   repository:                    # either path or s3
+#     path: /mnt/backup            # a directory that all members share
+#     # s3:
+#     #   endpoint: s3.amazonaws.com
+#     #   bucket: shop-backups
+#     #   region: us-east-1
+#     #   prefix: ""               # a folder in the bucket
+#     #   uri_style: host          # path: the bucket is not part of the host name
+#     #   ca_file:                 # default: the system's CA certificates
+#     #   key_type: shared         # shared: keys from secrets_file; auto: the cloud instance's role
+#   secrets_file:                  # mode 0600; lines `NAME: VALUE` for s3_key, s3_secret and cipher_pass (encryption)
+#   processes: 2                   # parallel pgBackRest processes
+#   port: 8432                     # the primary listens there while a standby takes a backup
+#   program:                       # default: pgbackrest in PATH
+
 # webhooks:                        # receivers of cluster events; the same on every node
 #   urls: []                       # like [https://hooks.example.com/shop]
 #   secret_file:                   # file with the secret that signs request bodies

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum
+from operator import attrgetter
 from pathlib import Path
 from types import NoneType, UnionType
 from typing import Annotated, Literal, Union, get_args, get_origin, get_type_hints
@@ -18,6 +19,7 @@ from pydantic import BaseModel, StrictBool
 
 from appliance.cluster import config as cluster
 from appliance.cluster import config_parsers as readers
+from appliance.cluster.backup import policy as backup
 from appliance.config import parsers as values
 from appliance.config.model import NodeConfig
 
@@ -46,6 +48,9 @@ NODE_TYPES = (
     (values.Zone, "name"),
 )
 CLUSTER_TYPES = {
+    backup._archive_timeout_s: "duration",
+    backup._days: "days",
+    backup.schedule: "schedule",
     readers.count: "integer",
     readers.duration_s: "duration",
     readers.flag: "boolean",
@@ -105,7 +110,7 @@ def _node_type(key: str, hint: object) -> str:
         if hint == known:
             return name
     if get_origin(hint) is Annotated:
-        hint = get_args(hint)[0]
+        return _node_type(key, get_args(hint)[0])
     if get_origin(hint) is Literal:
         return _choices(get_args(hint))
     if isinstance(hint, type) and issubclass(hint, Enum):
@@ -123,7 +128,7 @@ def cluster_keys() -> list[Key]:
         field, reader = cluster._SECTIONS[section][name]
         allowed = inspect.getclosurevars(reader).nonlocals.get("allowed")
         kind = _choices(allowed) if allowed else CLUSTER_TYPES[reader]
-        keys.append(Key(key, kind, _default(getattr(policy, field), kind)))
+        keys.append(Key(key, kind, _default(attrgetter(field)(policy), kind)))
     return keys
 
 
@@ -140,6 +145,10 @@ def _default(value, kind: str) -> str:
     match kind:
         case "duration":
             return f"`{_duration(value)}`"
+        case "days":
+            return f"`{value}d`"
+        case "schedule":
+            return f"`{_schedule(value)}`"
         case "two durations":
             return f"`[{', '.join(map(_duration, value))}]`"
         case "size":
@@ -151,6 +160,13 @@ def _default(value, kind: str) -> str:
 
 def _duration(seconds: float) -> str:
     return f"{seconds:g}s" if seconds >= 1 else f"{1000 * seconds:g}ms"
+
+
+def _schedule(schedule: backup.Schedule) -> str:
+    """Format a schedule that has one time of day."""
+    (time_s,) = {offset_s % backup.DAY_S for offset_s in schedule.offsets_s}
+    days = [backup._DAYS[offset_s // backup.DAY_S] for offset_s in schedule.offsets_s]
+    return f"{'daily' if len(days) == 7 else ','.join(days)} {time_s // 3600:02}:{time_s // 60 % 60:02}"
 
 
 PAGES = {REFERENCE / "node-yml.md": node_keys, REFERENCE / "cluster-configuration.md": cluster_keys}

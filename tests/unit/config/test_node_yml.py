@@ -341,8 +341,18 @@ def test_the_commented_part_of_the_sample_is_what_stands_without_it():
     for section in ("vip", "pgbouncer"):  # without them there are none
         shown = NodeConfig.read(MINIMAL | {section: document.pop(section)})
         assert shown == NodeConfig.read(MINIMAL | {section: {}})
+    shown = NodeConfig.read(MINIMAL | {"backup": document.pop("backup")})
+    assert shown == NodeConfig.read(MINIMAL | {"backup": {"repository": {"path": "/mnt/backup"}}})
 
     assert NodeConfig.read(document) == NodeConfig.read({k: document[k] for k in ("name", "cluster", "members")})
+
+
+def test_the_s3_example_of_the_sample_loads_with_the_defaults():
+    lines = [line.removeprefix("#     # ") for line in SAMPLE.splitlines() if line.startswith("#     # ")]
+    required = {"s3": {"endpoint": "s3.amazonaws.com", "bucket": "shop-backups"}}
+
+    shown = NodeConfig.read(MINIMAL | {"backup": {"repository": yaml.safe_load("\n".join(lines))}})
+    assert shown == NodeConfig.read(MINIMAL | {"backup": {"repository": required}})
 
 
 @pytest.mark.parametrize("path", reference.PAGES, ids=lambda path: path.name)
