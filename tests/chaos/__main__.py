@@ -16,6 +16,7 @@ from tests.chaos.campaign import Campaign, Plan
 from tests.chaos.catalog import GROUPS, option_name, select
 from tests.chaos.checks import percentiles
 from tests.chaos.recoveries import describe, slow
+from tests.chaos.repository import LEFT_OUT
 from tests.chaos.total import recorded, table
 from tests.harness.record import EVIDENCE, commit_of, record
 
@@ -40,10 +41,13 @@ def main() -> int:
         witness=options.witness,
         machine_only=options.machine_only,
         only=tuple(options.only),
+        backups=options.backups,
     )
     began_s, commit = time.monotonic(), commit_of(*SOURCES)
     layout = f"{plan.nodes - 1} data nodes and a witness" if plan.witness else f"{plan.nodes} nodes"
     print(f"seed {plan.seed}, {layout}, synchronous_mode {plan.mode}, {commit}", flush=True)
+    for name, reason in LEFT_OUT.items() if plan.backups else ():
+        print(f"with backups; left out: {name}, because {reason}", flush=True)
     campaign = Campaign(plan)
     broken = campaign.run()
     report = _report(campaign, commit, broken, time.monotonic() - began_s)
@@ -66,6 +70,7 @@ def _parse() -> argparse.Namespace:
     parser.add_argument("--round", type=int, default=0, metavar="N", help="begin with this round of the schedule")
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3)
     parser.add_argument("--witness", action="store_true", help="make the last of the nodes a witness")
+    parser.add_argument("--backups", action="store_true", help="take backups, and verify restores to random moments")
     scope = parser.add_mutually_exclusive_group()
     scope.add_argument("--machine-only", action="store_true", help="use only the faults and operations of the gate")
     scope.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run these faults or groups once each")
@@ -75,7 +80,7 @@ def _parse() -> argparse.Namespace:
     parser.add_argument("--total", action="store_true", help="only add up what is recorded of the present sources")
     options = parser.parse_args()
     try:
-        chosen = select(options.only, options.mode)
+        chosen = select(options.only, options.mode, backups=options.backups)
     except ValueError as error:
         parser.error(str(error))
     if chosen and options.round >= len(chosen):
@@ -94,6 +99,7 @@ def _report(campaign: Campaign, commit: str, broken: str, took_s: float) -> dict
         "witness": plan.witness,
         "schedule": list(plan.only) or ("machine" if plan.machine_only else "all"),
         "mode": plan.mode,
+        "backups": plan.backups,
         "took_s": round(took_s),
         "verdict": "failed" if broken else "ok",
         "failed": broken[:500],
@@ -117,6 +123,9 @@ def _report(campaign: Campaign, commit: str, broken: str, took_s: float) -> dict
             "not_claimed": tally.can_lose.not_claimed,
         },
         "slow_recoveries": [asdict(each) for each in slow(tally.recoveries, tally.gaps_s)],
+        "backups_taken": tally.backups.taken,
+        "archive_gaps": tally.backups.gaps,
+        "restores_verified": tally.backups.restores_verified,
     }
 
 
@@ -133,6 +142,7 @@ def _line(report: dict[str, object]) -> str:
         "gaps_s",
         "healed_s",
         "can_lose",
+        *(("backups_taken", "archive_gaps", "restores_verified") if report["backups"] else ()),
         "commit",
     )
     return f"{report['verdict']}: " + ", ".join(f"{key} {report[key]}" for key in keys)

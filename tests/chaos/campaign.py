@@ -14,15 +14,17 @@ from pathlib import Path
 from random import Random
 
 from appliance.cli.term.exits import Code
-from tests.chaos.catalog import FUNCTIONS, GROUPS, select
-from tests.chaos.checks import CALM_S, OFF, Verdict, Window, check, longest_gap_s
+from tests.chaos.catalog import FUNCTIONS, GROUPS, select, usable
+from tests.chaos.checks import CALM_S, OFF, Contents, Verdict, Window, check, longest_gap_s
 from tests.chaos.clients import Clients, Lists, Role, appends, inserts, loads, reads, transfers
 from tests.chaos.faults import FAULTS, OPERATIONS, Fault
 from tests.chaos.field import BEFORE, HEAL_LIMIT_S, SLOW_S, Field, keep_logs
 from tests.chaos.ledger import Kind, Operation, acknowledged, read
 from tests.chaos.operations import ROUTINES
 from tests.chaos.recoveries import FindingLog, Recovery
-from tests.chaos.schedule import Round, Strike, once_each, rounds, with_scenarios
+from tests.chaos.repository import SHARES
+from tests.chaos.restores import BackupTally, Restores, Segment
+from tests.chaos.schedule import FaultKind, Round, Strike, once_each, rounds, with_extras, with_scenarios
 from tests.chaos.tables import Tables
 from tests.chaos.tolerance import HOST_LOSS, Claims, HostLoss
 from tests.harness.cluster import Cluster
@@ -68,6 +70,7 @@ class Tally:
     recoveries: list[Recovery] = field(default_factory=list)
     """of each round"""
     can_lose: Claims = field(default_factory=Claims)
+    backups: BackupTally = field(default_factory=BackupTally)
 
     def add(self, operations: list[Operation], windows: list[Window], verdict: Verdict) -> None:
         writes = [each for each in operations if each.kind is not Kind.READ]
@@ -97,16 +100,22 @@ class Plan:
     """only the faults and operations of `faults.py`"""
     only: tuple[str, ...] = ()
     """names of faults or groups to run once each, instead of a random schedule and regardless of `limit_s`"""
+    backups: bool = False
+    """take backups during the faults, and end with restores to random moments"""
 
     def schedule(self) -> Iterator[Round]:
         if self.only:
-            every = iter(once_each(self.seed, select(self.only, self.mode), HOST_LOSS))
+            every = iter(once_each(self.seed, select(self.only, self.mode, backups=self.backups), HOST_LOSS))
         elif self.machine_only:
-            every = rounds(self.seed, list(FAULTS), list(OPERATIONS), self.mode)
+            every = self._random_rounds(list(OPERATIONS))
         else:
-            random_rounds = rounds(self.seed, GROUPS["machine"], GROUPS["operations"], self.mode)
+            random_rounds = self._random_rounds(GROUPS["operations"])
             every = with_scenarios(random_rounds, self.seed, GROUPS["scenarios"], HOST_LOSS, self.mode)
         return itertools.islice(every, self.first_round, None)
+
+    def _random_rounds(self, operations: list[FaultKind]) -> Iterator[Round]:
+        every = rounds(self.seed, usable(FAULTS, backups=self.backups), operations, self.mode)
+        return with_extras(every, self.seed, SHARES) if self.backups else every
 
 
 class Campaign:
@@ -125,7 +134,9 @@ class Campaign:
         """What was broken, in words; empty when nothing was."""
         plan = self.plan
         try:
-            with Field(plan.nodes, plan.mode, witness=plan.witness, foreign_clients=not plan.machine_only) as field:
+            with Field(
+                plan.nodes, plan.mode, witness=plan.witness, foreign_clients=not plan.machine_only, backups=plan.backups
+            ) as field:
                 try:
                     with FindingLog(field) as findings:
                         self._segments(field, findings)
@@ -146,10 +157,19 @@ class Campaign:
     def _segments(self, field: Field, findings: FindingLog) -> None:
         until_s = time.monotonic() + self.plan.limit_s
         schedule = self.plan.schedule()
+        restores = Restores(field, self.tally.backups, self.directory, self._say) if self.plan.backups else None
         number = 0
         while not self._finished(until_s):
-            self._segment(field, Tables(f"s{number}"), schedule, until_s, findings)
+            segment = self._segment(field, Tables(f"s{number}"), schedule, until_s, findings)
+            primary = field.wait_whole(HEAL_LIMIT_S)
+            if restores is None:
+                primary.sql(segment.tables.drop())
+                shutil.rmtree(segment.ledger)
+            else:
+                restores.segments.append(segment)
             number += 1
+        if restores is not None and (violations := restores.verify(Random(f"restores {self.plan.seed}"))):
+            raise BrokenPromiseError("\n".join(violations))
 
     def _finished(self, until_s: float) -> bool:
         if self.plan.only:
@@ -158,7 +178,7 @@ class Campaign:
 
     def _segment(
         self, field: Field, tables: Tables, schedule: Iterator[Round], until_s: float, findings: FindingLog
-    ) -> None:
+    ) -> Segment:
         self._windows.clear()
         self._tables, ledger = tables, self.directory / tables.schema
         field.wait_whole(HEAL_LIMIT_S).sql(tables.make())
@@ -173,12 +193,11 @@ class Campaign:
         except Exception as error:
             self._check_broken(field, read(ledger), error)
             raise
-        self._check(read(ledger), primary)
+        final = self._check(read(ledger), primary)
         field.cluster.wait_until(
             lambda: tables.same(field.cluster.data()), SAME_LIMIT_S, "all nodes hold the same rows"
         )
-        field.wait_whole(HEAL_LIMIT_S).sql(tables.drop())
-        shutil.rmtree(ledger)
+        return Segment(tables, ledger, final)
 
     def _round(self, field: Field, round_: Round, clients: Clients, findings: FindingLog) -> None:
         if round_.staged:  # a command of the previous round may have ended after the cluster was last seen healthy
@@ -273,11 +292,13 @@ class Campaign:
         self._struck += [f"{strike.kind} on {node.name}"] if struck else []
         return running
 
-    def _check(self, operations: list[Operation], primary: Node) -> None:
-        verdict = check(operations, self._tables.contents(primary), self._windows, self.plan.mode)
+    def _check(self, operations: list[Operation], primary: Node) -> Contents:
+        contents = self._tables.contents(primary)
+        verdict = check(operations, contents, self._windows, self.plan.mode)
         self.tally.add(operations, self._windows, verdict)
         if verdict.violations:
             raise BrokenPromiseError("\n".join(verdict.violations))
+        return contents
 
     def _check_broken(self, field: Field, operations: list[Operation], error: Exception) -> None:
         """A run that did not heal may have lost something besides."""
@@ -341,6 +362,9 @@ class Campaign:
         self._note("tables", digests=self._tables.differences(field.cluster.data()), answers=field.answers)
         if (foreign_log := field.cluster.directory / "foreign.log").exists():
             shutil.copy(foreign_log, self.directory)
+        if field.repository is not None:
+            files = sorted(str(file.relative_to(field.repository)) for file in field.repository.glob("archive/**/*"))
+            (self.directory / "archive.txt").write_text("\n".join(files))
         for node in field.cluster:
             keep_logs(node, self.directory / node.name)
             _keep_wal(node, self.directory / node.name)

@@ -70,7 +70,7 @@ def check(operations: Sequence[Operation], contents: Contents, windows: Sequence
     violations = [
         *_losses(lost, windows, mode),
         *_ghosts(written, contents),
-        *_bank(operations, contents),
+        *bank(operations, contents),
         *_lists(written, contents, mode),
         *_epochs(acknowledged(written)),
     ]
@@ -101,20 +101,20 @@ def percentiles(gaps_s: Sequence[float]) -> dict[str, float]:
 
 def _losses(lost: Sequence[Operation], windows: Sequence[Window], mode: str) -> Iterator[str]:
     if mode != OFF:
-        yield from _told("acknowledged and lost", lost)
+        yield from told("acknowledged and lost", lost)
         return
     calm = [each for each in lost if not any(w.begun_s - CALM_S < each.ended_s < w.ended_s for w in windows)]
-    yield from _told("acknowledged while everything streamed, and lost", calm)
+    yield from told("acknowledged while everything streamed, and lost", calm)
 
 
 def _ghosts(written: Sequence[Operation], contents: Contents) -> Iterator[str]:
     """What failed must not be there, and nothing that nobody asked for."""
     failed = [each for each in written if each.outcome is Outcome.FAILED and contents.has(each)]
-    yield from _told("failed, and there all the same", failed)
-    yield from _told("written by nobody", sorted(contents.ids() - {each.id for each in written}))
+    yield from told("failed, and there all the same", failed)
+    yield from told("written by nobody", sorted(contents.ids() - {each.id for each in written}))
 
 
-def _bank(operations: Sequence[Operation], contents: Contents) -> Iterator[str]:
+def bank(operations: Sequence[Operation], contents: Contents) -> Iterator[str]:
     """No money is made or lost, in no snapshot that anybody read; each transfer that is there moved it once."""
     expected = dict.fromkeys(range(ACCOUNTS), BALANCE)
     for source, target, amount in contents.transfers.values():
@@ -123,7 +123,7 @@ def _bank(operations: Sequence[Operation], contents: Contents) -> Iterator[str]:
     if expected != dict(contents.balances):
         yield f"double spend: the accounts hold {dict(contents.balances)}, by the transfers that are there {expected}"
     reads = [each for each in acknowledged(operations) if each.kind is Kind.READ]
-    yield from _told(f"read accounts whose sum is not {TOTAL}", [each for each in reads if each.total != TOTAL])
+    yield from told(f"read accounts whose sum is not {TOTAL}", [each for each in reads if each.total != TOTAL])
 
 
 def _lists(written: Sequence[Operation], contents: Contents, mode: str) -> Iterator[str]:
@@ -136,8 +136,8 @@ def _lists(written: Sequence[Operation], contents: Contents, mode: str) -> Itera
             appends[each.key].append(each)
     for key, of_key in appends.items():
         there = contents.lists.get(key, ())
-        yield from _told(f"of list {key}, not as it went on", [e for e in of_key if not _prefix(e, there, mode)])
-        yield from _told(f"of list {key}, against the order of acknowledgement", _disorder(of_key, there))
+        yield from told(f"of list {key}, not as it went on", [e for e in of_key if not _prefix(e, there, mode)])
+        yield from told(f"of list {key}, against the order of acknowledgement", _disorder(of_key, there))
 
 
 def _prefix(append: Operation, there: tuple[int, ...], mode: str) -> bool:
@@ -176,7 +176,7 @@ def _epochs(acked: Sequence[Operation]) -> Iterator[str]:
     for timeline in sorted(first_s, reverse=True):
         newer_s[timeline], limit_s = limit_s, min(limit_s, first_s[timeline])
     late = [each for each in acked if each.begun_s > newer_s[each.timeline]]
-    yield from _told("two primaries at a time: begun after a newer epoch had acknowledged", late)
+    yield from told("two primaries at a time: begun after a newer epoch had acknowledged", late)
 
 
 def _read_and_gone(operations: Sequence[Operation], contents: Contents) -> set[int]:
@@ -190,6 +190,6 @@ def _shown(operations: Sequence[Operation]) -> set[int]:
     return {item for each in acknowledged(operations) if each.timeline for item in each.items} - ended
 
 
-def _told(what: str, found: Sequence[object]) -> Iterator[str]:
+def told(what: str, found: Sequence[object]) -> Iterator[str]:
     if found:
         yield f"{what}: {len(found)}, the first {'; '.join(map(str, found[:TOLD]))}"

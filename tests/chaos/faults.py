@@ -223,6 +223,7 @@ def flapping(field: Field, node: Node, pick: float) -> Iterator[None]:
 def disk_full(field: Field, node: Node, pick: float) -> Iterator[None]:
     if (disk := field.disks.get(node.name)) is None:
         return
+    field.filled.add(node)
     disk.fill()
     yield
     disk.empty()

@@ -13,6 +13,7 @@ from typing import TypeVar
 
 from appliance.cli.term.exits import Code
 from appliance.node.instance.watches.upkeep import CRASH_WINDOW_S
+from tests.harness.backups import up, with_backups
 from tests.harness.cluster import Cluster, view_of
 from tests.harness.disk import Disk
 from tests.harness.network import CLIENT, Network
@@ -32,22 +33,36 @@ COMMAND_LIMIT_S = 60.0
 ERRAND_LIMIT_S = 40.0
 SLOW_S = 15.0
 """Of a cluster that is not whole after so long it is noted why."""
-FURNITURE = frozenset({"node.yml", "node.log", "disk.img", "disk", "skew", "skewclock.so"})
+FURNITURE = frozenset({"node.yml", "node.log", "disk.img", "disk", "skew", "skewclock.so", "backup.secrets"})
 """What of a node's directory is its host's, and stays when everything of the node is removed."""
 BEFORE = "before-"
 """and a time: the logs of a member that was emptied and joined again"""
 LOGS = ("node.log", "guard/guard.log", "postgres.log", "by-hand.log", "node.yml", "notes.json")
 PARAMETERS = {"max_wal_size": "128MB", "min_wal_size": "32MB", "wal_keep_size": "64MB"}
+ARCHIVE_TIMEOUT = "5s"
+BACKUP_LIMIT_S = 15.0 + 30.0 + 60.0 + HEAL_LIMIT_S
+"""A failed backup is retried after 15 s, and the pause doubles. The faults of one round can fail three attempts."""
+SLOW_TO_CLEAR_S = {
+    "primary.crash_loop": CRASH_WINDOW_S,
+    **dict.fromkeys(("backup.failed", "backup.none", "backup.gap"), BACKUP_LIMIT_S),
+}
 
 
 class Field:
     """A context; leaving it ends everything."""
 
-    def __init__(self, size: int, mode: str, *, witness: bool = False, foreign_clients: bool = False) -> None:
+    def __init__(
+        self, size: int, mode: str, *, witness: bool = False, foreign_clients: bool = False, backups: bool = False
+    ) -> None:
         """`witness` makes the last node one. `foreign_clients` lets FOREIGN_ROLE replicate to the clients' host."""
         self.network = Network(size, name="chaos")
         self.cluster = Cluster(network=self.network, roles={f"n{size}": "witness"} if witness else {}, on_disk=True)
         self._foreign_clients = foreign_clients
+        self._backups = backups
+        self.repository: Path | None = None
+        """of the backups, on a path that all hosts share"""
+        self.filled: set[Node] = set()
+        """the nodes whose disk has been full"""
         self.config_version = 0
         """of the cluster configuration at the start of the round"""
         self.disks: dict[str, Disk] = {}
@@ -71,7 +86,7 @@ class Field:
         try:
             for node in self.cluster:
                 self._furnish(node)
-            self.cluster.up()
+            self._up_with_backups() if self._backups else self.cluster.up()
         except BaseException as error:
             self.cluster.__exit__(type(error))
             raise
@@ -82,6 +97,11 @@ class Field:
         for disk in self.disks.values():
             disk.thaw()
         self.cluster.__exit__(kind)
+
+    def _up_with_backups(self) -> None:
+        """Return once the first backup can be restored."""
+        self.repository = with_backups(self.cluster, archive_timeout=ARCHIVE_TIMEOUT)
+        up(self.cluster)
 
     def _furnish(self, node: Node) -> None:
         """A disk for its data, a clock, the mode."""
@@ -241,8 +261,8 @@ class Field:
     def wait_whole(self, limit_s: float) -> Node:
         """One primary, all others stream; node processes that end are started again meanwhile.
 
-        `primary.crash_loop` lasts for a fixed time after the last crash (R11). If it is the only finding left within
-        the limit, it gets that time to clear.
+        `primary.crash_loop` lasts for a fixed time after the last crash (R11), and the findings of backups until
+        the next attempt succeeds. If only such findings are left within the limit, they get their time to clear.
         """
         slow_s = time.monotonic() + SLOW_S
         self.lingering.clear()
@@ -256,19 +276,20 @@ class Field:
                 self.lingering |= {(p["code"], p["member"]): f"{p['message']} ({p['hint']})" for p in problems}
             return None
 
-        def whole_or_damped() -> Node | bool:
+        def whole_or_damped() -> Node | set[str] | bool:
             return whole() or (time.monotonic() > slow_s and self._only_damped())
 
         primary = self.cluster.wait_until(whole_or_damped, limit_s, "one primary, all others stream")
         if not isinstance(primary, Node):
-            primary = self.cluster.wait_until(whole, CRASH_WINDOW_S, "primary.crash_loop clears")
+            more_s = max(SLOW_TO_CLEAR_S[code] for code in primary)
+            primary = self.cluster.wait_until(whole, more_s, f"{' and '.join(sorted(primary))} clears")
         self._end_commands()
         return primary
 
-    def _only_damped(self) -> bool:
-        return {problem["code"] for node in self.cluster for problem in node.view()["problems"]} == {
-            "primary.crash_loop"
-        }
+    def _only_damped(self) -> set[str]:
+        """Return the findings if all of them are slow to clear."""
+        codes = {problem["code"] for node in self.cluster for problem in node.view()["problems"]}
+        return codes if codes <= SLOW_TO_CLEAR_S.keys() else set()
 
     def _end_commands(self) -> None:
         for command in self._commands:

@@ -1,7 +1,7 @@
 """Which faults strike when: chosen by the seed alone, so that one seed is one schedule. Pure."""
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
@@ -76,6 +76,15 @@ def with_scenarios(
         yield replace(round_, number=next(numbers))
         kind = next(bag)
         yield _staged(rng, next(numbers), [kind, loss] if kind.latent and rng.random() < LOSS_SHARE else [kind])
+
+
+def with_extras(random_rounds: Iterator[Round], seed: int, shares: Mapping[FaultKind, float]) -> Iterator[Round]:
+    """Add each kind to its share of the rounds. None precedes the first fault, from which mode off may lose writes."""
+    rng = Random(f"extras {seed}")
+    for round_ in random_rounds:
+        extras = [_strike(rng, kind) for kind, share in shares.items() if rng.random() < share]
+        strikes = (*round_.strikes, *(replace(each, at_s=max(each.at_s, round_.strikes[0].at_s)) for each in extras))
+        yield replace(round_, strikes=tuple(sorted(strikes, key=lambda strike: strike.at_s)))
 
 
 def once_each(seed: int, kinds: Sequence[FaultKind], loss: FaultKind) -> list[Round]:

@@ -71,6 +71,9 @@ class Tables:
                 (SELECT sum(balance)::bigint FROM {self.schema}.bank)
         """
 
+    def exist(self, node: Node) -> bool:
+        return bool(node.sql("SELECT 1 FROM pg_namespace WHERE nspname = %s", self.schema))
+
     def contents(self, node: Node) -> Contents:
         transfers = node.sql(f"SELECT id, source, target, amount FROM {self.schema}.transfers")
         return Contents(

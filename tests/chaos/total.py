@@ -12,7 +12,7 @@ from tests.harness.record import EVIDENCE, REPOSITORY, changed_since
 CORE = (
     *("raft", "appliance/ha", "appliance/cluster", "appliance/node", "appliance/postgres"),
     *("appliance/guard", "appliance/config", "appliance/features"),
-    "tests/chaos/checks.py",
+    *("tests/chaos/checks.py", "tests/chaos/restore_checks.py"),
 )
 """What a run is evidence of, and by what: one before its last change counts no more."""
 
@@ -36,6 +36,7 @@ class Total:
     """of each round, by mode"""
     can_lose_held: int = 0
     slow_recoveries: int = 0
+    restores_verified: int = 0
 
     def add(self, run: Mapping[str, Any]) -> None:
         self.runs += 1
@@ -52,6 +53,7 @@ class Total:
         self.gaps_s.setdefault(run["mode"], []).extend(run["rounds_gaps_s"])
         self.can_lose_held += run.get("can_lose", {}).get("held", 0)
         self.slow_recoveries += len(run.get("slow_recoveries", ()))
+        self.restores_verified += run.get("restores_verified", 0)
 
 
 def recorded() -> list[Mapping[str, Any]]:
@@ -79,6 +81,7 @@ def table(runs: Sequence[Mapping[str, Any]]) -> str:
         ("primaries appointed", _counted(total.appointments)),
         ("hosts killed while `can_lose` was at least 1", f"{total.can_lose_held:,}"),
         ("slow recoveries", f"{total.slow_recoveries:,}"),
+        ("restores that matched the ledger", f"{total.restores_verified:,}"),
         *((f"longest gap of a round, {mode}", _shown(found)) for mode, found in gaps.items()),
     ]
     return "\n".join(["| | |", "| --- | --- |", *(f"| {what} | {value} |" for what, value in rows)])

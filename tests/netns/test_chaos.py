@@ -46,6 +46,15 @@ def test_a_primary_with_every_commit_follows_when_status_says_that_a_node_can_be
     assert claims.not_claimed >= 1, "a paused cluster claims no tolerance"
 
 
+@pytest.mark.timeout(900)
+def test_restores_to_random_moments_match_the_ledger_after_faults_during_backups():
+    campaign = Campaign(Plan(4, nodes=3, mode="quorum", limit_s=0, min_rounds=5, machine_only=True, backups=True))
+    broken = campaign.run()
+    assert not broken, f"{broken}\nkept: {campaign.directory}"
+    assert {"backup requested", "repository unreachable"} <= set(campaign.tally.struck)
+    assert campaign.tally.backups.restores_verified >= 4
+
+
 def test_a_commit_whose_wait_for_a_standby_was_cancelled_is_not_acknowledged(tmp_path):
     """PostgreSQL answers it with success and a WARNING."""
     tables = Tables("impatient")

@@ -13,6 +13,7 @@ from tests.chaos.checks import Contents
 from tests.chaos.faults import FAULTS, OPERATIONS
 from tests.chaos.ledger import Kind, Operation, Outcome
 from tests.chaos.recoveries import Recovery, describe, slow
+from tests.chaos.repository import LEFT_OUT
 from tests.chaos.schedule import rounds
 from tests.chaos.tolerance import HOST_LOSS, Claims, HostLoss
 
@@ -36,7 +37,17 @@ def test_the_machine_schedule_has_only_the_machine_faults():
 def test_the_full_schedule_has_every_kind_that_the_mode_allows(mode):
     planned = schedule(200, mode)
     assert [round_.number for round_ in planned] == list(range(200))
-    assert {s.kind for round_ in planned for s in round_.strikes} == {k.name for k in KINDS if k.applies(mode)}
+    allowed = {kind.name for kind in KINDS if kind.applies(mode)}
+    assert {s.kind for round_ in planned for s in round_.strikes} == allowed - {k.name for k in GROUPS["backups"]}
+    assert {s.kind for round_ in schedule(200, mode, backups=True) for s in round_.strikes} == allowed - {*LEFT_OUT}
+
+
+@pytest.mark.parametrize(
+    ("name", "backups"), [("backups", False), ("backup-requested", False), ("clock-stepped", True)]
+)
+def test_a_fault_that_does_not_fit_the_option_backups_is_refused(name, backups):
+    with pytest.raises(ValueError, match="--backups"):
+        schedule(1, only=(name,), backups=backups)
 
 
 def test_a_scenario_is_combined_only_with_one_host_loss_and_only_if_it_is_latent():
