@@ -14,6 +14,7 @@ import psutil
 import psycopg
 import pytest
 
+from appliance.cli.demo.backups import obstacle
 from tests.harness.processes import alive
 
 ROOT = Path(__file__).parents[2]
@@ -100,6 +101,7 @@ def test_a_demo_from_up_to_down(directory, somewhere, beside, speed):
     up = appliance("demo", "up", "--dir", directory, "--detach", cwd=somewhere)
     assert up.returncode == 0, up.stderr
     assert "DSN     postgresql://app:" in up.stdout
+    assert ("backups off: " if obstacle() else f"backups on, in {directory}/repository;") in up.stdout
 
     again = appliance("demo", "up", "--dir", directory)
     assert (again.returncode, "a demo is already running in" in again.stderr) == (4, True)
@@ -116,6 +118,7 @@ def test_a_demo_from_up_to_down(directory, somewhere, beside, speed):
     with psycopg.connect(shown["dsn"]) as connection:
         assert connection.execute("select current_user, current_database()").fetchone() == ("app", "app")
 
+    until(lambda: healthy(directory), 120)  # with backups, this includes the first one
     load = beside("demo", "load", "--dir", directory, "--seconds", LOAD_S, "-o", "json")
     time.sleep(3)
     assert appliance("demo", "kill-primary", "--dir", directory).returncode == 0

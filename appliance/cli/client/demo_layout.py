@@ -82,6 +82,11 @@ class Layout:
         """Return the directory of the CA and the node certificates. Demos from earlier versions have none."""
         return self.directory / "tls"
 
+    @property
+    def repository(self) -> Path:
+        """Return the backup repository. It exists only if the demo was created with backups."""
+        return self.directory / "repository"
+
     @staticmethod
     def load(directory: Path) -> "Layout":
         """Load the demo's manifest. Raise CommandError if there is no demo."""
@@ -96,11 +101,13 @@ class Layout:
             raise CommandError(Code.USAGE, message) from None
         return Layout(directory, tuple(nodes))
 
-    def store(self, ttl: str) -> None:
+    def store(self, ttl: str, *, backups: bool = False) -> None:
         """Write all files. The manifest comes last, because it marks the others as complete."""
-        files = {node: self._settings(node, ttl) for node in self.nodes}
+        files = {node: self._settings(node, ttl, backups=backups) for node in self.nodes}
         _check(files[self.nodes[0]])
         self._issue()
+        if backups:
+            self.repository.mkdir(mode=0o700, exist_ok=True)
         for node, settings in files.items():
             node.directory.mkdir(mode=0o700, exist_ok=True)
             write(node.config, yaml.safe_dump(settings, sort_keys=False))
@@ -115,7 +122,8 @@ class Layout:
             hosts = [HOST, "localhost", node.name]
             certificates.issue(self.certificates, node.name, hosts, CERTIFICATE_LIFE, self.certificates)
 
-    def _settings(self, node: DemoNode, ttl: str) -> dict[str, object]:
+    def _settings(self, node: DemoNode, ttl: str, *, backups: bool) -> dict[str, object]:
+        config: dict[str, object] = {"ttl": ttl} if ttl else {}
         return {
             "name": node.name,
             "cluster": CLUSTER,
@@ -125,7 +133,7 @@ class Layout:
             "http": {"listen": f"{HOST}:{node.http_port}"},
             "postgresql": {"listen": f"{HOST}:{node.postgres_port}"},
             "bootstrap": {
-                "config": {"ttl": ttl} if ttl else {},
+                "config": config | ({"backup": {"enabled": True}} if backups else {}),
                 "application": {"user": APPLICATION, "database": APPLICATION},
             },
             "tls": {
@@ -134,6 +142,7 @@ class Layout:
                 "key": str(self.certificates / f"{node.name}.key"),
             },
             "log": {"format": "json"},
+            **({"backup": {"repository": {"path": str(self.repository)}}} if backups else {}),
         }
 
 

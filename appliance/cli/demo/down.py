@@ -55,8 +55,9 @@ def _remove(layout: Layout) -> None:
     """Remove only the demo's own files. The manifest goes last, so that an interrupted removal can be repeated."""
     for node in layout.nodes:
         shutil.rmtree(node.directory)
-    with contextlib.suppress(FileNotFoundError):  # a demo of an earlier version
-        shutil.rmtree(layout.certificates)
+    for optional in (layout.certificates, layout.repository):
+        with contextlib.suppress(FileNotFoundError):
+            shutil.rmtree(optional)
     for file in (supervisor_log(layout.directory), layout.supervisor_file, layout.ready_file):
         file.unlink(missing_ok=True)
     (layout.directory / MANIFEST).unlink()

@@ -15,7 +15,7 @@ from appliance.cli.client.demo_layout import DemoNode, write
 
 LOOK_S = 0.05
 KILL_LIMIT_S = 5.0
-_OURS = ("python", "postgres", "pg_", "initdb")
+_OURS = ("python", "postgres", "pg_", "initdb", "pgbackrest")
 
 
 def own_command() -> list[str]:
@@ -65,7 +65,8 @@ def _works_on(process: psutil.Process, directory: Path) -> bool:
     if not Path(command[0]).name.startswith(_OURS):
         return False
     below = f"{directory}/"
-    return f"{process.cwd()}/".startswith(below) or any(part.startswith(below) for part in command[1:])
+    named = any(part.removeprefix("--config=").startswith(below) for part in command[1:])
+    return named or f"{process.cwd()}/".startswith(below)
 
 
 def kill_all(node: DemoNode) -> int:

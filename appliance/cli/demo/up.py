@@ -20,6 +20,7 @@ from appliance.cli.client.demo_layout import (
     plan,
     supervisor_log,
 )
+from appliance.cli.demo.backups import obstacle
 from appliance.cli.demo.place import become_run_user, prepare
 from appliance.cli.demo.processes import noted, own_command
 from appliance.cli.demo.status import demo_client, demo_uri
@@ -27,6 +28,7 @@ from appliance.cli.demo.supervisor import Supervisor, last_line
 from appliance.cli.handlers.operation import expect_bootstrap
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
+from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 
 LOOK_S = 0.1
 EXITS_LIMIT = 3
@@ -67,7 +69,7 @@ def _layout(place: Path, asked: Asked) -> Layout:
         say(sys.stderr, f"starting the {len(layout.nodes)} existing nodes in {place} with their original settings")
         return layout
     layout = plan(place, asked.nodes)
-    layout.store(asked.ttl)
+    layout.store(asked.ttl, backups=not obstacle())
     return layout
 
 
@@ -102,6 +104,7 @@ class _Start:
         # Always bootstrap on the first node, so that every demo starts with the same primary.
         self.first = Client(self.client.endpoints[:1])
         self.nodes = len(layout.nodes)
+        self.backups = layout.repository.exists()
         self.bootstrapped = False
         self.missing = "the nodes do not answer yet"
         self._shown = ""
@@ -125,6 +128,9 @@ class _Start:
         return not self.missing
 
     def _bootstrap(self) -> None:
+        if self.backups and self.first.cluster()["format"] < BACKUPS_SINCE_FORMAT:
+            # The section `backup` is accepted only after that. The caller retries.
+            raise CommandError(Code.REFUSED, "bootstrap: not all nodes have reported yet")
         self._operation = secrets.token_hex(8)
         answer = self.first.change("/api/v1/bootstrap", {}, operation=self._operation)
         if not answer.ok and answer.code not in {"bootstrap.done", "bootstrap.running"}:
@@ -156,12 +162,21 @@ def banner(layout: Layout, *, default: bool) -> list[str]:
         "",
         f"DSN     {demo_uri(layout)}",
         *(f"{node.name}      {node.api_url}/   (data {node.data_dir})" for node in layout.nodes),
+        f"backups {_backups(layout)}",
         "",
         f"try     any of these addresses in a browser, or {command} top --config {layout.directory}",
         f"        {command} demo load{where}",
         f"        {command} demo kill-primary{where}",
         f"stop    {command} demo down{where}",
     ]
+
+
+def _backups(layout: Layout) -> str:
+    if layout.repository.exists():
+        return f"on, in {layout.repository}; the status is degraded until the first one has finished"
+    if reason := obstacle():
+        return f"off: {reason}, then run `demo down` and `demo up`"
+    return "off: this demo was created without them; `demo down` deletes it, and `demo up` then has backups"
 
 
 def _command() -> str:

@@ -17,11 +17,14 @@ import pytest
 from appliance.cli.client import demo_layout as layout_module
 from appliance.cli.client.demo_layout import HOST, Layout, plan
 from appliance.cli.demo import processes
+from appliance.cli.demo.backups import obstacle
 from appliance.cli.demo.load import Ledger
 from appliance.cli.demo.place import closed_to, prepare
 from appliance.cli.demo.supervisor import Supervisor, last_line
+from appliance.cli.demo.up import banner
 from appliance.cli.term.exits import CommandError
 from appliance.config.model import NodeConfig
+from appliance.postgres.util.binaries import TOOLS
 from raft.certificates import Subject
 from raft.tls import Tls
 
@@ -65,6 +68,52 @@ def test_of_a_demo_without_certificates_nothing_is_left_either(layout, appliance
 
     assert appliance("demo", "down", "--dir", layout.directory).code == 0
     assert not layout.directory.exists()
+
+
+def test_a_demo_with_backups_shares_one_repository_and_down_removes_it(tmp_path, appliance):
+    layout = plan(tmp_path, 3)
+    layout.store("5s", backups=True)
+    configs = [NodeConfig.load(node.config) for node in layout.nodes]
+    assert {config.backup.repository.path for config in configs} == {tmp_path / "repository"}
+    assert configs[0].bootstrap.config == {"ttl": "5s", "backup": {"enabled": True}}
+    assert backups_line(layout).startswith(f"backups on, in {tmp_path}/repository;")
+    (layout.repository / "archive").mkdir()
+
+    assert appliance("demo", "down", "--dir", tmp_path).code == 0
+    assert not tmp_path.exists()
+
+
+def backups_line(layout):
+    (line,) = (line for line in banner(layout, default=True) if line.startswith("backups "))
+    return line
+
+
+@pytest.mark.parametrize(
+    ("pgbackrest", "postgres", "waldump", "reason"),
+    [
+        (None, "17.2", True, "pgBackRest is not installed; install the package pgbackrest"),
+        ("2.45", "17.2", True, "pgBackRest 2.45 is too old for PostgreSQL 17; install pgBackRest 2.52 or newer"),
+        ("2.52", "17.2", False, "has no pg_waldump; install the package postgresql"),
+        ("2.52", "17.2", True, ""),
+        ("2.45", "15.8", True, ""),
+    ],
+)
+def test_a_demo_without_backups_names_the_fix_in_one_line(layout, monkeypatch, pgbackrest, postgres, waldump, reason):
+    """Scripts stand in for installations of other versions."""
+    programs = dict.fromkeys((*TOOLS, *["pg_waldump"] * waldump), f"postgres (PostgreSQL) {postgres}")
+    if pgbackrest:
+        programs["pgbackrest"] = f"pgBackRest {pgbackrest}"
+    (installed := layout.directory / "bin").mkdir()
+    for name, version in programs.items():
+        (installed / name).write_text(f"#!/bin/sh\necho '{version}'\n")
+        (installed / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(installed))
+
+    assert bool(obstacle()) is bool(reason)
+    assert backups_line(layout).startswith("backups off: ")
+    assert (reason or "created without them") in backups_line(layout)
+    assert "\n" not in backups_line(layout)
+    assert NodeConfig.load(layout.nodes[0].config).backup is None
 
 
 def test_taken_ports_are_passed_over(tmp_path, monkeypatch):
