@@ -49,10 +49,10 @@ def token_of(node: Node, name: str, scope: str) -> str:
     return made.stdout.strip()
 
 
-def looked_at(page: Page, name: str) -> None:
-    """Nothing sticks out, and axe-core finds nothing. `./dev pictures` keeps the picture."""
+def looked_at(page: Page, name: str | None) -> None:
+    """Nothing sticks out, and axe-core finds nothing. `./dev pictures` keeps the picture if it has a name."""
     kept = os.environ.get("APPLIANCE_TEST_PICTURES")
-    page.screenshot(path=Path(kept, f"{name}.png") if kept else None, full_page=True)
+    page.screenshot(path=Path(kept, f"{name}.png") if kept and name else None, full_page=True)
     assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
     assert not (_violations(page) and _violations(page))  # twice: an element may be replaced while it is judged
 

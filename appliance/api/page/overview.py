@@ -9,7 +9,9 @@ from datetime import UTC, datetime
 
 from appliance.api.page.members import MemberShown, members_shown
 from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
-from appliance.cluster.records import Change, Event, HistoryEntry, Operation, Phase
+from appliance.cluster.records import Change, Event, HistoryEntry, Operation, OperationKind, Phase
+from appliance.features.backup.page import BackupsShown, backups_shown, task_title
+from appliance.ha.model.reports import Report
 from appliance.status.cluster import Applied, ClusterView, cluster_view
 from appliance.status.current import CurrentStatus
 from appliance.status.explain import seconds_between
@@ -21,6 +23,7 @@ from appliance.words import size, span
 EVENTS_SHOWN = 30
 LEADERSHIP_S = 30 * 86400
 _MOVING = (Phase.REQUESTED, Phase.STOPPING, Phase.ELECTING, Phase.PROMOTING)
+_RESTORING = {Phase.RUNNING: "restoring", Phase.STOPPING: "stopping", Phase.ELECTING: "promoting"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +90,8 @@ class Overview:
     trends: tuple[Trend, ...]
     events: tuple[Event, ...]
     """newest first"""
+    backups: BackupsShown | None
+    """null if backups are not enabled"""
 
 
 def overview(published: NodeSnapshot, now_s: float) -> Overview:
@@ -113,6 +118,7 @@ def overview(published: NodeSnapshot, now_s: float) -> Overview:
         leadership=_leadership(state.history, _moment(unix_s)),
         trends=_trends(published.recent.samples),
         events=state.events[: -EVENTS_SHOWN - 1 : -1],
+        backups=backups_shown(view.backup),
     )
 
 
@@ -164,8 +170,10 @@ def _connections(view: ClusterView) -> Mapping[str, str]:
 
 
 def _progress(present: CurrentStatus, operation: Operation) -> Progress:
+    if operation.task is not None and operation.kind is not OperationKind.REINIT:
+        return _task_progress(present, operation, operation.task.member or present.state.primary or "")
     target = f" {'to' if operation.kind.moves_primary else 'of'} {operation.target}" if operation.target else ""
-    title = f"{operation.kind}{target} by {operation.requester}{f': {operation.reason}' if operation.reason else ''}"
+    title = f"{operation.kind}{target}{_origin(operation)}"
     if operation.phase is Phase.SCHEDULED:
         return Progress(title, (Phase.SCHEDULED,), 0, f"starts at {_moment(operation.due_unix_s or 0.0)}")
     if operation.kind.moves_primary and operation.phase in _MOVING:
@@ -174,9 +182,30 @@ def _progress(present: CurrentStatus, operation: Operation) -> Progress:
     seen = present.report(operation.step.member) if operation.step is not None else None
     if seen is None:
         return Progress(title, steps, done, operation.message)
-    copy = seen.report.copying
-    share = min(0.99, copy.done_bytes / copy.total_bytes) if copy is not None and copy.total_bytes else 0.0
-    return Progress(title, steps, done + round(share, 2), seen.report.progress or seen.report.doing)
+    return Progress(title, steps, done + _copied(seen.report), seen.report.progress or seen.report.doing)
+
+
+def _task_progress(present: CurrentStatus, operation: Operation, member: str) -> Progress:
+    """Show a backup, drill or restore. Its member reports the bytes and the estimate for the current phase."""
+    title = f"{task_title(operation, member)}{_origin(operation)}"
+    steps = tuple(_RESTORING.values()) if operation.kind is OperationKind.RESTORE else (member or "primary",)
+    if operation.phase is not Phase.RUNNING and operation.phase in _RESTORING:
+        return Progress(title, steps, tuple(_RESTORING).index(operation.phase), operation.message)
+    seen = present.heard().get(member)
+    if seen is None:
+        return Progress(title, steps, 0, f"waiting for {member or 'a primary'}")
+    return Progress(title, steps, _copied(seen.report), seen.report.progress)
+
+
+def _origin(operation: Operation) -> str:
+    """Return the requester and the reason. An automatic operation has no requester."""
+    requester = f" by {operation.requester}" if operation.requester else ""
+    return f"{requester}: {operation.reason}" if operation.reason else requester
+
+
+def _copied(report: Report) -> float:
+    copy = report.copying
+    return round(min(0.99, copy.done_bytes / copy.total_bytes), 2) if copy is not None and copy.total_bytes else 0.0
 
 
 def _leadership(history: Sequence[HistoryEntry], now: str) -> tuple[Tenure, ...]:
@@ -191,7 +220,8 @@ def _tenure(entry: HistoryEntry) -> Tenure:
         stopped_s = None  # the clock offset exceeds the outage
     source = f"{entry.previous} → " if entry.previous not in {"", entry.primary} else ""
     cost = "" if stopped_s is None else f", writes stopped about {span(stopped_s)}"
-    title = f"{entry.change} {source}{entry.primary}{cost}{', data loss accepted' * (entry.lost is not None)}"
+    loss = ", commits after the target given up" if entry.change is Change.RESTORE else ", data loss accepted"
+    title = f"{entry.change} {source}{entry.primary}{cost}{loss * (entry.lost is not None)}"
     return Tenure(entry.primary, entry.at, entry.change, title, entry.reason, stopped_s)
 
 

@@ -10,7 +10,7 @@ from appliance.cli.term.output import Table, harmless
 
 _STYLES = {"good": "green", "warn": "yellow", "bad": "red"}
 _LEVELS = "▁▂▃▄▅▆▇█"
-_CHANGES = {"failover": "▲", "switchover": "△", "reappointed": "◆", "bootstrap": "●"}
+_CHANGES = {"failover": "▲", "switchover": "△", "reappointed": "◆", "bootstrap": "●", "restore": "↺"}
 _CHANGES_SHOWN = 2
 
 
@@ -45,6 +45,9 @@ def body(view: Document, width: int) -> Iterator[Text]:
     for trend in view["trends"]:
         label, peak = f"{trend['title']:<12}{trend['now']:>10} ", f" peak {trend['peak']:<10}"
         yield Text.assemble(label, (sparkline(trend["values"], width - len(label + peak)), "cyan"), (peak, "dim"))
+    if backups := view.get("backups"):  # a node of 0.1.0 does not send the field
+        for fact in backups["facts"]:
+            yield text(f"{fact['title']:<12}{fact['text']}", "yellow" if fact["failed"] else "")
     for tenure in view["leadership"][: -_CHANGES_SHOWN - 1 : -1]:
         yield text(f"{_moment(tenure['at'])} {_CHANGES[tenure['change']]} {tenure['title']}")
     yield text("EVENTS", "bold")

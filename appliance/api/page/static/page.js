@@ -7,7 +7,8 @@ const ANSWER_MS = 15000;
 const TICK_MS = 1400; // longer than the frame interval, because redrawing is an open page's main cost
 const LEADERSHIP_MS = 30 * 86400e3;
 const SIGNS = { healthy: "✓", degraded: "!", critical: "✗", stale: "?", paused: "‖" };
-const MARKS = { failover: "▲", switchover: "△", reappointed: "◆", bootstrap: "●" };
+const MARKS = { failover: "▲", switchover: "△", reappointed: "◆", bootstrap: "●", restore: "↺" };
+const PERIODS = { window: "▬", gap: "┅", full: "■", incremental: "□", abandoned: "×" };
 const HOME = new URL("..", location).href.slice(0, -1);
 
 const view = {}; // the overview fields received so far
@@ -201,6 +202,41 @@ function drawLeadership() {
     html("li", {}, moment(at), `${MARKS[change]} ${title}`, html("p", { class: "quiet" }, reason))));
 }
 
+/** The timeline runs from the oldest entry to now. The list below it has the same entries as text. */
+function drawBackups() {
+  $("backups").hidden = !view.backups;
+  if (!view.backups) return;
+  const { stanza, facts, timeline } = view.backups;
+  const at = (unixS) => moment(new Date(1000 * unixS).toISOString());
+  const now = Math.max(view.unix_s, ...timeline.map(({ end_s }) => end_s ?? 0)); // the hosts' clocks may differ
+  const first = Math.min(now - 1, timeline[0]?.start_s ?? now);
+  const percent = (unixS) => 100 * ((unixS ?? now) - first) / (now - first);
+  const isRange = ({ kind }) => kind === "window" || kind === "gap";
+  const bar = ({ kind, start_s, end_s, text }) => {
+    const width = `${Math.max(0.3, percent(end_s) - percent(start_s))}%`;
+    return svg("rect", { class: kind, x: `${percent(start_s)}%`, y: 4, width, height: 12 }, svg("title", {}, text));
+  };
+  const mark = ({ kind, end_s, text }) =>
+    svg("text", { class: kind, x: `${percent(end_s)}%`, y: 14 }, svg("title", {}, text), PERIODS[kind]);
+  const row = (title, shapes) => [
+    html("b", {}, title),
+    svg("svg", { "aria-hidden": "true" }, svg("rect", { class: "track", y: 4, width: "100%", height: 12 }), shapes),
+  ];
+  fill($("stanza"), stanza && `stanza ${stanza}`);
+  fill($("facts"), facts.map(({ title, text, failed }) =>
+    html("div", {},
+      html("dt", { class: "quiet" }, title),
+      html("dd", { class: failed && "toned degraded" }, failed && `${SIGNS.degraded} `, text))));
+  fill($("timeline"), timeline.length > 0 && [
+    ...row("Windows", timeline.filter(isRange).map(bar)),
+    ...row("Backups", timeline.filter((period) => !isRange(period)).map(mark)),
+    html("div", { class: "spread" }, at(first), quiet("now")),
+  ]);
+  fill($("legend"), timeline.length > 0 && "solid: can be restored · dashed: gap · ■ full · □ incremental · × abandoned");
+  fill($("periods"), [...timeline].reverse().map(({ kind, start_s, text }) =>
+    html("li", {}, at(start_s), html("span", { "aria-hidden": "true" }, `${PERIODS[kind]} `), text)));
+}
+
 function drawEvents() {
   const own = view.events.find(({ subject }) => subject === followed);
   if (own) fill($("said"), own.text);
@@ -224,8 +260,9 @@ const DRAWN = {
   operations: [drawOperations],
   members: [drawTopology, drawMembers],
   connections: [drawConnections],
-  trends: [drawTrends, drawLeadership],
+  trends: [drawTrends, drawLeadership, drawBackups],
   leadership: [drawLeadership],
+  backups: [drawBackups],
   events: [drawEvents],
   paused: [drawActions],
 };
