@@ -1,4 +1,4 @@
-"""Run the commands of docs/tutorial/local-demo.md against a real demo, and check what the tutorial promises."""
+"""Run the commands of the demo's tutorials in docs/tutorial against a real demo, and check what they promise."""
 
 import json
 import os
@@ -15,19 +15,24 @@ import psycopg
 import pytest
 
 from appliance.cli.client.demo_layout import DemoNode, Layout
+from appliance.cli.demo.backups import obstacle
 from appliance.cli.demo.place import prepare
 from tests.harness.places import free_ports, fresh_directory, give
 from tests.harness.sweeper import Sweeper
 
 ROOT = Path(__file__).parents[2]
 TUTORIAL = ROOT / "docs" / "tutorial" / "local-demo.md"
+RESTORE_TUTORIAL = TUTORIAL.with_name("restore.md")
 CHANGES_PRIMARY = {"demo kill-primary", "demo kill-primary --host", "switchover --yes"}
+
+
+def shell_blocks(page):
+    return re.findall(r"^```sh\n(.*?)^```$", page.read_text(), re.MULTILINE | re.DOTALL)
 
 
 def tutorial_commands():
     """Return the arguments of each `appliance` line in the tutorial's shell blocks, in order."""
-    blocks = re.findall(r"^```sh\n(.*?)^```$", TUTORIAL.read_text(), re.MULTILINE | re.DOTALL)
-    lines = [shlex.split(line, comments=True) for block in blocks for line in block.splitlines()]
+    lines = [shlex.split(line, comments=True) for block in shell_blocks(TUTORIAL) for line in block.splitlines()]
     return [words[1:] for words in lines if words[:1] == ["appliance"]]
 
 
@@ -47,6 +52,11 @@ class Demo:
 
     def run(self, *arguments):
         return subprocess.run(self._command(arguments), **self._options, timeout=150, check=False)
+
+    def shell(self, script):
+        """Run a script in which `appliance` is this checkout. It stops at the first command that fails."""
+        program = f'appliance() {{ {shlex.quote(sys.executable)} -P -m appliance.cli.main "$@"; }}'
+        return subprocess.run(["sh", "-exc", f"{program}\n{script}"], **self._options, timeout=360, check=False)
 
     def start(self, *arguments):
         # A test run in the background ignores SIGINT, and its children would inherit that.
@@ -77,7 +87,7 @@ def demo():
     directory = base / "demo"
     prepare(directory)
     nodes = tuple(DemoNode(name, directory / name, *free_ports(3)) for name in ("n1", "n2", "n3"))
-    Layout(directory, nodes).store(ttl="")
+    Layout(directory, nodes).store(ttl="", backups=not obstacle())
     for path in directory.rglob("*"):
         give(path)
     demo = Demo(directory)
@@ -136,4 +146,24 @@ def test_tutorial_commands_change_the_primary_without_losing_commits(demo):
 
     stopped = demo.run(*down)
     assert stopped.returncode == 0, stopped.stderr
+    assert not demo.directory.exists()
+
+
+@pytest.mark.timeout(480)
+def test_restore_tutorial_brings_a_dropped_table_back(demo):
+    if reason := obstacle():
+        pytest.skip(reason)
+    start, *steps, clean_up = shell_blocks(RESTORE_TUTORIAL)
+    assert len("".join(steps).splitlines()) == 5
+
+    done = demo.shell("".join((start, *steps)))
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(
+        r"^SELECT 1000$.*^DROP TABLE$.*restore done.*^ +1000\n\(1 row\)", done.stdout, re.MULTILINE | re.DOTALL
+    ), done
+    assert "--latest --timeline 1" in done.stdout
+    wait_for(demo.healthy_primary, "the standbys to be rebuilt")
+    removed = demo.shell(clean_up)
+    assert removed.returncode == 0, removed.stderr
     assert not demo.directory.exists()
