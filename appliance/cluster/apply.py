@@ -457,12 +457,9 @@ def _set_config(state: ClusterState, command: SetConfig) -> ClusterState | str:
     if problem is not None and problem != _unusable(state, state.config.document):  # if equal, a member left
         return problem
     changed = Config(state.config.version + 1, command.document, command.at, command.requester, command.reason)
-    backups = state.backups
-    if backups.stanza and not read_policy(command.document).backup.enabled:
-        if (running := state.running_task()) is not None:
-            return f"operation.running: {running.kind} {running.id} is using the repository; wait for it or cancel it"
-        backups = replace(backups, catalog=None, version=0, retry=None, failures=0)
-    return replace(state, config=changed, configs=(*state.configs, state.config)[-CONFIGS_KEPT:], backups=backups)
+    configured = replace(state, config=changed, configs=(*state.configs, state.config)[-CONFIGS_KEPT:])
+    disables = state.backups.stanza and not read_policy(command.document).backup.enabled
+    return tasks.disabled(configured, command.at) if disables else configured
 
 
 def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None:

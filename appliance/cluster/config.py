@@ -21,6 +21,7 @@ ELECTION_MAX_S = 1.0
 """Lower bound assumed for the longest Raft election timeout. A node may configure a longer one in node.yml."""
 REPLICATION_PLACES = 32
 """Default of max_wal_senders and max_replication_slots. Backups and subscribers could use up PostgreSQL's 10."""
+WAL_KEEP_SIZE = "128MB"
 _PATIENT_STOP_S = 60.0
 WAITS_FOR_THE_DISK = frozenset({"on", "true", "yes", "1", "remote_apply"})
 """https://www.postgresql.org/docs/current/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT: `remote_write` only reaches

@@ -336,6 +336,7 @@ def _ports_differ(config: NodeConfig) -> Iterator[str]:
         "http.listen": split_address(config.http.listen)[1],
         "postgresql.listen": config.postgresql.port,
         **({} if config.pgbouncer is None else {"pgbouncer.port": config.pgbouncer.port}),
+        **({} if config.backup is None else {"backup.port": config.backup.port}),
     }
     for port, count in Counter(ports.values()).items():
         if count > 1:

@@ -219,10 +219,12 @@ class NodeGateway:
 
     def _forward(self, request: OperatorRequest, until_s: float) -> OperatorAnswer:
         """Send a request to the Raft leader. The operation ID makes a retry safe if the leader changes."""
+        retry_until_s = until_s - extra_wait_s(request.wish)  # that time is for the Raft leader's work only
         problem, answer, request = "", None, self._completed(request)
         while True:
             leader, left_s = self._replica.view().leader, until_s - time.monotonic()
-            if left_s <= 0 or self._closed.is_set():
+            late = left_s <= 0 or (time.monotonic() > retry_until_s and bool(leader is None or answer or problem))
+            if late or self._closed.is_set():
                 return answer or self._no_quorum(request, problem or "no Raft leader is known")
             if leader is not None:
                 try:

@@ -15,6 +15,8 @@ from appliance.cli.term.progress import waiting
 
 READ_LIMIT_S = 4.0
 CHANGE_LIMIT_S = 25.0
+REPOSITORY_LIMIT_S = 200.0
+"""For requests that list the backup repository. The node waits for 185 s."""
 """The API answers a change within about 8 s, or within 23 s if it changes PostgreSQL parameters."""
 QUICK_LIMIT_S = 0.5
 AWAKE_LIMIT_S = 1.0
@@ -83,6 +85,7 @@ class Client:
         dry_run: bool = False,
         based_on: str = "",
         method: Method = "POST",
+        limit_s: float = CHANGE_LIMIT_S,
     ) -> Answer:
         """Send a change with its operation ID as the idempotency key. `based_on` is the ETag of the changed resource.
 
@@ -100,9 +103,7 @@ class Client:
                 failures.append(_failure(endpoint, error))
                 continue
             try:
-                answer = call(
-                    endpoint, method, target, CHANGE_LIMIT_S, sent, idempotency_key=operation, if_match=based_on
-                )
+                answer = call(endpoint, method, target, limit_s, sent, idempotency_key=operation, if_match=based_on)
             except NoAnswerError as error:
                 if error.sent and not dry_run:
                     raise unknown(operation, f"{endpoint.shown} did not answer: {error}") from None

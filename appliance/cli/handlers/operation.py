@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from appliance.cli.client.api import Client, Document, Method, connect, unknown
+from appliance.cli.client.api import CHANGE_LIMIT_S, REPOSITORY_LIMIT_S, Client, Document, Method, connect, unknown
 from appliance.cli.client.http import Answer
 from appliance.cli.handlers.check_table import check_lines, refused
 from appliance.cli.term.exits import Code, CommandError
@@ -41,6 +41,7 @@ class ChangeRequest:
     based_on: str = ""
     """The ETag of the version that the change is based on."""
     method: Method = "POST"
+    limit_s: float = CHANGE_LIMIT_S
 
 
 def switchover(to: str, source: str, reason: str, at: str | None, manner: RunOptions) -> int:
@@ -91,7 +92,12 @@ def request(client: Client, change: ChangeRequest, operation: str, manner: RunOp
     if not manner.yes:
         confirm(change.what, change.question)
     answer = client.change(
-        change.path, change.body, operation=operation, based_on=change.based_on, method=change.method
+        change.path,
+        change.body,
+        operation=operation,
+        based_on=change.based_on,
+        method=change.method,
+        limit_s=change.limit_s,
     )
     if not answer.ok:
         raise refused(change.what, answer)
@@ -107,6 +113,7 @@ def _show_plan(client: Client, change: ChangeRequest, manner: RunOptions) -> Non
         dry_run=True,
         based_on=change.based_on,
         method=change.method,
+        limit_s=change.limit_s,
     )
     if manner.dry_run:
         emit_checks(change.what, answer, manner.output)
@@ -229,7 +236,8 @@ def bootstrap(timeout_s: float, wait: bool, output: Format, dry_run: bool = Fals
     """Initialize the cluster. No confirmation is needed, because a node with existing data refuses."""
     client = connect()
     operation = secrets.token_hex(8)
-    answer = client.change("/api/v1/bootstrap", body or {}, operation=operation, dry_run=dry_run)
+    limit_s = REPOSITORY_LIMIT_S if body else CHANGE_LIMIT_S
+    answer = client.change("/api/v1/bootstrap", body or {}, operation=operation, dry_run=dry_run, limit_s=limit_s)
     if dry_run:
         emit_checks("bootstrap", answer, output)
         return Code.DONE

@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from appliance.cli.client.api import connect
+from appliance.cli.client.api import CHANGE_LIMIT_S, REPOSITORY_LIMIT_S, connect
 from appliance.cli.handlers.operation import ChangeRequest, RunOptions, carry_out, request
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, emit
@@ -54,7 +54,8 @@ def _version(text: str) -> int:
 def reinit(member: str, source: str, reason: str, manner: RunOptions, *, delta: bool = False) -> int:
     question = f"Replace the data directory of {member} with a new base backup{f' from {source}' if source else ''}?"
     body = {"member": member, "from": source, "reason": reason, **({"delta": True} if delta else {})}
-    return carry_out(ChangeRequest("reinit", "/api/v1/reinits", body, question), manner)
+    limit_s = REPOSITORY_LIMIT_S if source == "backup" else CHANGE_LIMIT_S
+    return carry_out(ChangeRequest("reinit", "/api/v1/reinits", body, question, limit_s=limit_s), manner)
 
 
 def without_cluster(names: Sequence[str]) -> Sequence[str]:

@@ -55,8 +55,9 @@ def restored(state: ClusterState, command: Restored) -> ClusterState | str:
     if isinstance(operation, str):
         return operation
     assert operation.task is not None
-    assert operation.task.staged is not None
     assert state.appointment is not None
+    if operation.task.staged is None:
+        return f"operation.phase: {operation.target} has not finished restore {operation.id}"
     if state.lease in UNENDED:
         return f"lease.held: {state.appointment.node} holds the lease of epoch {state.appointment.epoch}"
     if (refused := may_still_write(state)) is not None:

@@ -22,7 +22,7 @@ from appliance.cluster.state import ClusterState
 
 _MESSAGE_LIMIT = 1000
 _YIELDING = frozenset({OperationKind.BACKUP, OperationKind.DRILL})
-"""A restore is urgent, so it cancels these."""
+"""A restore is urgent, so it cancels these. So does disabling backups."""
 
 
 def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:
@@ -34,9 +34,9 @@ def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:
         case NoteCatalog():
             if (command.stanza, command.version) != (state.backups.stanza, state.backups.version):
                 return "backup.catalog: a newer listing of the repository is already recorded"
-            return _disabled(state) or replace(state, backups=_listed(state.backups, command.catalog))
+            return _not_enabled(state) or replace(state, backups=_listed(state.backups, command.catalog))
         case BeginTask():
-            return _disabled(state) or _begin(state, command)
+            return _not_enabled(state) or _begin(state, command)
         case EndTask():
             return _end(state, command)
         case RestoreStaged():
@@ -47,7 +47,17 @@ def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:
             assert_never(command)
 
 
-def _disabled(state: ClusterState) -> str | None:
+def disabled(state: ClusterState, at: str) -> ClusterState | str:
+    """Forget the catalog, and cancel a backup or a drill. The stanza is used again when backups are enabled again."""
+    state = replace(state, backups=replace(state.backups, catalog=None, version=0, retry=None, failures=0))
+    if (running := state.running_task()) is None:
+        return state
+    if running.kind not in _YIELDING:
+        return f"operation.running: {running.kind} {running.id} is using the repository; wait for it or cancel it"
+    return operations.advance(state, AdvanceOperation(running.id, Phase.CANCELLED, at, "backups were disabled"))
+
+
+def _not_enabled(state: ClusterState) -> str | None:
     if read_policy(state.config.document).backup.enabled:
         return None
     return "backup.disabled: backups are not enabled; run `appliance config set backup.enabled=true`"

@@ -3,7 +3,7 @@
 import secrets
 import time
 
-from appliance.cli.client.api import Document, connect
+from appliance.cli.client.api import REPOSITORY_LIMIT_S, Document, connect
 from appliance.cli.handlers.check_table import refused
 from appliance.cli.handlers.operation import emit_checks
 from appliance.cli.term.exits import Code
@@ -38,7 +38,7 @@ def listed(output: Format) -> int:
 
 
 def check(output: Format) -> int:
-    answer = connect().change("/api/v1/backups/check", {}, operation=secrets.token_hex(8))
+    answer = connect().change("/api/v1/backups/check", {}, operation=secrets.token_hex(8), limit_s=REPOSITORY_LIMIT_S)
     emit_checks("backup check", answer, output)
     return Code.DONE
 

@@ -100,9 +100,12 @@ def restore(
     are rebuilt. Commits after the target are given up, but stay in the repository: `--latest --timeline N` undoes the
     restore.
     """
+    from appliance.cli.client.api import REPOSITORY_LIMIT_S
     from appliance.cli.handlers.operation import ChangeRequest, RunOptions, carry_out
 
     target = target_of(to, to_lsn, to_name, timeline, backup, latest=latest)
     body = {"target": target, "member": named("--member", member), "delta": delta, "reason": reason}
-    change = ChangeRequest("restore", "/api/v1/restores", body, "Replace the data of the whole cluster?")
+    change = ChangeRequest(
+        "restore", "/api/v1/restores", body, "Replace the data of the whole cluster?", limit_s=REPOSITORY_LIMIT_S
+    )
     return carry_out(change, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))

@@ -19,7 +19,7 @@ from appliance.postgres.util.files import write_if_changed
 SECRETS = ("s3_key", "s3_secret", "cipher_pass")
 _SECRETS_LIMIT_BYTES = 64 << 10
 _SECRET_LINE = re.compile(r"([A-Za-z0-9_]+)[ \t]*[:=][ \t]*(.*)")
-_NO_SECTION = "its node.yml has no section `backup`; add the same one as on the other members and restart the node"
+_NO_SECTION = "its node.yml has no section `backup`; add the same one on every member and restart the node process"
 
 
 def site_of(config: NodeConfig, binaries: Binaries, policy: Policy) -> Site:
@@ -127,7 +127,8 @@ def read_secrets(path: Path) -> dict[str, str]:
     except OSError as error:
         raise PostgresError(f"{where} cannot be read: {error.strerror}") from error
     if found.st_mode & (0o037 if found.st_uid == 0 else 0o077):
-        raise PostgresError(f"{where} is accessible to other users; run `chmod 600 {path}`")
+        fix = f"make PostgreSQL's user its owner, and run `chmod 600 {path}`"
+        raise PostgresError(f"{where} is accessible to other users; {fix}")
     if len(raw) > _SECRETS_LIMIT_BYTES:
         raise PostgresError(f"{where} is larger than {_SECRETS_LIMIT_BYTES >> 10} kB; name the right file")
     try:

@@ -22,7 +22,7 @@ ToName = Annotated[
 Latest = Annotated[bool, typer.Option("--latest", help="Restore to the last archived commit.")]
 Timeline = Annotated[
     int | None,
-    typer.Option(metavar="N", min=1, help="Follow the history of this timeline. Default: the current one."),
+    typer.Option(metavar="N", min=1, help="Follow the history of this timeline. Default: the newest one."),
 ]
 BackupLabel = Annotated[
     str, typer.Option("--backup", metavar="LABEL", help="Start from this backup. Default: chosen for the target.")

@@ -5,6 +5,7 @@ import re
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +21,7 @@ from appliance.postgres.util.subprocesses import environment, run, stream
 OLDEST = (2, 45)
 NEEDED = {16: (2, 46), 17: (2, 52), 18: (2, 55)}
 """By PostgreSQL's major version: https://pgbackrest.org/release.html"""
-QUICK_LIMIT_S = 4.0
+QUICK_LIMIT_S = 6.0
 _LIMIT_S = 300.0
 _SILENCE_LIMIT_S = 3600.0
 """pgBackRest prints one line for each finished file, and may wait for a checkpoint or a standby before the first."""
@@ -100,7 +101,7 @@ class Repository:
         (found,) = json.loads(self._run("info", self._stanza, "--output=json"))
         status = found["repo"][0]["status"] if found.get("repo") else found["status"]
         if status["code"] == _UNREADABLE_STANZA:
-            raise self._explained(PostgresError("pgbackrest info", None, status["message"].splitlines()[:3]))
+            raise self._explained("info", status["message"].splitlines())
         if status["code"] in _MISSING_STANZA or not found["db"]:
             return None
         database = found["db"][-1]
@@ -125,15 +126,7 @@ class Repository:
         """Download a segment. `archive-get` would need a data directory, which a new host does not have."""
         folder = f"archive/{self.stanza}/{stanza.archive_id}/{name[:16]}"
         for stored in self._run("repo-ls", folder, f"--filter=^{name}-").split()[:1]:
-            argv = self._argv("repo-get", "--log-level-console=off", "--log-level-stderr=error", f"{folder}/{stored}")
-            try:
-                done = subprocess.run(argv, capture_output=True, env=environment(), timeout=_LIMIT_S, check=False)
-            except subprocess.TimeoutExpired:
-                raise PostgresError(f"pgbackrest repo-get: timed out on {name}") from None
-            if done.returncode:
-                failed = PostgresError("", done.returncode, done.stderr.decode(errors="replace").splitlines())
-                raise self._explained(failed, "repo-get")
-            return decompressed(done.stdout, Path(stored).suffix, stanza.segment_bytes)
+            return decompressed(self._call("repo-get", f"{folder}/{stored}"), Path(stored).suffix, stanza.segment_bytes)
         return b""
 
     def contents(self, label: str) -> Contents:
@@ -216,13 +209,21 @@ class Repository:
     def _argv(self, command: str, *arguments: str) -> list[str]:
         return [self.site.program, f"--config={self.site.config_file}", command, *arguments]
 
-    def _run(self, command: str, *arguments: str, text: str | None = None, limit_s: float = _LIMIT_S) -> str:
+    def _run(self, command: str, *arguments: str, text: str = "", limit_s: float = _LIMIT_S) -> str:
+        return self._call(command, *arguments, text=text, limit_s=limit_s).decode(errors="replace")
+
+    def _call(self, command: str, *arguments: str, text: str = "", limit_s: float = _LIMIT_S) -> bytes:
         """Return the command's output. Its log goes to stderr, so that no warning can pass for output."""
         argv = self._argv(command, "--log-level-console=off", "--log-level-stderr=error", *arguments)
         try:
-            return run(argv, limit_s=limit_s, text=text)
-        except PostgresError as error:
-            raise self._explained(error, command) from None
+            done = subprocess.run(
+                argv, input=text.encode(), capture_output=True, env=environment(), timeout=limit_s, check=False
+            )
+        except subprocess.TimeoutExpired:
+            raise PostgresError(f"pgbackrest {command}: the repository did not respond within {limit_s:g} s") from None
+        if done.returncode:
+            raise self._explained(command, done.stderr.decode(errors="replace").splitlines())
+        return done.stdout
 
     def _stream(self, command: str, arguments: Sequence[str], on_progress: OnProgress) -> None:
         done_bytes, errors = 0.0, list[str]()
@@ -240,18 +241,19 @@ class Repository:
         try:
             stream(argv, read, silence_limit_s=_SILENCE_LIMIT_S)
         except PostgresError as error:
-            failed = PostgresError(error.command, error.exit_code, errors[:4] or error.lines[-2:])
-            raise self._explained(failed, command) from None
+            raise self._explained(command, errors or error.lines[-2:]) from None
 
-    def _explained(self, error: PostgresError, command: str = "info") -> PostgresError:
+    def _explained(self, command: str, lines: Sequence[str]) -> PostgresError:
         """Shorten the output to its cause, remove the secrets, and add the likely fix."""
-        start = next((at for at, line in enumerate(error.lines) if "ERROR:" in line), 0)
-        lines = (re.sub(r"^(P\d+ +)?ERROR: ", "", line) for line in error.lines[start:] if not line.startswith("***"))
-        text = " ".join(list(lines)[:3])
-        if any(sign in " ".join(error.lines) for sign in _WRONG_PASSPHRASE):
+        whole, start = " ".join(lines), next((at for at, line in enumerate(lines) if "ERROR:" in line), 0)
+        cause = takewhile(
+            lambda line: not line.startswith("***"), map(str.strip, lines[start : start + 3])
+        )  # HTTP dump
+        text = re.sub(r"^(P\d+ +)?ERROR: ", "", " ".join(cause)).rstrip(":")
+        if any(sign in whole for sign in _WRONG_PASSPHRASE):
             text = "the repository cannot be decrypted; use the cipher_pass with which it was written, or none"
-        hint = next((f"; {hint}" for sign, hint in _HINTS if sign in " ".join(error.lines)), "")
-        return PostgresError(f"pgbackrest {command}", None, [f"{self.redacted(text)[:500]}{hint}"])
+        hint = next((f"; {hint}" for sign, hint in _HINTS if sign in whole), "")
+        return PostgresError(f"pgbackrest {command}: {self.redacted(text)[:500] or 'no reason was given'}{hint}")
 
     def redacted(self, text: str) -> str:
         for secret in _SECRET_OPTION.findall(read_text(self.site.config_file) or ""):

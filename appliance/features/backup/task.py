@@ -37,8 +37,9 @@ def main(directory: Path) -> int:
 def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progress) -> Result:
     match spec:
         case specs.ListRepository():
-            if spec.create:
-                Repository(site, spec.listing.stanza).create()
+            repository = Repository(site, spec.listing.stanza)
+            if spec.create and repository.describe() is None:  # creating takes the lock that a backup needs
+                repository.create()
             return Result(catalog=windows.shortened(list_repository(site, binaries, spec.listing).catalog))
         case specs.TakeBackup():
             from appliance.features.backup.jobs.backup import take_backup

@@ -79,6 +79,12 @@ def _weakened(state: ClusterState, document: Mapping[str, object]) -> str:
 def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, ...]:
     if right is Right.ADMIN:
         return ()
+    was, now = before.backup, policy.backup
+    if was.enabled and (not now.enabled or now.keep_days < was.keep_days):
+        detail = (
+            f"disabling backups or shortening backup.keep gives up recovery points, so it needs the scope {Right.ADMIN}"
+        )
+        return (Check("access.right", "", False, detail),)
     changed = sorted({name for name, *_ in set(_privileged(before)) ^ set(_privileged(policy))})
     detail = f"{', '.join(changed)}: can run programs on the hosts, so a change needs the scope {Right.ADMIN}"
     return (Check("access.right", "", not changed, detail if changed else "no privileged setting is changed"),)

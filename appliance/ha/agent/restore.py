@@ -40,7 +40,9 @@ def install_restored(state: ClusterState, seen: Observation, policy: Policy) -> 
     if held is None or held.timeline != state.backups.restored_timeline:
         return None
     if held.incarnation in {seen.directory.incarnation, seen.directory.laid_aside}:
-        return None
+        # After `--delta`, an install job that was killed at its end leaves the old directory's mark, which bars a vote.
+        unmark = Decision("the restored data directory is installed", (NoteNeedsClone(needed=False),))
+        return unmark if seen.notes.needs_clone else None
     reason = "installing the restored data directory"
     if seen.postmaster is not None:
         return stop_for(seen, reason, policy)

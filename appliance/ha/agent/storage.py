@@ -3,7 +3,8 @@
 from dataclasses import replace
 from itertools import takewhile
 
-from appliance.cluster.config import Policy
+from appliance.cluster.config import WAL_KEEP_SIZE, Policy
+from appliance.cluster.config_parsers import ConfigError, size_bytes
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment
 from appliance.ha.agent.fencing import let_go
@@ -31,15 +32,15 @@ from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume, wait_after_failed_checkpoint
 from appliance.ha.model.storage import (
     MIB,
+    ROOM,
     WRITE_PATIENCE_S,
-    YIELD_FLOORS,
     Room,
     hangs,
     hung_after_s,
     least_room,
+    level,
     may_hang,
     room,
-    wal_floors,
     why_stalled,
 )
 
@@ -159,12 +160,12 @@ def refuse_writes(state: ClusterState, seen: Observation, policy: Policy) -> Dec
 
 
 def remove_wal(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Run a checkpoint on a nearly full primary when slots or the archive have released WAL.
+    """Run a checkpoint on a primary with little free space when slots or the archive have released WAL.
 
     Only a checkpoint removes WAL, and a primary that refuses writes would not run one for a long time.
     """
-    instance, floors = seen.instance, wal_floors(seen.storage)
-    if instance is None or instance.in_recovery or floors is None or floors >= YIELD_FLOORS:
+    instance = seen.instance
+    if instance is None or instance.in_recovery or level(seen.storage, policy) == ROOM:
         return None
     busy = any(operation.task is None for operation in state.under_way)  # they wait for a checkpoint of their own
     if busy or seen.checkpointing or wait_after_failed_checkpoint(seen):
@@ -172,10 +173,24 @@ def remove_wal(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
     needed_lsn = instance.lsn - max(instance.slot_wal.values(), default=0)
     if seen.archived is not None:
         needed_lsn = min(needed_lsn, seen.archived.lsn)
+    # While it accepts writes, only WAL that the last checkpoint would have removed is worth another one.
+    surplus_lsn = min(needed_lsn, instance.redo_lsn - _kept_bytes(policy))
+    if not instance.refuses_writes and not 0 < instance.oldest_lsn <= surplus_lsn - _RELEASED_BYTES:
+        return None
     purpose = f"removing WAL before {needed_lsn // _RELEASED_BYTES}"
     if seen.checkpointed_operation == purpose:
         return None
     return Decision(f"{least_room(seen.storage)}: running a checkpoint to remove WAL", (Checkpoint(purpose),))
+
+
+def _kept_bytes(policy: Policy) -> int:
+    """Return wal_keep_size, whose default unit is MB."""
+    given = {name.lower(): value.strip() for name, value in policy.parameters_of(in_recovery=False).items()}
+    text = given.get("wal_keep_size", WAL_KEEP_SIZE)
+    try:
+        return size_bytes("", f"{text}MB" if text.isdecimal() else text)
+    except ConfigError:
+        return 0
 
 
 def _needs_disk(action: Action) -> bool:

@@ -24,6 +24,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.events import whom
 from appliance.cluster.records import OperationKind, Order, Phase
 from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
+from appliance.features.backup.rules.restore import advance_restore
 from appliance.features.backup.rules.schedule import name_stanza, start_due
 from appliance.ha.election.eligibility import switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
@@ -187,6 +188,7 @@ RULES: tuple[Rule, ...] = (
     depose_silent_primary,
     open_election,
     advance_operation,
+    advance_restore,
     drop_target,
     appoint,
     change_sync,

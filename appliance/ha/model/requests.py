@@ -9,6 +9,9 @@ from appliance.cluster.config import merged
 from appliance.cluster.records import AcceptedLoss, ApiToken, RestartWish
 from appliance.cluster.values import Scalar
 
+REPOSITORY_WAIT_S = 180.0
+"""Listing a large repository in an object store takes many requests."""
+
 
 class Request(Protocol):
     """A frozen dataclass with an OperationSpec."""
@@ -33,6 +36,10 @@ class Bootstrap:
     plan: RestorePlan | None = None
     """set by the Raft leader"""
     kind: Literal["bootstrap"] = "bootstrap"
+
+    @property
+    def reads_repository(self) -> bool:
+        return bool(self.stanza) or "backup" in self.document
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +170,5 @@ class Configure:
 def extra_wait_s(request: Request) -> float:
     """Return the additional time that the Raft leader may need for tests on the members."""
     if isinstance(request, Configure):
-        slow = request.whole or not {"postgresql", "backup"}.isdisjoint(request.patch)
-    else:
-        slow = isinstance(request, Bootstrap) or getattr(request, "reads_repository", False)
-    return 15.0 if slow else 0.0
+        return 15.0 if request.whole or not {"postgresql", "backup"}.isdisjoint(request.patch) else 0.0
+    return REPOSITORY_WAIT_S if getattr(request, "reads_repository", False) else 0.0

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from dataclasses import replace
 
+from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command, RevokeToken
 from appliance.cluster.config import ELECTION_MAX_S, read_policy
@@ -153,7 +154,10 @@ class RequestHandler:
             ended = isinstance(wish, requests.Remove) and wish.member in heard - up
             # A bootstrap is validated against all connected nodes, which may have only just started.
             awaited = up if isinstance(wish, requests.Bootstrap) else up & known
-            if not ended and not awaited - (heard & known):
+            # Backups need the state format, which is raised just after the last member's first report.
+            early = isinstance(wish, requests.Bootstrap) and wish.reads_repository
+            early = early and self._replica.view().state.format < BACKUPS_SINCE_FORMAT
+            if not (ended or early or awaited - (heard & known)):
                 return
             time.sleep(HEAR_LOOK_S)
 

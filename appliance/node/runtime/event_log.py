@@ -18,7 +18,7 @@ CATALOGUE = frozenset(
         "action.failed",
         "archive.dropped",
         "archive.filled",
-        "backup.failed",
+        "backup.error",
         "callback.ended",
         "certificate.problem",
         "certificate.renewed",

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Self
 
-from appliance.cluster.config import REPLICATION_PLACES
+from appliance.cluster.config import REPLICATION_PLACES, WAL_KEEP_SIZE
 from appliance.postgres.config.auto_conf import clean_auto_conf, foreign_auto_conf
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE, REPLICATION_FILE, include_last, included_last
@@ -50,7 +50,7 @@ DEFAULTS: Mapping[str, str] = MappingProxyType(
         "wal_level": "replica",
         # R15: a rewind needs the WAL back to the last common checkpoint, and slots retain it. They are limited only
         # while disk space is low, because a limit would disconnect standbys that lag behind a bulk load.
-        "wal_keep_size": "128MB",
+        "wal_keep_size": WAL_KEEP_SIZE,
         "max_slot_wal_keep_size": "-1",
         "password_encryption": "scram-sha-256",
         "ssl_min_protocol_version": "TLSv1.2",

@@ -141,6 +141,8 @@ def _application(spec: Initialise) -> Iterator[str]:
     if spec.credentials.application is None:
         raise ValueError(f"no password was generated for the application role {spec.application_role}")
     role = _identifier(spec.application_role)
+    if spec.restore:  # the backup may lack it
+        yield f"DO $$BEGIN IF to_regrole('{role}') IS NULL THEN CREATE ROLE {role}; END IF; END$$"
     verb = "ALTER" if spec.restore else "CREATE"
     yield f"{verb} ROLE {role} LOGIN PASSWORD '{verifier(spec.credentials.application)}'"
     if spec.application_database and not spec.restore:

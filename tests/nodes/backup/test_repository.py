@@ -70,7 +70,7 @@ def test_a_wrong_repository_is_refused_with_its_cause_and_a_right_one_is_enabled
         secrets.chmod(0o644)
         refused("chmod 600")
         secrets.chmod(0o600)
-        repository.chmod(0o500)
+        repository.chmod(0)
         refused("make the repository accessible")
         repository.chmod(0o750)
         both = (*ENABLE, "postgresql.parameters.archive_command=true")

@@ -48,7 +48,7 @@ def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: boo
         free_bytes = max(0, usage.free - int(_SPARE_FLOORS * floor_bytes(usage.total)))
         shown.append(f"{size(max(0, needed[device]))} in {place}, where {size(free_bytes)} are available")
         if needed[device] > free_bytes:
-            raise PostgresError(f"the restore needs {shown[-1]}")
+            raise PostgresError(f"the restore needs {shown[-1]}; free some space")
     return f"the restore needs {'; '.join(shown)}"
 
 

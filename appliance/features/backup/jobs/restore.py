@@ -63,6 +63,9 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
     try:
         check_place(Path(site.data_dir))
         check_replaceable(Path(site.data_dir))
+    except PostgresError as error:
+        return Result(str(error), "restore.member", plan=plan)
+    try:
         return Result(check_space(site, plan, contents, delta=spec.delta), plan=plan)
     except PostgresError as error:
         return Result(str(error), "restore.space", plan=plan)

@@ -18,6 +18,12 @@ _SHUTDOWN_RECORD_BYTES = 8192
 """A primary switches WAL before its shutdown checkpoint, so that record is on the first page of a segment."""
 
 
+def advance_restore(now: Situation) -> Plan | None:
+    """Advance a restore during an election. An election without a winner would otherwise hold back all operations."""
+    operation = now.state.restore_in(*Phase)
+    return advance(now, operation) if operation is not None and now.state.election is not None else None
+
+
 def advance(now: Situation, operation: Operation) -> Plan | None:
     assert operation.task is not None
     if operation.phase is Phase.ELECTING:

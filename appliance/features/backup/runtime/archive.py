@@ -1,5 +1,6 @@
 """Keep the catalog current, fill gaps in the archive, and drop WAL before it fills the primary's disk (R18)."""
 
+import os
 import shutil
 import time
 from contextlib import closing
@@ -11,7 +12,7 @@ from appliance.cluster.lsn import format_lsn
 from appliance.features.backup.host import prepare
 from appliance.features.backup.jobs.specs import ListRepository
 from appliance.features.backup.repository import Repository
-from appliance.features.backup.runtime.context import Context, listing_of
+from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
 from appliance.features.backup.windows import History
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.storage import YIELD_FLOORS, hoards, wal_floors
@@ -26,8 +27,7 @@ LIST_EVERY_S = 60.0
 IDLE_LIST_EVERY_S = 300.0
 _RETRY_S = 5.0
 _PREPARE_EVERY_S = 10.0
-_LIST_LIMIT_S = 120.0
-_FLUSH_LIMIT_S = 6.0
+FLUSH_LIMIT_S = 20.0
 _PUSHES_AT_ONCE = 64
 
 
@@ -43,6 +43,8 @@ class ArchiveWatch:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._prepared_s = self._checked_s = self._pushed_s = -IDLE_LIST_EVERY_S
+        self._unsettled_s = 0.0
+        """since when the catalog has needed frequent listings, which become rarer with time"""
         self._listed: tuple[object, int] = ((), 0)
         """the occasion and the archived position of the last listing"""
         self._host_problem = self._problem = ""
@@ -86,15 +88,17 @@ class ArchiveWatch:
         occasion = (backups.stanza, listing.timeline, backups.last_backup)
         moved = listing.settled_lsn != self._listed[1]
         unsettled = (
-            catalog is None or self._problem or catalog.open_gap is not None or _behind(catalog, listing.timeline)
+            catalog is None or self._problem or catalog.open_gap is not None or catalog.timeline != listing.timeline
         )
-        every_s = _RETRY_S if unsettled else LIST_EVERY_S if moved else IDLE_LIST_EVERY_S
+        self._unsettled_s = self._unsettled_s if unsettled and occasion == self._listed[0] else now_s
+        soon_s = min(max(_RETRY_S, (now_s - self._unsettled_s) / 4), LIST_EVERY_S)
+        every_s = soon_s if unsettled else LIST_EVERY_S if moved else IDLE_LIST_EVERY_S
         if occasion == self._listed[0] and age_s < every_s and (catalog is not None or age_s < 1):
             return
         if occasion != self._listed[0] and catalog is not None and catalog.backups:
             self._extend_window(catalog)
         self._checked_s = now_s
-        self.relist(_LIST_LIMIT_S)
+        self.relist(QUERY_LIMIT_S)
         self._listed, self._problem = (occasion, listing.settled_lsn), ""
 
     def _extend_window(self, catalog: Catalog) -> None:
@@ -125,16 +129,14 @@ class ArchiveWatch:
 
     def flush(self, *, strict: bool = True) -> str:
         """Archive a new commit, so that every earlier moment can be restored. Return the segment's name."""
-        section, until_s = self._context.config.postgresql, time.monotonic() + _FLUSH_LIMIT_S
+        section, until_s = self._context.config.postgresql, time.monotonic() + FLUSH_LIMIT_S
         with closing(Monitor(section.socket_dir, section.port)) as monitor:
-            monitor.execute("SELECT pg_current_xact_id()", limit_s=_FLUSH_LIMIT_S)
-            ((name,),) = monitor.execute("SELECT pg_walfile_name(pg_switch_wal())", limit_s=_FLUSH_LIMIT_S)
+            monitor.execute("SELECT pg_current_xact_id()", limit_s=FLUSH_LIMIT_S)
+            ((name,),) = monitor.execute("SELECT pg_walfile_name(pg_switch_wal())", limit_s=FLUSH_LIMIT_S)
         while not (self._context.wal_dir / "archive_status" / f"{name}.done").exists():
             if time.monotonic() > until_s:
                 if strict:
-                    raise PostgresError(
-                        f"segment {name} was not archived within {_FLUSH_LIMIT_S:g} s; see postgres.log"
-                    )
+                    raise PostgresError(f"segment {name} was not archived within {FLUSH_LIMIT_S:g} s; see postgres.log")
                 break
             time.sleep(0.02)
         return name or ""
@@ -150,7 +152,7 @@ class ArchiveWatch:
         if not current or control is None or not instance.timeline == listing.timeline == catalog.timeline:
             return
         self._pushed_s, size = now_s, control.wal_segment_bytes
-        history, present = History(listing.timeline, listing.forks or (), size), set(_names(self._context))
+        history, present = History(listing.timeline, listing.forks or (), size), set(os.listdir(self._context.wal_dir))
         numbers = (
             n for gap in catalog.gaps for n in range(gap.start_lsn // size, min(gap.end_lsn, instance.lsn) // size)
         )
@@ -170,14 +172,6 @@ class ArchiveWatch:
             return
         finally:
             copy.unlink(missing_ok=True)
-
-
-def _behind(catalog: Catalog, timeline: int) -> bool:
-    return catalog.timeline != timeline
-
-
-def _names(context: Context) -> list[str]:
-    return [path.name for path in context.wal_dir.iterdir()]
 
 
 def drop_wal(context: Context) -> None:

@@ -31,6 +31,7 @@ from appliance.status.snapshot import NodeSnapshot
 from raft import Applied, Replica, ReplicaError
 
 MODULE = "appliance.features.backup.task"
+QUERY_LIMIT_S = 120.0
 _PROPOSE_LIMIT_S = 2.0
 _POLL_S = 0.02
 
@@ -53,6 +54,10 @@ class Context:
         if self.latest is None:
             raise PostgresError("the node process is still starting; try again")
         return self.latest
+
+    def is_current(self, shown: NodeSnapshot) -> bool:
+        """Return whether the snapshot has the newest applied state. Its `contact_s` may be newer than its state."""
+        return shown.state is self._replica.view().state
 
     @property
     def site(self) -> Site:

@@ -13,7 +13,8 @@ from appliance.cluster.values import NodeRole
 from appliance.features.backup.rules.admission import CheckRequest, RestoreRequest, candidates, enabled_check
 from appliance.features.backup.rules.members import archiving_primary
 from appliance.features.backup.rules.messages import BackupAnswer, FlushArchive, ProbeRepository, ResolveTarget
-from appliance.features.backup.runtime.context import ask
+from appliance.features.backup.runtime.archive import FLUSH_LIMIT_S
+from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
 from appliance.features.backup.windows import target_in_words
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model import requests
@@ -22,10 +23,12 @@ from appliance.words import size, span, utc
 from raft import Replica
 
 _PROBE_LIMIT_S = 9.0
-_FLUSH_LIMIT_S = 7.0
-_RESOLVE_LIMIT_S = 12.0
-_NEXT_MEMBER_S = 8.0
+_FLUSH_LIMIT_S = FLUSH_LIMIT_S + 2
+_RESOLVE_LIMIT_S = QUERY_LIMIT_S + 2
+_NEXT_MEMBER_S = requests.REPOSITORY_WAIT_S - _RESOLVE_LIMIT_S
 """No further member is asked after this time, so that the operator gets an answer."""
+
+_DELTA_HINT = ", or give up a standby's data directory with --delta"
 
 Examined = tuple[requests.Request, tuple[Check, ...]]
 
@@ -114,7 +117,7 @@ def _restore(wish: RestoreRequest, context: RequestContext, replica: Replica[Clu
     question, refusals = ResolveTarget(state.backups.stanza, wish.target, wish.delta), list[Check]()
     for member in candidates(wish, context):
         answer = ask(replica, (member,), question, _RESOLVE_LIMIT_S)[member]
-        checks = _planned(member, answer, state, "; or give up a standby's directory with --delta" * (not wish.delta))
+        checks = _planned(member, answer, state, "" if wish.delta else _DELTA_HINT)
         if answer.plan is not None and not answer.problem:
             loss = Check("restore.loss", "", True, _given_up(answer.plan, state, member, delta=wish.delta))
             return replace(wish, member=member, plan=answer.plan), (flushed, *checks, loss)
@@ -157,7 +160,11 @@ def _estimate(plan: RestorePlan, state: ClusterState) -> str:
 def _given_up(plan: RestorePlan, state: ClusterState, member: str, *, delta: bool) -> str:
     directory = f"the data directory of {member} is overwritten at once; " if delta else ""
     timeline = state.appointment.timeline if state.appointment is not None else 0
+    lost = f"every commit after {target_in_words(plan.target)}"
+    if plan.timeline != timeline or plan.target.kind == "latest":
+        lost = f"every commit that is not in the archive of timeline {plan.timeline}"
+        lost += "" if plan.target.kind == "latest" else " before the target"
     return (
-        f"{directory}every commit after {target_in_words(plan.target)} is given up, {member} becomes the primary, and"
+        f"{directory}{lost} is given up, {member} becomes the primary, and"
         f" the other members are rebuilt; timeline {timeline} stays in the repository for an undo"
     )

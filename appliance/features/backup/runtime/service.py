@@ -23,7 +23,7 @@ from appliance.features.backup.rules.messages import (
     ServeBackup,
 )
 from appliance.features.backup.runtime.archive import ArchiveWatch, drop_wal, is_primary
-from appliance.features.backup.runtime.context import Context, listing_of
+from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
 from appliance.features.backup.runtime.server import BackupServer
 from appliance.features.backup.runtime.tasks import TaskRunner
 from appliance.ha.agent.startup import copying, progress
@@ -35,7 +35,6 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import NodeSnapshot
 from raft import Replica
 
-QUERY_LIMIT_S = 11.0
 _IDLE_S = 1.0
 _BUSY_S = 0.1
 
@@ -105,7 +104,7 @@ class BackupService:
                 self._failures[name] = ""
             except Exception as error:  # noqa: BLE001  a fault in backups must not stop the node
                 if (text := f"{type(error).__name__}: {error}") != self._failures.get(name):
-                    self._context.events.emit("backup.failed", "error", error=text)
+                    self._context.events.emit("backup.error", "error", error=text)
                 self._failures[name] = text
             wake.wait(_BUSY_S if self._tasks.busy else _IDLE_S)
             wake.clear()
@@ -144,7 +143,9 @@ class BackupService:
             return BackupAnswer()
         if question.step == "read":
             if not repository.has_probe(name):
-                raise PostgresError(f"does not see what {question.writer} wrote: the repository is not shared")
+                raise PostgresError(
+                    f"does not see what {question.writer} wrote: the repository is not shared by these two"
+                )
             return BackupAnswer()
         version = repository.check_version(context.binaries.major)
         if not os.access(context.binaries.tool("pg_waldump"), os.X_OK):

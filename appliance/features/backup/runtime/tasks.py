@@ -57,10 +57,11 @@ class TaskRunner:
             if run.job is not None:
                 run.job.kill()
             self._run = run = None
-        if run is None and operation is not None and _may_start(shown, operation):
+        idle = run is None and self._context.is_current(shown)
+        if idle and operation is not None and _may_start(shown, operation):
             self._leftovers |= operation.kind is not OperationKind.BACKUP
             self._run = run = self._start(shown, operation, key)
-        elif run is None and operation is None and self._leftovers and _may_clean(shown):
+        elif idle and operation is None and self._leftovers and _may_clean(shown):
             self._run = run = self._clean_up(key)
         self.progress = None
         if run is not None:
