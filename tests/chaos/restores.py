@@ -21,6 +21,7 @@ from tests.harness.node import Document, Node
 
 RESTORE_LIMIT_S = 900.0
 """One restore replays the WAL of the whole run."""
+ATTEMPTS = 3
 LEAST_RESTORES, RESTORE_EVERY_S = 3, 300.0
 
 
@@ -93,15 +94,25 @@ class Restores:
             try:
                 new.start()
                 new.wait_until(lambda: node.view()["format"] >= 2, START_LIMIT_S, "the new node has reported")
-                _restore(node, words, moment_s)
+                self._restore(node, words, moment_s)
                 return self._compare([new.primary()], words, moment_s)
             finally:
                 keep_logs(node, self._kept / f"restore-{moment_s:.3f}")
 
     def _in_place(self, moment_s: float) -> list[str]:
-        _restore(self._field.wait_whole(HEAL_LIMIT_S), ("restore", "--yes"), moment_s)
+        self._restore(self._field.wait_whole(HEAL_LIMIT_S), ("restore", "--yes"), moment_s)
         self._field.wait_whole(RESTORE_LIMIT_S)
         return self._compare(self._field.cluster.data(), ("restore",), moment_s)
+
+    def _restore(self, node: Node, words: tuple[str, ...], moment_s: float) -> None:
+        """Ask again only if the checks timed out, as they do on a loaded machine. Nothing has been started then."""
+        options = ("--to", _utc(moment_s), "--timeout", f"{RESTORE_LIMIT_S:g}s")
+        for _ in range(ATTEMPTS):
+            done = node.command(*words, *options, limit_s=RESTORE_LIMIT_S + HEAL_LIMIT_S)
+            if done.returncode != Code.REFUSED or "the repository did not respond within" not in done.stderr:
+                break
+            self._say(done.stderr.splitlines()[0])
+        assert done.returncode == Code.DONE, done
 
     def _compare(self, nodes: list[Node], words: tuple[str, ...], moment_s: float) -> list[str]:
         what, violations = f"{' '.join(words)} --to {_utc(moment_s)}", []
@@ -116,12 +127,6 @@ class Restores:
         self._tally.restores_verified += not violations
         self._say(f"{what}: {rows} writes restored, {len(violations)} violations")
         return violations
-
-
-def _restore(node: Node, words: tuple[str, ...], moment_s: float) -> None:
-    options = ("--to", _utc(moment_s), "--timeout", f"{RESTORE_LIMIT_S:g}s")
-    done = node.command(*words, *options, limit_s=RESTORE_LIMIT_S + HEAL_LIMIT_S)
-    assert done.returncode == Code.DONE, done
 
 
 def _oldest_backup(view: Document, moment_s: float) -> str:
