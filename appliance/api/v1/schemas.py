@@ -1,10 +1,11 @@
 """Request bodies of `/api/v1`, and the response models that are not in `appliance.status`."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, Literal, Self
 
-from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, StrictBool, model_validator
+from pydantic import AwareDatetime, BaseModel, BeforeValidator, ConfigDict, Field, StrictBool, model_validator
 from pydantic_core import PydanticCustomError
 
 from appliance.cluster.backup.values import Target
@@ -39,10 +40,15 @@ class Body(BaseModel):
         return data
 
 
+def _with_minutes(time: object) -> object:
+    """Accept a zone without minutes, as PostgreSQL prints it."""
+    return f"{time}:00" if isinstance(time, str) and re.search(r":\d\d(\.\d+)?[+-]\d\d$", time) else time
+
+
 class TargetBody(Body):
     """The point to restore. Give exactly one of `time`, `lsn`, `name` and `latest`."""
 
-    time: Annotated[AwareDatetime | None, Field(description="A time with a time zone.")] = None
+    time: Annotated[AwareDatetime | None, BeforeValidator(_with_minutes), Field(description="With a time zone.")] = None
     lsn: Annotated[str | None, Field(pattern=r"^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$")] = None
     name: Annotated[str | None, Field(pattern=r"^[^\x00-\x1f]{1,63}$", description="A restore point.")] = None
     latest: Annotated[StrictBool, Field(description="The last archived commit.")] = False
