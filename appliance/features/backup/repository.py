@@ -11,7 +11,6 @@ from typing import Any
 
 from appliance.cluster.backup.values import Backup
 from appliance.cluster.lsn import parse_lsn
-from appliance.features.backup.compression import decompressed
 from appliance.features.backup.jobs.specs import Serve, Site, TakeBackup
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.util.errors import PostgresError
@@ -124,6 +123,8 @@ class Repository:
 
     def segment(self, stanza: Stanza, name: str) -> bytes:
         """Download a segment. `archive-get` would need a data directory, which a new host does not have."""
+        from appliance.features.backup.compression import decompressed  # the node process never needs it
+
         folder = f"archive/{self.stanza}/{stanza.archive_id}/{name[:16]}"
         for stored in self._run("repo-ls", folder, f"--filter=^{name}-").split()[:1]:
             return decompressed(self._call("repo-get", f"{folder}/{stored}"), Path(stored).suffix, stanza.segment_bytes)

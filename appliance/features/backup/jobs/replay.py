@@ -35,6 +35,7 @@ from appliance.postgres.config.settings import (
     quoted,
     server_environment,
 )
+from appliance.postgres.config.unix_socket import socket_file
 from appliance.postgres.datadir.control import ControlState, read_control
 from appliance.postgres.datadir.swap import replaced
 from appliance.postgres.jobs.progress import Progress
@@ -137,6 +138,7 @@ class Replay:
         (self.copy / IDENT_FILE).write_text("")
         for name in ("end", "fetched", "tail"):
             _file(name).unlink(missing_ok=True)
+        Path(f"{socket_file(Path(self.site.socket_dir), PRIVATE_PORT)}.lock").unlink(missing_ok=True)  # of a killed job
         _file("fetch.sh").write_text(self._script())
 
     def _script(self) -> str:
