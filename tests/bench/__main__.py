@@ -4,7 +4,8 @@ Unless a row says otherwise it is the longest time between two acknowledged comm
 time through the DSN that applications use; `raft` is about replicas alone (tests/raft/measure.py), `load` watches a
 cluster under pgbench for `--minutes`. Medians of N runs, with the smallest and the largest; real processes on loopback,
 cuts are made between hosts of their own (network namespaces), which needs root. `limits` runs the tests that have a
-speed limit and fails if one is missed.
+speed limit and fails if one is missed. `backup` compares backup and restore with plain pgBackRest, and fails above
+1.15 times its duration; it also measures failover with backups, and the listing of a large archive.
 """
 
 import argparse
@@ -18,6 +19,9 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
+from tests.bench.backup.failover import failover
+from tests.bench.backup.speed import speed
+from tests.bench.backup.window import window
 from tests.bench.compare import compare
 from tests.bench.events import EVENTS, PARTITIONS, Seen, form, host_lost
 from tests.bench.health import health
@@ -33,8 +37,8 @@ from tests.raft import measure as raft
 SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
 AT_REST = {"health": health, "cli": commands, "config": configuration, "page": page}
-NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, "load", "scale", "limits")
-ON_REQUEST = {"load", "scale", "limits"}
+ON_REQUEST = ("load", "scale", "backup", "limits")
+NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, *ON_REQUEST)
 
 
 def measure(options: argparse.Namespace) -> Iterator[Result]:
@@ -64,6 +68,10 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
             cluster.up()
             yield from repeated(cluster, lambda: host_lost(cluster), runs, HOST_LOST_FAST)
     yield from scale(runs) if "scale" in wanted else ()
+    if "backup" in wanted:
+        yield from speed(runs, options.megabytes)
+        yield from failover(runs)
+        yield from window(runs)
     if cuts := [name for name in PARTITIONS if name in wanted]:
         yield from _partitions(cuts, runs, settings, config)
 
@@ -114,31 +122,35 @@ def limits() -> int:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__)
-    parser.add_argument("--runs", type=int, default=5)
+    parser.add_argument("--runs", type=int, help="default: 5, or 3 with `backup`")
     parser.add_argument("--only", nargs="*", default=[], choices=NAMES)
     parser.add_argument("--mode", choices=["quorum", "on", "off"], default="quorum", help="synchronous_mode")
     parser.add_argument("--minutes", type=float, default=30.0, help="of `load`, which runs only when it is named")
+    parser.add_argument("--megabytes", type=int, default=2048, help="of data for `backup` (default 2048)")
     parser.add_argument("-o", "--output", choices=["table", "json"], default="table")
     parser.add_argument("--clear", action="store_true", help="nodes without certificates: nothing is encrypted")
     parser.add_argument(
         "--compare", type=Path, metavar="PYTHON", help="alternate with the version that this interpreter has installed"
     )
     options = parser.parse_args()
+    options.runs = options.runs or (3 if "backup" in options.only else 5)
     if options.compare and not (options.only and set(options.only) <= EVENTS.keys()):
         parser.error(f"--compare needs --only with some of {', '.join(EVENTS)}")
     if options.compare and (options.mode != "quorum" or options.clear):
         parser.error("--compare runs both clusters with the default settings; remove --mode and --clear")
     if options.compare and not options.compare.is_file():
         parser.error(f"--compare: {options.compare} is not a Python interpreter")
+    missed = False
     for result in compare(options.compare, options.only, options.runs) if options.compare else measure(options):
+        missed |= result.missed
         if options.output == "json":
             median = statistics.median(result.runs)
             fields = {"name": result.name, "unit": result.unit, "median": median, "runs": result.runs}
-            sys.stdout.write(json.dumps({**fields, "notes": result.notes}) + "\n")
+            sys.stdout.write(json.dumps({**fields, "notes": result.notes, "limit": result.limit}) + "\n")
         else:
             sys.stdout.write(result.line() + "\n")
         sys.stdout.flush()
-    return limits() if "limits" in options.only else 0
+    return (limits() if "limits" in options.only else 0) or int(missed)
 
 
 if __name__ == "__main__":

@@ -1,13 +1,12 @@
 """This version against another one. Their clusters run side by side and take turns, so both meet the same noise."""
 
-import statistics
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from tests.bench.events import EVENTS
-from tests.bench.result import Result
+from tests.bench.result import Result, ratio
 from tests.harness.cluster import Cluster
 from tests.harness.installation import Installation
 
@@ -29,6 +28,4 @@ def compare(python: Path, names: Sequence[str], runs: int) -> Iterator[Result]:
                 for row, seconds in seen.times.items():
                     times[row, cluster].append(seconds)
     for row, what in (row for name in names for row in EVENTS[name][1].items()):
-        mine, other = times[row, ours], times[row, theirs]
-        notes = f"{statistics.median(mine):.2f} s against {statistics.median(other):.2f} s"
-        yield Result(row, what, "times", tuple(a / b for a, b in zip(mine, other, strict=True)), notes)
+        yield ratio(row, what, times[row, ours], times[row, theirs])

@@ -1,6 +1,7 @@
 """One figure of several runs."""
 
 import statistics
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 
@@ -11,8 +12,30 @@ class Result:
     unit: str
     runs: tuple[float, ...]
     notes: str = ""
+    limit: float | None = None
+    """for the median"""
+
+    @property
+    def missed(self) -> bool:
+        return self.limit is not None and statistics.median(self.runs) > self.limit
 
     def line(self) -> str:
         middle = statistics.median(self.runs)
         spread = f"{min(self.runs):.2f} - {max(self.runs):.2f}"
-        return f"{self.what:<66} {middle:8.2f} {self.unit:<10} ({spread}, {len(self.runs)} runs) {self.notes}"
+        limit = "" if self.limit is None else f"; limit {self.limit:g}: {'MISSED' if self.missed else 'met'}"
+        return f"{self.what:<66} {middle:8.2f} {self.unit:<10} ({spread}, {len(self.runs)} runs) {self.notes}{limit}"
+
+
+def alternate(sides: Sequence[Callable[[], float]], runs: int) -> list[list[float]]:
+    """Measure each side `runs` times. The order is reversed after each run, so that none is always first."""
+    times, order = [list[float]() for _ in sides], list(range(len(sides)))
+    for _ in range(runs):
+        for number in order:
+            times[number].append(sides[number]())
+        order.reverse()
+    return times
+
+
+def ratio(name: str, what: str, ours: Sequence[float], theirs: Sequence[float], limit: float | None = None) -> Result:
+    notes = f"{statistics.median(ours):.2f} s against {statistics.median(theirs):.2f} s"
+    return Result(name, what, "times", tuple(a / b for a, b in zip(ours, theirs, strict=True)), notes, limit)
