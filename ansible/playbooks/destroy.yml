@@ -18,6 +18,13 @@
   vars:
     units: "{{ ['appliance', 'appliance-softdog'] + common_host.services | difference(['haproxy']) }}"
   tasks:
+    - name: Check that no backup repository would be deleted
+      pg_appliance.cluster.repository:
+        path: "{{ item }}"
+        outside: "{{ _appliance_removed if appliance_wipe | bool else _appliance_installed }}"
+        usable: false
+      loop: "{{ [appliance_backup_path, _appliance_backup_before.repository.path | d('')] | select | unique | list }}"
+
     - name: Stop the services
       ansible.builtin.systemd_service:
         name: "{{ item }}"
@@ -31,17 +38,16 @@
       ansible.builtin.file:
         path: "{{ item }}"
         state: absent
-      loop: "{{ [appliance_data_dir] | product(copies) | map('join') | list + [appliance_state_dir] }}"
-      vars:
-        copies: ["", .new, .complete, .replaced, .discarded, .outside]
+      loop: "{{ _appliance_wiped }}"
       when: appliance_wipe | bool
 
     - name: Remove the systemd units, program and configuration
       ansible.builtin.file:
         path: "{{ item }}"
         state: absent
-      loop: "{{ units | map('regex_replace', '(.+)', '/etc/systemd/system/\\1.service') | list + files }}"
+      loop: "{{ [unit_files, files, _appliance_installed] | flatten }}"
       vars:
+        unit_files: "{{ units | map('regex_replace', '(.+)', '/etc/systemd/system/\\1.service') | list }}"
         files:
           - /etc/systemd/system/appliance.service.d
           - /etc/udev/rules.d/60-appliance-watchdog.rules
@@ -49,6 +55,4 @@
           - /etc/sysctl.d/30-appliance.conf
           - /etc/logrotate.d/appliance
           - /usr/local/bin/appliance
-          - /opt/pg-appliance
-          - /etc/appliance
       notify: Reload systemd

@@ -16,6 +16,7 @@
     - role: pg_appliance.cluster.watchdog
       when: _appliance_data and appliance_watchdog in ['automatic', 'required']
     - role: pg_appliance.cluster.vip
+    - role: pg_appliance.cluster.backup
     - role: pg_appliance.cluster.node
     - role: pg_appliance.cluster.pgbouncer
       when: _appliance_wanted.pgbouncer
@@ -31,6 +32,9 @@
 
 - name: Configure the cluster
   ansible.builtin.import_playbook: config.yml
+
+- name: Enable backups
+  ansible.builtin.import_playbook: parts/backup.yml
 
 - name: Set up load balancing
   ansible.builtin.import_playbook: parts/balance.yml

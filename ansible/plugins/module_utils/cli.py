@@ -2,10 +2,12 @@
 
 import json
 import os
+import time
 
 HOME = "/opt/pg-appliance"
 PROGRAM = f"{HOME}/current/bin/appliance"
 CONFIG = "/etc/appliance/node.yml"
+BACKUP_FORMAT = 2
 
 
 def run(module, *arguments, data=None):
@@ -23,3 +25,13 @@ def change(module, *arguments, data=None):
     if code != 0:
         module.fail_json(msg=stderr, rc=code)
     return document
+
+
+def wait_for_backup_format(module, limit_s=30):
+    """Wait until the cluster accepts the section `backup`, which it does once every member has reported its version.
+
+    After the limit, the change itself fails with the cluster's explanation.
+    """
+    until_s = time.monotonic() + limit_s
+    while (run(module, "status")[1] or {}).get("format", 0) < BACKUP_FORMAT and time.monotonic() < until_s:
+        time.sleep(0.5)

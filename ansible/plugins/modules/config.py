@@ -53,6 +53,8 @@ def main():
     module.no_log_values.update(secrets(held["document"]))
     found = list(differences(held["document"], module.params["settings"]))
     if found:
+        if "backup" in module.params["settings"]:
+            cli.wait_for_backup_format(module)
         cli.change(module, "config", "apply", "-", "--reason", "ansible", data=json.dumps(module.params["settings"]))
     diff = {"before": {key: old for key, old, _ in found}, "after": {key: new for key, _, new in found}}
     module.exit_json(changed=bool(found), diff=diff)

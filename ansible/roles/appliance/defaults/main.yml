@@ -38,6 +38,15 @@ appliance_haproxy: false
 appliance_haproxy_port: 5000
 appliance_haproxy_replica_port: 5001
 
+# Backups
+appliance_backup_path: ""
+appliance_backup_s3: {}
+appliance_backup_s3_ca_file: ""
+appliance_backup_s3_key: ""
+appliance_backup_s3_secret: ""
+appliance_backup_cipher_pass: ""
+appliance_backup_port: 8432
+
 # Firewall and monitoring
 appliance_firewall: false
 appliance_firewall_clients: [0.0.0.0/0, "::/0"]

@@ -136,8 +136,40 @@ argument_specs:
         description: HAProxy port for read-only connections.
         type: int
         default: 5001
+      appliance_backup_path:
+        description: >-
+          Enable backups to this existing directory, which all hosts with PostgreSQL must share, for example over NFS.
+        type: str
+        default: ""
+      appliance_backup_s3:
+        description: >-
+          Enable backups to S3, with the settings of backup.repository.s3 in node.yml, such as endpoint, bucket and
+          region.
+        type: dict
+        default: {}
+      appliance_backup_s3_ca_file:
+        description: A file on the controller with the CA certificates of the S3 endpoint, if it has a private CA.
+        type: str
+        default: ""
+      appliance_backup_s3_key:
+        description: The S3 access key ID.
+        type: str
+        default: ""
+      appliance_backup_s3_secret:
+        description: The S3 secret access key.
+        type: str
+        default: ""
+      appliance_backup_cipher_pass:
+        description: >-
+          Passphrase that encrypts the repository. It cannot be changed later, and no backup can be restored without it.
+        type: str
+        default: ""
+      appliance_backup_port:
+        description: Port on which the primary listens while a standby takes a backup.
+        type: int
+        default: 8432
       appliance_firewall:
-        description: Restrict the Raft port to members, and the cluster's other ports to members and clients.
+        description: Restrict the Raft and backup ports to members, and the other ports to members and clients.
         type: bool
         default: false
       appliance_firewall_clients:
@@ -158,7 +190,7 @@ argument_specs:
         type: int
         default: 30
       appliance_timeout:
-        description: Seconds to wait for a base backup, restart or switchover.
+        description: Seconds to wait for a base backup, the first backup, a restart or a switchover.
         type: int
         default: 3600
       appliance_to:

@@ -14,6 +14,22 @@ _appliance_vips: "{{ [appliance_vip, appliance_replica_vip] | select | map('spli
 _appliance_names: >-
   {{ ([_appliance_addresses[inventory_hostname], inventory_hostname] + _appliance_vips + appliance_certificate_hosts)
      | unique }}
+# What destroy.yml deletes: the first list with appliance_wipe, the second always.
+_appliance_wiped: >-
+  {{ [appliance_data_dir] | product(['', '.restored', '.drill'],
+                                    ['', '.new', '.complete', '.replaced', '.discarded', '.outside'])
+     | map('join') | list + [appliance_state_dir] }}
+_appliance_installed: [/opt/pg-appliance, /etc/appliance]
+_appliance_removed: "{{ _appliance_wiped + _appliance_installed }}"
+_appliance_backup: "{{ appliance_backup_path != '' or appliance_backup_s3 | length > 0 }}"
+_appliance_backup_enabled: "{{ _appliance_backup and appliance_config.backup.enabled | d(true) | bool }}"
+_appliance_backup_secrets: /etc/appliance/backup.secrets
+_appliance_backup_ca: /etc/appliance/backup-ca.crt
+_appliance_backup_repository: >-
+  {{ {'path': appliance_backup_path} if appliance_backup_path else
+     {'s3': appliance_backup_s3 | combine({'ca_file': _appliance_backup_ca} if appliance_backup_s3_ca_file else {})} }}
+# The section `backup` of the host's node.yml before this run.
+_appliance_backup_before: "{{ (common_host.node_file | from_yaml or {}).backup | d({}, true) }}"
 # The Python interpreter and the PostgreSQL major version that each distribution provides.
 _appliance_systems:
   Debian 12: {python: python3, postgres: 15}
@@ -34,12 +50,14 @@ _appliance_postgres_packages: >-
 _appliance_wanted:
   firewall: "{{ appliance_firewall | bool }}"
   vip: "{{ _appliance_data and _appliance_vips | length > 0 }}"
+  backup: "{{ _appliance_data and _appliance_backup }}"
   node: true
   pgbouncer: "{{ _appliance_data and appliance_pgbouncer | bool }}"
   haproxy: "{{ appliance_haproxy | bool or 'balancers' in group_names }}"
 _appliance_packages:
   firewall: [nftables]
   vip: ["{{ 'iproute2' if _appliance_debian else 'iproute' }}"]
+  backup: [pgbackrest]
   node: "{{ ['python3-venv'] if _appliance_debian else [_appliance_system.python, 'tar'] }}"
   pgbouncer: [pgbouncer]
   haproxy: [haproxy]

@@ -1,0 +1,11 @@
+---
+- name: Enable backups if the inventory has a repository
+  hosts: "{{ groups.nodes_asked | d(['!all']) }}"
+  become: true
+  gather_facts: false
+  roles: [pg_appliance.cluster.appliance]
+  tasks:
+    - name: Enable backups, restart PostgreSQL for archive_mode, and wait for the first backup
+      pg_appliance.cluster.backup:
+        timeout: "{{ appliance_timeout }}"
+      when: _appliance_backup_enabled and appliance_guard | bool

@@ -1,0 +1,82 @@
+DOCUMENTATION = """
+module: backup
+short_description: Enable backups and wait until the cluster can be restored
+description:
+  - Sets C(backup.enabled), runs the rolling restart that C(archive_mode) needs, and waits for the first backup.
+  - Each step depends only on the cluster status, so a second run continues an interrupted one.
+  - Ends with C(appliance backup check), which fails unless all members share the repository.
+author: The pg-appliance authors
+options:
+  timeout:
+    description: Seconds to wait for the restart, and for the first backup.
+    type: int
+    default: 3600
+"""
+
+import time
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
+
+IDLE_LIMIT_S = 120
+"""The cluster starts the first backup by itself, within seconds."""
+
+
+def status(module):
+    _, view, stderr = cli.run(module, "status")
+    if not view:
+        module.fail_json(msg=stderr)
+    return view
+
+
+def needs_restart(view):
+    return any("archive_mode" in member["pending_restart"] for member in view["members"])
+
+
+def ready(view):
+    return bool(view.get("backup") and view["backup"]["windows"]) and not needs_restart(view)
+
+
+def first_backup(module, limit_s):
+    """Restart PostgreSQL if needed. Repeat a failed backup once, so that its error is current."""
+    options = ("--reason=ansible", f"--timeout={limit_s}s")
+    restarted, began_s = False, time.monotonic()
+    active_s = began_s
+    while True:
+        view = status(module)
+        backup = view["backup"] or {}
+        if view["operation"] or backup.get("running"):
+            active_s = time.monotonic()
+        elif ready(view):
+            return
+        elif needs_restart(view) and not restarted:
+            cli.change(module, "reload", "--reason=ansible")  # afterwards, every member reports its pending restart
+            cli.change(module, "restart", "--pending", "--rolling", *options)
+            restarted, began_s, active_s = True, time.monotonic(), time.monotonic()
+        elif backup.get("last_backup") and not backup["last_backup"]["ok"]:
+            cli.change(module, "backup", "now", *options)
+            active_s = time.monotonic()
+        if time.monotonic() > min(began_s + limit_s, active_s + IDLE_LIMIT_S):
+            problems = "; ".join(f"{problem['message']} ({problem['hint']})" for problem in view["problems"])
+            module.fail_json(msg=f"there is no backup yet: {problems or view['summary']}")
+        time.sleep(1)
+
+
+def main():
+    module = AnsibleModule({"timeout": {"type": "int", "default": 3600}}, supports_check_mode=True)
+    view = status(module)
+    if module.check_mode:
+        module.exit_json(changed=not ready(view))
+    if not view.get("backup"):
+        cli.wait_for_backup_format(module)
+        cli.change(module, "config", "set", "backup.enabled=true", "--reason=ansible")
+    if not ready(view):
+        first_backup(module, module.params["timeout"])
+    code, checks, stderr = cli.run(module, "backup", "check")
+    if code != 0:
+        module.fail_json(msg=stderr, rc=code, checks=checks)
+    module.exit_json(changed=not ready(view))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,77 @@
+DOCUMENTATION = """
+module: repository
+short_description: Check the directory of a backup repository
+description:
+  - Never creates the directory, because a missing one usually means that the shared file system is not mounted.
+  - If postgres cannot write to it and it is empty, postgres becomes its owner.
+author: The pg-appliance authors
+options:
+  path:
+    description: The repository.
+    type: path
+    required: true
+  outside:
+    description: Directories that must not contain the repository, because C(destroy.yml) deletes them.
+    type: list
+    elements: path
+    required: true
+  usable:
+    description: Also check that the node can write to the repository.
+    type: bool
+    default: true
+"""
+
+import os
+import shutil
+from pathlib import Path
+
+from ansible.module_utils.basic import AnsibleModule
+
+PROTECTED = ("/boot", "/efi", "/etc", "/home", "/root", "/run/user", "/usr")
+"""By ProtectSystem and ProtectHome in the node's unit. A running PostgreSQL would not get an exception added later."""
+
+
+def container(path, directories):
+    """Return the first directory that contains the path, as written or with symbolic links resolved."""
+    inside = (d for d in directories if path.is_relative_to(d) or path.resolve().is_relative_to(Path(d).resolve()))
+    return next(inside, None)
+
+
+def make_usable(module, path):
+    """Return whether the owner has to change."""
+    if found := container(path, PROTECTED):
+        module.fail_json(msg=f"the node's systemd unit cannot write to {found}: mount {path} below /mnt or /srv")
+    if not path.is_absolute() or not path.is_dir():
+        module.fail_json(msg=f"the backup repository {path} is not a directory: mount or create it on shared storage")
+    writable = ["runuser", "-u", "postgres", "--", "test", "-w", str(path)]
+    if module.run_command(writable)[0] == 0:
+        return False
+    if not set(os.listdir(path)) - {"lost+found"}:
+        if module.check_mode:
+            return True
+        shutil.chown(path, "postgres", "postgres")
+        path.chmod(0o750)
+    if not module.check_mode and module.run_command(writable)[0] != 0:
+        module.fail_json(msg=f"postgres cannot write to {path}: check its owner, and use the same UID on all hosts")
+    return True
+
+
+def main():
+    options = {
+        "path": {"type": "path", "required": True},
+        "outside": {"type": "list", "elements": "path", "required": True},
+        "usable": {"type": "bool", "default": True},
+    }
+    module = AnsibleModule(options, supports_check_mode=True)
+    path = Path(module.params["path"])
+    if found := container(path, module.params["outside"]):
+        module.fail_json(msg=f"the backup repository {path} is inside {found}, which destroy.yml deletes: move it")
+    try:
+        changed = module.params["usable"] and make_usable(module, path)
+    except OSError as error:
+        module.fail_json(msg=f"cannot give {path} to postgres: {error.strerror}; set its owner on the file server")
+    module.exit_json(changed=changed)
+
+
+if __name__ == "__main__":
+    main()
