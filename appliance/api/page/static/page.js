@@ -232,7 +232,7 @@ function drawBackups() {
     ...row("Backups", timeline.filter((period) => !isRange(period)).map(mark)),
     html("div", { class: "spread" }, at(first), quiet("now")),
   ]);
-  fill($("legend"), timeline.length > 0 && "solid: can be restored · dashed: gap · ■ full · □ incremental · × abandoned");
+  fill($("legend"), timeline.length > 0 && "solid: can be restored · dashed: gap · ■\u00a0full · □\u00a0incremental · ×\u00a0abandoned");
   fill($("periods"), [...timeline].reverse().map(({ kind, start_s, text }) =>
     html("li", {}, at(start_s), html("span", { "aria-hidden": "true" }, `${PERIODS[kind]} `), text)));
 }
