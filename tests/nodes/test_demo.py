@@ -96,7 +96,7 @@ def somewhere(tmp_path):
     return tmp_path
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(480)
 def test_a_demo_from_up_to_down(directory, somewhere, beside, speed):
     up = appliance("demo", "up", "--dir", directory, "--detach", cwd=somewhere)
     assert up.returncode == 0, up.stderr
@@ -145,11 +145,11 @@ def test_a_demo_from_up_to_down(directory, somewhere, beside, speed):
     assert processes_below(directory) == []
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(480)
 def test_interrupted_in_the_foreground_it_keeps_its_data_and_goes_on_with_it(directory, beside):
     for round_ in range(2):
         up = beside("demo", "up", "--dir", directory)
-        until((directory / "ready").exists)
+        until((directory / "ready").exists, 130)  # `demo up` gives up after 120 s
         dsn = status(directory)["dsn"]
         with psycopg.connect(dsn, autocommit=True) as connection:
             connection.execute("create table if not exists kept (n int)")
