@@ -12,7 +12,7 @@ def decompressed(stored: bytes, suffix: str, size_bytes: int) -> bytes:
         if suffix == ".zst":
             return _zstandard(stored, size_bytes)
         return {".gz": gzip.decompress, ".bz2": bz2.decompress, "": bytes}[suffix](stored)  # type: ignore[operator,no-any-return]
-    except (KeyError, OSError, EOFError, zlib.error):
+    except (KeyError, OSError, EOFError, ValueError, zlib.error):
         return b""
 
 

@@ -122,7 +122,7 @@ def read_secrets(path: Path) -> dict[str, str]:
     """Read the secrets file. Raises PostgresError, whose message never contains a value."""
     where = f"backup.secrets_file: {path}"
     try:
-        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
+        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
             found, raw = os.fstat(file.fileno()), file.read(_SECRETS_LIMIT_BYTES + 1) or b""
     except OSError as error:
         raise PostgresError(f"{where} cannot be read: {error.strerror}") from error
