@@ -98,6 +98,10 @@ AREAS = {
         *("postgres/test_guard_adversity.py", "postgres/test_guard_postgres.py", "nodes", "netns/test_vip.py"),
     ),
     "postgres": ("unit/postgres", "postgres", "nodes/test_releases.py"),
+    "backup": (
+        *("unit/features/backup", "unit/cluster/test_backups.py", "unit/cluster/test_restore.py"),
+        *("model/test_restore.py", "nodes/backup"),
+    ),
     "api": (
         *("unit/api", "unit/status"),
         *("compatibility/test_stable_names.py", "nodes/test_check_patroni.py", "nodes/test_haproxy.py"),

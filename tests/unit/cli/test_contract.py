@@ -47,6 +47,15 @@ CHANGES = [
     "tokens revoke ann",
     "raft transfer-leader",
 ]
+BACKUP_CHANGES = [
+    "backup now",
+    "backup drill",
+    "backup check",
+    "restore --latest",
+    "reinit pg2 --from backup",
+    "bootstrap --from-backup shop-1 --latest",
+]
+CHANGES += BACKUP_CHANGES
 ON_THE_HOST = {"passwords rotate"}
 """It needs the primary's files and PostgreSQL: its exit codes are in tests/nodes/test_passwords.py."""
 OFFLINE = {"raft recover"}
@@ -112,6 +121,8 @@ def test_no_command_that_asks_first_is_left_out():
 
 @pytest.mark.parametrize("line", CHANGES)
 def test_every_change_ends_with_the_code_of_its_outcome(run, node, line):
+    if line in BACKUP_CHANGES:
+        node.value = replace(node.value, state=replace(node.value.state, format=2))
     unknown = "leadership transfer is unknown" if line == "raft transfer-leader" else "outcome unknown"
     for code, node.answer in ENDINGS.items():
         ran = run(f"{line} --yes" if line.startswith(ASKING) else line)

@@ -4,6 +4,8 @@ from dataclasses import replace
 
 from hypothesis import strategies as st
 
+from appliance.cluster.backup.commands import BeginTask, EndTask, NameStanza, NoteCatalog, Restored, RestoreStaged
+from appliance.cluster.backup.values import Attempt, Backup, Catalog, RestorePlan, Staged, Target, Task
 from appliance.cluster.commands import (
     AbandonBootstrap,
     AddApiToken,
@@ -13,6 +15,7 @@ from appliance.cluster.commands import (
     BeginBootstrap,
     BeginScheduled,
     BeginStep,
+    BootstrapFromBackup,
     CancelOperation,
     ChangeSync,
     Depose,
@@ -49,6 +52,7 @@ from appliance.cluster.records import (
     JoinToken,
     Operation,
     OperationKind,
+    Order,
     Phase,
     Right,
     Standstill,
@@ -76,6 +80,11 @@ NAMES = ("pg1", "pg2", "pg3")
 LIMIT = 1 << 20
 SWITCH = 0x2000000
 LSN = 0x3000000
+STANZA = "shop-0a1b2c3d"
+BACKUP = Backup(
+    "20260920-010000F", True, 2, SWITCH + 40, SWITCH + 400, 1_789_866_000.0, 1_789_866_060.0, 1 << 30, 1 << 28
+)
+PLAN = RestorePlan(STANZA, Target(), BACKUP, 2, (Position(1, SWITCH),), LSN, 1 << 24)
 
 
 def member(name, role=NodeRole.DATA, **changes):
@@ -177,6 +186,7 @@ DOCUMENTS = (
     {"postgresql": {"parameters": {"work_mem": None}}},
     {"postgresql": 5},
     {"": {}},
+    {"backup": {"enabled": True, "keep": "0d"}},
 )
 ROLES = (NodeRole.DATA, NodeRole.DATA, NodeRole.WITNESS, NodeRole.LEARNER)
 LSNS = (LSN, LSN - 1, LSN + LIMIT, LSN - LIMIT - 1, SWITCH, 0)
@@ -343,6 +353,41 @@ def _ordered(present, tape):
     )
 
 
+def next_backup_command(present, tape):
+    """Return mostly the next step towards a finished backup, drill or restore."""
+    backups, running = present.backups, present.running_task()
+    if present.format < 2:
+        return tape.pick(RaiseFormat(2), RaiseFormat(2), RaiseFormat(2), NameStanza(STANZA, 1e9))
+    if "backup" not in present.config.document:
+        return SetConfig(present.config.version, {**present.config.document, "backup": {"enabled": True}})
+    if not backups.stanza:
+        return NameStanza(STANZA, 1e9)
+    kind = tape.pick(*[OperationKind.RESTORE] * 8, OperationKind.BACKUP, OperationKind.DRILL, *OperationKind)
+    timeline = present.highest_timeline + tape.pick(1, 1, 1, 1, 0)
+    task = Task(tape.name(), due_s=tape.pick(0.0, 1e9, 2e9), plan=tape.pick(*[PLAN] * 5, None), timeline=timeline)
+    fitting = begin = BeginTask(f"task{len(present.operations)}", kind, task, Order("me", "", AT))
+    name = running.id if running is not None else "op9"
+    end = EndTask(name, Attempt(tape.pick(True, False), 1e9, 1.0, "why"), tape.pick(None, Catalog(2, 1e9)), AT)
+    fork = Position(tape.pick(2, 2, 2, 1, present.highest_timeline), tape.pick(LSN - 8, SWITCH))
+    ready = Staged(f"inc-{name}", Position(running.task.timeline if running else timeline, fork.lsn + 200), fork)
+    if running is not None and running.kind is not OperationKind.RESTORE:
+        fitting = end
+    elif running is not None and running.phase is Phase.RUNNING:
+        fitting = RestoreStaged(name, ready, AT)
+    elif running is not None and present.lease is LeaseStatus.HELD:
+        fitting = Release(present.appointment.epoch, present.appointment.node, "restore")
+    elif running is not None:
+        fitting = Restored(name, AT)
+    listed = NoteCatalog(STANZA, tape.near(backups.version), Catalog(2, 1e9))
+    odd = (begin, end, listed, RestoreStaged(name, ready, AT), Restored(name, AT), NameStanza("other", 1e9))
+    return tape.pick(*[fitting] * 10, *odd)
+
+
+def _begin_bootstrap(present, tape):
+    begin = BeginBootstrap("shop", tape.name(), tape.pick(*DOCUMENTS))
+    return tape.pick(begin, begin, BootstrapFromBackup(begin, PLAN))
+
+
 _MAKERS = (
     _recovered,
     _open_election,
@@ -363,7 +408,7 @@ _MAKERS = (
     lambda present, tape: Rebuild(tape.name()),
     lambda present, tape: Rebuilt(tape.name(), tape.pick("inc-new", "inc-pg1")),
     lambda present, tape: Announce(member(tape.name(), tape.pick(*ROLES), rebuilding=tape.pick(False, True))),
-    lambda present, tape: BeginBootstrap("shop", tape.name(), tape.pick(*DOCUMENTS)),
+    _begin_bootstrap,
     lambda present, tape: AbandonBootstrap(tape.name(), "gave up"),
     lambda present, tape: FinishBootstrap(
         tape.name(), tape.pick("7", ""), tape.pick("inc-new", ""), Position(tape.pick(1, 2), LSN), AT
@@ -386,4 +431,5 @@ _MAKERS = (
         NoteStandstill(Standstill(AT, tape.pick(7.0, 8.0, 9.0), "quorum.none", "no majority")),
         NoteTold(present.told + tape.pick(1, 1, 0, 999)),
     ),
+    *[next_backup_command] * 3,
 )

@@ -10,7 +10,7 @@ from dataclasses import MISSING, fields, is_dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 from random import Random
-from typing import get_args, get_origin, get_type_hints
+from typing import Literal, get_args, get_origin, get_type_hints
 
 from appliance.cluster.codec import THIS, encode_command, encode_state
 from appliance.cluster.commands import RaiseFormat
@@ -20,6 +20,7 @@ from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import Appointment, Bootstrap, NodeRole, Position, Timeline
 from appliance.node.runtime.state_machine import ClusterMachine
 from tests.compatibility.releases import RELEASES
+from tests.unit.cluster import backups
 from tests.unit.cluster.building import (
     API_TOKEN,
     LSN,
@@ -52,8 +53,15 @@ STARTS = (
         timelines=(*state().timelines, Timeline(3, 5, "pg2", 2)),
         tokens=tuple(JoinToken(f"t-{name}", "d", name, NodeRole.DATA, 1e9 + 3600) for name in NAMES),
     ),
+    backups.enabled(),
+    backups.staging(synchronous()),
+    backups.stopped(),
+    backups.restored(),
 )
 WALK_BYTES, SEEDS = 100, 4000
+ADDED_IN = {"backup": 2, "drill": 2, "restore": 2}
+"""The operation kinds and configuration sections that were added after format 1. A command of format 1 can name them,
+but every release refuses it there (test_formats.py)."""
 
 
 def shapes(number):
@@ -62,13 +70,17 @@ def shapes(number):
     for name, kind in THIS.commands.items():
         if THIS.format_of(name) <= number:
             _describe(kind, found)
-    return {"types": dict(sorted(found.items())), "configuration": sorted(KNOWN_KEYS)}
+    found["OperationKind"] = [kind for kind in found["OperationKind"] if ADDED_IN.get(kind, 1) <= number]
+    keys = sorted(key for key in KNOWN_KEYS if ADDED_IN.get(key.partition(".")[0], 1) <= number)
+    return {"types": dict(sorted(found.items())), "configuration": keys}
 
 
 def _describe(kind, found):
     """The name of a type; what it consists of goes into `found`."""
     if isinstance(kind, types.UnionType):
         return " | ".join(_describe(each, found) for each in get_args(kind))
+    if get_origin(kind) is Literal:
+        return " | ".join(map(repr, get_args(kind)))
     if get_origin(kind) is not None:
         inner = ", ".join("..." if each is ... else _describe(each, found) for each in get_args(kind))
         return f"{get_origin(kind).__name__}[{inner}]"
@@ -105,9 +117,8 @@ def _walk(start, tape):
         entry = encode_command(command)
         present, verdict = machine.apply(present, entry)
         steps.append([entry.decode(), verdict.refused is None])
-        tried.add(
-            (type(command), (verdict.refused or "").partition(":")[0] if present.reached else verdict.refused is None)
-        )
+        by_reason = present.reached or THIS.format_of(type(command).__name__) > 1
+        tried.add((type(command), (verdict.refused or "").partition(":")[0] if by_reason else verdict.refused is None))
     return {"begin": encode_state(start).decode(), "steps": steps, "end": encode_state(present).decode()}, tried
 
 

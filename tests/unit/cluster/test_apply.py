@@ -9,11 +9,13 @@ import pytest
 from hypothesis import given, settings
 
 from appliance.cluster.apply import apply
+from appliance.cluster.backup.commands import Restored
 from appliance.cluster.commands import (
     AbandonBootstrap,
     Announce,
     Appoint,
     BeginBootstrap,
+    BootstrapFromBackup,
     ChangeSync,
     Command,
     Depose,
@@ -100,6 +102,8 @@ def check_step(before, command, applied):
             assert known.incarnation in {command.kept.get(known.name), ""}
     if isinstance(command, Appoint):
         check_appointment(before, command, after)
+    elif isinstance(command, Restored):
+        check_restore(before, after)
     elif not isinstance(command, FinishBootstrap):
         assert (after.appointment and after.appointment.epoch) == (before.appointment and before.appointment.epoch)
         assert after.lease is before.lease or after.lease is not LeaseStatus.HELD
@@ -140,6 +144,16 @@ def check_appointment(before, command, after):
     elif before.last_known is not None:
         limit = read_policy(before.config.document).maximum_lag_on_failover_bytes
         assert before.last_known.lsn - new.start.lsn <= limit
+
+
+def check_restore(before, after):
+    """R19: the old primary has stopped, and only the restored directory counts."""
+    new = after.appointment
+    assert before.lease not in UNENDED
+    assert not before.appointment.unguarded or before.lease is LeaseStatus.RELEASED
+    assert (new.epoch > before.epoch, new.timeline > before.highest_timeline) == (True, True)
+    assert {m.name: m.incarnation for m in after.members.values() if m.incarnation} == {new.node: new.incarnation}
+    assert (after.lease, after.election, after.history[-1].lost is None) == (LeaseStatus.RELEASED, None, False)
 
 
 def check_state(after):
@@ -204,7 +218,8 @@ def test_random_walks_get_everywhere_and_break_no_promise():
             if applied.refused is None and present.initialised:
                 applied_kinds.add(type(command))
             present = applied.state
-    assert applied_kinds == set(get_args(Command)) - {BeginBootstrap, AbandonBootstrap, FinishBootstrap}
+    bootstraps = {BeginBootstrap, BootstrapFromBackup, AbandonBootstrap, FinishBootstrap}
+    assert applied_kinds == set(get_args(Command)) - bootstraps
 
 
 # Members

@@ -3,7 +3,7 @@
 import json
 import types
 from dataclasses import fields
-from typing import get_args, get_origin, get_type_hints
+from typing import Literal, get_args, get_origin, get_type_hints
 
 import pytest
 from hypothesis import given, settings
@@ -47,6 +47,8 @@ def values(kind):
         return json_values
     if isinstance(kind, types.UnionType):
         return st.one_of([values(a) for a in arguments])
+    if origin is Literal:
+        return st.sampled_from(arguments)
     if origin is tuple:
         return st.lists(values(arguments[0]), max_size=2).map(tuple)
     if origin is frozenset:

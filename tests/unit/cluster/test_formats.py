@@ -4,10 +4,15 @@ import json
 
 import pytest
 
-from appliance.cluster.codec import SINCE, THIS
-from appliance.cluster.state import FORMAT
+from appliance.cluster.backup.commands import NameStanza
+from appliance.cluster.codec import SINCE, THIS, encode_command
+from appliance.cluster.commands import BeginBootstrap, BootstrapFromBackup, SetConfig, StartOperation
+from appliance.cluster.records import OperationKind
+from appliance.cluster.state import FORMAT, ClusterState
 from appliance.node.runtime.state_machine import ClusterMachine
-from tests.unit.cluster.recorded_formats import read, shapes
+from tests.unit.cluster.backups import backup, refusal
+from tests.unit.cluster.building import AT, PLAN, STANZA, state
+from tests.unit.cluster.recorded_formats import ADDED_IN, read, shapes
 
 FORMATS = range(1, FORMAT + 1)
 
@@ -37,6 +42,34 @@ def test_the_recorded_log_tries_every_command_of_the_first_format_in_both_ways()
     first = {name for name in THIS.commands if THIS.format_of(name) == 1}
     assert {name for name, was in outcomes if was} == first - {"RaiseFormat"}
     assert {name for name, was in outcomes if not was} == first
+
+
+def test_the_recorded_log_tries_every_command_of_the_second_format_in_both_ways():
+    outcomes = {(json.loads(entry)["type"], was) for walk in read(2, "log") for entry, was in walk["steps"]}
+    assert outcomes >= {(name, was) for name, number in SINCE.items() if number == 2 for was in (True, False)}
+
+
+@pytest.mark.parametrize("kind", ADDED_IN)
+@pytest.mark.parametrize("due_unix_s", [None, 2e9])
+def test_a_command_of_the_first_format_cannot_start_a_later_kind_of_operation(kind, due_unix_s):
+    start = StartOperation("op1", OperationKind(kind), "me", "", "pg2", 4, AT, due_unix_s=due_unix_s)
+    assert refusal(state(), start) == "operation.kind"
+
+
+@pytest.mark.parametrize("section", [{}, {"enabled": False}, {"enabled": True}], ids=str)
+def test_the_first_format_has_no_backup_settings(section):
+    assert refusal(state(), SetConfig(1, {"backup": section})) == "config.invalid"
+    new = ClusterState(members=state().members)
+    assert refusal(new, BeginBootstrap("shop", "pg1", {"backup": section})) == "config.invalid"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [NameStanza(STANZA, 1e9), backup(), BootstrapFromBackup(BeginBootstrap("shop", "pg1", {}), PLAN)],
+    ids=lambda command: type(command).__name__,
+)
+def test_a_backup_command_does_not_enter_a_log_of_the_first_format(command):
+    assert ClusterMachine().objection(state(), encode_command(command)).startswith("format.ahead")
 
 
 def test_what_came_later_is_a_command_that_there_is_and_of_a_format_that_there_is():

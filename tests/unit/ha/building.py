@@ -25,6 +25,7 @@ from appliance.ha.model.observation import (
 )
 from appliance.ha.model.reports import LeaderSeen, Report, ReportSeen
 from appliance.ha.model.situation import Situation
+from tests.unit.cluster import backups
 from tests.unit.cluster.building import (
     AT,
     LSN,
@@ -210,6 +211,7 @@ FORKED = replace(
 LEAVING = with_members(state(), member("pg3", rebuilding=True, incarnation=""))
 JOINT = synchronous(sync(1, "pg2"), sync(1, "pg2", "pg3", version=2))
 """Commits of pg1 are to wait for pg3 too, and it is not known yet whether they all do."""
+RESTORES = (backups.staging(delta=True), backups.stopping(), backups.stopping(vacant()), backups.restored())
 
 
 # From a tape
@@ -235,6 +237,7 @@ def some_state(tape):
         turn(OperationKind.RESTART, "pg1"),
         turn(OperationKind.RELOAD),
         turn(OperationKind.REINIT, replaces="inc-pg3"),
+        tape.pick(*RESTORES),
     )
     if tape.pick(False, False, False, True):
         known = {name: m.incarnation for name, m in present.members.items()}

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 import zipfile
@@ -135,7 +136,8 @@ def test_patronictls_names(appliance, node, config):
     edited = appliance("edit-config", "shop", "-s", "ttl=7s", "-p", "work_mem=9MB", "--force", "--config", config)
     assert edited.code == 0, edited.err
     assert isinstance(node.requests[-1].wish, Configure)
-    assert "list" not in appliance("--help").out.split()
+    listed = re.findall(r"^\W*(\S+)  ", appliance("--help").out, re.MULTILINE)
+    assert ("status" in listed, "list" in listed) == (True, False)
 
     later = ("--at", "2099-01-01T02:00:00Z", "--yes", "--config", config)
     appliance("restart", "--all", *later)

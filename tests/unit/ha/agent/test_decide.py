@@ -8,6 +8,7 @@ from appliance.cluster.apply import apply
 from appliance.cluster.commands import (
     AbandonBootstrap,
     Announce,
+    BeginStep,
     FinishBootstrap,
     Promoted,
     Rebuild,
@@ -20,6 +21,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.records import Change, Config, HistoryEntry, Lost, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Bootstrap, LeaseStatus, NodeRole, Position, Timeline
+from appliance.features.backup.actions import InstallRestored, RestoreFirst, RestoreStandby
 from appliance.features.reload.rules import Reload
 from appliance.features.slots.actions import AdvanceSlots, ClearSlotXmin, CreateSlots, DropSlots
 from appliance.ha.agent import startup
@@ -68,7 +70,20 @@ from appliance.ha.model.observation import (
     WatchdogSeen,
 )
 from appliance.node.agent.report import make_report
-from tests.unit.cluster.building import AT, LSN, REST, SWITCH, member, state, sync, synchronous, vacant, with_members
+from tests.unit.cluster import backups
+from tests.unit.cluster.building import (
+    AT,
+    LSN,
+    PLAN,
+    REST,
+    SWITCH,
+    member,
+    state,
+    sync,
+    synchronous,
+    vacant,
+    with_members,
+)
 from tests.unit.ha.building import (
     APPOINTED,
     FORKED,
@@ -120,6 +135,12 @@ REMOVED = apply(state(), RemoveMember("pg2")).state
 NOTES_LOST = stopped(standby(notes=Notes()), incarnation="", laid_aside="inc-pg2")
 STUCK = StorageSeen(PlaceSeen(), door_stalled_s=2.1)
 NO_DEVICE = WatchdogSeen("/dev/watchdog", required=True, problem="absent")
+FROM_BACKUP = backups.after(
+    backups.enabled(),
+    replace(backups.restore(), kind=OperationKind.REINIT),
+    BeginStep("r1", "pg2", "inc-pg2", ""),
+    Rebuild("pg2"),
+)
 CASES = {
     "end_stray": (state(), stopped(primary(), stray_pid=4711), [EndStray(4711)]),
     "wait_for_log": (state(), primary(notes=Notes(epoch=5)), []),
@@ -140,6 +161,7 @@ CASES = {
         stopped(primary(notes=Notes(4, 4, fenced_epoch=4))),
         [NoteFenced(4), Propose(Release(4, "pg1", "pg1 stopped being primary in epoch 4"))],
     ),
+    "stop_for_restore": (backups.stopping(), primary(), [StopPostgres(StopMode.FAST)]),
     "crashed": (
         synchronous(),
         stopped(primary()),
@@ -160,6 +182,9 @@ CASES = {
     "retire": (REMOVED, standby(), [StopPostgres(StopMode.FAST)]),
     "mark_kept": (RECOVERED, standby(notes=Notes(4, 4, recovery=7)), [MarkDirectory("inc-pg2", 7)]),
     "announce": (state(), replace(standby(), me=MOVED), [Propose(Announce(MOVED))]),
+    "install_restored": (backups.restored(), stopped(standby()), [InstallRestored("inc-restored")]),
+    "stop_superseded": (backups.restored(), standby("pg3"), [StopPostgres(StopMode.FAST)]),
+    "restore_first": (replace(BOOTSTRAPPING, bootstrap_plan=PLAN), FRESH, [RestoreFirst(PLAN)]),
     "initialise": (BOOTSTRAPPING, FRESH, [Initialise()]),
     "pledge": (vacant(), standby(), [Pledge(5)]),
     "pass_on": (
@@ -195,6 +220,12 @@ CASES = {
         turn(OperationKind.REINIT, replaces="inc-pg3"),
         standby("pg3"),
         [NoteNeedsClone()],
+    ),
+    "yield_directory": (backups.staging(delta=True), standby(), [NoteNeedsClone()]),
+    "restore_standby": (
+        FROM_BACKUP,
+        stopped(standby(notes=Notes(4, 4, needs_clone=True)), incarnation=""),
+        [RestoreStandby(PLAN, delta=False, keep_present=False)],
     ),
     "rebuild": (REBUILDING, LOST, [Rewind("pg2", 3)]),
     "start_standby": (state(), stopped(standby()), [StartStandby("pg1")]),
@@ -285,6 +316,14 @@ CASES = {
             )
         ),
         [AdvanceSlots(((*slots_of("pg1"), LSN),))],
+    ),
+    "remove_wal": (
+        state(),
+        primary(
+            storage=StorageSeen(PlaceSeen(free_bytes=1 << 29, total_bytes=1 << 41)),
+            instance=instance(primary=True, refuses_writes=True),
+        ),
+        [Checkpoint("removing WAL before 0")],
     ),
 }
 

@@ -327,11 +327,20 @@ def test_postgresql_is_told_when_the_room_has_changed(storage, loaded, words):
     assert words in decision.because
 
 
+def rule_after_wal_removal(seen):
+    """A primary that refuses writes runs one checkpoint for the WAL that is no longer needed."""
+    decision = decide(state(), seen, POLICY)
+    if decision.rule == "remove_wal":
+        (checkpoint,) = decision.actions
+        decision = decide(state(), replace(seen, checkpointed_operation=checkpoint.operation), POLICY)
+    return decision.rule
+
+
 @pytest.mark.parametrize(("storage", "loaded"), [(full(), True), (full(1200), True), (full(1200), False), (None, True)])
 def test_postgresql_is_told_once(storage, loaded):
     seen = primary(storage=storage, instance=instance(primary=True, refuses_writes=loaded))
 
-    assert decide(state(), seen, POLICY).rule == "at_rest"
+    assert rule_after_wal_removal(seen) == "at_rest"
 
 
 AWAY = instance(

@@ -37,9 +37,11 @@ from appliance.ha.election.ranking import TARGET_WAIT_S
 from appliance.ha.leader.failover import VOTES_WAIT_S
 from appliance.ha.leader.plan import NOTE_EVERY_S, RULES, plan
 from appliance.ha.leader.switchover import CHECKPOINT_WAIT_S
+from appliance.ha.model.archiving import Archived
 from appliance.ha.model.observation import Notes, WatchdogSeen
 from appliance.ha.model.reports import FRESH_S, LeaderSeen
 from appliance.ha.model.situation import Plan
+from tests.unit.cluster import backups
 from tests.unit.cluster.building import (
     LSN,
     NAMES,
@@ -101,12 +103,14 @@ def commands(now):
     return list(plan(now).commands)
 
 
+BACKING_UP = policy_in_force(backups.enabled())
 CASES = {
     "number_recovery": situation(log_incarnation=7),
     "abandon_bootstrap": situation(ClusterState(members=state().members, bootstrap=Bootstrap("pg9")), leading_s=11.0),
     "depose_silent_primary": situation(confirmed_s=DEPOSE_S + 0.01),
     "open_election": situation(EXPIRED),
     "advance_operation": situation(replace(vacant(), operations=(operation(Phase.STOPPING),))),
+    "advance_restore": situation(backups.stopping(vacant())),
     "drop_target": situation(targeted(), {}, election_s=TARGET_WAIT_S + 0.1),
     "appoint": situation(vacant(), voted(vote("pg2"), vote("pg3"))),
     "change_sync": situation(synchronous(sync(0)), streaming("pg2", "pg3"), policy=WAITING),
@@ -118,6 +122,11 @@ CASES = {
     "raise_format": situation(reports=knowing(2, 3, 2)),
     "note_position": situation(reports=heard(report("pg1", lsn=LSN + 1)), noted_s=NOTE_EVERY_S),
     "note_standstill": situation(standstill=STANDSTILL),
+    "name_stanza": situation(backups.enabled(stanza=""), policy=BACKING_UP),
+    "start_due": replace(
+        situation(backups.enabled(), heard(report("pg1", archived=Archived(2, LSN))), BACKING_UP),
+        wall_s=backups.NOW_S + 86400,
+    ),
 }
 
 

@@ -1,0 +1,100 @@
+"""The checks of `backup now`, `backup drill` and `restore` that need no repository."""
+
+from dataclasses import replace
+
+import pytest
+
+from appliance.cluster.backup.values import Target
+from appliance.cluster.commands import AdvanceOperation, SetMaintenance, SetTags
+from appliance.cluster.records import Config, Phase, Right
+from appliance.cluster.values import NodeRole
+from appliance.features.backup.rules.admission import BackupRequest, DrillRequest, RestoreRequest, candidates
+from appliance.ha.admission.spec import RequestContext
+from appliance.ha.leader.operations import spec_of
+from appliance.ha.model.archiving import Archived
+from appliance.ha.model.observation import PlaceSeen, StorageSeen
+from appliance.ha.model.replicas import Replicas
+from tests.unit.cluster.backups import CATALOG, NOW_S, ORDER, after, backup, enabled, restored, staging
+from tests.unit.cluster.building import AT, LSN, PLAN, REST, member, state, sync, vacant, with_members, working
+from tests.unit.ha.building import ALL, heard, report
+
+ARCHIVING = ALL | heard(report("pg1", archived=Archived(2, LSN)))
+RESTORE = RestoreRequest(Target())
+BACKING_UP = after(enabled(), backup())
+FAILSAFE = vacant(sync=(sync(1, "pg2", failsafe=True),), config=Config(1, {"failsafe_mode": True}))
+
+
+def context(present, reports=ARCHIVING, right=Right.ADMIN):
+    replicas = Replicas("pg1", {}, frozenset())
+    return RequestContext("x1", ORDER, right, False, present, reports, replicas, NOW_S, 1.0, lambda _: "")
+
+
+def refusals(wish, *arguments):
+    return [check.code for check in spec_of(wish.kind).checks(wish, context(*arguments)) if not check.ok]
+
+
+@pytest.mark.parametrize(
+    ("wish", "present"),
+    [
+        (BackupRequest(full=True), enabled()),
+        (DrillRequest(), enabled()),
+        (replace(RESTORE, member="pg3", plan=PLAN, delta=True), enabled()),
+        (replace(RESTORE, member="pg1", plan=PLAN), BACKING_UP),
+        (replace(RESTORE, member="pg2", plan=PLAN), enabled(vacant())),
+    ],
+    ids=["backup", "drill", "delta", "restore during a backup", "restore without a primary"],
+)
+def test_an_admitted_request_is_applied(wish, present):
+    assert refusals(wish, present) == []
+    started = after(present, spec_of(wish.kind).to_command(wish, context(present))).running_task()
+    assert (started.id, started.kind, started.requester) == ("x1", wish.kind, "anna")
+    assert (started.task.full, started.task.delta) == (getattr(wish, "full", False), getattr(wish, "delta", False))
+
+
+@pytest.mark.parametrize(
+    ("wish", "arguments", "code"),
+    [
+        (BackupRequest(), (state(),), "backup.disabled"),
+        (BackupRequest(), (enabled(stanza=""),), "backup.disabled"),
+        (BackupRequest(), (enabled(), ALL), "backup.not_archiving"),
+        (BackupRequest(), (enabled(vacant()),), "backup.not_archiving"),
+        (BackupRequest(), (BACKING_UP,), "operation.running"),
+        (DrillRequest(), (BACKING_UP,), "operation.running"),
+        (DrillRequest(), (enabled(catalog=replace(CATALOG, windows=())),), "backup.none"),
+        (DrillRequest(), (enabled(vacant()), {}), "member.unreachable"),
+        (RESTORE, (enabled(), ARCHIVING, Right.OPERATE), "access.right"),
+        (RESTORE, (state(),), "backup.disabled"),
+        (RESTORE, (enabled(), {}), "restore.member"),
+        (replace(RESTORE, member="pg9"), (enabled(),), "restore.member"),
+        (replace(RESTORE, member="pg1", delta=True), (enabled(),), "restore.member"),
+        (replace(RESTORE, delta=True), (enabled(vacant()),), "restore.member"),
+        (RESTORE, (enabled(state(pause=REST)),), "cluster.paused"),
+        (RESTORE, (enabled(working()),), "operation.running"),
+        (RESTORE, (staging(),), "operation.running"),
+        (RESTORE, (enabled(FAILSAFE),), "failsafe.votes_missing"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else getattr(value, "kind", ""),
+)
+def test_a_request_is_refused(wish, arguments, code):
+    assert refusals(wish, *arguments) == [code]
+
+
+def test_standbys_restore_first_and_the_one_with_more_space_before_the_other():
+    free = {"pg1": 900, "pg2": 10, "pg3": 20}
+    reports = heard(*(report(n, storage=StorageSeen(PlaceSeen(free_bytes=gib << 30))) for n, gib in free.items()))
+    assert candidates(RESTORE, context(enabled(), reports)) == ["pg3", "pg2", "pg1"]
+
+
+@pytest.mark.parametrize(
+    "present",
+    [
+        after(enabled(), SetTags("pg2", {"nofailover": True})),
+        after(enabled(), SetMaintenance("pg2", REST)),
+        with_members(enabled(), member("pg2", NodeRole.WITNESS)),
+        with_members(enabled(), member("pg2", leaving=True)),
+        after(restored(), AdvanceOperation("r1", Phase.FAILED, AT)),
+    ],
+    ids=["nofailover", "maintenance", "witness", "leaving", "the last restore is not installed"],
+)
+def test_a_member_does_not_restore(present):
+    assert sorted(candidates(RESTORE, context(present))) == ["pg1", "pg3"]
