@@ -39,12 +39,12 @@ def window(runs: int) -> Iterator[Result]:
             took_s, archived_lsn = _listing(node)
             assert archived_lsn == SEGMENTS.stop * SEGMENT_BYTES, "the listing has missed the added segments"
             times.append(took_s)
+        what = f"recovery window from {len(SEGMENTS):,} archived segments"
+        yield Result("window", what, "s", tuple(times), f"{few_s:.2f} s without them")
         before_s = node.metrics()[_LONGEST]
         for _ in range(runs):
             backups.run(node, "backup", "check")  # the node runs the same job, and records its result
         longest_s = node.metrics()[_LONGEST]
-    what = f"recovery window from {len(SEGMENTS):,} archived segments"
-    yield Result("window", what, "s", tuple(times), f"{few_s:.2f} s without them")
     notes = f"the maximum since the node started; {1000 * before_s:.0f} ms before its listings"
     yield Result("window-loop", "longest control loop iteration meanwhile, at most", "ms", (1000 * longest_s,), notes)
 
