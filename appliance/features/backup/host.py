@@ -152,6 +152,8 @@ def parse_secrets(text: str) -> dict[str, str]:
         name, value = match.groups()
         if len(value) >= 2 and value[0] == value[-1] and value[0] in "'\"":
             value = value[1:-1]
+        elif re.search(r"\s#", value):
+            raise ValueError(f"line {number}: move the comment to its own line, or put the whole value in quotes")
         if name in found:
             raise ValueError(f"line {number} sets {name} a second time; remove one")
         if not value or value != value.strip() or not value.isprintable():

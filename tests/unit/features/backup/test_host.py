@@ -84,7 +84,10 @@ def some_file(rng):
     }
     lines = [rng.choice(("", "---", "# s3_key: old"))]
     for name, value in values.items():
-        quote, separator = rng.choice(("", "'", '"')), rng.choice((": ", ":", "=", " = ", ":\t"))
+        quote, separator = (
+            rng.choice(("'", '"', "'" if " #" in value else "")),
+            rng.choice((": ", ":", "=", " = ", ":\t")),
+        )
         lines += [f"{rng.choice(('', '  '))}{name}{separator}{quote}{value}{quote}{rng.choice(('', ' '))}", ""]
     return values, lines
 
@@ -110,7 +113,7 @@ def test_a_bad_line_is_named_by_its_number_and_no_error_contains_a_value():
             f"{name}: {value}",
         )
         lines.append(rng.choice(bad))
-        with pytest.raises(ValueError, match=f"^line {len(lines)} ") as raised:
+        with pytest.raises(ValueError, match=f"^line {len(lines)}[ :]") as raised:
             parse_secrets("\n".join(lines))
         assert "Zq7" not in str(raised.value), seed
 
@@ -118,6 +121,12 @@ def test_a_bad_line_is_named_by_its_number_and_no_error_contains_a_value():
 @pytest.mark.parametrize("value", ["", "''", "' Zq7'", "Zq7\tx", "Zq7\0", "Zq7\u200b", "Zq7\u2028x"], ids=ascii)
 def test_a_value_that_pgbackrest_would_read_differently_is_refused(value):
     with pytest.raises(ValueError, match=r"^line 1: cipher_pass is empty, has outer spaces or contains a control"):
+        parse_secrets(f"cipher_pass: {value}")
+
+
+@pytest.mark.parametrize("value", ["Zq7 # rotated", "'Zq7'  # rotated"])
+def test_a_comment_does_not_become_part_of_a_passphrase(value):
+    with pytest.raises(ValueError, match=r"^line 1: move the comment"):
         parse_secrets(f"cipher_pass: {value}")
 
 
