@@ -51,7 +51,7 @@ def _due_backup(backups: Backups, policy: BackupPolicy, now_s: float) -> tuple[T
         return Task(key=f"incremental-{due_s:.0f}", due_s=due_s), "scheduled"
     if backups.failures and backups.last_backup is not None:
         pause_s = min(_FIRST_RETRY_S * 2 ** min(backups.failures - 1, 10), _LONGEST_RETRY_S)
-        if now_s < backups.last_backup.ended_s + pause_s:
+        if abs(now_s - backups.last_backup.ended_s) < pause_s:  # that member's clock may have been ahead
             return None
     if backups.retry is not None:
         return backups.retry, "the last attempt failed"
