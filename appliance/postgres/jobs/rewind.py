@@ -186,8 +186,12 @@ def _source_timeline(spec: Rewind) -> int:
 
 
 def _crash_recovery(spec: Rewind, data_dir: Path) -> list[str]:
-    """Return the command that pg_rewind would run itself, too late: the configuration may include parked files."""
-    return [spec.binaries.tool("postgres"), "--single", "-F", *directory_options(data_dir), "template1"]
+    """Return the command that pg_rewind would run itself, too late: the configuration may include parked files.
+
+    Its checkpoint must remove no WAL, because pg_rewind reads back to the last checkpoint before the fork (R15).
+    """
+    options = ["--single", "-F", *directory_options(data_dir), "-c", "wal_keep_size=1000000GB"]
+    return [spec.binaries.tool("postgres"), *options, "template1"]
 
 
 def _pg_rewind(spec: Rewind, data_dir: Path) -> list[str]:

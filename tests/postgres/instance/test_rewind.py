@@ -108,6 +108,20 @@ def as_on_another_host(standby):
     link.symlink_to(moved)
 
 
+def test_r15_crash_recovery_keeps_the_wal_back_to_the_last_common_checkpoint(pair):
+    primary, standby = pair
+    primary.settings = replace(primary.settings, parameters={**primary.settings.parameters, "wal_keep_size": "0"})
+    primary.reload()
+    for number in range(3):
+        primary.sql(f"CREATE TABLE public.before_{number} ()")
+        primary.sql("SELECT pg_switch_wal()")
+    primary.sql("CREATE TABLE public.last ()")
+    failed_over(primary, standby)
+    primary.crash()
+    job = primary.rewind(standby, 3)
+    assert job.ok, job
+
+
 def test_r15_a_crashed_primary_with_a_table_of_its_own_rejoins(primary, member, root):
     space, wal_dir = root / "space", root / "wal"
     space.mkdir()
