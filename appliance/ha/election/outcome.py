@@ -43,6 +43,8 @@ def _loss(state: ClusterState, held: Appointment, winner: Vote, votes: tuple[Vot
     if state.recovery.number > (state.history[-1].recovery if state.history else 0):
         # R13a: the lost majority may have acknowledged commits that this log knows nothing about.
         return f"first election after a quorum recovery: {at_risk}{_known_gap(state, winner, votes)}"
+    if held.timeline == state.backups.restored_timeline:
+        return "it continues with the restored data"
     if held.ended is not None and winner.position >= held.ended:
         return "no data lost"
     if state.synchronous:

@@ -8,10 +8,11 @@ from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.backup.values import Attempt, Backups, Task
 from appliance.cluster.records import Operation, OperationKind, Order
 from appliance.features.backup.rules.members import archiving_primary, backup_member, drill_member
-from appliance.ha.model.situation import Plan, Situation
+from appliance.ha.model.situation import Plan, Situation, fresh
 
 LOST_S = 60.0
 """A node process that restarts within this time runs its task again."""
+_COPY_WAIT_S = 60.0
 _FIRST_RETRY_S = 15.0
 _LONGEST_RETRY_S = 3600.0
 
@@ -31,7 +32,7 @@ def start_due(now: Situation) -> Plan | None:
     state, backups = now.state, now.state.backups
     if not now.policy.backup.enabled or backups.catalog is None or state.under_way:
         return None
-    if not archiving_primary(state, now.reports):
+    if not archiving_primary(state, now.reports) or _standbys_are_copied(now):
         return None
     if (found := _due_backup(backups, now.policy.backup, now.wall_s)) is not None:
         task = replace(found[0], member=backup_member(state, now.reports, now.policy))
@@ -41,6 +42,12 @@ def start_due(now: Situation) -> Plan | None:
         return None
     task = Task(drill_member(state, now.reports, now.policy), due_s=due_s)
     return _start(now, OperationKind.DRILL, task, "scheduled")
+
+
+def _standbys_are_copied(now: Situation) -> bool:
+    """Let a new primary get its standbys first, but not at the cost of a long time without a backup."""
+    copied = (name for name, member in now.state.members.items() if member.rebuilding and fresh(now, name))
+    return now.leader.epoch_s < _COPY_WAIT_S and any(copied)
 
 
 def _due_backup(backups: Backups, policy: BackupPolicy, now_s: float) -> tuple[Task, str] | None:
@@ -65,7 +72,7 @@ def _due_backup(backups: Backups, policy: BackupPolicy, now_s: float) -> tuple[T
 
 
 def _start(now: Situation, kind: OperationKind, task: Task, reason: str) -> Plan:
-    name = f"{kind}-{now.wall_s:.3f}"
+    name = hashlib.sha256(f"{kind} {now.wall_s!r}".encode()).hexdigest()[:16]
     return Plan(f"starting a {kind}: {reason}", (BeginTask(name, kind, task, Order("", reason, now.wall_time)),))
 
 
