@@ -8,7 +8,7 @@ import pytest
 from tests.harness.arp import REPLICA_VIP, VIP
 from tests.lab.lab import built
 
-ORDER = ("test_files", "test_site", "test_upkeep", "test_faults", "test_members", "test_packages")
+ORDER = ("test_files", "test_site", "test_upkeep", "test_faults", "test_members", "test_backup", "test_packages")
 
 
 def pytest_collection_modifyitems(items):

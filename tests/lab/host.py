@@ -14,11 +14,13 @@ from tests.harness.disk import break_down, make_image
 from tests.harness.network import CLIENT
 
 DISKS_MIB = {"os": 4096, "data": 2048}
+SHARED = "/mnt/shared"
+"""The same directory on every host, like an NFS mount."""
 _CGROUPS = [path for path in map(Path, ("/sys/fs/cgroup/unified", "/sys/fs/cgroup/systemd")) if path.exists()]
 # In a mount namespace of its own: however the host ends, nothing stays mounted.
 _BOOT = """
 for group in $GROUPS_OF_HOST; do mkdir -p $group; echo $$ >$group/cgroup.procs; done
-mkdir -p os data root /run/systemd/nspawn
+mkdir -p os data root ../shared /run/systemd/nspawn
 mount -t tmpfs none /run/systemd/nspawn
 for disk in os data; do mount -o loop,noatime $disk.img $disk; done
 mkdir -p os/upper os/work data/fs
@@ -65,6 +67,7 @@ class Host:
     def boot(self):
         self._network.ip(self.name, "link", "set", "eth0", "up")
         own = [f"--machine={self.name}", f"--network-namespace-path=/run/netns/{self._network.namespace(self.name)}"]
+        own.append(f"--bind={self._directory.parent}/shared:{SHARED}")
         with (self._directory / "console.log").open("ab") as console:
             self._process = subprocess.Popen(
                 ["unshare", "--mount", "sh", "-ec", _BOOT, "boot", *own],
