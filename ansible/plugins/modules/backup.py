@@ -51,7 +51,8 @@ def first_backup(module, limit_s):
             return
         elif needs_restart(view) and not restarted:
             cli.change(module, "reload", "--reason=ansible")  # afterwards, every member reports its pending restart
-            cli.change(module, "restart", "--pending", "--rolling", *options)
+            can_switch = sum(member["kind"] == "data" for member in view["members"]) > 1
+            cli.change(module, "restart", "--pending", *(["--rolling"] if can_switch else []), *options)
             restarted, began_s, active_s = True, time.monotonic(), time.monotonic()
         elif backup.get("last_backup") and not backup["last_backup"]["ok"]:
             cli.change(module, "backup", "now", *options)
