@@ -27,7 +27,7 @@ def new_repository(cluster: Cluster, name: str = "repository") -> Path:
     return path
 
 
-def with_repository(cluster: Cluster, repository: Document, secrets: str = f"cipher_pass: {CIPHER_PASS}\n") -> None:
+def with_repository(cluster: Cluster, repository: Document, secrets: str = f'cipher_pass: "{CIPHER_PASS}"\n') -> None:
     """Give every node the section `backup`. Call it before they start."""
     for node in cluster:
         write(node.directory / "backup.secrets", secrets.encode())

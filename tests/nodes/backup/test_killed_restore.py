@@ -96,7 +96,7 @@ def test_r19_a_cancelled_restore_costs_nothing(backed_up):
     epoch = primary.view()["epoch"]
     operation, member, _, present = begin(backed_up)
     job = backed_up.wait_until(
-        lambda: [pid for pid, line in member.everything().items() if line.endswith("backup/task")], 30, "a job runs"
+        lambda: [pid for pid, line in member.everything().items() if "backup/task" in line], 30, "a job runs"
     )
     with frozen(*job):
         assert "is in progress" in run(primary, "switchover", "--yes", code=4)

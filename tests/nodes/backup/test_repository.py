@@ -105,7 +105,7 @@ def command_lines():
 
 def test_encrypted_backups_on_s3_are_restored_and_no_secret_is_shown(command_lines):
     with Cluster(2) as cluster, backups.s3_server(cluster, s3_program()) as s3:
-        secrets = f"s3_key: {S3_KEY}\ns3_secret: {S3_SECRET}\ncipher_pass: {CIPHER_PASS}\n"
+        secrets = f's3_key: {S3_KEY}\ns3_secret: {S3_SECRET}\ncipher_pass: "{CIPHER_PASS}"\n'
         backups.with_repository(cluster, {"s3": {**s3, "prefix": "postgres/shop"}}, secrets)
         primary = cluster.up().primary()
         file = primary.directory / "backup.secrets"

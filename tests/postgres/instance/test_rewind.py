@@ -110,13 +110,15 @@ def as_on_another_host(standby):
 
 def test_r15_crash_recovery_keeps_the_wal_back_to_the_last_common_checkpoint(pair):
     primary, standby = pair
-    primary.settings = replace(primary.settings, parameters={**primary.settings.parameters, "wal_keep_size": "0"})
+    no_checkpoint = {"wal_keep_size": "0", "max_wal_size": "1GB"}
+    primary.settings = replace(primary.settings, parameters={**primary.settings.parameters, **no_checkpoint})
     primary.reload()
     for number in range(3):
         primary.sql(f"CREATE TABLE public.before_{number} ()")
         primary.sql("SELECT pg_switch_wal()")
     primary.sql("CREATE TABLE public.last ()")
     failed_over(primary, standby)
+    primary.monitor.drop_slot("pg2")  # a crash would set it back to the last checkpoint
     primary.crash()
     job = primary.rewind(standby, 3)
     assert job.ok, job
