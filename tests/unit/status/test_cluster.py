@@ -48,7 +48,7 @@ def test_the_object_is_json_with_stable_names():
     assert set(view) == {
         "name", "node", "version", "verdict", "problems", "system_identifier", "primary", "epoch", "timeline", "lease",
         "sync", "members", "raft", "config_version", "operation", "last_change", "failed_bootstrap", "pause",
-        "applied", "snapshot_age_s", "quorum", "waiting_for", "doing", "coordinating", "rule", "slots",
+        "applied", "backup", "snapshot_age_s", "quorum", "waiting_for", "doing", "coordinating", "rule", "slots",
         "summary", "can_lose", "format",
     }  # fmt: skip
     assert set(view["members"][0]) == {
