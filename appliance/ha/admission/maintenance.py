@@ -9,6 +9,7 @@ from appliance.cluster.commands import (
     SetPause,
 )
 from appliance.cluster.config import Policy, policy_in_force
+from appliance.cluster.records import Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, Rest
 from appliance.ha.admission.spec import RequestContext
@@ -74,6 +75,10 @@ def maintenance_checks(
 
 def pause_checks(state: ClusterState) -> tuple[Check, ...]:
     detail = "automatic failover and PostgreSQL restarts are disabled until the cluster is resumed"
+    if (restore := state.restore_in(*Phase)) is not None:
+        return (
+            Check("operation.running", "", False, f"restore {restore.id} is in progress: wait for it or cancel it"),
+        )
     return (
         initialised_check(state),
         Check("cluster.paused", "", True, detail),

@@ -19,6 +19,7 @@ from appliance.ha.election.ranking import (
     why_no_winner,
 )
 from appliance.ha.election.sync_selection import wanted_next
+from appliance.ha.model.predicates import free_timeline
 from appliance.ha.model.situation import Plan, Situation, in_vain, reported_position, silence_s
 
 VOTES_WAIT_S = 1.0
@@ -152,16 +153,9 @@ def appoint(now: Situation) -> Plan | None:
     # After an accepted loss, a member that is ahead of the winner must be rebuilt before it can be synchronous.
     followers = (v.node for v in votes if v.position <= choice.position and not ends(now, v.node))
     wanted = wanted_next(state, now.policy, choice.node, followers)
-    timeline, reason = _free_timeline(now), f"{summary}{notes}"
+    timeline, reason = free_timeline(state, now.reports), f"{summary}{notes}"
     command = Appoint(election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
     return Plan(f"{summary}; election {election.number}: {outcome.tally(state, choice, votes)}{notes}", (command,))
-
-
-def _free_timeline(now: Situation) -> int:
-    """Return the next timeline, skipping any that a standby took when it was promoted by hand (R14)."""
-    highest = now.state.highest_timeline
-    taken = max((seen.report.timeline for seen in now.reports.values()), default=0)
-    return max(highest, min(taken, highest + elections.TIMELINE_LEAP)) + 1
 
 
 def _votes_wait_s(state: ClusterState, missing: set[str]) -> float:

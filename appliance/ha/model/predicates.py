@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from appliance.cluster import synchronous
+from appliance.cluster import elections, synchronous
 from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import NOTHING, OperationKind
@@ -297,3 +297,10 @@ def primary_report(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Re
     if held is None or reported is None or reported.report.in_recovery is not False:
         return None
     return reported.report if reported.report.timeline == held.timeline else None
+
+
+def free_timeline(state: ClusterState, reports: Mapping[str, ReportSeen]) -> int:
+    """Return the next timeline, skipping any that a standby took when it was promoted by hand (R14)."""
+    highest = state.highest_timeline
+    taken = max((seen.report.timeline for seen in reports.values()), default=0)
+    return max(highest, min(taken, highest + elections.TIMELINE_LEAP)) + 1

@@ -15,6 +15,7 @@ from appliance.features.backup.rules import restore, schedule
 from appliance.features.backup.rules.members import archiving_primary, backup_member, drill_member, restore_members
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.model.checks import Check
+from appliance.ha.model.predicates import free_timeline
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +129,8 @@ def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[C
 
 
 def _restore_command(request: RestoreRequest, context: RequestContext) -> BeginTask:
-    task = Task(request.member, plan=request.plan, delta=request.delta, timeline=context.state.highest_timeline + 1)
+    timeline = free_timeline(context.state, context.reports)
+    task = Task(request.member, plan=request.plan, delta=request.delta, timeline=timeline)
     return BeginTask(context.id, OperationKind.RESTORE, task, context.order)
 
 

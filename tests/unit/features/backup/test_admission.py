@@ -14,6 +14,7 @@ from appliance.ha.leader.operations import spec_of
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
 from appliance.ha.model.replicas import Replicas
+from appliance.ha.model.requests import Pause
 from tests.unit.cluster.backups import CATALOG, NOW_S, ORDER, after, backup, enabled, restored, staging
 from tests.unit.cluster.building import AT, LSN, PLAN, REST, member, state, sync, vacant, with_members, working
 from tests.unit.ha.building import ALL, heard, report
@@ -98,3 +99,14 @@ def test_standbys_restore_first_and_the_one_with_more_space_before_the_other():
 )
 def test_a_member_does_not_restore(present):
     assert sorted(candidates(RESTORE, context(present))) == ["pg1", "pg3"]
+
+
+def test_r14_a_restore_skips_the_timeline_of_a_standby_that_was_promoted_by_hand():
+    taken = enabled().highest_timeline + 1
+    reports = heard(report("pg1"), report("pg2"), report("pg3", timeline=taken))
+    assert spec_of("restore").to_command(RESTORE, context(enabled(), reports)).task.timeline == taken + 1
+
+
+def test_r19_a_pause_is_refused_during_a_restore():
+    checks = spec_of("pause").checks(Pause(), context(staging()))
+    assert [check.code for check in checks if not check.ok] == ["operation.running"]
