@@ -1,0 +1,30 @@
+"""A restored copy is removed only when the log can no longer refer to it (R19)."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from appliance.config.model import NodeConfig
+from appliance.features.backup.runtime.context import Context
+from appliance.features.backup.runtime.tasks import TaskRunner
+from appliance.postgres.util.binaries import find
+from tests.unit.api.building import published, state
+from tests.unit.cluster.backups import enabled
+
+
+@pytest.mark.parametrize("stale", [False, True])
+def test_r19_a_copy_is_not_removed_by_a_snapshot_that_is_behind_the_log(tmp_path, stale):
+    config = NodeConfig.read(
+        {"name": "pg1", "cluster": "shop", "members": {"pg1": "10.0.0.1:7400"}, "state_dir": str(tmp_path)}
+    )
+    (copy := tmp_path / "data.restored").mkdir()
+    shown = published(state=enabled(state()))
+    applied = replace(shown.state) if stale else shown.state
+    context = Context(config, find(), SimpleNamespace(view=lambda: SimpleNamespace(state=applied)), None)
+    context.latest, runner = shown, TaskRunner(context)
+    runner.step()
+    assert runner.busy is not stale
+    while runner.busy:
+        runner.step()
+    assert copy.exists() is stale
