@@ -192,8 +192,8 @@ def test_nothing_is_sent_or_logged_while_nothing_changes_even_with_a_database_of
 def test_an_abandoned_pause_ends_after_pause_timeout(site, primary_known):
     if not primary_known:
         site.pooler.follow(None)
-    site.command("PAUSE")
     paused_s = time.monotonic()
+    site.command("PAUSE")
     site.until(lambda: not site.refusal(), "it is resumed")
     assert time.monotonic() - paused_s > PAUSE_TIMEOUT_S
 

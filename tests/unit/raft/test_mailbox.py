@@ -26,8 +26,8 @@ def test_what_is_posted_is_done_once_and_in_order(mailbox):
 
 
 def test_who_posts_wakes_who_waits(mailbox):
-    threading.Timer(0.2, lambda: mailbox.post(lambda: None)).start()
     began_s = time.monotonic()
+    threading.Timer(0.2, lambda: mailbox.post(lambda: None)).start()
     assert mailbox.wait(20)
     assert 0.1 < time.monotonic() - began_s < 10
 
