@@ -58,11 +58,12 @@ def test_a_primary_that_went_on_alone_is_rewound(cluster):
     old = cluster.primary()
     with Ledger(cluster) as ledger:
         alone_s = go_on_alone(old, ledger)
+        lived_s = time.monotonic() - alone_s
         ledger.wait_for_writes(2 * TTL_S)
         old.start()
         new = cluster.wait_whole()
         audit = ledger.audit(new)
-    audit.expect_loss_only_after(alone_s - 0.5, 2)
+    audit.expect_loss_only_after(alone_s - 0.5, lived_s + 1)
     assert audit.lost
     assert old.jobs() == [("rewind", "done")]
     expect_same_everywhere(cluster)
