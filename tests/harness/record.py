@@ -1,6 +1,7 @@
 """What long runs found, one JSON object a line, and of which sources."""
 
 import json
+import re
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 REPOSITORY = Path(__file__).resolve().parents[2]
 EVIDENCE = Path("docs", "evidence", "runs.jsonl")
 """in the repository"""
+_RUN_DIRECTORY = re.compile(r"(?:/[\w.-]+)+/pga-\w+")
 
 
 def commit_of(*paths: str) -> str:
@@ -24,7 +26,7 @@ def changed_since(commit: str, *paths: str) -> bool:
 
 def record(report: Mapping[str, object]) -> None:
     with (REPOSITORY / EVIDENCE).open("a") as file:
-        file.write(json.dumps(report) + "\n")
+        file.write(_RUN_DIRECTORY.sub("<run>", json.dumps(report)) + "\n")
 
 
 def _git(*arguments: str) -> str:
