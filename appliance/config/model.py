@@ -17,25 +17,26 @@ from appliance.cluster.addresses import join_address, split_address
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.values import NodeRole
+from appliance.config.adopt import AdoptSection
 from appliance.config.backup import BackupSection
 from appliance.config.errors import ConfigProblem, problems_of
+from appliance.config.http import HttpSection
 from appliance.config.parsers import WILDCARDS, AbsolutePath, NodeName, Reachable
 from appliance.config.paths import DEFAULT_STATE_DIR, SOCKET
 from appliance.config.sections import (
     NO_WEBHOOKS,
     BootstrapSection,
-    HttpSection,
     InitdbSection,
     LogSection,
     PgbouncerSection,
     PostgresqlSection,
     RaftSection,
-    TlsSection,
     VipSection,
     WatchdogSection,
     WebhooksSection,
 )
 from appliance.config.tags import Section, TagsSection, contradictions
+from appliance.config.tls import TlsSection
 from appliance.postgres.config.unix_socket import PATH_LIMIT_BYTES
 
 _PATHS: Mapping[str, Mapping[str, str]] = {
@@ -65,6 +66,7 @@ class NodeConfig(Section):
     vip: VipSection | None = Field(None, description="a section with primary, replica, interface")
     pgbouncer: PgbouncerSection | None = Field(None, description="a section with port, drain_timeout, pause_timeout")
     backup: BackupSection | None = Field(None, description="a section with repository, secrets_file")
+    adopt: AdoptSection | None = Field(None, description="a section with from, written by `appliance adopt plan`")
     log: LogSection = Field(description="a section with level, format")
     watchdog: WatchdogSection = Field(description="off, automatic or required, or a section with mode, device")
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal
 
-from pydantic import Field, StrictBool, field_validator, model_validator
+from pydantic import Field, field_validator, model_validator
 
 from appliance.cluster.config import read_policy
 from appliance.config.parsers import (
@@ -33,19 +33,6 @@ class RaftSection(Section):
     dir: AbsolutePath = Field(description="an absolute path")
     election_timeout: ElectionTimeout = Field((0.5, 1.0), description="two durations, like [500ms, 1s]")
     """seconds: shortest and longest time without a Raft leader before this node starts a Raft election"""
-
-
-class HttpSection(Section):
-    listen: Listen = Field("0.0.0.0:8008", description="host:port")
-    advertise: Reachable | None = Field(None, description="host:port at which clients and other nodes reach the API")
-    socket: AbsolutePath = Field(description="an absolute path")
-    token_file: AbsolutePath = Field(description="an absolute path")
-    tls: StrictBool = Field(False, description="true or false, without quotes")
-    open: Literal["all", "health", "none"] = Field("all", description="all, health or none")
-    rate_limit: int = Field(
-        200, strict=True, ge=0, description="requests per second from one address, or 0 for no limit"
-    )
-    queries: AbsolutePath | None = Field(None, description="an absolute path, like /etc/appliance/queries.yml")
 
 
 class CallbacksSection(Section):
@@ -129,20 +116,6 @@ class BootstrapSection(Section):
 def _without_empty_sections(settings: Mapping[str, object]) -> dict[str, object]:
     kept = {k: _without_empty_sections(v) if isinstance(v, Mapping) else v for k, v in settings.items()}
     return {key: value for key, value in kept.items() if value is not None or key not in _MAY_BE_EMPTY}
-
-
-class TlsSection(Section):
-    """The node's certificate (CN: its name, O: the cluster's), for the Raft port and for PostgreSQL."""
-
-    ca: AbsolutePath = Field(description="the absolute path of the trusted CA certificates")
-    cert: AbsolutePath = Field(description="an absolute path")
-    key: AbsolutePath = Field(description="the absolute path of a key file with mode 0600")
-    ca_key: AbsolutePath | None = Field(None, description="the absolute path of the CA's private key")
-
-    @property
-    def issuing_key(self) -> Path:
-        """The path of the CA's private key, which this node may not have."""
-        return self.ca_key or self.ca.with_name("ca.key")
 
 
 class WebhooksSection(Section):

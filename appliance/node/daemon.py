@@ -65,6 +65,7 @@ from appliance.node.startup import (
     starting,
 )
 from appliance.node.tls.renewal import Renewal
+from appliance.node.tls.replica import replica_tls
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.util.environment import hide_libpq_variables
 from appliance.postgres.util.errors import PostgresError
@@ -80,7 +81,6 @@ from raft import (
     ReplicaConfig,
     ReplicaError,
     StateApplied,
-    Tls,
 )
 
 if TYPE_CHECKING:
@@ -186,7 +186,7 @@ class _Node:
                 directory=config.raft.dir,
                 listen=config.raft.listen,
                 members={**config.members, config.name: config.raft_address},
-                tls=None if config.tls is None else Tls(config.tls.ca, config.tls.cert, config.tls.key),
+                tls=replica_tls(config.tls),
                 **timings(config.raft.election_timeout),
             ),
             ClusterMachine(),
@@ -342,9 +342,8 @@ class _Node:
 
         http, tls = self._config.http, self._config.tls
         encryption = Encryption(tls.cert, tls.key, tls.ca) if http.tls and tls is not None else None
-        return ApiServer(
-            self._gateway, http.listen, http.socket, self._token, encryption, Admission(http.open, http.rate_limit)
-        )
+        admission = Admission(http.open, http.rate_limit, http.allowlist, http.allowlist_include_members)
+        return ApiServer(self._gateway, http.listen, http.socket, self._token, encryption, admission)
 
     def _announce_ready(self) -> None:
         self._began = True

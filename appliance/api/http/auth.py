@@ -29,6 +29,8 @@ class Admission:
 
     open: Literal["all", "health", "none"] = "all"
     rate_limit: int = 0
+    allowlist: tuple[str, ...] = ()
+    allowlist_include_members: bool = False
 
 
 @dataclass(frozen=True, slots=True)

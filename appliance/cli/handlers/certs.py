@@ -14,7 +14,7 @@ from appliance.cli.handlers import ca_rotation
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.config.parsers import node_name
-from appliance.config.sections import TlsSection
+from appliance.config.tls import TlsSection
 from appliance.node.tls import certificates
 from appliance.node.tls.certificates import CA, CA_KEY, CertificateProblem, Described, RefusedError
 

@@ -16,7 +16,7 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.config.model import NodeConfig
 from appliance.config.paths import DEFAULT_STATE_DIR
-from appliance.config.sections import TlsSection
+from appliance.config.tls import TlsSection
 from appliance.node.membership import join_client
 from appliance.node.membership.join_client import JoinProblem
 from appliance.node.membership.join_token import JoinTicket, JoinTicketError, decode

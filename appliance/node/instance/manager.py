@@ -232,7 +232,7 @@ class LocalPostgres:
     def certificate(self) -> Certificate | None:
         """Return the certificate with the current version of its files; None without TLS."""
         tls = self.config.tls
-        return Certificate.found(tls.ca, tls.cert, tls.key) if tls is not None else None
+        return Certificate.found(tls.ca, tls.cert, tls.key, required=tls.required) if tls is not None else None
 
     def _conninfo(self, state: ClusterState, member: str, *, database: bool = False) -> str:
         host, port = split_address(state.members[member].postgres)
@@ -246,7 +246,7 @@ class LocalPostgres:
             passfile=self._passfile,
             dbname="postgres" if database else "",
             application_name=name,
-            ca=self.config.tls.ca if self.config.tls is not None else None,
+            ca=self.config.tls.ca if self.config.tls is not None and self.config.tls.required else None,
             major=self.binaries.major,
         )
 

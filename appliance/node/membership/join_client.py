@@ -5,7 +5,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from appliance.cluster.state import FORMAT
-from appliance.config.sections import TlsSection
+from appliance.config.tls import TlsSection
 from appliance.node.membership.join_token import JoinTicket, key_digest
 from appliance.node.runtime.privileges import run_user
 from appliance.node.runtime.rpc import Join, Joined, MessageError, decode, encode

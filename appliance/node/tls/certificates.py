@@ -17,7 +17,7 @@ from pwd import struct_passwd
 from cryptography.x509 import Certificate
 
 from appliance.cluster.addresses import split_address
-from appliance.config.sections import TlsSection
+from appliance.config.tls import TlsSection
 from appliance.postgres.util.errors import SettingsError
 from appliance.postgres.util.files import sync_directory
 from raft import Tls, certificates

@@ -13,7 +13,7 @@ from ipaddress import ip_address
 
 from cryptography.x509 import Certificate
 
-from appliance.config.sections import TlsSection
+from appliance.config.tls import TlsSection
 from appliance.ha.model.reports import CertificateSeen
 from appliance.node.tls import certificates
 from appliance.postgres.util.errors import SettingsError

@@ -347,7 +347,7 @@ def _rendered(data_dir: Path, settings: Settings, floor: ControlData | None) -> 
     del values["cluster_name"]  # only on the command line: a copy would use it as its application_name
     private = [f"{name} = {quoted(values.pop(name))}" for name in _NOT_COPIED]
     lines = [*parameter_lines(values), f"include_if_exists '{REPLICATION_FILE}'"]
-    network = "hostssl" if settings.certificate else "host"
+    network = "hostssl" if settings.certificate and settings.certificate.required else "host"
     return {
         # Written first, so that the hba file is already closed whenever `appliance.admits` shows off.
         HBA_FILE: _file([*_own_hba(network), *_applications_hba(settings, network)]),

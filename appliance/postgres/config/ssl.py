@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from stat import S_IMODE
-from typing import Self
+from typing import Any, Self
 
 from appliance.postgres.util.errors import SettingsError
 
@@ -22,15 +22,18 @@ class Certificate:
     key: Path
     version: str = ""
     """Changes whenever one of the files is replaced, which means that PostgreSQL needs a reload."""
+    required: bool = True
+    """Otherwise unencrypted connections are accepted too."""
 
     @classmethod
-    def found(cls, ca: Path, cert: Path, key: Path) -> Self:
+    def found(cls, ca: Path, cert: Path, key: Path, *, required: bool = True) -> Self:
         """Return the certificate with the current version of its files."""
-        return cls(ca, cert, key, " ".join(_version(path) for path in (ca, cert, key)))
+        return cls(ca, cert, key, " ".join(_version(path) for path in (ca, cert, key)), required)
 
     @classmethod
-    def from_json(cls, document: Mapping[str, str]) -> Self:
-        return cls(Path(document["ca"]), Path(document["cert"]), Path(document["key"]), document["version"])
+    def from_json(cls, document: Mapping[str, Any]) -> Self:
+        ca, cert, key = (Path(document[name]) for name in ("ca", "cert", "key"))
+        return cls(ca, cert, key, document["version"], document.get("required", True))
 
     def parameters(self) -> dict[str, str]:
         return {

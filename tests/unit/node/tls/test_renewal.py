@@ -6,7 +6,7 @@ from datetime import timedelta
 
 import pytest
 
-from appliance.config.sections import TlsSection
+from appliance.config.tls import TlsSection
 from appliance.ha.model.reports import CertificateSeen
 from appliance.node.tls import renewal
 from appliance.node.tls.certificates import begin_rotation, read

@@ -1,0 +1,23 @@
+"""The `tls` section of `node.yml`."""
+
+from pathlib import Path
+
+from pydantic import Field, StrictBool
+
+from appliance.config.parsers import AbsolutePath
+from appliance.config.tags import Section
+
+
+class TlsSection(Section):
+    """The node's certificate (CN: its name, O: the cluster's), for the Raft port and for PostgreSQL."""
+
+    ca: AbsolutePath = Field(description="the absolute path of the trusted CA certificates")
+    cert: AbsolutePath = Field(description="an absolute path")
+    key: AbsolutePath = Field(description="the absolute path of a key file with mode 0600")
+    ca_key: AbsolutePath | None = Field(None, description="the absolute path of the CA's private key")
+    required: StrictBool = Field(True, description="true, or false while TLS is being enabled member by member")
+
+    @property
+    def issuing_key(self) -> Path:
+        """The path of the CA's private key, which this node may not have."""
+        return self.ca_key or self.ca.with_name("ca.key")
