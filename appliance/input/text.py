@@ -1,0 +1,71 @@
+"""Read a bounded number of bytes, and decode them as editors and shells save text."""
+
+import codecs
+import re
+from pathlib import Path
+from typing import IO
+
+from appliance.input.limits import MAX_BYTES, TOO_LARGE, InputError
+
+_MARKS = (
+    (codecs.BOM_UTF32_LE, "UTF-32"),  # before UTF-16, whose mark is a prefix of it
+    (codecs.BOM_UTF32_BE, "UTF-32"),
+    (codecs.BOM_UTF16_LE, "UTF-16"),
+    (codecs.BOM_UTF16_BE, "UTF-16"),
+)
+
+
+def read_file(path: Path) -> bytes:
+    """Read a file or a pipe. Raises OSError, or InputError if it is too large."""
+    with path.open("rb") as file:
+        return read_stream(file)
+
+
+def read_stream(stream: IO[bytes]) -> bytes:
+    return _bounded(stream.read(MAX_BYTES + 1))
+
+
+def _bounded(raw: bytes) -> bytes:
+    if len(raw) > MAX_BYTES:
+        raise InputError(f"{TOO_LARGE}; check that it is the right file")
+    return raw
+
+
+def decode(raw: bytes) -> str:
+    """Return text without a byte order mark and with LF line ends. Legacy encodings are refused, never guessed."""
+    encoding = _encoding(_bounded(raw))
+    try:
+        text = raw.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = _with_lf(raw[: error.start].decode(encoding, "replace")).count("\n") + 1
+        raise InputError(f"not {encoding} (byte 0x{raw[error.start]:02x}); save the file as UTF-8", line) from None
+    text = _with_lf(text.lstrip("\ufeff"))
+    if "\0" in text:
+        raise InputError("not text (a zero byte); save the file as UTF-8", line_at(text, text.index("\0")))
+    return text
+
+
+def _with_lf(text: str) -> str:
+    return re.sub(r"\r+\n?", lambda run: "\n" if run[0].endswith("\n") else "\n" * len(run[0]), text)
+
+
+def _encoding(raw: bytes) -> str:
+    """Without a mark, the zero half of an ASCII character shows UTF-16: https://yaml.org/spec/1.2.2/#52-character-encodings"""
+    for mark, encoding in _MARKS:
+        if raw.startswith(mark):
+            return encoding
+    if len(raw) >= 2 and raw[:2].count(0) == 1:
+        return "UTF-16-LE" if raw[0] else "UTF-16-BE"
+    return "UTF-8"
+
+
+def line_at(text: str, index: int) -> int:
+    return text.count("\n", 0, index) + 1
+
+
+def read_secret(path: Path) -> str:
+    """Read a file that holds one token or password, without the white space around it. Raises as `read_file`."""
+    secret = decode(read_file(path)).strip()
+    if not secret.isprintable():
+        raise InputError("has several lines or a control character; keep only the secret in the file")
+    return secret
