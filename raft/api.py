@@ -179,6 +179,8 @@ class PeerStatus:
     """Why there is no connection; None while connected."""
     refused_us: HeardRefusal | None = None
     """The peer's last refusal, even if it has not been reached since; None if it accepts this replica as a member."""
+    encrypted: bool | None = None
+    """Whether the connection to the peer uses TLS; None while there is no connection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,6 +227,8 @@ class ReplicaStatus:
     commit_count: int = 0
     commit_total_s: float = 0.0
     """Total time from proposal to apply, over the commands that were proposed on this replica and applied."""
+    accepts_unencrypted: bool = False
+    """The port accepts peers without a certificate: TLS is off, or not required."""
 
 
 @dataclass(frozen=True, slots=True)

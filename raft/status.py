@@ -49,6 +49,7 @@ def status(
         refusals=transport.refusals(),
         certificate=transport.certificate(),
         removed_by=removed_by(config, facts, peers),
+        accepts_unencrypted=config.tls is None or not config.tls.required,
     )
 
 

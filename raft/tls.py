@@ -56,6 +56,8 @@ class Tls:
     ca: Path
     cert: Path
     key: Path
+    required: bool = True
+    """False while TLS is enabled member by member: peers without TLS are then reached and accepted unencrypted."""
 
     def subject(self) -> Subject:
         """Return the certificate's subject. Raise TlsError if it cannot be read."""
@@ -139,6 +141,7 @@ class Contexts:
     def __init__(self, tls: Tls, subject: Subject) -> None:
         """Load the files. Raise TlsError if they are unusable."""
         self._tls = tls
+        self.required = tls.required
         self._subject = subject
         self._mutex = threading.Lock()
         self._stamp = _stamp(tls)

@@ -48,6 +48,10 @@ class ExpiredError(ConnectionAbortedError):
     """A certificate used to open the connection has expired. A new connection can use a renewed one."""
 
 
+class NoTlsError(ConnectionResetError):
+    """The peer closed the connection during the TLS handshake, as a replica without TLS does."""
+
+
 class Cipher(Protocol):
     def seal(self, data: bytes) -> bytes: ...
 
@@ -89,7 +93,16 @@ class Connection:
             connection.close()
             raise
 
+    @property
+    def encrypted(self) -> bool:
+        return not isinstance(self._cipher, Clear)
+
     # -- opening: its own thread, until begin() --------------------------------------------------------
+
+    def starts_tls(self) -> bool:
+        """Wait for the client's first byte, without consuming it. Return whether it starts a TLS handshake."""
+        self._socket.settimeout(self._left_s())
+        return self._socket.recv(1, socket.MSG_PEEK) == _TLS_HANDSHAKE[:1]
 
     def secure(
         self, context: ssl.SSLContext, *, server: bool, own_expires_at: datetime | None = None
@@ -121,7 +134,7 @@ class Connection:
         """Wait for the next frame and return its body."""
         while not self._early:
             data = self._receive()
-            if data.startswith(_TLS_HANDSHAKE) and isinstance(self._cipher, Clear):
+            if data.startswith(_TLS_HANDSHAKE) and not self.encrypted:
                 raise RefusedError("tls", "uses TLS, but TLS is disabled on this node")
             self._take_in(data)
         return self._early.pop(0)
@@ -148,7 +161,7 @@ class Connection:
             try:
                 data = self._receive()
             except ConnectionError as error:
-                raise ConnectionResetError(
+                raise NoTlsError(
                     "the peer closed the connection during the TLS handshake; check whether TLS is enabled on it"
                 ) from error
             left_bytes -= len(data)

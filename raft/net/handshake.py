@@ -19,6 +19,8 @@ Kind: TypeAlias = Literal["raft", "request", "join"]
 
 _REASON_LIMIT = 500
 _KINDS: frozenset[str] = frozenset(get_args(Kind))
+_HAS_TLS = "tls-"
+"""Starts the session ID of a replica that has TLS. The protocol has no field for it, and session IDs are opaque."""
 
 
 class Introducer:
@@ -40,7 +42,7 @@ class Introducer:
         self._introduction = introduction
         self._admits = admits
         self._certified = certified
-        self._session = secrets.token_hex(8)
+        self._session = (_HAS_TLS if certified else "") + secrets.token_hex(8)
 
     def hello(self, peer: str, kind: Kind) -> Message:
         return {**self._introduce("hello"), "kind": kind, "to": peer, "session": self._session}
@@ -51,10 +53,15 @@ class Introducer:
     def refuse(self, who: str, error: RefusedError) -> Message:
         return {"type": "refuse", "cluster": self.own.cluster, "reason": f"{who} {error}"[:_REASON_LIMIT]}
 
-    def check_hello(self, hello: Message, shown: Subject | None) -> None:
-        """Raise RefusedError if a hello is unacceptable. `shown` is the subject of the peer's certificate."""
+    def check_hello(self, hello: Message, shown: Subject | None, *, unencrypted: bool = False) -> None:
+        """Raise RefusedError if a hello is unacceptable. `shown` is the subject of the peer's certificate.
+
+        `unencrypted` means that the port accepted this connection without TLS.
+        """
         who, joins = hello["from"], hello["kind"] == "join"
-        if self._certified and not joins:
+        if unencrypted:
+            self._check_fallback(hello)
+        elif self._certified and not joins:
             self._check_certificate(who, hello, shown)
         self._check_cluster(hello)
         if hello["kind"] not in _KINDS:
@@ -154,6 +161,11 @@ class Introducer:
             "address": introduction.address,
             "fill": codec.FILL,
         }
+
+    def _check_fallback(self, hello: Message) -> None:
+        """Refuse a peer that has TLS too. It mistook a dropped connection for a lack of TLS, and retries with it."""
+        if self._certified and hello["session"].startswith(_HAS_TLS):
+            raise RefusedError("tls", "connected without TLS, although both nodes have it")
 
     def _check_certificate(self, who: str, hello: Message, shown: Subject | None) -> None:
         if shown is None:

@@ -102,7 +102,7 @@ class _Client:
     name: str = ""
     """The name that the client claims."""
     proven: bool = False
-    """Whether its certificate confirms the name, or TLS is off."""
+    """Whether its certificate confirms the name, or the connection is unencrypted."""
 
 
 @dataclass(slots=True)
@@ -270,9 +270,9 @@ class Port:
             raise RefusedError("silent", f"sent no complete message within {HANDSHAKE_LIMIT_S:g} s") from error
         incoming = Incoming(connection, hello)
         client.name = incoming.peer
-        client.proven = self._contexts is None or (shown is not None and shown.member == incoming.peer)
+        client.proven = not connection.encrypted or (shown is not None and shown.member == incoming.peer)
         try:
-            self._introducer.check_hello(hello, shown)
+            self._introducer.check_hello(hello, shown, unencrypted=not connection.encrypted)
             if incoming.kind == "join":
                 self._answer_join(connection, hello)
                 return
@@ -290,7 +290,7 @@ class Port:
             self._unregister(incoming)
 
     def _shake_hands(self, connection: Connection) -> Subject | None:
-        if self._contexts is None:
+        if self._contexts is None or not (self._contexts.required or connection.starts_tls()):
             return None
         own = self._contexts.current()
         return connection.secure(own.server, server=True, own_expires_at=own.expires_at)

@@ -15,7 +15,7 @@ from raft.errors import ReplicaError
 from raft.members import Introduction
 from raft.net import codec
 from raft.net.codec import CodecError, Message, OtherProtocol
-from raft.net.connection import Connection, ExpiredError
+from raft.net.connection import Connection, ExpiredError, NoTlsError
 from raft.net.handshake import Introducer, Kind, introduction_of
 from raft.refusals import Refusals, RefusedByPeerError, RefusedError
 from raft.tls import Contexts
@@ -78,6 +78,12 @@ class Link:
     @property
     def connected(self) -> bool:
         return self._connection is not None
+
+    @property
+    def encrypted(self) -> bool | None:
+        """Whether the connection uses TLS; None without a connection."""
+        connection = self._connection
+        return None if connection is None else connection.encrypted
 
     @property
     def problem(self) -> str | None:
@@ -164,20 +170,29 @@ class Link:
         self._refusals.note(described, place)
 
     def _connect(self, place: str) -> None:
+        """Use TLS if this replica has it. A rejected certificate or a timeout never causes a fallback."""
         self.place = place
+        try:
+            self._open(place, self._contexts)
+        except NoTlsError:
+            if self._contexts is None or self._contexts.required:
+                raise
+            self._open(place, None)
+
+    def _open(self, place: str, contexts: Contexts | None) -> None:
         connection = Connection(socket.create_connection(address.parse(place), timeout=CONNECT_LIMIT_S))
         try:
             self._opening = connection
             if self._closed.is_set() or place not in self.places:
                 return
-            self._converse(connection)
+            self._converse(connection, contexts)
         finally:
             self._opening = None
             connection.close()
 
-    def _converse(self, connection: Connection) -> None:
-        if self._contexts is not None:
-            own = self._contexts.current()
+    def _converse(self, connection: Connection, contexts: Contexts | None) -> None:
+        if contexts is not None:
+            own = contexts.current()
             shown = connection.secure(own.client, server=False, own_expires_at=own.expires_at)
             self._introducer.check_server(self.peer, shown)
         connection.say(self._introducer.hello(self.peer, self._kind))

@@ -151,6 +151,7 @@ class Transport:
                 refusal=peer.raft.refusal,
                 problem=peer.raft.problem,
                 refused_us=peer.request.heard,  # not `peer.raft`, which also accepts guests
+                encrypted=peer.raft.encrypted,
             )
             for name, peer in sorted(self._peers.items())
             if self._introducer.is_peer(name)

@@ -97,6 +97,7 @@ class JoinServer:
             case Join() as asked if asked.member == name:
                 check_address(asked.address)
                 self._check_format(asked)
+                self._check_tls(asked)
                 token = self._use_token(asked)
                 admitted = self._admit(Admit(token.id, asked.member, asked.address, asked.key))
                 certificate = ""
@@ -189,6 +190,16 @@ class JoinServer:
                 f"the cluster uses format {agreed}, but {asked.member} supports only formats up to {asked.format};"
                 " install the version that the other members run"
             )
+
+    def _check_tls(self, asked: Join) -> None:
+        """Refuse a node that could not reach every member while TLS is being enabled, before its token is used up."""
+        tls = self._config.tls
+        if tls is None or tls.required:
+            return
+        if not asked.request:
+            raise JoinError(f"{self._config.name} uses TLS, but the token was created without it; create a new token")
+        if without := [peer.name for peer in self._replica.status().peers if peer.encrypted is False]:
+            raise JoinError(f"TLS is not enabled on {', '.join(without)} yet; enable it on every member, then retry")
 
     def _use_token(self, asked: Join) -> JoinToken:
         """Validate the whole request first, then use the token, which works only once."""

@@ -5,4 +5,4 @@ from raft import Tls
 
 
 def replica_tls(section: TlsSection | None) -> Tls | None:
-    return None if section is None else Tls(section.ca, section.cert, section.key)
+    return None if section is None else Tls(section.ca, section.cert, section.key, required=section.required)
