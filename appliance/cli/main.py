@@ -18,6 +18,7 @@ from appliance.cli.commands import (
     cluster,
     contexts,
     demo,
+    init,
     members,
     operations,
     patronictl,
@@ -46,6 +47,7 @@ app = typer.Typer(
     add_completion=False,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
+app.add_typer(init.app)
 app.add_typer(cluster.app)
 app.add_typer(tools.app)
 app.add_typer(patronictl.app)

@@ -1,0 +1,1 @@
+"""`appliance init`: `plan` validates the arguments, and `write` creates one directory per host."""

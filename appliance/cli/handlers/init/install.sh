@@ -1,0 +1,56 @@
+#!/bin/sh
+# Install this directory's node.yml and certificates with the right owners and modes. Written by `appliance init`.
+# usage: sh install.sh [PATH_OF_NODE_YML]
+# It can be repeated, and never replaces a file that has other content.
+set -eu
+umask 022
+config=${1:-/etc/appliance/node.yml}
+state=@STATE_DIR@
+here=$(dirname -- "$0")
+
+die() { printf 'install.sh: %s\n' "$*" >&2; exit 1; }
+
+user=$(id -un)
+if [ "$(id -u)" = 0 ]; then
+    user=postgres
+    if ! id postgres >/dev/null 2>&1; then
+        grep -q '^role: witness' "$here/node.yml" || die "there is no user postgres; install PostgreSQL first"
+        user=nobody
+        echo "install.sh: there is no user postgres; set User=nobody in the systemd unit" >&2
+    fi
+fi
+group=$(id -g "$user")
+
+# Root does not write into a directory that another user controls: it opens the source, and that user writes the copy.
+as_user() {
+    if [ "$(id -u)" = 0 ]; then setpriv --reuid "$user" --regid "$group" --init-groups "$@"; else "$@"; fi
+}
+
+check() {
+    [ ! -e "$2" ] || cmp -s "$1" "$2" || die "$2 exists with other content; nothing was changed. Move it away first"
+}
+
+check "$here/node.yml" "$config"
+for name in ca.crt node.crt node.key; do
+    [ -s "$here/tls/$name" ] || die "$here/tls/$name is missing; copy the whole directory again"
+done
+for file in "$here"/tls/*; do check "$file" "$state/tls/${file##*/}"; done
+
+[ -d "$state" ] || install -d -m 700 -o "$user" -g "$group" "$state"
+as_user test -w "$state" || die "user $user cannot write to $state; make $user its owner, and open its parents"
+as_user install -d -m 700 "$state/tls"
+for file in "$here"/tls/*; do
+    case $file in *.key) mask=077 ;; *) mask=022 ;; esac
+    # shellcheck disable=SC2016 # the inner shell expands them
+    as_user sh -c 'umask "$1" && rm -f "$2.new" && cat >"$2.new" && mv "$2.new" "$2"' sh \
+        "$mask" "$state/tls/${file##*/}" <"$file"
+done
+install -D -m 644 "$here/node.yml" "$config.new"
+mv "$config.new" "$config"
+printf 'installed %s and %s\n' "$config" "$state/tls"
+
+if command -v appliance >/dev/null; then
+    appliance node --config "$config" --check
+else
+    echo "install.sh: appliance is not in PATH; install it, then run \`appliance node --check\`" >&2
+fi
