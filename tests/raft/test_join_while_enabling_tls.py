@@ -37,7 +37,7 @@ class Joinable(Cluster):
             ClusterMachine(),
             on_event=lambda _: None,
             on_request=lambda _, payload: rpc.encode(self.servers[name].answer(rpc.decode(payload))),
-            on_join=lambda peer, question: self.servers[name].join(peer, question),
+            on_join=lambda peer, question: self.servers[name].join(peer, question),  # noqa: PLW0108  set below
         )
         self.servers[name] = JoinServer(config, replica)
         replica.start()
