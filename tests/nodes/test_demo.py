@@ -166,3 +166,19 @@ def test_interrupted_in_the_foreground_it_keeps_its_data_and_goes_on_with_it(dir
     kept = appliance("demo", "down", "--keep", "--dir", directory)
     assert (kept.stdout, directory.exists()) == (f"kept {directory}\n", True)
     assert appliance("demo", "down", "--dir", directory).stdout == f"removed {directory}\n"
+
+
+def test_two_demos_that_start_together_use_different_ports(directory, beside):
+    places = [directory.with_name(name) for name in ("first", "second")]
+    try:
+        starts = [beside("demo", "up", "--dir", place, "--nodes", 1, "--detach") for place in places]
+        for start in starts:
+            _, err = start.communicate(timeout=150)
+            assert start.returncode == 0, err
+        for place in places:
+            assert primary(place)["data_dir"] == str(place / "n1" / "data")
+            psycopg.connect(status(place)["dsn"]).close()
+        assert len({primary(place)["api_url"] for place in places}) == 2
+    finally:
+        for place in places:
+            appliance("demo", "down", "--dir", place)

@@ -2,8 +2,7 @@
 
 import json
 import os
-import socket
-from collections.abc import Iterator
+from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from datetime import timedelta
 from pathlib import Path
@@ -20,7 +19,6 @@ HOST = "127.0.0.1"
 CLUSTER = "demo"
 APPLICATION = "app"
 PREFERRED = {"raft": 7401, "http": 8008, "postgres": 5432}
-PORTS_TRIED = 1000
 AUTHORITY_LIFE = timedelta(days=3650)
 CERTIFICATE_LIFE = timedelta(days=365)
 
@@ -197,36 +195,18 @@ def is_demo(directory: Path) -> bool:
     return os.path.exists(directory / MANIFEST)  # also False if this user has no access
 
 
-def plan(directory: Path, count: int) -> Layout:
-    """Plan `count` nodes on the first free ports, starting from the default ones."""
-    ports = {kind: _free(first) for kind, first in PREFERRED.items()}
+def plan(directory: Path, count: int, reserve_from: Callable[[int], int]) -> Layout:
+    """Plan `count` nodes. `reserve_from` reserves and returns the first free port from a default one on."""
     return Layout(
         directory,
         tuple(
             DemoNode(
                 name=f"n{number}",
                 directory=directory / f"n{number}",
-                raft_port=next(ports["raft"]),
-                http_port=next(ports["http"]),
-                postgres_port=next(ports["postgres"]),
+                raft_port=reserve_from(PREFERRED["raft"]),
+                http_port=reserve_from(PREFERRED["http"]),
+                postgres_port=reserve_from(PREFERRED["postgres"]),
             )
             for number in range(1, count + 1)
         ),
     )
-
-
-def _free(first: int) -> Iterator[int]:
-    for port in range(first, first + PORTS_TRIED):
-        if is_free(port):
-            yield port
-    raise CommandError(Code.FAILED, f"no free port from {first} to {first + PORTS_TRIED - 1} on {HOST}")
-
-
-def is_free(port: int) -> bool:
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((HOST, port))
-        except OSError:
-            return False
-    return True

@@ -22,6 +22,7 @@ from appliance.cli.client.demo_layout import (
 )
 from appliance.cli.demo.backups import obstacle
 from appliance.cli.demo.place import become_run_user, prepare
+from appliance.cli.demo.ports import Ports
 from appliance.cli.demo.processes import noted, own_command
 from appliance.cli.demo.status import demo_client, demo_uri
 from appliance.cli.demo.supervisor import Supervisor, last_line
@@ -49,26 +50,31 @@ def foreground(directory: str, asked: Asked) -> int:
     default = place == default_directory()
     prepare(place)
     become_run_user(place)
-    layout = _layout(place, asked)
+    with contextlib.closing(Ports()) as ports:
+        _supervise(_layout(place, asked, ports), asked.timeout_s, default=default)
+    say(sys.stderr, f"stopped; the data is in {place}: `demo up` starts it again, `demo down` removes it")
+    return Code.DONE
+
+
+def _supervise(layout: Layout, timeout_s: float, *, default: bool) -> None:
     supervisor = Supervisor(layout)
     with supervisor.supervising():
-        if _bring_up(supervisor, asked.timeout_s):
+        if _bring_up(supervisor, timeout_s):
             layout.ready_file.touch()
             say(sys.stdout, *banner(layout, default=default), "or      Ctrl-C here", "")
         while not supervisor.stopping:
             supervisor.look()
             supervisor.pause()
         say(sys.stderr, "stopping the nodes")
-    say(sys.stderr, f"stopped; the data is in {place}: `demo up` starts it again, `demo down` removes it")
-    return Code.DONE
 
 
-def _layout(place: Path, asked: Asked) -> Layout:
+def _layout(place: Path, asked: Asked, ports: Ports) -> Layout:
     if is_demo(place):
         layout = Layout.load(place)
+        ports.reserve_existing(layout)
         say(sys.stderr, f"starting the {len(layout.nodes)} existing nodes in {place} with their original settings")
         return layout
-    layout = plan(place, asked.nodes)
+    layout = plan(place, asked.nodes, ports.reserve_from)
     layout.store(asked.ttl, backups=not obstacle())
     return layout
 

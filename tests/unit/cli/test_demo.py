@@ -10,16 +10,18 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from appliance.cli.client import demo_layout as layout_module
-from appliance.cli.client.demo_layout import HOST, Layout, plan
+from appliance.cli.client.demo_layout import HOST, Layout
 from appliance.cli.demo import processes
 from appliance.cli.demo.backups import obstacle
 from appliance.cli.demo.load import Ledger
 from appliance.cli.demo.place import closed_to, prepare
+from appliance.cli.demo.ports import Ports
 from appliance.cli.demo.supervisor import Supervisor, last_line
 from appliance.cli.demo.up import banner
 from appliance.cli.term.exits import CommandError
@@ -27,8 +29,14 @@ from appliance.config.model import NodeConfig
 from appliance.postgres.util.binaries import TOOLS
 from raft.certificates import Subject
 from raft.tls import Tls
+from tests.harness.places import free_ports
 
 ROOT = Path(__file__).parents[3]
+
+
+def plan(directory, count):
+    with closing(Ports()) as ports:
+        return layout_module.plan(directory, count, ports.reserve_from)
 
 
 @pytest.fixture
@@ -124,6 +132,26 @@ def test_taken_ports_are_passed_over(tmp_path, monkeypatch):
         monkeypatch.setitem(layout_module.PREFERRED, "postgres", port)
 
         assert plan(tmp_path, 1).nodes[0].postgres_port > port
+
+
+def test_two_demos_get_different_ports_before_either_listens(tmp_path):
+    with closing(Ports()) as first, closing(Ports()) as second:
+        layouts = [layout_module.plan(tmp_path, 3, ports.reserve_from) for ports in (first, second)]
+
+    nodes = [node for layout in layouts for node in layout.nodes]
+    assert len({port for node in nodes for port in (node.raft_port, node.http_port, node.postgres_port)}) == 18
+
+
+def test_a_stopped_demo_does_not_start_on_the_ports_of_a_running_one(tmp_path, monkeypatch):
+    for kind, port in zip(layout_module.PREFERRED, free_ports(3), strict=True):
+        monkeypatch.setitem(layout_module.PREFERRED, kind, port)
+    stopped = plan(tmp_path, 1)
+    with closing(Ports()) as again:
+        with closing(Ports()) as running:
+            assert layout_module.plan(tmp_path, 1, running.reserve_from) == stopped
+            with pytest.raises(CommandError, match=r"port \d+ of n1 is used by another demo"):
+                again.reserve_existing(stopped)
+        again.reserve_existing(stopped)
 
 
 def test_what_makes_no_node_file_is_refused_before_anything_is_written(tmp_path):
