@@ -1,6 +1,15 @@
-"""Format counts, sizes, durations and times consistently for the command line and the status page."""
+"""Format text, counts, sizes, durations and times consistently for the command line and the status page."""
 
+import re
 import time
+
+CONTROLS = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Characters that end a line, control a terminal, reorder the text around them, or cannot be encoded."""
+
+
+def escaped(text: str, keep: str = "") -> str:
+    r"""Write control characters as `\n`, `\x1b` or `\u202e`, except those in `keep`."""
+    return CONTROLS.sub(lambda found: found[0] if found[0] in keep else ascii(found[0])[1:-1], text)
 
 
 def counted(number: int, noun: str) -> str:

@@ -80,7 +80,7 @@ def _patroni(page: Page, shown: Mapping[str, Any], present: CurrentStatus) -> No
     page.gauge("patroni_failsafe_mode_enabled", "1 if failsafe_mode is on.", present.policy.failsafe_mode)
     in_failsafe = present.me in failsafe_document(present.published)
     page.gauge("patroni_failsafe_member", "1 if this node is listed in /failsafe.", in_failsafe)
-    page.counter("patroni_postgres_timeline", "Timeline of the running PostgreSQL.", shown.get("timeline", 0))
+    page.gauge("patroni_postgres_timeline", "Timeline of the running PostgreSQL.", shown.get("timeline", 0))
     page.gauge("patroni_dcs_last_seen", "Unix time of the last contact with a quorum.", shown["dcs_last_seen"])
     page.gauge("patroni_pending_restart", "1 if a changed setting needs a restart.", "pending_restart" in shown)
     page.gauge("patroni_is_paused", "1 if automatic failover is off.", "pause" in shown)

@@ -16,19 +16,22 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from appliance.api.http.auth import Admission, Requester, requester
+from appliance.api.http.allowlist import Allowlist
+from appliance.api.http.auth import Admission, Requester, requester, sees_secrets
+from appliance.api.http.body import read_body
 from appliance.api.http.dispatcher import Dispatcher
-from appliance.api.http.problem import Problem, problem, respond
+from appliance.api.http.problem import Mistake, Problem, problem, respond
 from appliance.api.http.prometheus import MEDIA_TYPE
 from appliance.api.http.rate_limit import RateLimit
 from appliance.api.metrics import metrics
-from appliance.api.page.serving import across_origins, is_browser, page_file
+from appliance.api.page.serving import across_origins, is_browser, page_file, to_the_page
 from appliance.api.patroni.documents import read
 from appliance.api.patroni.health import tidy
 from appliance.api.patroni.operations import ROUTES, WITHOUT_A_BODY, manual
 from appliance.cluster.records import Right
-from appliance.cluster.redaction import redacted_setting
+from appliance.input import InputError
 from appliance.status.current import CurrentStatus
+from appliance.words import escaped
 
 BODY_LIMIT_BYTES = 64 << 10
 BODY_LIMIT_S = 5.0
@@ -51,6 +54,7 @@ class Middleware:
     def __init__(self, dispatcher: Dispatcher, app: ASGIApp, token: str, admission: Admission) -> None:
         self._open = admission.open
         self._rate = RateLimit(admission.rate_limit)
+        self._allowlist = Allowlist(admission.allowlist, include_members=admission.allowlist_include_members)
         self._dispatcher = dispatcher
         self._app = app
         self._token = token
@@ -60,10 +64,13 @@ class Middleware:
         path = tidy(scope["path"])
         name = path.split("/")[1]
         health = scope["method"] in _READS and name not in _DOCUMENTS
-        if health and (name == "ui" or (not name and is_browser(scope))):
+        if health and name == "ui":
             await page_file(scope["path"], self._dispatcher.gateway.published(), public=self._open == "all")(
                 scope, receive, send
             )
+            return
+        if health and not name and is_browser(scope):
+            await to_the_page(self._root_status(scope))(scope, receive, send)
             return
         if self._open == "all" and (health or (name == "patroni" and scope["method"] in _READS)):  # a health check too
             await self._read(scope, path, with_body=scope["method"] == "GET")(scope, receive, send)
@@ -80,6 +87,12 @@ class Middleware:
             )
         else:
             await (self._rejection(scope) or await self._patroni(scope, receive, path))(scope, receive, send)
+
+    def _root_status(self, scope: Scope) -> int:
+        state = self._dispatcher.gateway.published().state
+        if self._open == "none" and requester(scope, self._token, state, time.time()) is None:
+            return 401
+        return self._read(scope, "/", with_body=False).status_code
 
     def _rejection(self, scope: Scope) -> ASGIApp | None:
         """Reject a request that exceeds the rate limit, or a read that lacks authentication.
@@ -104,13 +117,24 @@ class Middleware:
             await self._app(scope, receive, send)
             return
         refusal, body = await self._authorize(scope, receive)
+        try:
+            # FastAPI's own parser has no limits, and keeps the last of two equal keys.
+            body = json.dumps(read_body(body)).encode() if body and scope["method"] != "DELETE" else b""
+        except InputError as error:
+            refusal = problem(422, "request.invalid", f"body: {error}", errors=[Mistake("body", str(error))])
         if refusal is not None:
             await _refused(refusal)(scope, receive, send)
             return
         await self._app(scope, _replay(body, receive), send)
 
     async def _authorize(self, scope: Scope, receive: Receive) -> tuple[Problem | None, bytes]:
-        identity = scope["state"]["requester"]
+        identity, client = scope["state"]["requester"], scope.get("client")
+        members = self._dispatcher.gateway.published().state.members.values()
+        if client and not await self._allowlist.admits(client[0], members):
+            hint = "add the address to http.allowlist in this node's node.yml, or run the command on the node"
+            return problem(
+                403, "access.address", f"Access is denied: {client[0]} is not in http.allowlist", hint=hint
+            ), b""
         if identity is None or not identity.right.includes(Right.OPERATE):
             return _not_allowed(identity), b""
         # Treat every body as JSON, whatever content type `curl -d` sends.
@@ -134,11 +158,10 @@ class Middleware:
         if path.split("/")[1] == "metrics":
             text = metrics(gateway.published(), gateway.now_s()) + gateway.own_metrics() if with_body else ""
             return Response(text, media_type=MEDIA_TYPE)
-        status, document = read(gateway.published(), path, _query(scope), gateway.now_s())
+        secrets = sees_secrets(scope.get("state", {}).get("requester"))
+        status, document = read(gateway.published(), path, _query(scope), gateway.now_s(), secrets=secrets)
         if not with_body or document is None:
             return Response(b"", status)
-        if path.split("/")[1] == "config" and scope["state"]["requester"] is None:
-            document = redacted_setting("", document)
         return Response(json.dumps(document), status, media_type="application/json")
 
     async def _manual(self, scope: Scope, receive: Receive, name: str) -> Response:
@@ -198,7 +221,7 @@ def _not_allowed(identity: Requester | None) -> Problem:
 def _text(status: int, body: str, headers: dict[str, str] | None = None) -> Response:
     """Return a plain text response, labelled as HTML as in Patroni."""
     # Escape the text, because a member name may contain markup.
-    return Response(body.replace("&", "&amp;").replace("<", "&lt;"), status, headers, media_type="text/html")
+    return Response(escaped(body).replace("&", "&amp;").replace("<", "&lt;"), status, headers, media_type="text/html")
 
 
 def _query(scope: Scope) -> dict[str, str]:

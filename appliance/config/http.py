@@ -1,11 +1,29 @@
 """The `http` section of `node.yml`."""
 
-from typing import Literal
+import re
+from ipaddress import ip_network
+from typing import Annotated, Literal
 
-from pydantic import Field, StrictBool
+from pydantic import AfterValidator, Field, StrictBool
 
 from appliance.config.parsers import AbsolutePath, Listen, Reachable
 from appliance.config.tags import Section
+
+_HOST_NAME = re.compile(r"(?:[A-Za-z0-9_-]{1,63}\.)*[A-Za-z0-9_-]{1,63}\.?")
+_NUMERIC = re.compile(r"[0-9.]+")
+
+
+def _allowed(entry: str) -> str:
+    """Accept an address, a network or a host name. The resolver would read a mistyped `10.0.1` as 10.0.0.1."""
+    try:
+        ip_network(entry, strict=False)
+    except ValueError:
+        if _NUMERIC.fullmatch(entry) or not _HOST_NAME.fullmatch(entry):
+            raise ValueError(
+                f"{entry!r} is not an address, a network or a host name; write for example 10.0.0.5, 10.0.0.0/24 or"
+                " admin.example.com, without a port"
+            ) from None
+    return entry
 
 
 class HttpSection(Section):
@@ -19,5 +37,7 @@ class HttpSection(Section):
         200, strict=True, ge=0, description="requests per second from one address, or 0 for no limit"
     )
     queries: AbsolutePath | None = Field(None, description="an absolute path, like /etc/appliance/queries.yml")
-    allowlist: tuple[str, ...] = Field((), description="a list of addresses, networks and host names")
+    allowlist: tuple[Annotated[str, AfterValidator(_allowed)], ...] = Field(
+        (), description="a list of addresses, networks and host names"
+    )
     allowlist_include_members: StrictBool = Field(False, description="true or false")

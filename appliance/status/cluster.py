@@ -4,11 +4,12 @@ A pure function of the status snapshot. Every age includes the time since the sn
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from appliance.cluster.addresses import parse_address
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import HistoryEntry, Operation
+from appliance.cluster.redaction import hidden_message, hidden_parameter
 from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Scalar
 from appliance.features.backup.status import BackupView, backup_view
 from appliance.features.slots.status import SlotView, slot_views
@@ -18,6 +19,7 @@ from appliance.status import durability
 from appliance.status.current import CurrentStatus
 from appliance.status.fault_tolerance import can_lose, summary
 from appliance.status.findings import Verdict, findings, verdict
+from appliance.status.notices import notices
 from appliance.status.snapshot import Finding, NodeSnapshot, ReplicaSeen
 
 UNKNOWN = "unknown"
@@ -63,7 +65,7 @@ class MemberView:
     role: str
     """primary, standby, sync_standby, quorum_standby or witness; from the cluster state, not from PostgreSQL"""
     state: str
-    """running, streaming, starting, stopped …; unknown if the last report is older than `ttl`"""
+    """running, streaming, starting, stopped …; unknown if the last report is older than `failure_timeout`"""
     host: str
     port: int | None
     api_url: str
@@ -173,9 +175,11 @@ class ClusterView:
     rule: str
     backup: BackupView | None
     """null if backups are not enabled"""
+    notices: tuple[Finding, ...]
+    """findings with the severity `advice`, which do not affect `verdict`"""
 
 
-def cluster_view(published: NodeSnapshot, now_s: float) -> ClusterView:
+def cluster_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False) -> ClusterView:
     present, state = CurrentStatus.at(published, now_s), published.state
     held, found = state.appointment, findings(present)
     judged = verdict(found)
@@ -188,13 +192,14 @@ def cluster_view(published: NodeSnapshot, now_s: float) -> ClusterView:
         summary=summary(present, judged, spare),
         can_lose=spare,
         problems=found,
+        notices=tuple(notices(present)),
         system_identifier=state.system_identifier,
         primary=state.primary,
         epoch=held.epoch if held is not None else 0,
         timeline=held.timeline if held is not None else 0,
         lease=LeaseView(state.lease.value, rounded(present.lease_left_s)),
         sync=_sync(present),
-        members=members_view(published, now_s),
+        members=members_view(published, now_s, secrets=secrets),
         slots=tuple(slot_views(present)),
         backup=backup_view(present),
         raft=_raft(published),
@@ -208,15 +213,30 @@ def cluster_view(published: NodeSnapshot, now_s: float) -> ClusterView:
         snapshot_age_s=round(present.age_s, 3),
         quorum=present.in_contact(),
         waiting_for=published.waiting_for,
-        doing=published.doing,
+        doing=hidden_message(published.doing),
         coordinating=published.coordinating,
         rule=published.rule,
     )
 
 
-def members_view(published: NodeSnapshot, now_s: float) -> tuple[MemberView, ...]:
+def members_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False) -> tuple[MemberView, ...]:
     present = CurrentStatus.at(published, now_s)
-    return tuple(_member(present, published.state.members[name]) for name in sorted(published.state.members))
+    members = (_member(present, published.state.members[name]) for name in sorted(published.state.members))
+    return tuple(members if secrets else map(_without_secrets, members))
+
+
+def _without_secrets(member: MemberView) -> MemberView:
+    if not (member.drift or member.pending_restart):
+        return member
+    drift = tuple(replace(line, value=hidden_parameter(line.name, line.value)) for line in member.drift)
+    return replace(member, drift=drift, pending_restart=hidden_pending(member.pending_restart))
+
+
+def hidden_pending(pending: Mapping[str, Pending]) -> Mapping[str, Pending]:
+    return {
+        name: Pending(hidden_parameter(name, values.old_value), hidden_parameter(name, values.new_value))
+        for name, values in pending.items()
+    }
 
 
 def rounded(seconds: float | None) -> float | None:
@@ -251,13 +271,14 @@ def _member(present: CurrentStatus, member: Member) -> MemberView:
     seen = present.report(member.name)
     primary = present.state.primary == member.name
     heard = seen if seen is not None and seen.age_s <= present.policy.ttl_s else None
+    silent = seen is None or seen.age_s > present.policy.failure_timeout_s
     report = None if seen is None else seen.report
     host, port = parse_address(member.postgres) or (member.postgres, None)
     lsn = present.flushed_lsn(report) if report is not None else 0
     return MemberView(
         name=member.name,
         role=_role(present, member),
-        state=member_state(heard, leader=primary),
+        state=member_state(None if silent else seen, leader=primary),
         host=host,
         port=port,
         api_url=member.api_url,
@@ -267,7 +288,7 @@ def _member(present: CurrentStatus, member: Member) -> MemberView:
         replay_lag_bytes=None if primary or report is None else _behind(present, report.replayed_lsn),
         reported_age_s=rounded(seen.age_s) if seen is not None else None,
         tags=member.tags,
-        doing=report.doing if report is not None else "",
+        doing=hidden_message(report.doing) if report is not None else "",
         progress=report.progress if report is not None else "",
         copying=report.copying if report is not None else None,
         pending_restart=report.pending if report is not None else {},

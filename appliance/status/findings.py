@@ -4,8 +4,10 @@ A pure function of the status snapshot. The most severe finding determines the h
 """
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Literal
 
+from appliance.cluster.redaction import hidden_message
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
 from appliance.features.backup.status import backup_findings
@@ -38,7 +40,11 @@ def verdict(found: tuple[Finding, ...]) -> Verdict:
 def findings(present: CurrentStatus) -> tuple[Finding, ...]:
     """Return all findings except the `degraded` ones about members in maintenance."""
     in_maintenance = {member.name for member in present.state.members.values() if member.maintenance is not None}
-    return tuple(found for found in _all(present) if found.severity != "degraded" or found.member not in in_maintenance)
+    return tuple(
+        replace(found, message=hidden_message(found.message), hint=hidden_message(found.hint))
+        for found in _all(present)
+        if found.severity != "degraded" or found.member not in in_maintenance
+    )
 
 
 def _all(present: CurrentStatus) -> tuple[Finding, ...]:

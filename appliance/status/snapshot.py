@@ -274,7 +274,7 @@ class Gateway(Protocol):
 @dataclass(frozen=True, slots=True)
 class Finding:
     code: str
-    severity: Literal["degraded", "critical", "stale"]
+    severity: Literal["advice", "degraded", "critical", "stale"]
     member: str
     """empty if the finding concerns the whole cluster"""
     message: str

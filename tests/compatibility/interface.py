@@ -68,8 +68,10 @@ def _http(old: OldCluster, node: Node, role: str) -> Iterator[tuple[str, str]]:
             sample for family in text_string_to_metric_families(http.get("/metrics").text) for sample in family.samples
         )
         for sample in (sample for sample in samples if sample.name not in MEASURED_LATER):
-            yield f"{role} metrics", sample.name
-            yield from ((f"{role} labels of {sample.name}", label) for label in sample.labels)
+            # 0.1.0 declares this gauge as a counter, to whose name the parser adds a suffix.
+            name = sample.name.replace("patroni_postgres_timeline_total", "patroni_postgres_timeline")
+            yield f"{role} metrics", name
+            yield from ((f"{role} labels of {name}", label) for label in sample.labels)
 
 
 def _fields(value: object, path: str, members: set[str]) -> Iterator[tuple[str, str]]:

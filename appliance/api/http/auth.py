@@ -25,7 +25,7 @@ PEER_NAME = "peer_name"
 
 @dataclass(frozen=True, slots=True)
 class Admission:
-    """`http.open` and `http.rate_limit`."""
+    """The settings of the `http` section that decide which requests are served."""
 
     open: Literal["all", "health", "none"] = "all"
     rate_limit: int = 0
@@ -38,6 +38,10 @@ class Requester:
     name: str
     """a description for the history"""
     right: Right
+
+
+def sees_secrets(identity: Requester | None) -> bool:
+    return identity is not None and identity.right.includes(Right.ADMIN)
 
 
 def requester(scope: Scope, token: str, state: ClusterState, now_unix_s: float) -> Requester | None:

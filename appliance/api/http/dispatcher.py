@@ -7,11 +7,13 @@ import asyncio
 import secrets
 from collections.abc import Callable
 from concurrent.futures import TimeoutError as FutureTimeoutError
+from dataclasses import replace
 from threading import Thread
 from typing import TypeVar
 
-from appliance.cluster.records import Operation
-from appliance.ha.model.requests import extra_wait_s
+from appliance.api.http.placeholders import with_real_values, without_real_values
+from appliance.cluster.records import Operation, Right
+from appliance.ha.model.requests import Configure, extra_wait_s
 from appliance.status.snapshot import Gateway, InviteRequest, Logs, NodeSnapshot, OperatorAnswer, OperatorRequest
 
 SUBMIT_LIMIT_S = 5.0
@@ -51,6 +53,13 @@ class Dispatcher:
 
     async def ask(self, request: OperatorRequest | InviteRequest) -> OperatorAnswer:
         """Forward one request to the Raft leader. Always returns within the submit timeout plus a margin."""
+        if not (isinstance(request, OperatorRequest) and isinstance(request.wish, Configure)):
+            return await self._forward(request)
+        held = self.gateway.published().state.config
+        answer = await self._forward(replace(request, wish=with_real_values(request.wish, held)))
+        return answer if request.right.includes(Right.ADMIN) else without_real_values(answer, held.document)
+
+    async def _forward(self, request: OperatorRequest | InviteRequest) -> OperatorAnswer:
         if self._in_flight >= REQUESTS_LIMIT:
             message = f"this node is already processing {REQUESTS_LIMIT} requests"
             return OperatorAnswer("refused", request.id, "api.busy", message, "retry later, or use another node")

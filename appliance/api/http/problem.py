@@ -3,7 +3,6 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import Any
 
 from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
@@ -85,16 +84,9 @@ async def on_problem(_request: Request, error: Exception) -> Response:
 
 async def on_invalid(_request: Request, error: Exception) -> Response:
     assert isinstance(error, RequestValidationError)
-    mistakes = [_mistake(e) for e in error.errors()]
+    mistakes = [Mistake(_place(found["loc"]), str(found["msg"])) for found in error.errors()]
     detail = "; ".join(f"{m.field}: {m.message}" for m in mistakes)
     return respond(problem(422, "request.invalid", detail, errors=mistakes))
-
-
-def _mistake(found: Mapping[str, Any]) -> Mistake:
-    if found["type"] == "json_invalid":
-        # FastAPI reports the character offset as if it were a field name.
-        return Mistake("body", f"invalid JSON at character {found['loc'][-1]}: {found['ctx']['error']}")
-    return Mistake(_place(found["loc"]), str(found["msg"]))
 
 
 def _place(location: Sequence[object]) -> str:

@@ -1,11 +1,15 @@
 """Write the Prometheus text format, version 0.0.4, with a set of labels common to all metrics."""
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import cast
+
+from appliance.words import escaped
 
 MEDIA_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 _ESCAPES = str.maketrans({"\\": r"\\", "\n": r"\n", '"': r"\""})
+_NOT_IN_A_NAME = re.compile(r"^(?=[0-9])|^$|[^A-Za-z0-9_]")
 
 
 class Page:
@@ -37,9 +41,13 @@ class Page:
 
     def rows(self, name: str, kind: str, help_text: str, rows: Sequence[Mapping[str, object]]) -> None:
         """Add one sample for each row. `value` is the sample, and all other keys are labels."""
-        self._head(name, kind, help_text.replace("\n", " "))
+        self._head(name, kind, escaped(help_text.replace("\n", " ")).replace("\\", r"\\"))
         for row in rows:
-            labels = {key: "" if text is None else str(text) for key, text in row.items() if key != "value"}
+            labels = {
+                _NOT_IN_A_NAME.sub("_", key): "" if text is None else str(text)
+                for key, text in row.items()
+                if key != "value"
+            }
             self._sample(name, cast("float", row["value"]), **labels)
 
     def summary(self, name: str, help_text: str, *, total: float, count: int) -> None:
@@ -53,10 +61,11 @@ class Page:
     def _head(self, name: str, kind: str, help_text: str) -> None:
         self._lines.append(f"# HELP {name} {help_text}\n# TYPE {name} {kind}\n")
 
-    def _sample(self, name: str, value: float, **labels: str) -> None:
+    def _sample(self, name: str, value: float, /, **labels: str) -> None:
         more = f",{_pairs(labels)}" if labels else ""
         self._lines.append(f"{name}{{{self._common}{more}}} {+value}\n")  # unary + turns True into 1
 
 
 def _pairs(labels: Mapping[str, str]) -> str:
-    return ",".join(f'{name}="{value.translate(_ESCAPES)}"' for name, value in labels.items())
+    values = {name: escaped(value, keep="\n").translate(_ESCAPES) for name, value in labels.items()}
+    return ",".join(f'{name}="{value}"' for name, value in values.items())

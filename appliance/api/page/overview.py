@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from appliance.api.page.members import MemberShown, members_shown
 from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
 from appliance.cluster.records import Change, Event, HistoryEntry, Operation, OperationKind, Phase
+from appliance.cluster.redaction import hidden_event
 from appliance.features.backup.page import BackupsShown, backups_shown, task_title
 from appliance.ha.model.reports import Report
 from appliance.status.cluster import Applied, ClusterView, cluster_view
@@ -117,7 +118,7 @@ def overview(published: NodeSnapshot, now_s: float) -> Overview:
         operations=tuple(_progress(present, o) for o in state.operations if not o.phase.ended),
         leadership=_leadership(state.history, _moment(unix_s)),
         trends=_trends(published.recent.samples),
-        events=state.events[: -EVENTS_SHOWN - 1 : -1],
+        events=tuple(map(hidden_event, state.events[: -EVENTS_SHOWN - 1 : -1])),
         backups=backups_shown(view.backup),
     )
 

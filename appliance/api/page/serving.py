@@ -6,7 +6,7 @@ from hmac import compare_digest
 from importlib.resources import files
 
 from starlette.datastructures import Headers, QueryParams
-from starlette.responses import PlainTextResponse, RedirectResponse, Response
+from starlette.responses import HTMLResponse, PlainTextResponse, RedirectResponse, Response
 from starlette.types import Scope
 
 from appliance.status.snapshot import NodeSnapshot
@@ -25,6 +25,10 @@ _POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none';"
     " frame-ancestors 'none'; require-trusted-types-for 'script'; connect-src 'self'"
 )
+_TO_THE_PAGE = (
+    '<!doctype html><meta http-equiv="refresh" content="0; url=/ui/"><title>pg-appliance</title>'
+    '<a href="/ui/">Open the status page</a>'
+)
 _ORIGIN = re.compile(r"(https?)://(?:([A-Za-z0-9.-]+)|\S+):([0-9]+)")
 _ACROSS = {
     "access-control-allow-origin": "*",
@@ -34,10 +38,15 @@ _ACROSS = {
 
 
 def is_browser(scope: Scope) -> bool:
-    """Detect a browser. Java's client also accepts HTML, and a redirected health check would pass on every node."""
+    """Detect a browser. Some health check clients, such as Java's, also accept HTML."""
     headers = Headers(scope=scope)
     wants_html = scope["method"] == "GET" and "text/html" in headers.get("accept", "")
-    return wants_html and not headers.get("user-agent", "").startswith("Java")
+    return wants_html and headers.get("user-agent", "").startswith("Mozilla")
+
+
+def to_the_page(status: int) -> Response:
+    """Send a browser from `/` to the page, with the health check's status. A redirect would pass on every node."""
+    return HTMLResponse(_TO_THE_PAGE, status, {"cache-control": "no-store"})
 
 
 def page_file(path: str, published: NodeSnapshot, *, public: bool) -> Response:

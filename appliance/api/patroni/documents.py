@@ -3,6 +3,7 @@
 Keys that Patroni omits when false are omitted here too, because check_patroni tests for their presence.
 """
 
+import json
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 
@@ -12,12 +13,13 @@ from appliance.cluster.addresses import parse_address
 from appliance.cluster.codec import to_json
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import HistoryEntry, Operation, OperationKind, Phase
+from appliance.cluster.redaction import hidden_setting
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import vouchers
-from appliance.cluster.values import Member, NodeRole
+from appliance.cluster.values import Member, NodeRole, Scalar
 from appliance.ha.model.observation import DirectoryKind
 from appliance.ha.model.reports import ReportSeen
-from appliance.status.cluster import UNKNOWN, member_state
+from appliance.status.cluster import UNKNOWN, hidden_pending, member_state
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
 
@@ -27,10 +29,15 @@ EMULATED_VERSION = "4.1.4"
 _LAST_UNIX_S = 253402300799
 """The end of the year 9999. A later time cannot be formatted, and must not make a health check fail."""
 
+HEALTH_TAGS_BYTES = 2048
+"""The size of the tags in the body of a health check. `/patroni` and `/cluster` show all tags."""
+
 Document = dict[str, object]
 
 
-def read(published: NodeSnapshot, path: str, query: Mapping[str, str], now_s: float) -> tuple[int, object | None]:
+def read(
+    published: NodeSnapshot, path: str, query: Mapping[str, str], now_s: float, *, secrets: bool = False
+) -> tuple[int, object | None]:
     """Return the status and body for a GET outside `/api`. A body of None means an empty response."""
     match tidy(path).split("/")[1]:
         case "patroni":
@@ -40,19 +47,28 @@ def read(published: NodeSnapshot, path: str, query: Mapping[str, str], now_s: fl
         case "history":
             return 200, history_document(published.state)
         case "config":
-            return (200, config_document(published.state)) if published.state.config.version else (502, None)
+            return (
+                (200, config_document(published.state, secrets=secrets))
+                if published.state.config.version
+                else (502, None)
+            )
         case "failsafe":
             confirming = failsafe_document(published)
             return (200, confirming) if confirming else (502, None)
         case "liveness" | "readiness":
             return health(published, path, query, now_s), None
         case _:
-            return health(published, path, query, now_s), patroni_document(published, now_s)
+            document = patroni_document(published, now_s, tags_limit_bytes=HEALTH_TAGS_BYTES)
+            return health(published, path, query, now_s), document
 
 
-def config_document(state: ClusterState) -> Document:
+def config_document(state: ClusterState, *, secrets: bool) -> Document:
     """Return the cluster configuration with `pause` added, which is a setting in Patroni."""
-    return {**to_json(state.config.document), **({"pause": True} if state.pause is not None else {})}
+    document = to_json(state.config.document)
+    return {
+        **(document if secrets else hidden_setting("", document)),
+        **({"pause": True} if state.pause is not None else {}),
+    }
 
 
 def failsafe_document(published: NodeSnapshot) -> Mapping[str, str]:
@@ -65,7 +81,7 @@ def failsafe_document(published: NodeSnapshot) -> Mapping[str, str]:
     return {member.name: f"{member.api_url}/patroni" for member in members if member is not None}
 
 
-def patroni_document(published: NodeSnapshot, now_s: float) -> Document:
+def patroni_document(published: NodeSnapshot, now_s: float, *, tags_limit_bytes: int | None = None) -> Document:
     """Return the body of `/patroni` and of the health checks."""
     present = CurrentStatus.at(published, now_s)
     state, report, seen = published.state, published.report, published.seen
@@ -83,11 +99,11 @@ def patroni_document(published: NodeSnapshot, now_s: float) -> Document:
     }
     document |= {key: True for key, shown in optional.items() if shown}
     if report.pending:
-        document["pending_restart_reason"] = to_json(report.pending)
+        document["pending_restart_reason"] = to_json(hidden_pending(report.pending))
     document |= _scheduled_restart(state, present.me)
     document["dcs_last_seen"] = _last_contact(published)
-    if present.member.tags:
-        document["tags"] = dict(present.member.tags)
+    if tags := present.member.tags:
+        document["tags"] = dict(tags) if tags_limit_bytes is None else _smallest(tags, tags_limit_bytes)
     identifier = state.system_identifier or seen.directory.system_identifier
     if identifier:
         document["database_system_identifier"] = identifier
@@ -98,6 +114,17 @@ def patroni_document(published: NodeSnapshot, now_s: float) -> Document:
         "implementation": f"pg-appliance {published.version or __version__}",
     }
     return document
+
+
+def _smallest(tags: Mapping[str, Scalar], limit_bytes: int) -> Document:
+    """Return as many whole tags as fit into the limit as JSON, preferring short ones."""
+    kept = set[str]()
+    for name in sorted(tags, key=lambda name: len(name) + len(str(tags[name]))):
+        limit_bytes -= len(json.dumps({name: tags[name]}))
+        if limit_bytes < 0:
+            break
+        kept.add(name)
+    return {name: value for name, value in tags.items() if name in kept}
 
 
 def _role(present: CurrentStatus) -> str:
@@ -200,7 +227,7 @@ def _member(present: CurrentStatus, member: Member) -> Document:
     document["timeline"] = seen.report.timeline if seen is not None else 0  # check_patroni requires it
     if heard is not None and heard.report.pending:
         document["pending_restart"] = True
-        document["pending_restart_reason"] = to_json(heard.report.pending)
+        document["pending_restart_reason"] = to_json(hidden_pending(heard.report.pending))
     if member.tags:
         document["tags"] = dict(member.tags)
     document |= _scheduled_restart(present.state, member.name)

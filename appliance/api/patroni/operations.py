@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TypeGuard
 
-from appliance.api.http.auth import Requester
+from appliance.api.http.auth import Requester, sees_secrets
+from appliance.api.http.body import read_body
 from appliance.api.http.dispatcher import SEEN_LIMIT_S, Dispatcher, new_id
 from appliance.api.patroni.documents import config_document
 from appliance.api.v1.schemas import NAME_LIMIT
@@ -28,6 +29,7 @@ from appliance.ha.model.requests import (
     Resume,
     Switchover,
 )
+from appliance.input import InputError
 from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 
 RESULT_LIMIT_S = 20.0
@@ -41,6 +43,7 @@ _PHRASES = {
 """Patroni's exact phrases, including its spelling, because clients match them."""
 _ROLES = {"primary": "primary", "master": "primary", "replica": "standby", "standby_leader": "standby"}
 _RESTART_KEYS = frozenset({"role", "postgres_version", "timeout", "restart_pending", "schedule"})
+_GIVE_WAY = frozenset({OperationKind.RESTART, OperationKind.RELOAD, OperationKind.REINIT})
 _VERSION = re.compile(r"([1-9][0-9]?)(?:\.([0-9]{1,2}))?(?:\.([0-9]{1,2}))?")
 
 Body = Mapping[str, object]
@@ -146,8 +149,18 @@ async def _reload(caller: Caller, _body: Body) -> Text:
 async def _reinitialize(caller: Caller, body: Body) -> Text:
     published = caller.dispatcher.gateway.published()
     source = published.state.primary if body.get("from_leader") or body.get("from-leader") else None
+    if body.get("force") and published.state.primary not in {None, published.node}:
+        await _cancel_own_operations(caller)
     _, reply = await caller.ask(Reinit(published.node, source or ""))
     return Text(200, "reinitialize started") if reply.outcome == "accepted" else Text(503, reply.message)
+
+
+async def _cancel_own_operations(caller: Caller) -> None:
+    """Cancel a restart, reload or reinitialization of this member alone. One that involves other members continues."""
+    published = caller.dispatcher.gateway.published()
+    for operation in published.state.under_way:
+        if operation.kind in _GIVE_WAY and {step.member for step in operation.steps} == {published.node}:
+            await caller.ask(Cancel(operation.id))
 
 
 async def _patch_config(caller: Caller, body: Body) -> Text:
@@ -172,7 +185,8 @@ async def _configure(caller: Caller, body: Body, *, whole: bool) -> Text:
     if (wanted != paused) if whole else ("pause" in body):
         _expect_taken((await caller.ask(Pause() if wanted else Resume()))[1])
         await dispatcher.paused(SEEN_LIMIT_S, wanted=wanted)
-    return Text(200, json.dumps(config_document(dispatcher.gateway.published().state)), json=True)
+    document = config_document(dispatcher.gateway.published().state, secrets=sees_secrets(caller.requester))
+    return Text(200, json.dumps(document), json=True)
 
 
 def _expect_taken(reply: OperatorAnswer) -> None:
@@ -230,9 +244,9 @@ async def manual(dispatcher: Dispatcher, method: str, name: str, raw: bytes, req
 
 def _object(raw: bytes) -> Body:
     try:
-        body = json.loads(raw)
-    except (ValueError, RecursionError):
-        raise _Refused(400, "the request body is not valid JSON") from None
+        body = read_body(raw)
+    except InputError as error:
+        raise _Refused(400, f"the request body is not valid JSON: {error}") from None
     if not isinstance(body, dict):
         raise _Refused(400, "the request body is not a JSON object")
     return body
@@ -246,8 +260,7 @@ def _names(body: Body) -> tuple[str, str]:
 
 
 def _may_be_a_name(value: object) -> TypeGuard[str]:
-    r"""Validate a name. JSON may contain lone surrogates (`\ud800`), which a response could not encode."""
-    return isinstance(value, str) and len(value) <= NAME_LIMIT and not any("\ud800" <= c <= "\udfff" for c in value)
+    return isinstance(value, str) and len(value) <= NAME_LIMIT
 
 
 def _moment(value: object) -> float | None:

@@ -10,6 +10,7 @@ from fastapi import APIRouter, Depends, Header, Query
 from fastapi.security import HTTPBearer
 from starlette.responses import JSONResponse
 
+from appliance.api.http.auth import sees_secrets
 from appliance.api.http.dispatcher import SEEN_LIMIT_S
 from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import Submission, Submitted, answer, config_answer
@@ -144,7 +145,7 @@ async def _configure(asked: Submission, wish: requests.Configure, reason: str) -
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
     seen = await asked.dispatcher.configured(held if wish.version is None else wish.version, SEEN_LIMIT_S)
-    return config_answer(asked.dispatcher, 200 if seen else 202)
+    return config_answer(asked.dispatcher, 200 if seen else 202, secrets=sees_secrets(asked.requester))
 
 
 def _expected(if_match: str) -> int | None:

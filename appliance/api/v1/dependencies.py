@@ -6,14 +6,14 @@ from typing import Annotated, Literal
 from fastapi import Depends, Header, Query, Request
 from starlette.responses import JSONResponse
 
-from appliance.api.http.auth import Requester
+from appliance.api.http.auth import Requester, sees_secrets
 from appliance.api.http.dispatcher import Dispatcher, new_id
 from appliance.api.http.problem import Mistake, ProblemError, problem
 from appliance.api.v1.schemas import ConfigView
 from appliance.cluster.codec import to_json
 from appliance.cluster.config_parsers import ConfigError, duration_s
 from appliance.cluster.records import Config, Right
-from appliance.cluster.redaction import redacted_setting
+from appliance.cluster.redaction import hidden_setting
 from appliance.ha.model import requests
 from appliance.status.snapshot import OperatorRequest
 
@@ -94,21 +94,20 @@ def _submission(
 Submitted = Annotated[Submission, Depends(_submission)]
 
 
-def _is_known(request: Request) -> bool:
-    return request.state.requester is not None
+async def _sees_secrets(request: Request) -> bool:
+    return sees_secrets(request.state.requester)
 
 
-Known = Annotated[bool, Depends(_is_known)]
-"""Whether the request is authenticated, with any scope."""
+SeesSecrets = Annotated[bool, Depends(_sees_secrets)]
 
 
-def config_answer(dispatcher: Dispatcher, status: int = 200, *, secrets: bool = True) -> JSONResponse:
+def config_answer(dispatcher: Dispatcher, status: int = 200, *, secrets: bool) -> JSONResponse:
     held = dispatcher.gateway.published().state.config
     return answer(config_view(held, secrets=secrets), status, {"etag": f'"{held.version}"'})
 
 
 def config_view(config: Config, *, secrets: bool) -> ConfigView:
-    document = config.document if secrets else redacted_setting("", config.document)
+    document = config.document if secrets else hidden_setting("", config.document)
     return ConfigView(config.version, document, config.at, config.requester, config.reason)
 
 

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator, Iterable
+from dataclasses import replace
 from typing import Annotated
 
 from fastapi import APIRouter, Depends, Header, Query
@@ -10,7 +11,7 @@ from starlette.responses import JSONResponse, StreamingResponse
 
 from appliance.api.http.dispatcher import SEEN_LIMIT_S, Dispatcher
 from appliance.api.http.problem import Problem, ProblemError, problem
-from appliance.api.v1.dependencies import AtDesk, Known, WaitS, answer, config_answer, config_view, fresh_enough
+from appliance.api.v1.dependencies import AtDesk, SeesSecrets, WaitS, answer, config_answer, config_view, fresh_enough
 from appliance.api.v1.schemas import (
     NAME_LIMIT,
     ConfigHistory,
@@ -23,13 +24,14 @@ from appliance.api.v1.schemas import (
 )
 from appliance.cluster.codec import to_json
 from appliance.cluster.records import Event, Operation
+from appliance.cluster.redaction import hidden_event, hidden_log_fields
 from appliance.cluster.state import EVENTS_KEPT
 from appliance.status.cluster import ClusterView, MemberView, cluster_view, members_view
 from appliance.status.current import CurrentStatus
 from appliance.status.doctor import checkup
 from appliance.status.explain import ExplainView, explain_view
 from appliance.status.raft import RaftView
-from appliance.status.snapshot import Logs
+from appliance.status.snapshot import LogLine, Logs
 
 _POLL_S = 0.2
 _PING_S = 15.0
@@ -38,19 +40,19 @@ router = APIRouter(prefix="/api/v1", dependencies=[Depends(fresh_enough)])
 
 
 @router.get("/cluster", response_model=ClusterView)
-async def cluster(dispatcher: AtDesk) -> JSONResponse:
+async def cluster(dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
     """Get the cluster's status and health, as seen by this node."""
-    return answer(cluster_view(dispatcher.gateway.published(), dispatcher.gateway.now_s()))
+    return answer(cluster_view(dispatcher.gateway.published(), dispatcher.gateway.now_s(), secrets=secrets))
 
 
 @router.get("/members", response_model=Members)
-async def members(dispatcher: AtDesk) -> JSONResponse:
-    return answer(Members(members_view(dispatcher.gateway.published(), dispatcher.gateway.now_s())))
+async def members(dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
+    return answer(Members(members_view(dispatcher.gateway.published(), dispatcher.gateway.now_s(), secrets=secrets)))
 
 
 @router.get("/members/{name}", response_model=MemberView, responses={404: {"model": Problem}})
-async def member(name: str, dispatcher: AtDesk) -> JSONResponse:
-    views = members_view(dispatcher.gateway.published(), dispatcher.gateway.now_s())
+async def member(name: str, dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
+    views = members_view(dispatcher.gateway.published(), dispatcher.gateway.now_s(), secrets=secrets)
     found = next((view for view in views if view.name == name), None)
     if found is None:
         raise _unknown(name, (view.name for view in views))
@@ -78,16 +80,18 @@ async def explain(
 
 
 @router.get("/config", response_model=ConfigView)
-async def config(dispatcher: AtDesk, known: Known) -> JSONResponse:
-    """Get the cluster configuration. The ETag is its version. Without authentication, secrets are redacted."""
-    return config_answer(dispatcher, secrets=known)
+async def config(dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
+    """Get the cluster configuration. The ETag is its version. Without scope `admin`, secrets are hidden."""
+    return config_answer(dispatcher, secrets=secrets)
 
 
 @router.get("/config/history", response_model=ConfigHistory)
-async def config_history(dispatcher: AtDesk, known: Known) -> JSONResponse:
+async def config_history(dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
     """List recent versions of the cluster configuration, with the time, requester and reason of each."""
     state = dispatcher.gateway.published().state
-    return answer(ConfigHistory(tuple(config_view(config, secrets=known) for config in (*state.configs, state.config))))
+    return answer(
+        ConfigHistory(tuple(config_view(config, secrets=secrets) for config in (*state.configs, state.config)))
+    )
 
 
 @router.get("/operations", response_model=Operations)
@@ -118,10 +122,16 @@ async def checks(dispatcher: AtDesk) -> JSONResponse:
 @router.get("/logs", response_model=Logs, responses={401: {"model": Problem}, 403: {"model": Problem}})
 async def logs(
     dispatcher: AtDesk,
+    secrets: SeesSecrets,
     after: Annotated[str, Query(max_length=40, description="Return only lines after this RFC 3339 time.")] = "",
 ) -> JSONResponse:
     """Get the logs of all node processes. Each keeps its last 2000 lines."""
-    return answer(await dispatcher.logs(after))
+    found = await dispatcher.logs(after)
+    return answer(found if secrets else replace(found, lines=tuple(map(_hidden_line, found.lines))))
+
+
+def _hidden_line(line: LogLine) -> LogLine:
+    return replace(line, fields=hidden_log_fields(line.event, line.fields))
 
 
 @router.get("/raft", response_model=RaftView)
@@ -135,33 +145,40 @@ _After = Annotated[int, Query(ge=0, description="Return only events after this e
 
 @router.get("/events", response_model=Events)
 async def events(
-    dispatcher: AtDesk, after: _After = 0, limit: Annotated[int, Query(ge=1, le=EVENTS_KEPT)] = EVENTS_KEPT
+    dispatcher: AtDesk,
+    secrets: SeesSecrets,
+    after: _After = 0,
+    limit: Annotated[int, Query(ge=1, le=EVENTS_KEPT)] = EVENTS_KEPT,
 ) -> JSONResponse:
     """List recent cluster events. They are the same on every node."""
-    return answer(Events(_since(dispatcher, after)[:limit]))
+    return answer(Events(_since(dispatcher, after, secrets=secrets)[:limit]))
 
 
 @router.get("/events/stream", response_class=StreamingResponse)
 async def stream(
     dispatcher: AtDesk,
+    secrets: SeesSecrets,
     after: _After = 0,
     last_event_id: Annotated[
         int | None, Header(ge=0, description="Resume after this event. Browsers send it when they reconnect.")
     ] = None,
 ) -> StreamingResponse:
     """Stream cluster events as server-sent events. Event IDs are valid on every node."""
-    return StreamingResponse(_streamed(dispatcher, last_event_id or after), media_type="text/event-stream")
+    return StreamingResponse(
+        _streamed(dispatcher, last_event_id or after, secrets=secrets), media_type="text/event-stream"
+    )
 
 
-def _since(dispatcher: Dispatcher, after: int) -> tuple[Event, ...]:
-    return tuple(event for event in dispatcher.gateway.published().state.events if event.number > after)
+def _since(dispatcher: Dispatcher, after: int, *, secrets: bool) -> tuple[Event, ...]:
+    found = (event for event in dispatcher.gateway.published().state.events if event.number > after)
+    return tuple(found if secrets else map(hidden_event, found))
 
 
-async def _streamed(dispatcher: Dispatcher, after: int) -> AsyncIterator[str]:
+async def _streamed(dispatcher: Dispatcher, after: int, *, secrets: bool) -> AsyncIterator[str]:
     """Yield new events, and periodic comments so that proxies do not close an idle stream."""
     quiet_s = 0.0
     while not dispatcher.closed:
-        for event in _since(dispatcher, after):
+        for event in _since(dispatcher, after, secrets=secrets):
             after, quiet_s = event.number, 0.0
             yield f"id: {event.number}\nevent: {event.kind}\ndata: {json.dumps(to_json(event))}\n\n"
         await asyncio.sleep(_POLL_S)

@@ -6,17 +6,18 @@ import platform
 import sys
 import time
 import zipfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from io import BytesIO
 from pathlib import Path
+from typing import Any
 
 from appliance import __version__
 from appliance.cli.client.api import Client
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import find_target
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import Format, Table, emit, say
-from appliance.cluster.redaction import redacted
+from appliance.cli.term.output import Format, Table, emit, rendered, say
+from appliance.cluster.redaction import hidden_log_fields, hidden_message, hidden_parameter, hidden_setting, redacted
 from appliance.config.model import NodeConfig
 
 _QUESTIONS = (
@@ -37,7 +38,7 @@ def report(file: str, output: Format) -> int:
         raise CommandError(Code.REFUSED, f"{path} already exists; choose another name with --file")
     packed, names = BytesIO(), []
     with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as bundle:
-        for name, text in (*_from_api(client), *_from_host(configs, target.configs)):
+        for name, text in (*_from_api(client), *_from_host(configs)):
             bundle.writestr(name, redacted(text, secrets))
             names.append(name)
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as written:
@@ -55,22 +56,48 @@ def _from_api(client: Client) -> Iterator[tuple[str, str]]:
             say(sys.stderr, f"appliance: {question}: {error}")
             yield f"cluster/{question.replace('/', '-')}.txt", str(error)
             continue
-        yield f"cluster/{question.replace('/', '-')}.json", json.dumps(answer.body, indent=1, ensure_ascii=False)
+        yield (
+            f"cluster/{question.replace('/', '-')}.json",
+            json.dumps(_hidden(answer.body), indent=1, ensure_ascii=False),
+        )
 
 
-def _from_host(configs: Sequence[NodeConfig], files: Sequence[Path]) -> Iterator[tuple[str, str]]:
+def _hidden(value: Any, key: str = "") -> Any:
+    """Hide secrets in a response. The node shows them to an administrator, but the report is meant to be passed on."""
+    if isinstance(value, list):
+        return [_hidden(item, key) for item in value]
+    if not isinstance(value, Mapping):
+        return hidden_message(value) if isinstance(value, str) else value
+    match key:
+        case "document" | "before" | "after":
+            return hidden_setting("", value)
+        case "pending_restart":
+            return {
+                name: {age: hidden_parameter(name, text) for age, text in pair.items()} for name, pair in value.items()
+            }
+        case "drift" if "value" in value:
+            return {**value, "value": hidden_parameter(value["name"], value["value"])}
+        case "lines" if "fields" in value:
+            return {**value, "fields": _hidden(hidden_log_fields(value["event"], value["fields"]))}
+        case _:
+            return {name: _hidden(below, name) for name, below in value.items()}
+
+
+def _from_host(configs: Sequence[NodeConfig]) -> Iterator[tuple[str, str]]:
     system = [f"appliance {__version__}", f"python {platform.python_version()}", platform.platform()]
     yield "versions.txt", "\n".join(system)
-    for config, file in zip(configs, files, strict=True):
+    for config in configs:
+        # Write the parsed settings, because comments and YAML's many ways to write a value would evade a filter.
+        settings = hidden_setting("", config.model_dump(mode="json", by_alias=True, exclude_unset=True, warnings=False))
+        yield f"{config.name}/node.yml", "\n".join(rendered(settings, Table((), ()), Format.YAML))
         directory = config.state_dir
         for name, path in {
-            "node.yml": file,
             "postgres.log": directory / "postgres.log",
             "guard.log": directory / "guard" / "guard.log",
             "notes.json": directory / "notes.json",
             "appliance.conf": config.postgresql.data_dir / "appliance.conf",
         }.items():
-            yield f"{config.name}/{name}", _tail(path)
+            yield f"{config.name}/{name}", hidden_message(_tail(path))
 
 
 def _tail(path: Path) -> str:

@@ -35,7 +35,7 @@ PATRONI = {
     "patroni_failsafe_mode_is_active": "gauge",
     "patroni_failsafe_mode_enabled": "gauge",
     "patroni_failsafe_member": "gauge",
-    "patroni_postgres_timeline": "counter",
+    "patroni_postgres_timeline": "gauge",
     "patroni_dcs_last_seen": "gauge",
     "patroni_pending_restart": "gauge",
     "patroni_is_paused": "gauge",

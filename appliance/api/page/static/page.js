@@ -20,10 +20,15 @@ let followed; // the ID of the last operation that this page started
 
 const $ = (id) => document.getElementById(id);
 
+// Control and bidi characters are shown as escapes, so that a reason or a tag cannot reorder the text around it.
+const CONTROLS = /[\0-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069]/g;
+const escaped = (child) =>
+  typeof child === "string" ? child.replace(CONTROLS, (c) => `\\u${c.charCodeAt().toString(16).padStart(4, "0")}`) : child;
+
 const maker = (namespace) => (tag, attributes, ...children) => {
   const element = document.createElementNS(namespace, tag);
   for (const [name, value] of Object.entries(attributes)) if (value !== false) element.setAttribute(name, value);
-  element.append(...children.flat().filter(Boolean));
+  element.append(...children.flat().filter(Boolean).map(escaped));
   return element;
 };
 const html = maker("http://www.w3.org/1999/xhtml");

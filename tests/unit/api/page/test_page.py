@@ -86,12 +86,23 @@ def test_the_stream_has_everything_once_and_then_what_has_changed(http, node, mo
         assert {name for frame in frames for name in frame} == {"summary", "notice", "paused"}
 
 
-def test_a_browser_is_sent_to_the_page_and_a_health_check_is_not(http):
+def test_a_browser_is_sent_to_the_page_and_a_health_check_is_not(http, node):
     html = {"accept": "text/html"}
-    assert http.get("/", headers=html).headers["location"] == http.get("/ui").headers["location"] == "/ui/"
+    browser = html | {"user-agent": "Mozilla/5.0"}
+    assert http.get("/ui").headers["location"] == "/ui/"
+    assert (http.get("/", headers=browser).status_code, "url=/ui/" in http.get("/", headers=browser).text) == (
+        200,
+        True,
+    )
     assert http.get("/", headers=html | {"user-agent": "Java/21"}).json()["role"] == "primary"
     assert http.get("/replica", headers=html).status_code == 503
     assert http.get("/ui/..%2fserving.py").status_code == 404
+    node.value = published("pg2")
+    assert (http.get("/", headers=browser).status_code, "url=/ui/" in http.get("/", headers=browser).text) == (
+        503,
+        True,
+    )
+    assert (http.get("/", headers=html).status_code, http.get("/", headers=html).json()["role"]) == (503, "replica")
 
 
 def test_the_page_is_small_and_may_speak_to_members_only(http, node):

@@ -174,7 +174,10 @@ def test_a_name_that_no_answer_could_repeat_is_refused(trusted, node):
     """JSON may hold halves of characters."""
     for path, body in (("/failover", b'{"candidate": "\\udfff"}'), ("/switchover", b'{"leader": "\\ud800"}')):
         answer = trusted.post(path, content=body)
-        assert (answer.status_code, answer.text) == (400, "leader and candidate must be member names")
+        assert (answer.status_code, answer.text) == (
+            400,
+            "the request body is not valid JSON: a value is not valid Unicode; write it in UTF-8",
+        )
     assert node.requests == []
 
 

@@ -327,7 +327,7 @@ def test_junk_and_giants_are_refused(trusted):
         trusted.post("/api/v1/switchovers", content=b"{not json", headers=json), 422, "request.invalid"
     )
     assert [mistake["field"] for mistake in problem["errors"]] == ["body"]
-    assert problem["detail"].startswith("body: invalid JSON at character 1: ")
+    assert problem["detail"].startswith("body: line 1: invalid JSON at column 2: ")
     is_problem(trusted.post("/api/v1/switchovers", content=b" " * 65537, headers=json), 413, "body.too_large")
     chunks = (b" " * 1024 for _ in range(65))
     is_problem(trusted.post("/api/v1/switchovers", content=chunks, headers=json), 413, "body.too_large")
