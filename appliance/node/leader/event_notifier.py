@@ -11,12 +11,15 @@ from collections.abc import Mapping
 from hashlib import sha256
 from threading import Event as Flag
 from threading import Thread
+from urllib.parse import urlsplit
 
 from appliance.cluster.codec import encode_command, to_json
 from appliance.cluster.commands import NoteTold
 from appliance.cluster.records import Event
+from appliance.cluster.redaction import hidden_event
 from appliance.cluster.state import ClusterState
 from appliance.config.sections import WebhooksSection
+from appliance.ha.model.observation import Alert
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.runtime.event_log import EventLog
 from raft import Replica
@@ -27,6 +30,8 @@ HANDOVER_S = 3.0
 _PROPOSE_LIMIT_S = 5.0
 TRIES = 5
 """Delivery attempts per webhook. The delay between them starts at one second and doubles."""
+ALERT_S = 3600.0
+"""How long a failed delivery is reported if no later event shows that the webhook works again."""
 
 
 class EventNotifier:
@@ -38,6 +43,17 @@ class EventNotifier:
         self._ending = Flag()
         self._told = 0
         """number of the last event that this process delivered, whether or not the cluster state records it"""
+        self._failures: Mapping[str, tuple[float, str]] = {}
+        """by URL, the time and the problem of a last delivery that failed; replaced whole, for the control loop"""
+
+    @property
+    def alerts(self) -> tuple[Alert, ...]:
+        hint = "check the receiver, `webhooks` in node.yml and the node's proxy variables"
+        return tuple(
+            Alert("webhook.failed", f"an event was not delivered to the webhook at {_origin(url)}: {problem}", hint)
+            for url, (failed_s, problem) in self._failures.items()
+            if boottime_s() - failed_s < ALERT_S
+        )
 
     def start(self) -> None:
         Thread(target=self._work, name="event-notifier", daemon=True).start()
@@ -52,7 +68,7 @@ class EventNotifier:
     def look(self) -> None:
         """Deliver new events if this node is the Raft leader. Record the progress even if it no longer is."""
         view = self._replica.view()
-        news = [event for event in view.state.events if event.number > max(view.state.told, self._told)]
+        news = [hidden_event(event) for event in view.state.events if event.number > max(view.state.told, self._told)]
         if news and view.leading_since_s is not None and boottime_s() - view.leading_since_s >= HANDOVER_S:
             self._deliver(news)
         if self._told > view.state.told:
@@ -81,9 +97,13 @@ class EventNotifier:
         problem = ""
         for tried in range(TRIES):
             problem = post(url, body, self._headers(event, body), self._hooks.timeout)
-            if not problem or self._ending.wait(2.0**tried if tried < TRIES - 1 else 0.0):
-                return not problem
-        self._events.emit("webhook.failed", "error", url=url, number=event.number, problem=problem)
+            if not problem:
+                self._failures = {other: failure for other, failure in self._failures.items() if other != url}
+                return True
+            if self._ending.wait(2.0**tried if tried < TRIES - 1 else 0.0):
+                return False
+        self._failures = {**self._failures, url: (boottime_s(), problem)}
+        self._events.emit("webhook.failed", "error", url=_origin(url), number=event.number, problem=problem)
         return True
 
     def _headers(self, event: Event, body: bytes) -> Mapping[str, str]:
@@ -101,12 +121,24 @@ class EventNotifier:
         return headers | {"X-Appliance-Signature-256": f"sha256={hmac.new(secret, body, sha256).hexdigest()}"}
 
 
+def _origin(url: str) -> str:
+    """Return the scheme, host and port. The login, path and query of a webhook's URL are often its secret."""
+    parts = urlsplit(url)
+    return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
+
+
 def post(url: str, body: bytes, headers: Mapping[str, str], timeout_s: float) -> str:
     """Post the body. Return an error message, or an empty string on success."""
     import httpx2  # imported only if a webhook is configured
 
     try:
         answer = httpx2.post(url, content=body, headers=dict(headers), timeout=timeout_s)
-    except (httpx2.HTTPError, httpx2.InvalidURL) as error:
-        return str(error) or type(error).__name__
+    except ImportError:
+        return (
+            "a SOCKS proxy is set in the environment, which needs the package socksio; install it, or unset ALL_PROXY"
+        )
+    except (httpx2.InvalidURL, ValueError):  # the message would quote the URL
+        return "the webhook's URL or a proxy variable such as HTTPS_PROXY is invalid"
+    except (httpx2.HTTPError, OSError) as error:
+        return str(error).replace(url, _origin(url)) or type(error).__name__
     return "" if answer.is_success else f"HTTP {answer.status_code}"

@@ -8,9 +8,11 @@ from typing import Any, Literal
 
 import structlog
 
+from appliance.cluster.redaction import hidden_message
 from appliance.node.runtime.clock import wall_time
 from appliance.node.runtime.log_writer import LogWriter
 from appliance.status.snapshot import LogLine
+from appliance.words import escaped
 
 CATALOGUE = frozenset(
     {
@@ -54,6 +56,7 @@ CATALOGUE = frozenset(
         "routing.failed",
         "settings.kept",
         "settings.taken_back",
+        "thread.failed",
         "vip.changed",
         "webhook.failed",
     }
@@ -85,8 +88,8 @@ class EventLog:
         pretty = form == "pretty" or (form == "auto" and sys.stdout.isatty())
         self._node, self._level = node, level
         self._kept: deque[LogLine] = deque(maxlen=KEPT)
-        self._renderer: structlog.typing.Processor = (
-            structlog.dev.ConsoleRenderer() if pretty else structlog.processors.JSONRenderer()
+        self._renderers: list[structlog.typing.Processor] = (
+            [_escape, structlog.dev.ConsoleRenderer()] if pretty else [structlog.processors.JSONRenderer()]
         )
         self._rendered = self._logger(structlog.ReturnLogger())
         sys.stdout.flush()
@@ -95,6 +98,7 @@ class EventLog:
 
     def emit(self, event: str, level: Level = "info", **fields: object) -> None:
         assert event in CATALOGUE, event
+        fields = {name: hidden_message(value) if isinstance(value, str) else value for name, value in fields.items()}
         if _LEVELS[level] >= _LEVELS[self._level]:
             texts = {name: _plain(value) for name, value in fields.items()}
             self._kept.append(LogLine(self._node, wall_time(), level, event, texts))
@@ -120,7 +124,7 @@ class EventLog:
             processors=[
                 structlog.processors.add_log_level,
                 structlog.processors.TimeStamper(fmt="iso", utc=True),
-                self._renderer,
+                *self._renderers,
             ],
             wrapper_class=structlog.make_filtering_bound_logger(_LEVELS[self._level]),
             node=self._node,
@@ -130,6 +134,11 @@ class EventLog:
         """Render the line about lost lines. It is an error, so that no log level hides it."""
         line: str = self._rendered.error("log.lost", lines=lines)
         return line
+
+
+def _escape(_logger: object, _level: str, line: structlog.typing.EventDict) -> structlog.typing.EventDict:
+    """Escape text for the console renderer, which prints strings as they are and other values with `repr`."""
+    return {name: escaped(value) if isinstance(value, str) else value for name, value in line.items()}
 
 
 def _plain(value: object) -> str:

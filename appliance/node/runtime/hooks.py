@@ -4,17 +4,32 @@ import time
 from collections.abc import Callable, Sequence
 from threading import Thread
 
+from appliance.cluster.redaction import HIDDEN
 from appliance.postgres.util.user_scripts import run_program
+
+_ACTIONS = frozenset({"on_start", "on_stop", "on_restart", "on_reload", "on_role_change"})
 
 
 def run_and_tell(command: Sequence[str], timeout_s: float, tell: Callable[..., object]) -> tuple[str, str]:
-    """Call `run_program` and log the result with `tell`, which has the signature of `EventLog.emit`."""
+    """Call `run_program` and log the result with `tell`, which has the signature of `EventLog.emit`.
+
+    Never raises, because a step may be waiting for the result.
+    """
     began_s = time.monotonic()
-    problem, output = run_program(command, timeout_s)
+    try:
+        problem, output = run_program(command, timeout_s)
+    except (OSError, ValueError) as error:  # no temporary file for the output, or a NUL in an argument
+        problem, output = f"cannot be run: {error}", ""
     seconds = round(time.monotonic() - began_s, 3)
     level = "error" if problem else "info"
-    tell("callback.ended", level, command=command, problem=problem, said=output, seconds=seconds)
+    tell("callback.ended", level, command=_without_arguments(command), problem=problem, said=output, seconds=seconds)
     return problem, output
+
+
+def _without_arguments(command: Sequence[str]) -> list[str]:
+    """Hide the operator's arguments. The action, role and cluster name that a callback receives are kept."""
+    appended = command[-3:] if len(command) > 3 and command[-3] in _ACTIONS else ()
+    return [command[0], *[HIDDEN] * (len(command) > 1 + len(appended)), *appended]
 
 
 class Hook:

@@ -1,13 +1,22 @@
 """Extract error messages for the operator from PostgreSQL's log or from a tool's output."""
 
+import csv
+import json
 import re
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from appliance.cluster.redaction import hidden_message
+
 _TAIL_BYTES = 16384
 _LIMIT_CHARACTERS = 500
-_BEGIN = "LOG:  starting PostgreSQL"
+_STARTING = "starting PostgreSQL"
+_BEGIN = f"LOG:  {_STARTING}"
+_REDIRECTED = ("redirecting log output", "ending log output")
+"""The postmaster's last messages on stderr if the logging collector or syslog gets the later ones."""
+_CSV_RECORD = re.compile(r"\n(?=\d{4}-\d\d-\d\d \d\d:)")
 _MESSAGE = re.compile(r"(.*?)\b(LOG|WARNING|ERROR|FATAL|PANIC|DETAIL|HINT|CONTEXT):\s+(.*)")
 _SEVERE = frozenset({"WARNING", "ERROR", "FATAL", "PANIC"})
 _EXPLAINS = frozenset({"DETAIL", "HINT", "CONTEXT"})
@@ -15,38 +24,86 @@ _EARLY = re.compile(r"postgres: (.*)")
 """A message that the postmaster prints before logging is set up."""
 _OF_A_CLIENT = re.compile(r"\S@\S* $")
 """The log prefix of a client session: our log_line_prefix has user@database just before the level."""
-_USUAL = ("database system was ", "specified neither primary_conninfo nor restore_command")
+_USUAL = (*_REDIRECTED, "database system was ", "specified neither primary_conninfo nor restore_command")
 """Harmless messages with an alarming hint, logged at every start of a standby or after a crash."""
 
 
-def last_words(log_file: Path, begin: int = 0) -> str:
+@dataclass
+class _Message:
+    severe: bool
+    text: str
+    explained: list[str] = field(default_factory=list)
+
+
+def last_words(log_file: Path, begin: int = 0, data_dir: Path | None = None) -> str:
     """Return the errors of the last start; empty if the log has none or uses another format.
 
-    `begin` is the size of the log before that start, or 0 if unknown. Long text is cut at the front, because the cause
-    comes last.
+    `begin` is the size of the log before that start, or 0 if unknown. With `data_dir`, the logging collector's file is
+    read too. Long text is cut at the front, because the cause comes last.
     """
-    try:
-        size = log_file.stat().st_size
-        with log_file.open("rb") as log:
-            log.seek(max(begin if begin <= size else 0, size - _TAIL_BYTES))
-            text = log.read().decode(errors="replace")
-    except OSError:
-        return ""
-    lines = text if begin else text.rpartition(_BEGIN)[2]
-    text = "; ".join(dict.fromkeys(_complaints(lines.splitlines())))
+    log = _tail(log_file, begin)
+    messages = _messages((log if begin else log.rpartition(_BEGIN)[2]).splitlines())
+    moved = [message for message in messages if message.text.startswith(_REDIRECTED)]
+    if moved:
+        messages = _from_last(messages, moved[-1].text)
+        messages += _from_last(_collected(data_dir), _STARTING) if data_dir is not None else ()
+    text = "; ".join(dict.fromkeys(_complaints(messages)))
+    if moved and not text:
+        text = f"the cause is in PostgreSQL's own log ({'; '.join(moved[-1].explained) or 'see log_destination'})"
     return text if len(text) <= _LIMIT_CHARACTERS else f"…{text[1 - _LIMIT_CHARACTERS :]}"
 
 
-def last_complaint(log_file: Path) -> str:
+def last_complaint(log_file: Path, data_dir: Path | None = None) -> str:
     """Return the running server's last warning or error; empty if the tail of the log has none."""
+    messages = (_collected(data_dir) if data_dir is not None else []) or _messages(_tail(log_file).splitlines()[1:])
+    severe = [message.text for message in messages if message.severe]
+    return severe[-1][:_LIMIT_CHARACTERS] if severe else ""
+
+
+def _tail(file: Path, begin: int = 0) -> str:
     try:
-        with log_file.open("rb") as log:
-            log.seek(max(0, log_file.stat().st_size - _TAIL_BYTES))
-            lines = log.read().decode(errors="replace").splitlines()
+        size = file.stat().st_size
+        with file.open("rb") as log:
+            log.seek(max(begin if begin <= size else 0, size - _TAIL_BYTES))
+            return log.read(_TAIL_BYTES).decode(errors="replace")
     except OSError:
         return ""
-    severe = [message.text for message in _messages(lines[1:]) if message.severe]
-    return severe[-1][:_LIMIT_CHARACTERS] if severe else ""
+
+
+def _from_last(messages: list[_Message], text: str) -> list[_Message]:
+    return messages[max((n for n, message in enumerate(messages) if message.text.startswith(text)), default=0) :]
+
+
+def _collected(data_dir: Path) -> list[_Message]:
+    """Return the last messages in the logging collector's current file.
+
+    https://www.postgresql.org/docs/current/runtime-config-logging.html#GUC-LOG-DESTINATION
+    """
+    files = dict(line.split(" ", 1) for line in _tail(data_dir / "current_logfiles").splitlines() if " " in line)
+    # Prefer the structured formats, which tell a client's messages apart whatever log_line_prefix is.
+    for form, lines in (("jsonlog", _json_lines), ("csvlog", _csv_lines), ("stderr", str.splitlines)):
+        if form in files:
+            return _messages(lines(_tail(data_dir / files[form])))
+    return []
+
+
+def _json_lines(log: str) -> Iterator[str]:
+    for line in log.split("\n"):
+        with suppress(ValueError, KeyError, TypeError, AttributeError):  # the first line may be cut
+            found = json.loads(line)
+            parts = (found.get(key, "") for key in ("message", "detail", "hint"))
+            yield from () if found.get("user") else _as_stderr(found["error_severity"], *parts)
+
+
+def _csv_lines(log: str) -> Iterator[str]:
+    for record in _CSV_RECORD.split(log):
+        with suppress(csv.Error, IndexError, StopIteration):
+            row = next(csv.reader([record]))
+            yield from () if row[1] else _as_stderr(row[11], *row[13:16])
+
+
+def _as_stderr(level: str, *parts: str) -> list[str]:
+    return [f"{name}:  {text}" for name, text in zip((level, "DETAIL", "HINT"), parts, strict=False) if text]
 
 
 def plain(lines: Iterable[str]) -> str:
@@ -56,18 +113,11 @@ def plain(lines: Iterable[str]) -> str:
     return "; ".join(dict.fromkeys(map(_tidy, texts)))
 
 
-def _complaints(lines: Iterable[str]) -> Iterator[str]:
+def _complaints(messages: Iterable[_Message]) -> Iterator[str]:
     """Yield warnings and errors, and LOG messages with a detail, hint or context, such as a port that is in use."""
-    for message in _messages(lines):
+    for message in messages:
         if (message.severe or message.explained) and not message.text.startswith(_USUAL):
             yield f"{message.text} ({'; '.join(message.explained)})" if message.explained else message.text
-
-
-@dataclass
-class _Message:
-    severe: bool
-    text: str
-    explained: list[str] = field(default_factory=list)
 
 
 def _messages(lines: Iterable[str]) -> list[_Message]:
@@ -87,4 +137,4 @@ def _messages(lines: Iterable[str]) -> list[_Message]:
 
 
 def _tidy(text: str) -> str:
-    return text.strip().rstrip(".")
+    return hidden_message(text.strip().rstrip("."))

@@ -14,7 +14,8 @@ _DID_NOT_START = 1
 
 
 class StartWatch:
-    def __init__(self, log_file: Path) -> None:
+    def __init__(self, log_file: Path, data_dir: Path | None = None) -> None:
+        self._data_dir = data_dir
         self._log_file = log_file
         self._pid = 0
         self._ended_s = 0.0
@@ -34,7 +35,7 @@ class StartWatch:
         elif refused:
             self._failed(refused, now_s)
         elif ended is not None and ended.pid != self._pid and ended.code == _DID_NOT_START:
-            self._failed(last_words(self._log_file, log_begin), now_s)
+            self._failed(last_words(self._log_file, log_begin, self._data_dir), now_s)
         self._pid = ended.pid if ended is not None else self._pid
         return FailedStart(now_s - self._ended_s, self._in_a_row, self._error) if self._in_a_row else None
 
