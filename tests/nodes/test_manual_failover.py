@@ -166,7 +166,7 @@ def test_after_a_failover_every_node_explains_it_with_the_numbers(speed):
         print(after.command("explain").stdout)
         one = after.command("explain", before.name)
         assert f"if {after.name} were lost now" in one.stdout
-        assert "✓ candidate.behind" in one.stdout
+        assert "    ✓ at " in one.stdout
 
 
 def test_where_two_of_three_are_gone_for_good_recovery_and_an_accepted_loss_go_on_with_the_third():

@@ -12,11 +12,19 @@ _CONFLICTS = frozenset({"cluster.primary_name", "config.version", "epoch.moved"}
 
 
 def check_lines(checks: Sequence[dict[str, Any]]) -> list[str]:
-    """Format the checks as a table, in the order given. Return no lines if there are no checks."""
+    """Format the checks as a table, in the order given. Return no lines if there are no checks.
+
+    A reason code names a failure, such as `member.unreachable`, so a check that passed is shown without it.
+    """
     if not checks:
         return []
     rows = [
-        ["✓" if check["ok"] else "✗", check["candidate"] or "cluster", check["code"], check["detail"]]
+        [
+            "✓" if check["ok"] else "✗",
+            check["candidate"] or "cluster",
+            "passed" if check["ok"] else check["code"],
+            check["detail"],
+        ]
         for check in checks
     ]
     return Table(["OK", "CANDIDATE", "CHECK", "DETAIL"], rows).lines()

@@ -29,7 +29,7 @@ def doctor(output: Format) -> int:
 
 
 def _cluster(view: Found) -> Iterator[Found]:
-    for problem in view["problems"]:
+    for problem in (*view["problems"], *view.get("notices", ())):  # a node of 0.1.0 sends no notices
         detail, remedy = problem["message"], problem["hint"]
         yield _finding(problem["member"], problem["code"], problem["severity"], detail, remedy)
     versions = {member["version"] for member in view["members"] if member["version"]}

@@ -55,7 +55,8 @@ def _member(member: Mapping[str, Any]) -> Iterator[str]:
     reported = "has not reported" if age_s is None else f"reported {age_s:.1f} s ago"
     yield f"    {reported}; failover_priority {member['priority']}{pledge}"
     for check in member["checks"]:
-        yield f"    {_mark(check)} {check['code']}  {check['detail']}"
+        code = "" if check["ok"] else f"{check['code']}  "
+        yield f"    {_mark(check)} {code}{check['detail']}"
 
 
 def _section(title: str, lines: Sequence[str]) -> Iterator[str]:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from appliance.cli.client.api import connect
 from appliance.cli.term.exits import CommandError
 from appliance.cli.term.output import say
-from appliance.words import counted
+from appliance.words import counted, escaped
 
 _CODES = {"OK": 0, "WARNING": 1, "CRITICAL": 2, "UNKNOWN": 3}
 """https://nagios-plugins.org/doc/guidelines.html#AEN78"""
@@ -37,5 +37,5 @@ def check(member: str, warning_lag_bytes: int, critical_lag_bytes: int) -> int:
 
 def _report(state: str, message: str, numbers: Mapping[str, str]) -> int:
     data = " ".join(f"{name}={value}" for name, value in numbers.items())
-    say(sys.stdout, f"APPLIANCE {state} - {message.replace('|', '/')}{f' | {data}' if data else ''}")
+    say(sys.stdout, f"APPLIANCE {state} - {escaped(message).replace('|', '/')}{f' | {data}' if data else ''}")
     return _CODES[state]

@@ -16,6 +16,7 @@ from appliance.cli.handlers.check_table import check_lines, refused
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cli.term.progress import Bar, waiting
+from appliance.words import escaped
 
 LOOK_S = 0.1
 
@@ -29,6 +30,8 @@ class RunOptions:
     wait: bool
     timeout_s: float
     output: Format
+    quiet: bool = False
+    """Do not list the changed settings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +137,7 @@ def emit_checks(what: str, answer: Answer, output: Format) -> None:
 
 
 def _verdict(answer: Answer) -> list[str]:
-    return [*check_lines(answer.body.get("checks", [])), answer.text("message")]
+    return [*check_lines(answer.body.get("checks", [])), escaped(answer.text("message"))]
 
 
 def expect_terminal(what: str, instead: str = "--yes") -> None:
@@ -151,7 +154,7 @@ def confirm(what: str, question: str) -> None:
 
 def typed(prompt: str) -> str:
     """Prompt for one line. Return an empty string on end of input or Ctrl-C."""
-    sys.stderr.write(prompt)
+    sys.stderr.write(escaped(prompt, keep="\n"))
     sys.stderr.flush()
     try:
         return sys.stdin.readline().strip()
@@ -207,7 +210,7 @@ def _fetch(client: Client, what: str) -> dict[str, Any]:
 
 def _phase_line(mark: Document) -> str:
     detail = f"  {mark['detail']}" if mark["detail"] else ""
-    return f"  {mark['at']}  {mark['phase']}{detail}"
+    return escaped(f"  {mark['at']}  {mark['phase']}{detail}")
 
 
 def _ended(operation: Document, output: Format) -> int:
@@ -283,7 +286,7 @@ def wait_for_primary(client: Client, timeout_s: float, operation: str) -> Docume
         expect_bootstrap(view, operation)
         doing = "; ".join(f"{m['name']}: {m['doing']}" for m in view.get("members", []) if m["doing"])
         if doing and doing != shown:
-            say(sys.stderr, f"  {doing}")
+            say(sys.stderr, f"  {escaped(doing)}")
             shown = doing
         time.sleep(LOOK_S)
     return None

@@ -101,7 +101,7 @@ def _carry_out(
     after = _inspect(config.raft.dir, config)
     rest = sorted(member.name for member in after.log.members.all if member.name != own.name)
     done = {**document, "incarnation": after.log.incarnation, "kept": str(kept), "others": rest, "data": dict(data)}
-    emit(done, _table([after]), output, text=_what_next(config, after, kept, rest))
+    emit(done, _table([after]), output, text="\n".join(_what_next(config, after, kept, rest)).split("\n"))
     return Code.DONE
 
 

@@ -18,36 +18,44 @@ MARKS: Mapping[str, tuple[str, str]] = {
     "degraded": ("!", "warn"),
     "critical": ("✗", "bad"),
     "stale": ("?", "warn"),
+    "advice": ("·", "warn"),
 }
 
 
 Screen = Callable[[Document], Iterable[str]]
 
 
-def status(output: Format, *, exit_code: bool, draw: Screen | None = None) -> int:
+def status(output: Format, *, exit_code: bool, draw: Screen | None = None, timestamp: bool = False) -> int:
     """Print the status. Return exit code 3 if it is stale; with `exit_code`, 10 if degraded or 11 if critical."""
     view = connect().cluster()
+    say(sys.stdout, *_now() * timestamp)
     emit(view, members_table(view), output, text=list((draw or screen)(view)))
     return _code(view, exit_code)
 
 
-def watch(output: Format, interval_s: float, draw: Screen | None = None) -> int:
+def watch(output: Format, interval_s: float, draw: Screen | None = None, *, timestamp: bool = False) -> int:
     """Refresh the status until interrupted."""
     client = connect()
     try:
         while True:
-            _draw(client, output, draw or screen)
+            _draw(client, output, draw or screen, timestamp=timestamp)
             time.sleep(interval_s)
     except KeyboardInterrupt:
         return Code.DONE
 
 
-def _draw(client: Client, output: Format, draw: Screen) -> None:
+def _now() -> list[str]:
+    """Return a line with the local time, as `patronictl list --timestamp` prints it."""
+    return [time.strftime("%Y-%m-%d %H:%M:%S")]
+
+
+def _draw(client: Client, output: Format, draw: Screen, *, timestamp: bool) -> None:
     try:
         view = client.cluster()
         lines = rendered(view, members_table(view), output, text=list(draw(view)))
     except CommandError as error:
         lines = [str(error), *error.lines]
+    lines = [*_now() * timestamp, *lines]
     if sys.stdout.isatty():
         redraw(lines)
     else:
@@ -68,7 +76,7 @@ def screen(view: Document) -> Iterator[str]:
     yield from members_lines(view)
     yield ""
     yield from _facts(view)
-    for problem in view["problems"]:
+    for problem in (*view["problems"], *view.get("notices", ())):  # a node of 0.1.0 sends no notices
         mark, colour = MARKS[problem["severity"]]
         yield painted(f"{mark} {problem['code']}  {problem['message']}", colour)
         if problem["hint"]:
@@ -117,6 +125,8 @@ def members_lines(view: Document) -> list[str]:
 def _member(member: Mapping[str, Any], raft: Mapping[str, Any]) -> list[str]:
     host = f"{member['host']}:{member['port']}" if member["port"] else member["host"] or "-"
     doing = member["progress"] or member["doing"] or "-"
+    if member["state"] == "unknown" and doing != "-":
+        doing = f"last report: {doing}"
     return [
         member["name"],
         host,

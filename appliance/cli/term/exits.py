@@ -3,6 +3,8 @@
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
 
+from appliance.words import escaped
+
 
 class Code(IntEnum):
     DONE = 0
@@ -35,9 +37,9 @@ MEANINGS: Mapping[Code, str] = {
 
 
 class CommandError(Exception):
-    """An error that names the object, the problem and the fix. `lines` are printed unchanged after the message."""
+    """An error that names the object, the problem and the fix. `lines` are printed after the one-line message."""
 
     def __init__(self, code: Code, message: str, lines: Sequence[str] = ()) -> None:
-        super().__init__(message)
+        super().__init__(escaped(message))
         self.code = code
         self.lines = tuple(lines)

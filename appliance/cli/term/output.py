@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TextIO
 
+from appliance.words import CONTROLS, escaped
+
 
 class Format(StrEnum):
     TABLE = "table"
@@ -27,12 +29,10 @@ class Table:
     """Columns that keep an earlier name in `-o tsv`, because scripts select them by it."""
 
     def lines(self) -> list[str]:
-        widths = [max(map(len, column)) for column in zip(self.header, *self.rows, strict=True)]
-        padded = [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)] for row in self._all()]
+        rows = [[escaped(cell) for cell in row] for row in (self.header, *self.rows)]
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        padded = [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)] for row in rows]
         return ["  ".join(row).rstrip() for row in padded]
-
-    def _all(self) -> Sequence[Sequence[str]]:
-        return [self.header, *self.rows]
 
 
 def emit(document: object, table: Table, wanted: Format, *, text: Sequence[str] | None = None) -> None:
@@ -41,23 +41,27 @@ def emit(document: object, table: Table, wanted: Format, *, text: Sequence[str] 
 
 
 def rendered(document: object, table: Table, wanted: Format, *, text: Sequence[str] | None = None) -> Sequence[str]:
+    """Return the output. JSON and YAML keep every value exactly. Elsewhere, each row or line of text stays one line."""
     match wanted:
         case Format.JSON:
             import json
 
-            return [json.dumps(document, indent=2, ensure_ascii=False)]
+            lines = json.dumps(document, indent=2, ensure_ascii=False).split("\n")
+            return [CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", line) for line in lines]
         case Format.YAML:
             import yaml
 
-            return [yaml.safe_dump(document, sort_keys=False, allow_unicode=True).rstrip()]
+            dumped = yaml.safe_dump(document, sort_keys=False, allow_unicode=True)
+            readable = escaped(dumped, keep="\n") == dumped
+            return [(dumped if readable else yaml.safe_dump(document, sort_keys=False)).rstrip()]
         case Format.TSV:
             # A tab or line break inside a cell would be read as a separator.
             header = [table.tsv_names.get(name, name) for name in table.header]
-            return ["\t".join(" ".join(cell.split()) for cell in row) for row in [header, *table.rows]]
+            return ["\t".join(escaped(" ".join(cell.split())) for cell in row) for row in [header, *table.rows]]
         case Format.NAME:
-            return [row[0] for row in table.rows]
+            return [escaped(row[0]) for row in table.rows]
         case Format.TABLE:
-            return table.lines() if text is None else text
+            return table.lines() if text is None else [escaped(line) for line in text]
 
 
 class OutputError(Exception):
@@ -65,10 +69,13 @@ class OutputError(Exception):
 
 
 def say(stream: TextIO, *lines: str) -> None:
-    """Write lines, falling back to ASCII if the encoding lacks a symbol. Raise OutputError or BrokenPipeError."""
+    """Write text, escaping control characters except line breaks and tabs. Raise OutputError or BrokenPipeError.
+
+    Pass text from users or other members through `escaped` first if it must stay on one line.
+    """
     try:
         for line in lines:
-            _write(stream, line)
+            _encoded(stream, f"{harmless(line)}\n")
         stream.flush()
     except BrokenPipeError:
         raise
@@ -81,7 +88,7 @@ def redraw(lines: Sequence[str]) -> None:
     columns, rows = os.get_terminal_size()
     kept, room = list[str](), (rows or 24) - 1
     for line in "\n".join(lines).split("\n"):
-        room -= 1 + len(_STEERING.sub("", line)) // (columns or 80)
+        room -= 1 + len(_PAINT.sub("", line)) // (columns or 80)
         if room < 0:
             break
         kept.append(f"{harmless(line)} \x1b[K\n")  # the space keeps the erase off a character at the right margin
@@ -89,28 +96,27 @@ def redraw(lines: Sequence[str]) -> None:
     sys.stdout.flush()
 
 
-def _write(stream: TextIO, line: str) -> None:
-    _encoded(stream, (harmless(line) if stream.isatty() else line) + "\n")
-
-
 def harmless(line: str) -> str:
-    return _STEERING.sub(lambda found: found[1] or "\N{REPLACEMENT CHARACTER}", line)
+    """Escape control characters except line breaks and tabs, and turn the marks of `painted` into colours."""
+    return _PAINT.sub("\x1b[\\1m", escaped(line, keep="\n\t"))
 
 
 def _encoded(stream: TextIO, text: str) -> None:
+    """Write text, falling back to ASCII if the encoding lacks a symbol."""
     try:
         stream.write(text)
     except UnicodeEncodeError:
         stream.write(text.translate(_PLAIN).encode("ascii", "replace").decode())
 
 
-_STEERING = re.compile(r"(\x1b\[[0-9]{1,2}m)|[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
-"""Matches control characters, so that text from other members cannot control the terminal. Colours are kept."""
+_MARK = os.urandom(8).hex()
+"""Stands for a colour until the text is written. It is random, so that no other text can set a colour."""
+_PAINT = re.compile(rf"{_MARK}([0-9]+)m")
 _PLAIN = str.maketrans({"✓": "+", "✗": "x", "●": "*", "·": "-", "→": ">", "…": "."})
 _COLOURS: Mapping[str, str] = {"good": "32", "warn": "33", "bad": "31", "bold": "1", "dim": "2"}
 
 
 def painted(text: str, colour: str) -> str:
-    """Colour text if stdout is a terminal. Callers must not convey meaning by colour alone."""
+    """Colour text for `say` if stdout is a terminal. Callers must not convey meaning by colour alone."""
     plain = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb" or not sys.stdout.isatty()
-    return text if plain else f"\x1b[{_COLOURS[colour]}m{text}\x1b[0m"
+    return text if plain else f"{_MARK}{_COLOURS[colour]}m{text}{_MARK}0m"

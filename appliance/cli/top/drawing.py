@@ -7,6 +7,7 @@ from rich.text import Text
 from appliance.cli.client.api import Document
 from appliance.cli.handlers.status import MARKS
 from appliance.cli.term.output import Table, harmless
+from appliance.words import escaped
 
 _STYLES = {"good": "green", "warn": "yellow", "bad": "red"}
 _LEVELS = "▁▂▃▄▅▆▇█"
@@ -15,7 +16,7 @@ _CHANGES_SHOWN = 2
 
 
 def text(words: str, style: str = "") -> Text:
-    return Text.from_ansi(harmless(words), style=style)
+    return Text.from_ansi(harmless(escaped(words)), style=style)
 
 
 def joined(lines: Iterable[Text]) -> Text:
@@ -37,13 +38,14 @@ def body(view: Document, width: int) -> Iterator[Text]:
     for operation in view["operations"]:
         steps, done = operation["steps"], operation["done"]
         named = " ".join(f"[{step}]" if index == int(done) else step for index, step in enumerate(steps))
-        yield text(f"{operation['title']}\n{_bar(done / (len(steps) or 1))} {named} {operation['detail']}", "cyan")
+        progress = f"{_bar(done / (len(steps) or 1))} {named} {operation['detail']}"
+        yield joined(text(line, "cyan") for line in (operation["title"], progress))
     yield from _members(view["members"])
     lease = view["lease"]
     yield text(f"Lease {_bar(lease['left_s'] / lease['ttl_s'])} {lease['left_s']:.1f} s · seen from {view['node']}")
     yield text(f"Raft  {view['raft']}")
     for trend in view["trends"]:
-        label, peak = f"{trend['title']:<12}{trend['now']:>10} ", f" peak {trend['peak']:<10}"
+        label, peak = escaped(f"{trend['title']:<12}{trend['now']:>10} "), escaped(f" peak {trend['peak']:<10}")
         yield Text.assemble(label, (sparkline(trend["values"], width - len(label + peak)), "cyan"), (peak, "dim"))
     if backups := view.get("backups"):  # a node of 0.1.0 does not send the field
         for fact in backups["facts"]:

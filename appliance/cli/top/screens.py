@@ -170,4 +170,4 @@ class Top(App[None]):
         self.push_screen(Sheet(lambda: explain.screen(self._follower.read("explain"))))
 
     def action_connect(self) -> None:
-        self.push_screen(Sheet(lambda: (f"{title}\n{uri}\n" for title, uri in self._view["connections"].items())))
+        self.push_screen(Sheet(lambda: (line for pair in self._view["connections"].items() for line in (*pair, ""))))

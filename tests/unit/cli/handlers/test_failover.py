@@ -243,7 +243,7 @@ def test_explain_names_the_primary_everybody_and_the_numbers(appliance, node, co
     )
     assert any(line.endswith("and accepts writes: no failover is needed (primary.open)") for line in lines)
     assert "Raft leader pg1: nothing to do" in lines
-    assert "    ✓ candidate.behind  at 0/3000060 on timeline 2; no voting member has more WAL" in lines
+    assert "    ✓ at 0/3000060 on timeline 2; no voting member has more WAL" in lines
     assert any("failover from pg3 to pg1: pg3 was silent" in line for line in lines)
 
 

@@ -118,9 +118,9 @@ def test_a_refusal_is_4_with_every_check(appliance, node, config, options):
     assert found.code == 4
     assert found.err.splitlines() == [
         "appliance: switchover refused: pg3: too far behind (candidate.lagging); wait",
-        "OK  CANDIDATE  CHECK                DETAIL",
-        "✓   pg2        candidate.reachable  reported 0.2 s ago, PostgreSQL running",
-        "✗   pg3        candidate.lagging    5000000 bytes behind, maximum_lag_on_failover is 1048576",
+        "OK  CANDIDATE  CHECK              DETAIL",
+        "✓   pg2        passed             reported 0.2 s ago, PostgreSQL running",
+        "✗   pg3        candidate.lagging  5000000 bytes behind, maximum_lag_on_failover is 1048576",
     ]
 
 
@@ -142,7 +142,7 @@ def test_a_dry_run_that_would_go_ahead_is_0_and_starts_nothing(appliance, node, 
     found = appliance("failover", "--to", "pg2", "--dry-run", "--config", config)
 
     assert found.code == 0
-    assert "✓   pg2        candidate.reachable" in found.out
+    assert "✓   pg2        passed  reported 0.2 s ago" in found.out
     assert [request.dry_run for request in node.requests] == [True]
 
 

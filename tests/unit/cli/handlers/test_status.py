@@ -210,7 +210,7 @@ def test_the_watchdogs_of_members_that_shall_have_one_are_shown(appliance, node,
 
 
 def test_the_certificate_that_expires_first_is_named(appliance, node, url):
-    assert "TLS" not in appliance("status", "--api", url).out
+    assert "\nTLS " not in appliance("status", "--api", url).out
 
     ends = {"pg1": "2027-11-23T12:00:00+00:00", "pg2": "2027-10-01T08:30:00+00:00", "pg3": ""}
     heard = {
@@ -221,3 +221,21 @@ def test_the_certificate_that_expires_first_is_named(appliance, node, url):
 
     lines = appliance("status", "--api", url).out.splitlines()
     assert "TLS         the first certificate to expire is that of pg2, at 2027-10-01 08:30Z" in lines
+
+
+def test_a_silent_member_is_not_shown_as_running_however_long_the_ttl(appliance, node, url):
+    reports = {**node.value.reports, "pg3": replace(node.value.reports["pg3"], age_s=14.0)}
+    node.value = replace(node.value, reports=reports, policy=replace(node.value.policy, ttl_s=30.0))
+    row = appliance("status", "--api", url, "-o", "tsv").out.splitlines()[3].split("\t")
+    assert (row[0], row[3], row[-1]) == ("pg3", "unknown", "last report: nothing to do")
+
+
+def test_unencrypted_raft_beyond_loopback_is_reported_without_changing_the_exit_code(appliance, node, url):
+    found = appliance("status", "--api", url, "--exit-code")
+    assert (found.code, "HEALTHY" in found.out, "· raft.unencrypted  " in found.out) == (0, True, True)
+
+    members = {name: replace(member, raft="127.0.0.1:7400") for name, member in node.value.state.members.items()}
+    peers = {name: replace(peer, address="[::1]:7400") for name, peer in node.value.raft.members.items()}
+    state, raft = replace(node.value.state, members=members), replace(node.value.raft, members=peers)
+    node.value = replace(node.value, state=state, raft=raft)
+    assert "raft.unencrypted" not in appliance("status", "--api", url).out
