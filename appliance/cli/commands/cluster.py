@@ -193,6 +193,9 @@ def switchover(
 def restart(
     members: Annotated[list[str] | None, typer.Argument(metavar="MEMBER", help="Restart these members.")] = None,
     all_members: Annotated[bool, typer.Option("--all", help="Restart all members that run PostgreSQL.")] = False,
+    any_one: Annotated[
+        bool, typer.Option("--any", help="Restart only one of the selected members, chosen at random.")
+    ] = False,
     pending: Annotated[
         bool, typer.Option("--pending", help="Restart only members with a parameter change that is pending a restart.")
     ] = False,
@@ -231,7 +234,7 @@ def restart(
     from appliance.cli.handlers.restart import Selection, restart, without_cluster
 
     names = without_cluster([named("MEMBER", name) for name in members or ()])
-    chosen = Selection(names, all_members or bool(members and not names), role, pending, below_version)
+    chosen = Selection(names, all_members or bool(members and not names), role, pending, below_version, any_one)
     manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
     return restart(chosen, rolling, reason, moment("--at", at), manner)
 
@@ -252,6 +255,7 @@ def reinit(
             "tagged clonefrom, otherwise the primary.",
         ),
     ] = None,
+    from_leader: Annotated[bool, typer.Option("--from-leader", help="Take the base backup from the primary.")] = False,
     delta: Annotated[
         bool, typer.Option("--delta", help="With --from backup: reuse the old files. The old directory is not kept.")
     ] = False,
@@ -266,12 +270,17 @@ def reinit(
 
     The old data directory is kept until the standby is streaming again.
     """
+    from appliance.cli.client.api import connect
     from appliance.cli.handlers.operation import RunOptions
     from appliance.cli.handlers.restart import reinit, without_cluster
 
     names = without_cluster([named("MEMBER", name) for name in members])
     if len(names) != 1:
         raise CommandError(Code.USAGE, "reinit takes exactly one member name")
+    if from_leader and source is not None:
+        raise CommandError(Code.USAGE, "--from-leader cannot be combined with --from")
+    if from_leader:
+        source = connect().cluster()["primary"]  # without a primary, the Raft leader refuses the request
     if delta and source != "backup":
         raise CommandError(Code.USAGE, "--delta needs --from backup")
     manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
@@ -451,21 +460,26 @@ def events(
 
 @app.command()
 def dsn(
+    _cluster: Cluster = "",
     role: Annotated[
-        str,
+        str | None,
         typer.Option(
-            metavar="ROLE", help="Connect to the primary (rw), preferably to a standby (ro), or to any member (any)."
+            metavar="ROLE",
+            help="Connect to the primary (rw, the default), preferably to a standby (ro), or to any member (any). With "
+            "primary or standby, name only one member that has this role now.",
         ),
-    ] = "rw",
+    ] = None,
+    member: Annotated[str | None, typer.Option(metavar="MEMBER", help="Name only this member.")] = None,
     form: Annotated[
-        str,
+        str | None,
         typer.Option(
             "--format",
             "-f",
             metavar="FORMAT",
-            help="Use this syntax: uri, kv, env, service, jdbc, npgsql, sqlalchemy or django.",
+            help="Use this syntax: uri, kv, env, service, jdbc, npgsql, sqlalchemy or django. Default: uri, or only "
+            "`host=HOST port=PORT` for one member.",
         ),
-    ] = "uri",
+    ] = None,
     via: Annotated[
         str,
         typer.Option(
@@ -490,12 +504,25 @@ def dsn(
     from appliance.cli.options import one_of
 
     way = one_of("--via", dsn.Via, via)
-    return dsn.dsn(one_of("--role", dsn.Role, role), one_of("--format", dsn.Form, form), output, ca, way)
+    syntax = None if form is None else one_of("--format", dsn.Form, form)
+    if member is not None or role in {"primary", "leader", "master", "standby", "replica", "standby-leader"}:
+        if way is not dsn.Via.MEMBERS:
+            raise CommandError(Code.USAGE, f"--via {way} cannot be combined with a single member")
+        return dsn.one_member(named("--member", member), role, syntax, output, ca)
+    return dsn.dsn(one_of("--role", dsn.Role, "rw" if role is None else role), syntax or dsn.Form.URI, output, ca, way)
 
 
 @app.command()
-def version(output: Output = Format.TABLE) -> int:
-    """Print the version of this program."""
+def version(
+    names: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="MEMBER", help="Also print the versions on these members. The cluster name selects all."
+        ),
+    ] = None,
+    output: Output = Format.TABLE,
+) -> int:
+    """Print the version of this program, or of the members."""
     from appliance.cli.handlers import history as handler
 
-    return handler.version(output)
+    return handler.member_versions(names, output) if names else handler.version(output)

@@ -8,24 +8,46 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import ANYWHERE, Cluster, Output
+from appliance.cli.options import ANYWHERE, Cluster, Output, named, one_of, seconds
+from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 
 app = typer.Typer()
 
 _FORCE = {"--force": "--yes"}
+_ROLE = {"-r": "--role"}
 _FORMAT = {"-f": "--output", "--format": "--output"}
 _OPTIONS = {
     "switchover": {**_FORCE, "--candidate": "--to", "--leader": "--from", "--primary": "--from"},
     "failover": {**_FORCE, "--candidate": "--to"},
-    "restart": {**_FORCE, "-r": "--role", "--pg-version": "--below-version"},
-    "reload": _FORCE,
+    "restart": {**_FORCE, **_ROLE, "--pg-version": "--below-version"},
+    "reload": {**_FORCE, **_ROLE},
+    "dsn": {**_ROLE, "-m": "--member"},
     "reinit": _FORCE,
     "pause": {"--wait": "--yes"},
     "resume": {"--wait": "--yes"},
     "history": _FORMAT,
     "list": _FORMAT,
 }
+_COMMANDS = {*_OPTIONS, "topology", "show-config", "edit-config", "flush", "query", "version"}
+_NO_STANDBY_CLUSTERS = "standby clusters are not supported; to move the primary within a cluster, use `switchover`"
+_UNSUPPORTED_COMMANDS = {
+    "remove": "there is no DCS to remove a cluster from; stop its nodes and delete their state directories, or use"
+    " `appliance members remove` for one member",
+    "demote-cluster": _NO_STANDBY_CLUSTERS,
+    "promote-cluster": _NO_STANDBY_CLUSTERS,
+}
+_UNSUPPORTED_OPTIONS = {
+    "--group": "Citus groups are not supported; omit the option, and select the cluster with --config or --api",
+    "--site": "sites are not supported; name the new primary with --to",
+}
+
+_Watch = Annotated[bool, typer.Option("-W", help="Repeat every 2 seconds until interrupted.")]
+_Every = Annotated[str, typer.Option("--watch", "-w", metavar="SECONDS", help="Repeat at this interval.")]
+
+
+def _interval_s(watch: bool, every: str) -> float | None:
+    return seconds("--watch", every, at_least_s=0.1) if every else 2.0 if watch else None
 
 
 def translated(arguments: Sequence[str]) -> list[str]:
@@ -33,15 +55,22 @@ def translated(arguments: Sequence[str]) -> list[str]:
     at = 0
     while at < len(arguments) and arguments[at].startswith(ANYWHERE):
         at += 1 if "=" in arguments[at] else 2
-    ours = _OPTIONS.get("".join(arguments[at : at + 1]), {})
-    parts = (argument.partition("=") for argument in arguments[at:])
+    command = "".join(arguments[at : at + 1])
+    if command in _UNSUPPORTED_COMMANDS:
+        raise CommandError(Code.USAGE, f"{command}: {_UNSUPPORTED_COMMANDS[command]}")
+    ours, parts = _OPTIONS.get(command, {}), [argument.partition("=") for argument in arguments[at:]]
+    for name, _, _ in parts if command in _COMMANDS else ():
+        if name in _UNSUPPORTED_OPTIONS:
+            raise CommandError(Code.USAGE, f"{name}: {_UNSUPPORTED_OPTIONS[name]}")
     return [*arguments[:at], *(ours.get(name, name) + sign + value for name, sign, value in parts)]
 
 
 @app.command("list", hidden=True)
 def list_members(
     _cluster: Cluster = "",
-    watch: Annotated[bool, typer.Option("-W", help="Refresh the output every 2 seconds.")] = False,
+    watch: _Watch = False,
+    every: _Every = "",
+    timestamp: Annotated[bool, typer.Option("--timestamp", "-t", help="Print the local time first.")] = False,
     _extended: Annotated[
         bool, typer.Option("--extended", "-e", help="Accepted for compatibility; has no effect.")
     ] = False,
@@ -50,20 +79,23 @@ def list_members(
     """Show the cluster status, like `appliance status`."""
     from appliance.cli.handlers import status
 
-    return status.watch(output, 2.0) if watch else status.status(output, exit_code=False)
+    if interval_s := _interval_s(watch, every):
+        return status.watch(output, interval_s, timestamp=timestamp)
+    return status.status(output, exit_code=False, timestamp=timestamp)
 
 
 @app.command(hidden=True)
 def topology(
     _cluster: Cluster = "",
-    watch: Annotated[bool, typer.Option("-W", help="Refresh the output every 2 seconds.")] = False,
+    watch: _Watch = False,
+    every: _Every = "",
     output: Output = Format.TABLE,
 ) -> int:
     """Show the members as a replication tree, each below its upstream."""
     from appliance.cli.handlers import status
 
-    if watch:
-        return status.watch(output, 2.0, status.topology)
+    if interval_s := _interval_s(watch, every):
+        return status.watch(output, interval_s, status.topology)
     return status.status(output, exit_code=False, draw=status.topology)
 
 
@@ -92,6 +124,7 @@ def edit_config(
     ] = None,
     apply: Annotated[str, typer.Option(metavar="FILE", help="Merge the settings from this file.")] = "",
     replace: Annotated[str, typer.Option(metavar="FILE", help="Replace the whole configuration with this file.")] = "",
+    quiet: Annotated[bool, typer.Option("--quiet", "-q", help="Do not list the changed settings.")] = False,
     yes: Annotated[bool, typer.Option("--force", "--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: Output = Format.TABLE,
 ) -> int:
@@ -102,7 +135,7 @@ def edit_config(
     from appliance.cli.handlers import config
     from appliance.cli.handlers.operation import RunOptions
 
-    manner = RunOptions(yes, False, True, 0.0, output)
+    manner = RunOptions(yes, False, True, 0.0, output, quiet)
     given = [*(settings or ()), *(f"postgresql.parameters.{pair}" for pair in parameters or ())]
     if given:
         return config.change(given, "", manner)
@@ -117,15 +150,55 @@ def flush(
         str, typer.Argument(help="Cluster name, member name, or the operation to cancel: restart or switchover.")
     ] = "",
     member_or_event: Annotated[str, typer.Argument(help="Member name, or the operation to cancel.")] = "",
-    event: Annotated[str, typer.Argument(help="Operation to cancel, after a cluster name and a member name.")] = "",
+    rest: Annotated[list[str] | None, typer.Argument(help="More member names, then the operation to cancel.")] = None,
+    role: Annotated[
+        str, typer.Option("--role", "-r", metavar="ROLE", help="Cancel only restarts of members with this role.")
+    ] = "",
     yes: Annotated[bool, typer.Option("--force", "--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: Output = Format.TABLE,
 ) -> int:
     """Cancel all scheduled restarts or switchovers.
 
-    The syntax is `appliance flush [CLUSTER] [MEMBER] restart|switchover`.
+    The syntax is `appliance flush [CLUSTER] [MEMBER]... restart|switchover`.
     """
     from appliance.cli.handlers.operation import RunOptions
     from appliance.cli.handlers.restart import flush
 
-    return flush([cluster_or_event, member_or_event, event], RunOptions(yes, False, True, 0.0, output))
+    return flush([cluster_or_event, member_or_event, *(rest or ())], role, RunOptions(yes, False, True, 0.0, output))
+
+
+@app.command(hidden=True)
+def query(
+    _cluster: Cluster = "",
+    command: Annotated[str | None, typer.Option("--command", "-c", metavar="SQL", help="Run this SQL.")] = None,
+    file: Annotated[
+        str | None, typer.Option("--file", "-f", metavar="FILE", help="Run the SQL in this file, or - for stdin.")
+    ] = None,
+    role: Annotated[
+        str | None,
+        typer.Option("--role", "-r", metavar="ROLE", help="Use a member with this role: primary, standby or any."),
+    ] = None,
+    member: Annotated[str | None, typer.Option("--member", "-m", metavar="MEMBER", help="Use this member.")] = None,
+    user: Annotated[str, typer.Option("--username", "-U", metavar="USER", help="Connect as this user.")] = "",
+    password: Annotated[bool, typer.Option("--password", help="Prompt for the password.")] = False,
+    database: Annotated[str, typer.Option("--dbname", "-d", metavar="NAME", help="Connect to this database.")] = "",
+    form: Annotated[
+        str,
+        typer.Option("--format", "--output", "-o", metavar="FORMAT", help="Print tsv, pretty (a table), json or yaml."),
+    ] = "tsv",
+    delimiter: Annotated[
+        str, typer.Option(metavar="TEXT", help="Separate tsv columns with this instead of a tab.")
+    ] = "",
+    watch: _Watch = False,
+    every: _Every = "",
+) -> int:
+    """Run SQL on the primary or another member.
+
+    Prints the result of the last statement. On a member's host, the default user is that of `bootstrap.application`.
+    libpq's environment variables and ~/.pgpass apply. Fails with exit code 1 if the SQL fails.
+    """
+    from appliance.cli.handlers import query as handler
+
+    output = one_of("--format", Format, "table" if form == "pretty" else form)
+    asked = handler.Query(handler.statements(command, file), named("--member", member), role, output, delimiter or "\t")
+    return handler.query(asked, handler.Login(user, database, password), _interval_s(watch, every))

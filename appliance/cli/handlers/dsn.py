@@ -8,10 +8,11 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 
-from appliance.cli.client.api import Client
+from appliance.cli.client.api import Client, Document
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import find_target, own_file
 from appliance.cli.handlers.dsn_drivers import SPELLINGS
+from appliance.cli.handlers.restart import role_of, with_role
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cluster.dsn import CLIENT_PATIENCE
@@ -80,7 +81,37 @@ def dsn(role: Role, form: Form, output: Format, ca: str = "", via: Via = Via.MEM
     hosts = member_hosts(Client(target.endpoints))
     if via is not Via.MEMBERS:
         hosts = _by_way_of(via, role, hosts, own_file(f"--via {via}"))
-    application = read_application(target.configs)
+    return _print(hosts, read_application(target.configs), role, form, output, ca)
+
+
+def one_member(name: str, role: str | None, form: Form | None, output: Format, ca: str) -> int:
+    """Print the address of one member like `patronictl dsn`, or with `form` a whole connection string for it."""
+    target = find_target()
+    member = find_member(Client(target.endpoints).cluster(), name, role)
+    host, port = member["host"], member["port"]
+    if form is not None:
+        return _print([(host, port)], read_application(target.configs), Role.ANY, form, output, ca)
+    table = Table(["HOST", "PORT"], [[host, str(port)]])
+    emit({"host": host, "port": str(port)}, table, output, text=[f"host={_quoted(host)} port={port}"])
+    return Code.DONE
+
+
+def find_member(view: Document, name: str, role: str | None) -> Document:
+    """Return the named member, or else a running one with the role. The default is the primary."""
+    if name and role is not None:
+        raise CommandError(Code.USAGE, "--role cannot be combined with --member")
+    wanted = "" if name else role_of("primary" if role is None else role)
+    found = [member for member in with_role(view, wanted, [name] if name else []) if member["port"]]
+    found = [m for m in found if name or m["state"] in {"running", "streaming", "in archive recovery"}]
+    if not found:
+        problem = f"{name} runs no PostgreSQL" if name else f"no {wanted or 'member'} is running"
+        raise CommandError(Code.FAILED, f"{problem}; see `appliance status`")
+    return min(found, key=lambda member: (member["maintenance"] is not None, member["state"] != "streaming"))
+
+
+def _print(
+    hosts: Sequence[tuple[str, int]], application: Application, role: Role, form: Form, output: Format, ca: str
+) -> int:
     if application.hint:
         say(sys.stderr, f"appliance: {application.hint}")
     if ca:

@@ -2,6 +2,7 @@
 
 import platform
 import re
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from itertools import pairwise
 
@@ -9,6 +10,7 @@ from appliance import __version__
 from appliance.cli.client.api import Document, connect
 from appliance.cli.client.http import Answer
 from appliance.cli.handlers.operation import operation_table
+from appliance.cli.handlers.restart import with_role, without_cluster
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit
 
@@ -86,6 +88,26 @@ def version(output: Format) -> int:
     document = {"appliance": __version__, "python": platform.python_version()}
     emit(document, Table(["VERSION", "PYTHON"], [list(document.values())]), output, text=[f"appliance {__version__}"])
     return Code.DONE
+
+
+def member_versions(names: Sequence[str], output: Format) -> int:
+    """Print the versions that the named members last reported. The cluster's name alone selects all members."""
+    view, names = connect().cluster(), without_cluster(names)
+    with_role(view, "", names)  # refuses unknown names
+    members = [
+        {"name": m["name"], "appliance": m["version"] or None, "postgresql": _release(m["server_version"])}
+        for m in view["members"]
+        if not names or m["name"] in names
+    ]
+    rows = [[text or "-" for text in member.values()] for member in members]
+    table = Table(["MEMBER", "APPLIANCE", "POSTGRESQL"], rows)
+    document = {"appliance": __version__, "python": platform.python_version(), "members": members}
+    emit(document, table, output, text=[f"appliance {__version__}", "", *table.lines()])
+    return Code.DONE
+
+
+def _release(number: int | None) -> str | None:
+    return f"{number // 10000}.{number % 10000}" if number else None
 
 
 def read(path: str) -> Document:

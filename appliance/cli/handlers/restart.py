@@ -1,15 +1,18 @@
 """Restart and reinitialize members, and cancel operations."""
 
 import re
+import secrets
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from appliance.cli.client.api import CHANGE_LIMIT_S, REPOSITORY_LIMIT_S, connect
+from appliance.cli.client.api import CHANGE_LIMIT_S, REPOSITORY_LIMIT_S, Document, connect
 from appliance.cli.handlers.operation import ChangeRequest, RunOptions, carry_out, request
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, emit
 
 _VERSION = re.compile(r"([1-9][0-9])(?:\.([0-9]{1,2}))?")
+_ROLES = {"": "", "any": "", "primary": "primary", "leader": "primary", "master": "primary"}
+_ROLES |= {"standby": "standby", "replica": "standby"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,16 +24,53 @@ class Selection:
     role: str
     pending: bool
     below_version: str
+    any_one: bool = False
+    """Restart only one of the selected members, chosen at random."""
+
+
+def role_of(text: str) -> str:
+    """Convert a role, also in patronictl's spelling, to `primary`, `standby`, or an empty string for any."""
+    if text.replace("_", "-") == "standby-leader":
+        raise CommandError(Code.USAGE, "--role: standby clusters are not supported, so no member is a standby leader")
+    if text not in _ROLES:
+        raise CommandError(Code.USAGE, f"--role: {text!r} is not one of primary, standby, any")
+    return _ROLES[text]
+
+
+def with_role(view: Document, role: str, names: Sequence[str] = ()) -> list[Document]:
+    """Return the members that run PostgreSQL and have the role. `names`, if given, must all be members."""
+    known = [member["name"] for member in view["members"]]
+    if unknown := [name for name in names if name not in known]:
+        raise CommandError(Code.USAGE, f"{unknown[0]!r} is not a member; the members are {', '.join(known)}")
+    found = [m for m in view["members"] if m["role"] != "witness" and (not names or m["name"] in names)]
+    return [m for m in found if not role or (role == "primary") is (m["role"] == "primary")]
+
+
+def _one_of(chosen: Selection, *, now: bool) -> Selection:
+    """Choose one member. Those of a scheduled restart are checked for pending parameters when it is due."""
+    below = _version(chosen.below_version)
+    found = [
+        member["name"]
+        for member in with_role(connect().cluster(), role_of(chosen.role), chosen.members)
+        if member["state"] != "unknown"
+        and (member["pending_restart"] or not (chosen.pending and now))
+        and (not below or 0 < (member["server_version"] or 0) < below)
+    ]
+    if not found:
+        raise CommandError(Code.REFUSED, "restart refused: no reachable member matches the selection (restart.nobody)")
+    return replace(chosen, members=[secrets.choice(found)], all_members=False)
 
 
 def restart(chosen: Selection, rolling: bool, reason: str, at: str | None, manner: RunOptions) -> int:
-    if not (chosen.members or chosen.all_members or chosen.pending or chosen.role):
+    if not (chosen.members or chosen.all_members or chosen.pending or chosen.role or chosen.any_one):
         raise CommandError(Code.USAGE, "no members selected; name them, or use --all, --pending or --role")
     if chosen.members and chosen.all_members:
         raise CommandError(Code.USAGE, "--all cannot be combined with member names")
+    if chosen.any_one:
+        chosen = _one_of(chosen, now=at is None)
     body = {
         "members": list(chosen.members),
-        "role": {"leader": "primary", "replica": "standby", "any": ""}.get(chosen.role, chosen.role),
+        "role": role_of(chosen.role),
         "pending": chosen.pending,
         "below_version": _version(chosen.below_version),
         "rolling": rolling,
@@ -75,8 +115,8 @@ def cancel(operation: str, manner: RunOptions) -> int:
     return Code.DONE
 
 
-def flush(words: Sequence[str], manner: RunOptions) -> int:
-    """Cancel scheduled operations of one kind, like `patronictl flush`. Restarts can be selected by member."""
+def flush(words: Sequence[str], role: str, manner: RunOptions) -> int:
+    """Cancel scheduled operations of one kind, like `patronictl flush`. Restarts can be selected by member or role."""
     from appliance.cli.handlers.history import read
 
     given = [word for word in words if word]
@@ -84,10 +124,20 @@ def flush(words: Sequence[str], manner: RunOptions) -> int:
     if kind not in {"restart", "switchover"}:
         raise CommandError(Code.USAGE, "specify what to flush: restart or switchover; see `appliance schedule list`")
     waiting = [o for o in read("/api/v1/operations")["operations"] if (o["phase"], o["kind"]) == ("scheduled", kind)]
-    members = {m["name"] for m in read("/api/v1/members")["members"]} & set(given[:-1])
-    found = [o["id"] for o in waiting if not members or members & set((o["wish"] or {}).get("members", ()))]
+    view, names, role = connect().cluster(), without_cluster(given[:-1]), role_of(role)
+    members = {member["name"] for member in with_role(view, role, names)}
+    if kind == "restart" and (names or role):
+        waiting = [o for o in waiting if members & _restarted_by(view, o["wish"], by_role=not names)]
+    found = [o["id"] for o in waiting]
     if not found:
         raise CommandError(Code.FAILED, f"no {kind} is scheduled")
     for operation in found:
         cancel(operation, manner)
     return Code.DONE
+
+
+def _restarted_by(view: Document, wish: Document, *, by_role: bool) -> set[str]:
+    """Return the members of a scheduled restart. One that names no members is found only by its role."""
+    if wish["members"] or not (by_role and wish["role"]):
+        return set(wish["members"])
+    return {member["name"] for member in with_role(view, wish["role"])}

@@ -12,6 +12,9 @@ def reload(
     members: Annotated[
         list[str] | None, typer.Argument(metavar="MEMBER", help="Reload these members. Default: all members.")
     ] = None,
+    role: Annotated[
+        str, typer.Option(metavar="ROLE", help="Reload only members with this role: primary or standby.")
+    ] = "",
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -25,9 +28,11 @@ def reload(
     settings require a restart of the node process. Changes made with `appliance config` need no reload.
     """
     from appliance.cli.handlers.operation import ChangeRequest, RunOptions, carry_out
-    from appliance.cli.handlers.restart import without_cluster
+    from appliance.cli.handlers.restart import role_of, without_cluster
 
     names = without_cluster([named("MEMBER", name) for name in members or ()])
-    question = f"Reload the configuration files on {', '.join(names) or 'all members'}?"
-    change = ChangeRequest("reload", "/api/v1/reloads", {"members": list(names), "reason": reason}, question)
+    only = role_of(role)
+    question = f"Reload the configuration files on {', '.join(names) or 'all members'}{only and f' with role {only}'}?"
+    body = {"members": list(names), "reason": reason, **({"role": only} if only else {})}  # 0.1.0 refuses the key
+    change = ChangeRequest("reload", "/api/v1/reloads", body, question)
     return carry_out(change, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))

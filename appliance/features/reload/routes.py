@@ -1,6 +1,6 @@
 """`POST /api/v1/reloads`."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from fastapi import APIRouter, Depends
 from fastapi.security import HTTPBearer
@@ -19,10 +19,11 @@ router = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error
 
 class ReloadBody(Body):
     members: Annotated[tuple[Name, ...], Field(max_length=100, description="Empty means all data members.")] = ()
+    role: Annotated[Literal["", "primary", "standby"], Field(description="Reload only members with this role.")] = ""
     reason: Text = ""
 
 
 @router.post("/reloads", status_code=202, response_model=None, responses=BEGUN)
 async def reload(asked: Submitted, body: ReloadBody = ReloadBody()) -> JSONResponse:
     """Reload configuration files that were edited by hand. Changes to the cluster configuration need no reload."""
-    return await begin_operation(asked, ReloadRequest(RestartWish(body.members)), body.reason)
+    return await begin_operation(asked, ReloadRequest(RestartWish(body.members, body.role)), body.reason)

@@ -33,7 +33,7 @@ class Reload(FeatureAction):
 
 
 def _checks(request: ReloadRequest, context: RequestContext) -> tuple[Check, ...]:
-    return restart_checks(context.state, context.reports, request.whose)
+    return restart_checks(context.state, context.reports, request.whose, reload=True)
 
 
 def _command(request: ReloadRequest, context: RequestContext) -> StartOperation:

@@ -83,17 +83,20 @@ def rolls(state: ClusterState, reports: Mapping[str, ReportSeen], wish: RestartW
     return wish.rolling and not _directions(reports.get(state.primary or ""))[1]
 
 
-def restart_checks(state: ClusterState, reports: Mapping[str, ReportSeen], wish: RestartWish) -> tuple[Check, ...]:
-    """Check a restart request. Every check must pass."""
+def restart_checks(
+    state: ClusterState, reports: Mapping[str, ReportSeen], wish: RestartWish, *, reload: bool = False
+) -> tuple[Check, ...]:
+    """Check a restart or reload request. Every check must pass."""
     unknown = next((name for name in wish.members if name not in state.members), None)
     if unknown is not None:
         return (Check("member.unknown", unknown, False, f"no such member; the members are {_names(state.members)}"),)
     names = order(state, reports, chosen(state, reports, wish))
+    selected = f"reloads {_names(set(names))}" if reload else f"restart order: {', '.join(names)}"
     checks = [
         initialised_check(state),
-        Check("restart.nobody", "", bool(names), f"restart order: {', '.join(names)}" if names else _no_match(wish)),
+        Check("restart.nobody", "", bool(names), selected if names else _no_match(wish)),
     ]
-    if state.primary is not None and state.primary in names:
+    if state.primary is not None and state.primary in names and not reload:
         checks.append(Check("restart.primary", state.primary, True, _for_the_primary(state, reports, wish)))
     return (*checks, *(_reachable_check(state, reports.get(name), name) for name in dict.fromkeys(names)))
 

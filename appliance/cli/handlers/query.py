@@ -1,0 +1,121 @@
+"""`appliance query`: run SQL on one member, like `patronictl query`. Unlike there, an error sets the exit code."""
+
+import os
+import sys
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from getpass import getpass
+from pathlib import Path
+
+import psycopg
+from psycopg.conninfo import make_conninfo
+
+from appliance.cli.client.api import Client
+from appliance.cli.client.target import find_target
+from appliance.cli.handlers.dsn import find_member, read_application
+from appliance.cli.handlers.restart import role_of
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import Format, Table, emit, say
+from appliance.input import InputError, decode, read_file, read_stream
+from appliance.words import escaped
+
+
+@dataclass(frozen=True, slots=True)
+class Login:
+    """Empty values come from libpq's environment variables, or else from `bootstrap.application` in node.yml."""
+
+    user: str
+    database: str
+    ask_password: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Query:
+    sql: str
+    member: str
+    role: str | None
+    output: Format
+    delimiter: str
+
+
+def statements(command: str | None, file: str | None) -> str:
+    if command is not None and file is None:
+        return command
+    if file is None or command is not None:
+        raise CommandError(Code.USAGE, "give the SQL with either --command or --file")
+    try:
+        return decode(read_stream(sys.stdin.buffer) if file == "-" else read_file(Path(file)))
+    except InputError as error:
+        raise CommandError(Code.USAGE, f"{file}: {error}") from None
+
+
+def query(asked: Query, login: Login, interval_s: float | None) -> int:
+    """Run the query once, or every `interval_s` until interrupted. Each run selects the member again."""
+    target = find_target()
+    client, conninfo = Client(target.endpoints), _conninfo(login, target.configs, target.endpoints[0].ca)
+    if interval_s is None:
+        _run(client, asked, conninfo)
+        return Code.DONE
+    try:
+        while True:
+            try:
+                _run(client, asked, conninfo)
+            except CommandError as error:
+                if error.code is Code.USAGE:
+                    raise
+                say(sys.stderr, f"appliance: {error}")
+            time.sleep(interval_s)
+    except KeyboardInterrupt:
+        return Code.DONE
+
+
+def _conninfo(login: Login, configs: Sequence[Path], ca: str) -> str:
+    application = read_application(configs)
+    user = login.user or os.environ.get("PGUSER") or application.user
+    own = user == application.user
+    given = {
+        "user": user,
+        "dbname": login.database or os.environ.get("PGDATABASE") or (application.database if own else "postgres"),
+        "password": getpass("Password: ") if login.ask_password else application.password if own else "",
+        "connect_timeout": "5",
+        "client_encoding": "UTF8",
+        "fallback_application_name": "appliance query",
+    }
+    if ca and "PGSSLMODE" not in os.environ:
+        given |= {"sslmode": "verify-full", "sslrootcert": ca}
+    return make_conninfo("", **{key: value for key, value in given.items() if value})
+
+
+def _run(client: Client, asked: Query, conninfo: str) -> None:
+    member = find_member(client.cluster(), asked.member, asked.role)
+    wanted = "" if asked.member else role_of("primary" if asked.role is None else asked.role)
+    session = {"primary": "primary", "standby": "standby", "": "any"}[wanted]  # libpq verifies the role
+    try:
+        with psycopg.connect(
+            conninfo, host=member["host"], port=member["port"], target_session_attrs=session, autocommit=True
+        ) as connection:
+            cursor = connection.execute(asked.sql.encode(errors="surrogateescape"))
+            while cursor.nextset():
+                pass  # print the result of the last statement
+            names = [column.name for column in cursor.description or ()]
+            result = cursor.pgresult
+            assert result is not None
+            # PostgreSQL's own text of each value, so that no type is converted twice.
+            cells = [[result.get_value(row, n) for n in range(len(names))] for row in range(result.ntuples)]
+    except psycopg.Error as error:
+        state = f" (SQLSTATE {error.sqlstate})" if error.sqlstate else ""
+        problem = error.diag.message_primary or " ".join(str(error).split())
+        raise CommandError(Code.FAILED, f"{member['name']}: {problem}{state}") from None
+    if names:
+        _show(
+            asked, names, [[None if cell is None else cell.decode(errors="replace") for cell in row] for row in cells]
+        )
+
+
+def _show(asked: Query, names: Sequence[str], rows: Sequence[Sequence[str | None]]) -> None:
+    table = Table(names, [[cell or "" for cell in row] for row in rows])
+    if asked.output is Format.TSV:
+        say(sys.stdout, *(asked.delimiter.join(map(escaped, row)) for row in (names, *table.rows)))
+    else:
+        emit([dict(zip(names, row, strict=True)) for row in rows], table, asked.output)
