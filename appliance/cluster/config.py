@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from appliance.cluster import config_parsers as read
+from appliance.cluster import patroni_keys as patroni
 from appliance.cluster.backup import policy as backup_policy
 from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.config_parsers import ConfigError, duration_s, size_bytes
@@ -22,6 +23,7 @@ ELECTION_MAX_S = 1.0
 REPLICATION_PLACES = 32
 """Default of max_wal_senders and max_replication_slots. Backups and subscribers could use up PostgreSQL's 10."""
 WAL_KEEP_SIZE = "128MB"
+PARAMETER_SECTIONS = ("parameters", "parameters_primary", "parameters_standby", "parameters_replica")
 _PATIENT_STOP_S = 60.0
 WAITS_FOR_THE_DISK = frozenset({"on", "true", "yes", "1", "remote_apply"})
 """https://www.postgresql.org/docs/current/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT: `remote_write` only reaches
@@ -65,16 +67,31 @@ class Policy:
     """role-specific overrides of `parameters`"""
     pg_hba: tuple[str, ...] = ()
     pg_ident: tuple[str, ...] = ()
+    pg_hba_primary: tuple[str, ...] = ()
+    pg_hba_standby: tuple[str, ...] = ()
+    pg_ident_primary: tuple[str, ...] = ()
+    pg_ident_standby: tuple[str, ...] = ()
+    """role-specific replacements of `pg_hba` and `pg_ident`; empty: none"""
+    basebackup: tuple[str, ...] = ()
+    """additional arguments of pg_basebackup"""
     backup: BackupPolicy = field(default_factory=BackupPolicy)
 
     def parameters_of(self, *, in_recovery: bool) -> Mapping[str, str]:
-        """Return the PostgreSQL parameters for a standby or a primary."""
-        return {**self.parameters, **(self.parameters_standby if in_recovery else self.parameters_primary)}
+        """Return the PostgreSQL parameters for a standby or a primary, with lower-case names."""
+        own = self.parameters_standby if in_recovery else self.parameters_primary
+        return {name.lower(): value for name, value in (*self.parameters.items(), *own.items())}
+
+    def hba_of(self, *, in_recovery: bool) -> tuple[str, ...]:
+        return (self.pg_hba_standby if in_recovery else self.pg_hba_primary) or self.pg_hba
+
+    def ident_of(self, *, in_recovery: bool) -> tuple[str, ...]:
+        return (self.pg_ident_standby if in_recovery else self.pg_ident_primary) or self.pg_ident
 
     @property
     def archives(self) -> bool:
         """Whether archiving is on, so that a shutdown may have to wait for the archiver."""
-        return self.backup.enabled or self.parameters.get("archive_mode", "off") not in {"off", "false", "no", "0"}
+        mode = self.parameters_of(in_recovery=False).get("archive_mode", "off")
+        return self.backup.enabled or mode.lower() not in {"off", "false", "no", "0"}
 
     @property
     def lease_s(self) -> float:
@@ -131,6 +148,15 @@ _TOP: Mapping[str, tuple[str, _Reader]] = {
     "member_slots_ttl": ("member_slots_ttl_s", duration_s),
 }
 _FAILOVER: Mapping[str, tuple[str, _Reader]] = {"fencing": ("fencing", read.choice("quorum", "lease"))}
+_SINCE_FORMAT_2: Mapping[str, tuple[str, _Reader]] = {
+    "pg_hba_primary": ("pg_hba_primary", read.lines),
+    "pg_hba_standby": ("pg_hba_standby", read.lines),
+    "pg_hba_replica": ("pg_hba_standby", read.lines),
+    "pg_ident_primary": ("pg_ident_primary", read.lines),
+    "pg_ident_standby": ("pg_ident_standby", read.lines),
+    "pg_ident_replica": ("pg_ident_standby", read.lines),
+    "basebackup": ("basebackup", read.basebackup),
+}
 _POSTGRESQL: Mapping[str, tuple[str, _Reader]] = {
     "parameters": ("parameters", read.parameters),
     "parameters_primary": ("parameters_primary", read.parameters),
@@ -138,6 +164,7 @@ _POSTGRESQL: Mapping[str, tuple[str, _Reader]] = {
     "parameters_replica": ("parameters_standby", read.parameters),
     "pg_hba": ("pg_hba", read.lines),
     "pg_ident": ("pg_ident", read.lines),
+    **_SINCE_FORMAT_2,
     "recovery_conf": ("restore_command", read.recovery_conf),
     "use_pg_rewind": ("use_pg_rewind", read.flag),
 }
@@ -159,7 +186,7 @@ def _settings(document: Mapping[str, object]) -> Iterator[tuple[str, object]]:
             yield str(key), value
 
 
-def _read(key: str, value: object) -> tuple[str, object]:
+def read_setting(key: str, value: object) -> tuple[str, object]:
     """Parse one setting into its `Policy` field name and value."""
     if key in _SECTIONS:
         raise ConfigError(f"{key}: expected a section with settings, got {value!r}")
@@ -167,14 +194,44 @@ def _read(key: str, value: object) -> tuple[str, object]:
     table = _SECTIONS.get(section, {})
     if name not in table:
         raise ConfigError(unknown_setting(key))
+    for below in (f"{key}.{inner}" for inner in value) if isinstance(value, Mapping) else ():
+        if below in patroni.REFUSED:
+            raise ConfigError(unknown_setting(below))
     field_name, reader = table[name]
     return field_name, reader(key, value)
 
 
 def unknown_setting(key: str) -> str:
+    if key in patroni.REFUSED:
+        return patroni.refusal(key, patroni.REFUSED[key])
+    if key in patroni.NOT_NEEDED:
+        return patroni.note(key, patroni.NOT_NEEDED[key])
+    if key in patroni.LOCAL_REFUSED or key in patroni.LOCAL_NOT_NEEDED:
+        return patroni.refusal(key, "this is Patroni's local file; apply the output of `patronictl show-config`")
     near = difflib.get_close_matches(key, KNOWN_KEYS, n=1)
     hint = f"did you mean {near[0]}?" if near else f"valid keys: {', '.join(KNOWN_KEYS)}"
+    if not near and "_" in key:
+        hint = f"if it is a PostgreSQL parameter, write postgresql.parameters.{key.removeprefix('postgresql.')}; {hint}"
     return f"{key}: unknown setting; {hint}"
+
+
+def needing_format_2(document: Mapping[str, object]) -> str | None:
+    """Return the first key that a replica of format 1 would refuse, or None."""
+    if "backup" in document:
+        return "backup"
+    keys = flat(document)
+    later = (f"postgresql.{name}" for name in _SINCE_FORMAT_2 if f"postgresql.{name}" in keys)
+    logical = (f"slots.{name}" for name, slot in sorted(_slots(document).items()) if _has_type_logical(slot))
+    return next(later, None) or next(logical, None)
+
+
+def _slots(document: Mapping[str, object]) -> Mapping[str, object]:
+    named = document.get("slots")
+    return named if isinstance(named, Mapping) else {}
+
+
+def _has_type_logical(slot: object) -> bool:
+    return isinstance(slot, Mapping) and slot.get("type") == "logical"
 
 
 def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECTION_MAX_S) -> Policy:
@@ -186,7 +243,7 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
     problems: list[str] = []
     for key, value in _settings(document):
         try:
-            name, meant = _read(key, value)
+            name, meant = read_setting(key, value)
             values[name] = meant
         except ConfigError as error:
             problems += error.problems
@@ -209,18 +266,24 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
 
 
 def permanent_slots(document: Mapping[str, object]) -> tuple[str, ...]:
-    """Return the permanent slot names in a document that has already been validated."""
-    named = document.get("slots")
-    return tuple(str(name) for name in named) if isinstance(named, Mapping) else ()
+    """Return the physical slots that may have been created for a document that has already been validated.
+
+    That includes logical slots without a type, which release 0.1.0 created as physical ones.
+    """
+    return tuple(name for name, slot in _slots(document).items() if not _has_type_logical(slot))
 
 
-def merged(document: Mapping[str, object], patch: Mapping[str, object]) -> dict[str, object]:
-    """Apply a JSON merge patch (RFC 7386). None resets a setting to its default."""
-    changed = dict(document)
+def merged(document: Mapping[str, object], patch: Mapping[str, object], *, any_case: bool = False) -> dict[str, object]:
+    """Apply a JSON merge patch (RFC 7386). None resets a setting to its default.
+
+    A PostgreSQL parameter in the patch replaces the stored one, whatever the case of their names.
+    """
+    patched = {key.lower() for key in patch} if any_case else set()
+    changed = {key: value for key, value in document.items() if key.lower() not in patched}
     for key, value in patch.items():
         before = changed.pop(key, None)
         if isinstance(value, Mapping):
-            below = merged(before if isinstance(before, Mapping) else {}, value)
+            below = merged(before if isinstance(before, Mapping) else {}, value, any_case=key in PARAMETER_SECTIONS)
             if below or not value:
                 changed[key] = below
         elif value is not None:

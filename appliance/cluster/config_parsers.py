@@ -3,6 +3,8 @@
 import re
 from collections.abc import Callable, Mapping
 
+from appliance.cluster import spelling
+
 _DURATION_UNITS_S = {"ms": 0.001, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
 _SIZE_UNITS_BYTES = {"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
 _LARGEST = 1e15
@@ -15,6 +17,17 @@ ANY_SLOT = "*"
 """Stands for an `ignore_slots` pattern without a name, which matches every slot."""
 _SLOT = re.compile(r"[a-z0-9_]{1,63}")
 """https://www.postgresql.org/docs/current/warm-standby.html#STREAMING-REPLICATION-SLOTS-MANIPULATION"""
+_LOGICAL = "{type: logical, database: app, plugin: pgoutput}"
+_BASEBACKUP = {
+    "max-rate": (r"[0-9]{1,7}(\.[0-9]+)?[kM]?", "a rate from 32k to 1024M"),
+    "checkpoint": ("fast|spread", "fast or spread"),
+    "compress": (r"none|server-(gzip|lz4|zstd)(:[a-z0-9=,-]+)?", "server-gzip, server-lz4 or server-zstd"),
+    "label": (r"[ -~]{1,200}", "a line of ASCII text"),
+    "no-verify-checksums": ("", "no value"),
+    "progress": ("", "no value"),
+    "verbose": ("", "no value"),
+}
+"""The options that leave the copy's layout as it is: https://www.postgresql.org/docs/current/app-pgbasebackup.html"""
 _PROBLEMS_SHOWN = 5
 _MOST_STANDBYS = 8
 
@@ -101,7 +114,7 @@ def zones(key: str, value: object) -> tuple[str, ...]:
 
 
 def slots(key: str, value: object) -> tuple[str, ...]:
-    """Parse permanent slots in Patroni's layout: `{name: {type: physical}}`."""
+    """Parse permanent slots in Patroni's layout, `{name: {type: physical}}`, and return the physical ones."""
     if not isinstance(value, Mapping):
         raise ConfigError(f"{key}: {value!r} is not a mapping of slots; write NAME: {{type: physical}} for each slot")
     for name, slot in value.items():
@@ -109,11 +122,20 @@ def slots(key: str, value: object) -> tuple[str, ...]:
             raise ConfigError(
                 f"{key}: {name!r} is not a valid slot name; use at most 63 lower-case letters, digits and '_'"
             )
-        if slot is not None and (not isinstance(slot, Mapping) or slot.get("type", "physical") != "physical"):
-            raise ConfigError(
-                f"{key}.{name}: {slot!r} is not a physical slot; only {{type: physical}} slots are managed"
-            )
-    return tuple(sorted(value))
+        if slot is None:
+            continue
+        if not isinstance(slot, Mapping) or slot.get("type", "physical") not in ("physical", "logical"):
+            raise ConfigError(f"{key}.{name}: {slot!r} is not a slot; write {{type: physical}} or {_LOGICAL}")
+        if slot.get("type") == "logical" and not all(isinstance(slot.get(k), str) for k in ("database", "plugin")):
+            raise ConfigError(f"{key}.{name}: a logical slot needs a database and a plugin; write {_LOGICAL}")
+    return tuple(sorted(name for name, slot in value.items() if not is_logical(slot)))
+
+
+def is_logical(slot: object) -> bool:
+    """As in Patroni, a slot with a database or a plugin needs no type."""
+    if not isinstance(slot, Mapping):
+        return False
+    return slot["type"] == "logical" if "type" in slot else bool(slot.keys() & {"database", "plugin"})
 
 
 def ignored(key: str, value: object) -> frozenset[str]:
@@ -138,6 +160,41 @@ def recovery_conf(key: str, value: object) -> str:
             f"{key}.restore_command: {command!r} must be a command with %f and %p, like 'cp /archive/%f %p'"
         )
     return command
+
+
+def program_options(key: str, value: object) -> dict[str, object]:
+    """Parse a section of options, or Patroni's list of names and pairs. A bare name gets the value true."""
+    found: dict[str, object] = {}
+    for item in value if isinstance(value, list | tuple) else [value]:
+        pairs = {item: True} if isinstance(item, str) else item
+        if not isinstance(pairs, Mapping):
+            raise ConfigError(f"{key}: {item!r} is not an option; write NAME: VALUE")
+        if twice := found.keys() & pairs.keys():
+            raise ConfigError(f"{key}.{min(twice)}: is set twice; remove one")
+        found |= pairs
+    return found
+
+
+def basebackup(key: str, value: object) -> tuple[str, ...]:
+    """Parse options of pg_basebackup into its arguments."""
+    arguments = []
+    for name, given in program_options(key, value).items():
+        if name not in _BASEBACKUP:
+            instead = "postgresql.wal_dir in node.yml" if name == "waldir" else ", ".join(_BASEBACKUP)
+            raise ConfigError(f"{key}.{name}: is unknown or set by the appliance; use {instead}")
+        pattern, wanted = _BASEBACKUP[name]
+        if not pattern and isinstance(is_set := given is None or spelling.truth(given), bool):
+            arguments += [f"--{name}"] if is_set else []
+            continue
+        text = spelling.text(given)
+        if not isinstance(text, str) or not re.fullmatch(pattern, text) or (name == "max-rate" and not _is_rate(text)):
+            raise ConfigError(f"{key}.{name}: {given!r} is not valid; expected {wanted}")
+        arguments.append(f"--{name}={text}")
+    return tuple(arguments)
+
+
+def _is_rate(text: str) -> bool:
+    return 32 <= float(text.rstrip("kM")) * (1024 if text.endswith("M") else 1) <= 1 << 20
 
 
 def lines(key: str, value: object) -> tuple[str, ...]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from appliance.cluster import durability
+from appliance.cluster import config_input, durability, spelling
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import (
     SetConfig,
@@ -22,7 +22,8 @@ from appliance.ha.model.checks import Check
 _RUNS_PROGRAMS = frozenset(
     {
         "archive_cleanup_command", "archive_command", "archive_library", "dynamic_library_path",
-        "extension_control_path", "jit_provider", "local_preload_libraries", "log_directory", "log_filename",
+        "extension_control_path", "include", "include_dir", "include_if_exists", "jit_provider",
+        "local_preload_libraries", "log_directory", "log_filename",
         "oauth_validator_libraries", "session_preload_libraries", "shared_preload_libraries", "ssl_passphrase_command",
     }
 )  # fmt: skip
@@ -50,7 +51,7 @@ def config_checks(
     same = version is None or version == current
     moved = f"the configuration is now at version {current}, not {version}: review it and retry"
     refused = apply(state, SetConfig(current, document)).refused or ""
-    problem = Refusal.parse(refused).message or _unreadable(document, election_max_s) or _weakened(state, document)
+    problem = Refusal.parse(refused).message or _unreadable(document, election_max_s) or _new_problems(state, document)
     checks = (
         initialised_check(state),
         Check("config.version", "", same, f"version {current} is current" if same else moved),
@@ -70,10 +71,14 @@ def _unreadable(document: Mapping[str, object], election_max_s: float) -> str:
     return "the configuration contains redacted secrets: fetch it again with a token" if is_redacted(document) else ""
 
 
-def _weakened(state: ClusterState, document: Mapping[str, object]) -> str:
-    """Return the new durability problems. One that the current configuration already has does not block a change."""
-    known = set(durability.problems(read_policy(state.config.document)))
-    return "; ".join(line for line in durability.problems(read_policy(document)) if line not in known)
+def _new_problems(state: ClusterState, document: Mapping[str, object]) -> str:
+    """Return the problems that `apply` accepts. One that the current configuration has does not block a change."""
+    known = set(_tolerated(state.config.document))
+    return "; ".join(line for line in _tolerated(document) if line not in known)
+
+
+def _tolerated(document: Mapping[str, object]) -> tuple[str, ...]:
+    return (*durability.problems(read_policy(document)), *config_input.ambiguities(document))
 
 
 def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, ...]:
@@ -92,9 +97,11 @@ def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, 
 
 def _privileged(policy: Policy) -> Iterator[tuple[str, object]]:
     """Yield the privileged settings in effect for each role. A pg_hba line can grant superuser access."""
-    yield from (("pg_hba", policy.pg_hba), ("pg_ident", policy.pg_ident), ("restore_command", policy.restore_command))
+    yield "restore_command", policy.restore_command
     for in_recovery in (False, True):
-        given = {name.lower(): value for name, value in policy.parameters_of(in_recovery=in_recovery).items()}
+        yield "pg_hba", (in_recovery, policy.hba_of(in_recovery=in_recovery))
+        yield "pg_ident", (in_recovery, policy.ident_of(in_recovery=in_recovery))
+        given = policy.parameters_of(in_recovery=in_recovery)
         yield from ((name, (in_recovery, given[name])) for name in _RUNS_PROGRAMS & given.keys())
 
 
@@ -116,7 +123,7 @@ def _too_little(state: ClusterState, policy: Policy) -> Iterator[str]:
     given = dict.fromkeys(("max_wal_senders", "max_replication_slots"), str(REPLICATION_PLACES))
     given |= {name.lower(): value.strip() for name, value in policy.parameters.items()}
     for name, (least, why) in needed.items():
-        if given.get(name, "").isdecimal() and float(given[name]) < least:
+        if (number := spelling.pg_integer(given.get(name, ""))) is not None and number < least:
             yield f"postgresql.parameters.{name}: {given[name]} is too low{why}; set it to at least {least}"
 
 

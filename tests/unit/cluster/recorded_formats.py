@@ -14,7 +14,7 @@ from typing import Literal, get_args, get_origin, get_type_hints
 
 from appliance.cluster.codec import THIS, encode_command, encode_state
 from appliance.cluster.commands import RaiseFormat
-from appliance.cluster.config import KNOWN_KEYS
+from appliance.cluster.config import KNOWN_KEYS, needing_format_2
 from appliance.cluster.records import JoinToken
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import Appointment, Bootstrap, NodeRole, Position, Timeline
@@ -60,7 +60,7 @@ STARTS = (
 )
 WALK_BYTES, SEEDS = 100, 4000
 ADDED_IN = {"backup": 2, "drill": 2, "restore": 2}
-"""The operation kinds and configuration sections that were added after format 1. A command of format 1 can name them,
+"""The operation kinds that were added after format 1. A command of format 1 can name them,
 but every release refuses it there (test_formats.py)."""
 
 
@@ -71,8 +71,13 @@ def shapes(number):
         if THIS.format_of(name) <= number:
             _describe(kind, found)
     found["OperationKind"] = [kind for kind in found["OperationKind"] if ADDED_IN.get(kind, 1) <= number]
-    keys = sorted(key for key in KNOWN_KEYS if ADDED_IN.get(key.partition(".")[0], 1) <= number)
+    keys = sorted(key for key in KNOWN_KEYS if number >= 2 or not _is_later(key))
     return {"types": dict(sorted(found.items())), "configuration": keys}
+
+
+def _is_later(key):
+    section, _, name = key.partition(".")
+    return needing_format_2({section: {name: None}}) is not None
 
 
 def _describe(kind, found):

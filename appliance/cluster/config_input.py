@@ -1,0 +1,190 @@
+"""Convert a cluster configuration from what a user or Patroni wrote to what is stored.
+
+Every replica evaluates the stored document, including those of release 0.1.0 during an upgrade. So other spellings and
+Patroni's extra keys are resolved here, before the document is proposed, and `read_policy` stays strict
+(docs/decisions/0037).
+"""
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from appliance.cluster import patroni_keys as patroni
+from appliance.cluster import spelling
+from appliance.cluster.config import KNOWN_KEYS, PARAMETER_SECTIONS, flat, merged, read_policy, read_setting
+from appliance.cluster.config_parsers import ConfigError, is_logical
+
+Document = Mapping[str, object]
+
+_PARAMETERS = frozenset(f"postgresql.{name}" for name in PARAMETER_SECTIONS)
+_SECTIONS = frozenset({"failover", "backup", "postgresql", "postgresql.recovery_conf", *_PARAMETERS})
+_SLOT_KEYS = ("type", "database", "plugin", "cluster_type")
+_GROUPED_DIGITS = re.compile(r"[0-9]{1,3}(_[0-9]{3})+")
+_SEGMENT_MB = 16
+"""PostgreSQL's default, which Patroni also assumes for wal_keep_segments."""
+
+
+@dataclass(frozen=True, slots=True)
+class Converted:
+    document: Document
+    notes: tuple[str, ...] = ()
+    """one line for each key that was dropped or replaced, or has no effect yet; each starts with the dotted key"""
+
+
+def convert(given: Document) -> Converted:
+    """Convert a whole document. What is invalid stays in it, so that `problems` or `read_policy` reports it."""
+    return changed({}, given, whole=True)
+
+
+def notes(given: Document) -> tuple[str, ...]:
+    return convert(given).notes
+
+
+def changed(present: Document, given: Document, *, whole: bool) -> Converted:
+    """Return the document that replaces `present`. Unless `whole` is set, `given` is a merge patch."""
+    found: list[str] = []
+    section = _section("", given, found)
+    document = _without_nulls("", section) if whole else merged(present, section)
+    postgresql = given.get("postgresql")
+    from_patroni = "retry_timeout" in given or (isinstance(postgresql, Mapping) and "use_slots" in postgresql)
+    # Patroni accepts these without synchronous replication. Anyone else who asks for them is refused.
+    for key in ("failsafe_mode", "synchronous_mode_strict") if from_patroni else ():
+        if section.get(key) is True and document.get("synchronous_mode") in (False, "off"):
+            del document[key]
+            found.append(f"{key}: left out, because it needs synchronous replication, and synchronous_mode is off")
+    return Converted(document, tuple(found))
+
+
+def _without_nulls(prefix: str, section: Document) -> dict[str, object]:
+    return {
+        name: _without_nulls(f"{prefix}{name}.", value)
+        if f"{prefix}{name}" in _SECTIONS and isinstance(value, Mapping)
+        else value
+        for name, value in section.items()
+        if value is not None
+    }
+
+
+def _section(path: str, given: Document, found: list[str]) -> dict[str, object]:
+    kept: dict[str, object] = {}
+    for name, value in given.items():
+        key = f"{path}.{name}" if path else name
+        if reason := _not_needed(key, value, given):
+            found += [patroni.note(key, reason)] if value is not None else []
+            kept |= {name: None} if value is None else {}
+        elif key in patroni.RENAMED:
+            kept[patroni.RENAMED[key]] = _spelled(patroni.RENAMED[key], value)
+            found.append(f"{key}: stored under its current name, {patroni.RENAMED[key]}")
+        elif path in _PARAMETERS:
+            kept |= _parameter(key, name, value, found)
+        elif key in _SECTIONS and isinstance(value, Mapping):
+            below = _section(key, value, found)
+            kept |= {name: below} if below or not value else {}
+        elif key == "slots" and isinstance(value, Mapping):
+            kept[name] = dict(_slots(value, found))
+        else:
+            kept[name] = _spelled(key, value)
+    return kept
+
+
+def _not_needed(key: str, value: object, siblings: Document) -> str:
+    section, _, name = key.rpartition(".")
+    if reason := patroni.NOT_NEEDED.get(key.lower() if section in _PARAMETERS else key):
+        return reason
+    if key in patroni.RENAMED and patroni.RENAMED[key] in siblings:
+        return f"{patroni.RENAMED[key]} is set"
+    if name == "wal_keep_segments" and section in _PARAMETERS and "wal_keep_size" in siblings:
+        return "wal_keep_size is set"
+    if section == "postgresql" and key not in KNOWN_KEYS and _is_replica_method(name, value, siblings):
+        return patroni.NOT_NEEDED["postgresql.create_replica_methods"]
+    is_off = not any(value.values()) if isinstance(value, Mapping) else spelling.truth(value) is False
+    return patroni.NOT_NEEDED_WHEN_OFF.get(patroni.RENAMED.get(key, key), "") if is_off else ""
+
+
+def _is_replica_method(name: str, value: object, postgresql: Document) -> bool:
+    """Each entry of Patroni's create_replica_methods may have a section of that name."""
+    methods = postgresql.get("create_replica_methods") or postgresql.get("create_replica_method")
+    return isinstance(value, Mapping) and isinstance(methods, list) and name in methods
+
+
+def _parameter(key: str, name: str, value: object, found: list[str]) -> Document:
+    segments = spelling.number(value)
+    if name == "wal_keep_segments" and type(segments) is int:
+        size = f"{segments * _SEGMENT_MB}MB"
+        found.append(f"{key}: stored as wal_keep_size = {size}, which replaced it in PostgreSQL 13")
+        return {"wal_keep_size": size}
+    return {name: ungrouped(name, value)}
+
+
+def ungrouped(name: str, value: object) -> object:
+    """Read YAML 1.1's `10_000`, which PostgreSQL would refuse, as a number. A custom parameter stays as typed."""
+    is_grouped = isinstance(value, str) and "." not in name and _GROUPED_DIGITS.fullmatch(value)
+    return spelling.number(value) if is_grouped else value
+
+
+def _slots(given: Document, found: list[str]) -> Iterator[tuple[str, object]]:
+    for name, slot in given.items():
+        if not isinstance(slot, Mapping):
+            yield name, slot
+            continue
+        kept = {key: spelling.word(v) if key == "type" else spelling.text(v) for key, v in slot.items()}
+        if kept.get("cluster_type") == "standby":
+            found.append(patroni.note(f"slots.{name}", "it is only for a standby cluster"))
+        elif is_logical(kept):
+            found.append(f"slots.{name}: a logical slot is not created or kept on standbys yet, so a failover loses it")
+            yield name, {"type": "logical", **kept}  # release 0.1.0 would read it as physical without the type
+        else:
+            yield name, kept
+
+
+def _spelled(key: str, value: object) -> object:
+    """Return the first reading of a value that its setting accepts, or else the value."""
+    if value is None or key not in KNOWN_KEYS:
+        return value
+    texts = [spelling.text(item) for item in value] if isinstance(value, list) else value
+    for reading in (value, spelling.truth(value), spelling.quantity(value), spelling.word(value), texts):
+        try:
+            read_setting(key, reading)
+        except ConfigError:
+            continue
+        return reading
+    return value
+
+
+def problems(document: Document) -> tuple[str, ...]:
+    """Return why a converted document is invalid. The checks that need the members or PostgreSQL are not included."""
+    try:
+        read_policy(document)
+    except ConfigError as error:
+        return (*error.problems, *ambiguities(document))
+    return tuple(ambiguities(document))
+
+
+def ambiguities(document: Document) -> Iterator[str]:
+    """Yield what would be silently dropped. `read_policy` cannot: it must accept every document that 0.1.0 stored."""
+    settings = flat(document)
+    for key in sorted(_PARAMETERS):
+        names = section if isinstance(section := settings.get(key), Mapping) else {}
+        for twice in (name for name, count in Counter(map(str.lower, names)).items() if count > 1):
+            spellings = " and ".join(sorted(name for name in names if name.lower() == twice))
+            yield f"{key}: {spellings} are the same parameter; remove one"
+    for name in ("parameters", "pg_hba", "pg_ident"):
+        if {f"postgresql.{name}_replica", f"postgresql.{name}_standby"} <= settings.keys():
+            yield f"postgresql.{name}_replica: is another name for postgresql.{name}_standby; use only one of them"
+    slots = document.get("slots")
+    for name, slot in slots.items() if isinstance(slots, Mapping) else ():
+        yield from _slot_problems(f"slots.{name}", slot if isinstance(slot, Mapping) else {})
+    ignored = document.get("ignore_slots")
+    for slot in ignored if isinstance(ignored, list) else ():
+        if isinstance(slot, Mapping) and slot.get("type") not in (None, "physical", "logical"):
+            yield f"ignore_slots: {slot['type']!r} is not a slot type; use physical or logical"
+
+
+def _slot_problems(key: str, slot: Document) -> Iterator[str]:
+    for name in sorted(slot.keys() - set(_SLOT_KEYS)):
+        yield f"{key}.{name}: unknown setting; use {', '.join(_SLOT_KEYS)}"
+    if slot.get("cluster_type", "primary") != "primary":
+        yield f"{key}.cluster_type: {slot['cluster_type']!r} is neither primary nor standby"
+    if not is_logical(slot) and slot.keys() & {"database", "plugin"}:
+        yield f"{key}: a physical slot has no database or plugin; remove them, or set type: logical"
