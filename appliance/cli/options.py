@@ -1,5 +1,6 @@
 """Options and arguments that several commands share, and parsers for their values."""
 
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
@@ -108,9 +109,10 @@ def hoisted(arguments: Sequence[str]) -> list[str]:
 def seconds(option: str, text: str, *, at_least_s: float = 0.0) -> float:
     """Parse a duration such as 2min. A number without a unit is in seconds."""
     from appliance.cluster.config_parsers import ConfigError, duration_s
+    from appliance.cluster.spelling import quantity
 
     try:
-        found_s = duration_s(option, float(text) if text.replace(".", "", 1).isdecimal() else text)
+        found_s = duration_s(option, quantity(text))
     except ConfigError as error:
         raise CommandError(Code.USAGE, str(error)) from None
     if found_s < at_least_s:
@@ -121,28 +123,34 @@ def seconds(option: str, text: str, *, at_least_s: float = 0.0) -> float:
 def bytes_of(option: str, text: str) -> int:
     """Parse a size such as 100MB. A number without a unit is in bytes."""
     from appliance.cluster.config_parsers import ConfigError, size_bytes
+    from appliance.cluster.spelling import quantity
 
     try:
-        return size_bytes(option, int(text) if text.isdecimal() else text)
+        return size_bytes(option, quantity(text))
     except ConfigError as error:
         raise CommandError(Code.USAGE, str(error)) from None
 
 
 def moment(option: str, text: str) -> str | None:
     """Convert a scheduled time to RFC 3339. Return None if the option is omitted or is `now`."""
-    if text in {"", "now"}:
-        return None
-    if text.startswith("+"):
-        found = datetime.now(UTC) + timedelta(seconds=seconds(option, text.removeprefix("+")))
-        return found.isoformat(timespec="seconds")
+    return None if text in {"", "now"} else time_of(option, text, sign="+").isoformat(timespec="seconds")
+
+
+def time_of(option: str, text: str, *, sign: str) -> datetime:
+    """Parse a time with a zone, or a duration from now that starts with `sign`, which is + or -."""
+    written = text.strip()
     try:
-        found = datetime.fromisoformat(text)
-    except ValueError:
-        message = f"{option}: {text!r} is not a valid time; use for example 2027-01-31T02:00+01:00 or +2h"
-        raise CommandError(Code.USAGE, message) from None
+        if written.startswith(sign):
+            return datetime.now(UTC) + int(f"{sign}1") * timedelta(seconds=seconds(option, written[1:]))
+        written = re.sub(r" ?(UTC|GMT|Z)$", "Z", written.upper())
+        found = datetime.fromisoformat(re.sub(r" (?=[-+][0-9:]+$)", "", written))
+    except (ValueError, OverflowError):
+        examples = f"2027-01-31T02:00+01:00, '2027-01-31 02:00 UTC' or {sign}2h"
+        raise CommandError(Code.USAGE, f"{option}: {text!r} is not a valid time; use for example {examples}") from None
     if found.tzinfo is None:
-        raise CommandError(Code.USAGE, f"{option}: {text!r} has no time zone; use for example {text}Z or {text}+01:00")
-    return found.isoformat(timespec="seconds")
+        full = found.isoformat(timespec="auto" if found.second or found.microsecond else "minutes")
+        raise CommandError(Code.USAGE, f"{option}: {text!r} has no time zone; use for example {full}Z or {full}+01:00")
+    return found
 
 
 def named(option: str, text: str | None) -> str:
@@ -157,6 +165,6 @@ def named(option: str, text: str | None) -> str:
 
 def one_of(option: str, allowed: type[E], text: str) -> E:
     try:
-        return allowed(text)
+        return allowed(text.lower())
     except ValueError:
         raise CommandError(Code.USAGE, f"{option}: {text!r} is not one of {', '.join(allowed)}") from None

@@ -6,7 +6,7 @@ from urllib.parse import SplitResult, urlsplit
 from pydantic import AfterValidator, Field, model_validator
 
 from appliance.config.parsers import AbsolutePath
-from appliance.config.tags import Section
+from appliance.config.section import Section
 
 
 def _parts(endpoint: str) -> SplitResult:

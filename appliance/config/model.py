@@ -10,11 +10,11 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Self
 
-import yaml
-from pydantic import Field, ValidationError, model_validator
+from pydantic import Field, PrivateAttr, ValidationError, model_validator
 
+from appliance.cluster import config_input
 from appliance.cluster.addresses import join_address, split_address
-from appliance.cluster.config import Policy, read_policy
+from appliance.cluster.config import PARAMETER_SECTIONS, Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.values import NodeRole
 from appliance.config.adopt import AdoptSection
@@ -23,6 +23,8 @@ from appliance.config.errors import ConfigProblem, problems_of
 from appliance.config.http import HttpSection
 from appliance.config.parsers import WILDCARDS, AbsolutePath, NodeName, Reachable
 from appliance.config.paths import DEFAULT_STATE_DIR, SOCKET
+from appliance.config.patroni import without_patroni_keys
+from appliance.config.section import Section
 from appliance.config.sections import (
     NO_WEBHOOKS,
     BootstrapSection,
@@ -35,8 +37,9 @@ from appliance.config.sections import (
     WatchdogSection,
     WebhooksSection,
 )
-from appliance.config.tags import Section, TagsSection, contradictions
+from appliance.config.tags import TagsSection, contradictions
 from appliance.config.tls import TlsSection
+from appliance.input import InputError, read_file, read_yaml
 from appliance.postgres.config.unix_socket import PATH_LIMIT_BYTES
 
 _PATHS: Mapping[str, Mapping[str, str]] = {
@@ -69,6 +72,7 @@ class NodeConfig(Section):
     adopt: AdoptSection | None = Field(None, description="a section with from, written by `appliance adopt plan`")
     log: LogSection = Field(description="a section with level, format")
     watchdog: WatchdogSection = Field(description="off, automatic or required, or a section with mode, device")
+    _notes: tuple[str, ...] = PrivateAttr(())
 
     @model_validator(mode="before")
     @classmethod
@@ -77,14 +81,14 @@ class NodeConfig(Section):
         if not isinstance(given, Mapping):
             return given
         filled = dict(given)
-        state_dir = filled.get("state_dir", DEFAULT_STATE_DIR)
+        state_dir = filled.get("state_dir") or DEFAULT_STATE_DIR
         given_base = isinstance(state_dir, str | Path) and Path(state_dir).is_absolute()
         base = Path(state_dir) if given_base else DEFAULT_STATE_DIR  # report a bad state_dir only once
         for section in ("raft", "http", "postgresql", "initdb", "bootstrap", "log"):
             value = filled.get(section)
             paths = {key: base / below for key, below in _PATHS.get(section, {}).items()}
             if value is None or isinstance(value, Mapping):
-                filled[section] = paths | dict(value or {})
+                filled[section] = dict(value or {}) | {k: v for k, v in paths.items() if (value or {}).get(k) is None}
         if filled.get("watchdog") is None:
             filled["watchdog"] = {}
         if filled.get("tags") is None:
@@ -145,24 +149,17 @@ class NodeConfig(Section):
 
     def advice(self) -> tuple[str, ...]:
         """Return warnings about settings that are valid but probably unintended."""
-        count = len(self.members) - (self.role is NodeRole.LEARNER)
-        if count % 2 == 0:
-            return (
-                f"members: {count} voters tolerate no more failures than {count - 1}; add a witness or remove a voter",
-            )
-        if count > 7:
-            return (f"members: with {count} voters every Raft commit waits for {count // 2 + 1}; use at most 7",)
-        return ()
+        return (*self._notes, *_voters_advice(self), *_upstream_advice(self))
 
     @staticmethod
     def load(path: Path) -> "NodeConfig":
         """Read and validate a file. Raises ConfigProblem with all errors found."""
         try:
-            document = yaml.load(path.read_text(encoding="utf-8"), Loader=_UniqueKeys)  # noqa: S506  # a SafeLoader
+            document = read_yaml(read_file(path), text_in=PARAMETER_SECTIONS)
         except OSError as error:
             raise ConfigProblem([f"{path}: {(error.strerror or str(error)).lower()}"]) from None
-        except (yaml.YAMLError, UnicodeDecodeError) as error:
-            raise ConfigProblem([f"{path}: invalid YAML: {' '.join(str(error).split())}"]) from None
+        except InputError as error:
+            raise ConfigProblem([f"{path}: {error}"]) from None
         if not isinstance(document, Mapping):
             raise ConfigProblem([f"{path}: the file has no settings; `appliance node --sample` prints an example"])
         return NodeConfig.read(document)
@@ -170,23 +167,32 @@ class NodeConfig(Section):
     @staticmethod
     def read(document: Mapping[str, object]) -> "NodeConfig":
         """Validate a document. Raises ConfigProblem with all errors found."""
+        own, found = without_patroni_keys(document)
         try:
-            return NodeConfig.model_validate(document)
+            config = NodeConfig.model_validate(own)
         except ValidationError as error:
-            raise ConfigProblem(problems_of(error, NodeConfig)) from None
+            raise ConfigProblem([*found.problems, *problems_of(error, NodeConfig)]) from None
+        if found.problems:
+            raise ConfigProblem(found.problems)
+        config._notes = tuple(found.notes)
+        return config
 
 
-class _UniqueKeys(yaml.SafeLoader):
-    """Rejects duplicate keys. PyYAML would silently use the last one."""
+def _voters_advice(config: NodeConfig) -> Iterator[str]:
+    count = len(config.members) - (config.role is NodeRole.LEARNER)
+    if count % 2 == 0:
+        yield f"members: {count} voters tolerate no more failures than {count - 1}; add a witness or remove a voter"
+    elif count > 7:
+        yield f"members: with {count} voters every Raft commit waits for {count // 2 + 1}; use at most 7"
 
-    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[object, object]:
-        keys = Counter(key.value for key, _ in node.value if isinstance(key, yaml.ScalarNode))
-        twice = [key for key, count in keys.items() if count > 1]
-        if twice:
-            raise yaml.constructor.ConstructorError(
-                None, None, f"duplicate key {twice[0]!r}; remove one", node.start_mark
-            )
-        return super().construct_mapping(node, deep)
+
+def _upstream_advice(config: NodeConfig) -> Iterator[str]:
+    """Only warn, because a member that joined later need not be listed in this file."""
+    name, others = config.tags.replicatefrom, {m.lower(): m for m in config.members if m != config.name}
+    if name is not None and name not in others.values():
+        near = difflib.get_close_matches(name.lower(), others, n=1)
+        hint = f"did you mean {others[near[0]]}?" if near else "check the name"
+        yield f"tags.replicatefrom: no other member is named {name!r}, so this node streams from the primary; {hint}"
 
 
 def _members_agree(config: NodeConfig) -> Iterator[str]:
@@ -209,18 +215,30 @@ def _folded(name: str) -> str:
 
 
 def _bootstrap_is_valid(config: NodeConfig) -> Iterator[str]:
-    try:
-        policy = read_policy(config.bootstrap.config, election_max_s=config.raft.election_timeout[1])
-    except ConfigError as error:
-        yield from (f"bootstrap.config.{problem}" for problem in error.problems)
+    document = config.bootstrap.config
+    if problems := config_input.problems(document):
+        yield from (f"bootstrap.config.{problem}" for problem in problems)
         return
+    policy = read_policy(document)
+    yield from _election_fits(config)
     yield from _enough_standbys(config, policy)
     if policy.parameters:
         yield from (f"bootstrap.config.{problem}" for problem in _parameter_errors(policy.parameters))
-    for key, lines in (("pg_hba", policy.pg_hba), ("pg_ident", policy.pg_ident)):
-        broken = next((line for line in lines if len(line.splitlines()) > 1), None)
+    for key in (f"{name}{role}" for name in ("pg_hba", "pg_ident") for role in ("", "_primary", "_standby")):
+        broken = next((line for line in getattr(policy, key) if len(line.splitlines()) > 1), None)
         if broken is not None:
             yield f"bootstrap.config.postgresql.{key}: {broken!r} contains a line break; use one list item per line"
+
+
+def _election_fits(config: NodeConfig) -> Iterator[str]:
+    """Check the first ttl against this node's Raft election timeout. A witness does not supply the first ttl."""
+    longest_s = config.raft.election_timeout[1]
+    try:
+        if config.role is not NodeRole.WITNESS:
+            read_policy(config.bootstrap.config, election_max_s=longest_s)
+    except ConfigError as error:
+        cause = "" if "ttl" in config.bootstrap.config else f"raft.election_timeout: {longest_s:g}s is too long for "
+        yield from (f"{cause}bootstrap.config.{problem}" for problem in error.problems)
 
 
 def _enough_standbys(config: NodeConfig, policy: Policy) -> Iterator[str]:

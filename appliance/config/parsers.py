@@ -9,8 +9,9 @@ from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, BeforeValidator, Field
 
+from appliance.cluster import spelling
 from appliance.cluster.addresses import split_address
-from appliance.cluster.config_parsers import ZONE, ConfigError, duration_s, size_bytes
+from appliance.cluster.config_parsers import ZONE, ConfigError, basebackup, duration_s, size_bytes
 from appliance.cluster.values import Scalar
 
 WILDCARDS = frozenset({"0.0.0.0", "::", "*"})  # noqa: S104  # only compared, never bound
@@ -63,7 +64,7 @@ def _sql_name(name: str) -> str:
 
 def _seconds(value: object) -> float:
     try:
-        return duration_s("", value)
+        return duration_s("", spelling.quantity(value))
     except ConfigError as error:
         raise ValueError(str(error).removeprefix(": ")) from None
 
@@ -78,7 +79,8 @@ def _election_timeout(bounds: tuple[float, float]) -> tuple[float, float]:
 def _segment_mb(value: object) -> int:
     """Parse a WAL segment size to MB. It must be a power of two; a bare number is MB, as for initdb."""
     try:
-        size = size_bytes("", f"{value}MB" if isinstance(value, int) else value)
+        spelled = spelling.quantity(value)
+        size = size_bytes("", f"{spelled}MB" if isinstance(spelled, int) else spelled)
     except ConfigError:
         size = 0
     megabytes = size >> 20
@@ -136,14 +138,18 @@ def _program(value: object) -> object:
 
 
 def _watchdog_mode(value: object) -> object:
-    # YAML 1.1 reads a bare off as a boolean.
-    if value is False:
+    if spelling.truth(value) is False:
         return "off"
     if value not in ("off", "automatic", "required"):
         raise ValueError(f"{value!r} is not a watchdog mode; use off, automatic or required")
     return value
 
 
+def _basebackup(value: object) -> tuple[str, ...]:
+    return basebackup("postgresql.basebackup", value)
+
+
+Basebackup = Annotated[tuple[str, ...], BeforeValidator(_basebackup)]
 Listen = Annotated[str, AfterValidator(_listen)]
 ListenList = Annotated[str, AfterValidator(_listen_list)]
 Reachable = Annotated[str, AfterValidator(_reachable)]

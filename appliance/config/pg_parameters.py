@@ -1,6 +1,6 @@
 """Validate the PostgreSQL parameters in `node.yml` with this host's `postgres` program."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from appliance.cluster.config import read_policy
 from appliance.config.model import NodeConfig
@@ -10,12 +10,20 @@ from appliance.postgres.util.binaries import Binaries
 
 def refused_locally(binaries: Binaries, config: NodeConfig) -> tuple[str, ...]:
     """Return an error for each local parameter that PostgreSQL rejects. Raises PostgresError if it cannot be run."""
-    return _refused(binaries, "postgresql.parameters", config.postgresql.parameters)
+    section = config.postgresql
+    refused = _refused(binaries, "postgresql.parameters", section.parameters)
+    return (*refused, *basebackup_problems(binaries, section.basebackup))
+
+
+def basebackup_problems(binaries: Binaries, arguments: Sequence[str]) -> tuple[str, ...]:
+    if binaries.major < 15 and any(argument.startswith("--compress=") for argument in arguments):
+        return (f"postgresql.basebackup.compress: needs PostgreSQL 15, but this is {binaries.version}; remove it",)
+    return ()
 
 
 def refused_at_bootstrap(binaries: Binaries, config: NodeConfig) -> tuple[str, ...]:
     """Return an error for each parameter in `bootstrap.config` that PostgreSQL rejects."""
-    policy = read_policy(config.bootstrap.config, election_max_s=config.raft.election_timeout[1])
+    policy = read_policy(config.bootstrap.config)
     return _refused(binaries, "bootstrap.config.postgresql.parameters", policy.parameters)
 
 

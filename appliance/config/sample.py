@@ -31,6 +31,15 @@ members:                           # Raft address of each member, the same on ev
 #   advertise:                     # default: the listen host, or the host in members
 #   socket:                        # default: <state_dir>/run/api.sock; used by the local `appliance` command
 #   token_file:                    # default: <state_dir>/api.token; holds an admin token for remote changes
+#   allowlist: []                  # only these addresses, networks or host names may make changes; empty: all
+#   allowlist_include_members: false   # true: the members' addresses are on the allowlist too
+
+# tls:                             # encrypts Raft and PostgreSQL; `appliance init` creates the files
+#   ca: /etc/appliance/tls/ca.crt
+#   cert: /etc/appliance/tls/node.crt
+#   key: /etc/appliance/tls/node.key
+#   ca_key:                        # default: ca.key next to ca, if it exists; lets the node renew its certificate
+#   required: true                 # false: also accept unencrypted members, while TLS is enabled member by member
 
 # postgresql:
 #   listen: 0.0.0.0:5432           # several hosts: 10.0.0.11,127.0.0.1:5432
@@ -41,6 +50,7 @@ members:                           # Raft address of each member, the same on ev
 #   socket_dir:                    # default: <state_dir>/run
 #   parameters:                    # only parameters that differ on this host
 #     effective_cache_size: 12GB
+#   basebackup: {}                 # options of pg_basebackup on this host, like {max-rate: 100M}
 #   pre_promote:                   # command to run before promotion; a non-zero exit code cancels the promotion
 #   before_stop:                   # command to run before PostgreSQL is stopped; the stop waits for it
 #   callbacks:                     # commands; each receives the event name, the role and the cluster name
@@ -55,6 +65,21 @@ members:                           # Raft address of each member, the same on ev
 #   locale: C.UTF-8
 #   encoding: UTF8
 #   wal-segsize: 16MB
+#   locale-provider:               # libc, icu or builtin; this and the next keys are passed to initdb if they are set
+#   icu-locale:
+#   icu-rules:
+#   builtin-locale:
+#   lc-collate:
+#   lc-ctype:
+#   lc-monetary:
+#   lc-numeric:
+#   lc-time:
+#   text-search-config:
+#   allow-group-access: false      # true: the group of PostgreSQL's user can read the data directory
+#   data-checksums: true           # cannot be turned off
+
+# adopt:                           # written by `appliance adopt plan`; see docs/how-to/migrate-from-patroni.md
+#   from: patroni                  # patroni, repmgr, debian or pgdata
 
 # bootstrap:                       # used once, by `appliance bootstrap`
 #   config:                        # first version of the cluster configuration

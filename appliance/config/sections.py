@@ -4,11 +4,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal
 
-from pydantic import Field, field_validator, model_validator
+from pydantic import Field, StrictBool, field_validator, model_validator
 
-from appliance.cluster.config import read_policy
+from appliance.cluster import config_input
+from appliance.cluster.config_parsers import parameters, program_options
 from appliance.config.parsers import (
     AbsolutePath,
+    Basebackup,
     ElectionTimeout,
     Listen,
     ListenList,
@@ -21,10 +23,16 @@ from appliance.config.parsers import (
     Vip,
     WatchdogMode,
 )
-from appliance.config.tags import Section
+from appliance.config.section import Section
 from appliance.postgres.config.unix_socket import socket_file
 
-_MAY_BE_EMPTY = frozenset({"failover", "postgresql", "parameters"})
+_LOCALE = "a locale that `locale -a` lists"
+_INITDB_OWN = {
+    **dict.fromkeys(("auth", "auth-host", "auth-local"), "use postgresql.pg_hba in the cluster configuration"),
+    **dict.fromkeys(("username", "pwfile", "lc-messages"), "remove it"),
+    "pgdata": "use postgresql.data_dir",
+    "waldir": "use postgresql.wal_dir",
+}
 
 
 class RaftSection(Section):
@@ -63,6 +71,7 @@ class PostgresqlSection(Section):
     bin_dir: AbsolutePath | None = Field(None, description="an absolute path, like /usr/lib/postgresql/17/bin")
     socket_dir: AbsolutePath = Field(description="an absolute path")
     parameters: Mapping[str, str] = Field({}, description="PostgreSQL parameters that are local to this node")
+    basebackup: Basebackup = Field((), description="options of pg_basebackup, like {max-rate: 100M}")
     pre_promote: Program | None = Field(None, description="a command line that starts with an absolute path")
     before_stop: Program | None = Field(None, description="a command line that starts with an absolute path")
     callbacks: CallbacksSection = Field(
@@ -72,7 +81,13 @@ class PostgresqlSection(Section):
     @field_validator("parameters", mode="before")
     @classmethod
     def _as_postgresql_writes_them(cls, value: object) -> Mapping[str, str]:
-        return read_policy({"postgresql": {"parameters": value or {}}}).parameters
+        given = value or {}
+        if not isinstance(given, Mapping):
+            return parameters("postgresql.parameters", given)
+        for problem in config_input.ambiguities({"postgresql": {"parameters": given}}):
+            raise ValueError(problem)
+        kept = {name: config_input.ungrouped(name, v) for name, v in given.items() if v is not None}
+        return parameters("postgresql.parameters", kept)
 
     @property
     def listen_hosts(self) -> tuple[str, ...]:
@@ -89,10 +104,48 @@ class PostgresqlSection(Section):
 
 
 class InitdbSection(Section):
-    locale: str = Field("C.UTF-8", description="a locale that `locale -a` lists")
+    locale: str = Field("C.UTF-8", description=_LOCALE)
     encoding: str = Field("UTF8", description="a PostgreSQL encoding, like UTF8")
     wal_segsize: SegmentMb = Field(16, alias="wal-segsize", description="a power of two, like 16MB")
     """MB"""
+    locale_provider: Literal["libc", "icu", "builtin"] | None = Field(
+        None, alias="locale-provider", description="libc, icu or builtin"
+    )
+    icu_locale: str = Field("", alias="icu-locale", description="an ICU locale, like de-DE")
+    icu_rules: str = Field("", alias="icu-rules", description="ICU collation rules")
+    builtin_locale: str = Field("", alias="builtin-locale", description="C or C.UTF-8")
+    lc_collate: str = Field("", alias="lc-collate", description=_LOCALE)
+    lc_ctype: str = Field("", alias="lc-ctype", description=_LOCALE)
+    lc_monetary: str = Field("", alias="lc-monetary", description=_LOCALE)
+    lc_numeric: str = Field("", alias="lc-numeric", description=_LOCALE)
+    lc_time: str = Field("", alias="lc-time", description=_LOCALE)
+    text_search_config: str = Field("", alias="text-search-config", description="a configuration, like english")
+    allow_group_access: StrictBool = Field(False, alias="allow-group-access", description="true or false")
+    data_checksums: StrictBool = Field(True, alias="data-checksums", description="true")
+
+    @model_validator(mode="before")
+    @classmethod
+    def _may_be_a_list(cls, given: object) -> object:
+        options = program_options("initdb", given)
+        for name in sorted(options.keys() & _INITDB_OWN.keys()):
+            raise ValueError(f"initdb.{name}: is set by the appliance; {_INITDB_OWN[name]}")
+        if options.get("allow-group-access", False) is None:  # in Patroni, an option without a value is a flag
+            options["allow-group-access"] = True
+        return options
+
+    @field_validator("data_checksums")
+    @classmethod
+    def _always_on(cls, value: bool) -> bool:
+        if not value:
+            raise ValueError("a new cluster always has data checksums; remove it")
+        return value
+
+    @property
+    def arguments(self) -> tuple[str, ...]:
+        """The arguments of initdb for the options that are not passed in any case."""
+        always = {"locale", "encoding", "wal_segsize", "data_checksums"}
+        given = self.model_dump(by_alias=True, exclude=always, exclude_defaults=True)
+        return tuple(f"--{name}" if value is True else f"--{name}={value}" for name, value in given.items())
 
 
 class ApplicationSection(Section):
@@ -105,17 +158,6 @@ class BootstrapSection(Section):
     application: ApplicationSection | None = Field(None, description="a section with user, database")
     restore: Program | None = Field(None, description="a command line that starts with an absolute path")
     post_bootstrap: Program | None = Field(None, description="a command line that starts with an absolute path")
-
-    @field_validator("config", mode="before")
-    @classmethod
-    def _empty_sections_are_none(cls, value: object) -> object:
-        """Drop sections that YAML reads as null because all their lines are commented out."""
-        return _without_empty_sections(value) if isinstance(value, Mapping) else {} if value is None else value
-
-
-def _without_empty_sections(settings: Mapping[str, object]) -> dict[str, object]:
-    kept = {k: _without_empty_sections(v) if isinstance(v, Mapping) else v for k, v in settings.items()}
-    return {key: value for key, value in kept.items() if value is not None or key not in _MAY_BE_EMPTY}
 
 
 class WebhooksSection(Section):

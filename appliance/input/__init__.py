@@ -4,7 +4,7 @@ It decodes text as editors save it, enforces the limits in `limits`, and never c
 `InputError` that names the cause, the line and the fix. The caller adds the name of the file or option.
 """
 
-from appliance.input.documents import read_json, read_toml, read_value, read_yaml
+from appliance.input.documents import read_json, read_single, read_toml, read_value, read_yaml
 from appliance.input.limits import InputError
 from appliance.input.text import decode, read_file, read_secret, read_stream
 
@@ -14,6 +14,7 @@ __all__ = [
     "read_file",
     "read_json",
     "read_secret",
+    "read_single",
     "read_stream",
     "read_toml",
     "read_value",

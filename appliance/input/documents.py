@@ -8,10 +8,11 @@ from collections.abc import Collection
 from typing import Any
 
 from appliance.input.limits import MAX_DEPTH, MAX_VALUES, TOO_DEEP, TOO_MANY, InputError
-from appliance.input.scalars import NULLS, plain_value, whole_characters
+from appliance.input.scalars import plain_value, whole_characters
 from appliance.input.text import decode
 
 _QUOTED = re.compile(r"""'([^']|'')*'|"([^"\\]|\\.)*\"""", re.DOTALL)
+_STRUCTURED = re.compile(r"^([\[{]|- |[\w-]+:\s)|\n")
 _LONG_KEY = re.compile(
     rf"""^[ \t\[]*+(?:(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+\.[ \t]*+){{{MAX_DEPTH}}}""", re.MULTILINE
 )
@@ -94,14 +95,14 @@ def read_yaml(raw: bytes, *, text_in: Collection[str] = ()) -> object:
     return build(decode(raw), text_in)
 
 
-def read_value(text: str, *, text_only: bool = False, text_in: Collection[str] = ()) -> object:
-    """Parse the value of a KEY=VALUE option. It is taken as typed, unless it is null, quoted, a list or a section.
-
-    With `text_only` there are no lists, sections or booleans, so `[%p] ` and `true` are text.
-    """
+def read_value(text: str, *, text_in: Collection[str] = ()) -> object:
+    """Parse the value of a KEY=VALUE option for a setting that may be a list or a section."""
     bare = whole_characters(text).strip()
-    if bare in NULLS:
-        return None
-    if _QUOTED.fullmatch(bare) or (not text_only and (bare.startswith(("[", "{", "- ")) or "\n" in bare)):
-        return read_yaml(text.encode(), text_in=text_in)
-    return plain_value(text, booleans=False) if text_only else plain_value(bare)
+    return read_yaml(text.encode(), text_in=text_in) if _STRUCTURED.search(bare) else read_single(bare)
+
+
+def read_single(text: str, *, booleans: bool = True) -> object:
+    """Parse the value of a KEY=VALUE option as typed, unless it is null or wholly in quotes. So `[%p] ` is text."""
+    if _QUOTED.fullmatch(whole_characters(text).strip()):
+        return read_yaml(text.encode())
+    return plain_value(text, booleans=booleans)

@@ -4,7 +4,7 @@ import re
 
 from appliance.input.limits import InputError
 
-NULLS = frozenset({"", "~", "null", "Null", "NULL"})
+_NULLS = frozenset({"", "~", "null", "Null", "NULL"})
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,18}")
 _DECIMAL = re.compile(r"-?[0-9]+\.[0-9]+")
 
@@ -14,7 +14,7 @@ def plain_value(text: str, *, booleans: bool = True) -> str | int | float | bool
 
     So `01234`, `1.10`, `12:30`, `NO` and dates stay text. A setting that expects a boolean or a number converts them.
     """
-    if text in NULLS:
+    if text in _NULLS:
         return None
     if booleans and text in {"true", "false"}:
         return text == "true"

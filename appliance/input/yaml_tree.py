@@ -127,7 +127,7 @@ class _Builder:
         for event in self._items():
             key = self._key(event, depth)
             if key in lines:
-                raise InputError(f"duplicate key {key!r:.80}, first on line {lines[key]}; merge the two", _line(event))
+                raise InputError(f"duplicate key {key!r:.80}, first on line {lines[key]}; keep only one", _line(event))
             lines[key] = _line(event)
             value = self._node(next(self._stream), depth, booleans=booleans and key not in self._text_in)
             if key == "<<" and not getattr(event, "style", None):

@@ -19,6 +19,7 @@ from pydantic import BaseModel, StrictBool
 
 from appliance.cluster import config as cluster
 from appliance.cluster import config_parsers as readers
+from appliance.cluster import patroni_keys as patroni
 from appliance.cluster.backup import policy as backup
 from appliance.config import parsers as values
 from appliance.config.model import NodeConfig
@@ -34,6 +35,7 @@ NODE_TYPES = (
     (str, "string"),
     (values.AbsolutePath, "path"),
     (values.ApplyDelay, "duration"),
+    (values.Basebackup, "options"),
     (values.ElectionTimeout, "two durations"),
     (values.Listen, "address"),
     (values.ListenList, "addresses"),
@@ -51,6 +53,7 @@ CLUSTER_TYPES = {
     backup._archive_timeout_s: "duration",
     backup._days: "days",
     backup.schedule: "schedule",
+    readers.basebackup: "options",
     readers.count: "integer",
     readers.duration_s: "duration",
     readers.flag: "boolean",
@@ -172,6 +175,28 @@ def _schedule(schedule: backup.Schedule) -> str:
 PAGES = {REFERENCE / "node-yml.md": node_keys, REFERENCE / "cluster-configuration.md": cluster_keys}
 
 
+PATRONI_HEADER = "| Patroni's key | Result | Reason or counterpart |\n| --- | --- | --- |\n"
+PATRONI_KEYS = {
+    REFERENCE / "node-yml.md": {"not needed": patroni.LOCAL_NOT_NEEDED, "refused": patroni.LOCAL_REFUSED},
+    REFERENCE / "cluster-configuration.md": {
+        "renamed": {key: f"stored as {name}" for key, name in patroni.RENAMED.items()},
+        "not needed": patroni.NOT_NEEDED,
+        "not needed if false, 0 or empty": patroni.NOT_NEEDED_WHEN_OFF,
+        "refused": patroni.REFUSED,
+    },
+}
+
+
+def with_patroni_keys(page: str, tables: Mapping[str, Mapping[str, str]]) -> str:
+    """Rewrite the table of Patroni's keys. Keys with the same text share a row."""
+    rows = ""
+    for result, table in tables.items():
+        for text in dict.fromkeys(table[key] for key in sorted(table)):
+            keys = ", ".join(f"`{key}`" for key in sorted(table) if table[key] == text)
+            rows += f"| {keys} | {result} | {text} |\n"
+    return re.sub(re.escape(PATRONI_HEADER) + r"(\|.*\n)*", lambda _: PATRONI_HEADER + rows, page)
+
+
 def _rows(lines: list[str]) -> Iterator[tuple[int, re.Match[str]]]:
     """Find the rows of the tables that start with HEADER, with their line numbers."""
     inside = False
@@ -201,7 +226,7 @@ def updated(page: str, keys: list[Key]) -> str:
 
 def main() -> None:
     for path, keys in PAGES.items():
-        page = updated(path.read_text(), keys())
+        page = with_patroni_keys(updated(path.read_text(), keys()), PATRONI_KEYS[path])
         path.write_text(page)
         for key, description in descriptions(page).items():
             if not description:

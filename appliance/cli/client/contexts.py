@@ -2,15 +2,15 @@
 
 import json
 import os
-import tomllib
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit
+from appliance.input import InputError, read_file, read_toml
 
 Contexts = Mapping[str, Mapping[str, str]]
+_KEYS = ("api", "token_file", "ca")
 
 
 def _file() -> Path:
@@ -21,12 +21,17 @@ def _file() -> Path:
 def read() -> tuple[str, Contexts]:
     """Return the current context's name and all contexts. Fail with exit code 2 if the file is unreadable."""
     try:
-        saved: dict[str, Any] = tomllib.loads(_file().read_text())
+        saved = read_toml(read_file(_file()))
     except FileNotFoundError:
         return "", {}
-    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+    except (OSError, InputError) as error:
         raise CommandError(Code.USAGE, f"{_file()}: {error}") from None
-    return str(saved.get("current", "")), saved.get("contexts", {})
+    known = saved.get("contexts", {})
+    for name, context in known.items() if isinstance(known, dict) else [("NAME", known)]:
+        if not isinstance(context, dict) or not all(isinstance(context.get(key, ""), str) for key in _KEYS):
+            fix = 'write a table [contexts.NAME] with values in quotes, like api = "http://10.0.0.11:8008"'
+            raise CommandError(Code.USAGE, f"{_file()}: contexts.{name} is not valid; {fix}")
+    return str(saved.get("current", "")), known
 
 
 def chosen() -> Mapping[str, str] | None:
@@ -83,12 +88,21 @@ def remove(name: str) -> int:
 
 
 def _write(current: str, known: Contexts) -> None:
-    """Write contexts.toml atomically. Strings are quoted as JSON, which TOML also accepts."""
-    lines = [f"current = {json.dumps(current)}"]
+    """Write contexts.toml atomically."""
+    lines = [f"current = {_quoted(current)}"]
     for name, found in known.items():
-        lines += ["", f"[contexts.{json.dumps(name)}]", *(f"{key} = {json.dumps(text)}" for key, text in found.items())]
+        lines += [
+            "",
+            f"[contexts.{_quoted(name)}]",
+            *(f"{key if key in _KEYS else _quoted(key)} = {_quoted(text)}" for key, text in found.items()),
+        ]
     file = _file()
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     new = file.with_name(f"{file.name}.new")
-    new.write_text("\n".join(lines) + "\n")
+    new.write_text("\n".join(lines) + "\n", encoding="utf-8", errors="replace")
     new.replace(file)
+
+
+def _quoted(text: str) -> str:
+    """Quote as JSON, but without surrogate pairs and a literal DEL, which TOML forbids."""
+    return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -20,6 +20,16 @@ def load(path: Path) -> NodeConfig:
         raise CommandError(Code.USAGE, shown, [f"{path}: {line}" for line in others]) from None
 
 
+def check_files(path: Path, config: NodeConfig) -> None:
+    """Raise CommandError if a file or program that node.yml names is unusable. Print warnings for lesser problems."""
+    from appliance.config.checks import file_problems, warnings
+
+    for line in warnings(config):
+        say(sys.stderr, f"appliance: {path}: {line}")
+    if problems := [f"{path}: {line}" for line in file_problems(config)]:
+        raise CommandError(Code.USAGE, problems[0], problems[1:])
+
+
 def check_certificate(path: Path, config: NodeConfig) -> None:
     """Raise CommandError if the TLS files would keep the node from starting. Print warnings for lesser problems."""
     if config.tls is not None:

@@ -5,11 +5,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from appliance.cli.term.exits import Code, CommandError
 from appliance.config.paths import DEFAULT_STATE_DIR, SOCKET
+from appliance.input import InputError, read_file, read_secret, read_yaml
 
 if TYPE_CHECKING:
     from appliance.config.model import NodeConfig
@@ -74,7 +75,9 @@ def _token(context: Mapping[str, str]) -> str:
     if (given := os.environ.get("APPLIANCE_TOKEN", "")) or not file:
         return given
     try:
-        return Path(file).read_text().strip()
+        return read_secret(Path(file).expanduser())
+    except InputError as error:
+        raise CommandError(Code.USAGE, f"{file}: {error}") from None
     except OSError as error:
         raise CommandError(Code.USAGE, f"{file}: {(error.strerror or str(error)).lower()}") from None
 
@@ -115,10 +118,8 @@ def _endpoint(path: Path) -> Endpoint:
 
     Validation takes a third of the run time of `status`, and would fail just when `status` should report the mistake.
     """
-    import yaml
-
-    with suppress(OSError, ValueError, yaml.YAMLError, AttributeError, TypeError):
-        raw = yaml.safe_load(path.read_bytes())
+    with suppress(OSError, ValueError, AttributeError, TypeError):
+        raw: Any = read_yaml(read_file(path))
         socket = Path((raw.get("http") or {}).get("socket") or Path(raw.get("state_dir") or DEFAULT_STATE_DIR) / SOCKET)
         if "cluster" in raw and socket.is_socket():
             return Endpoint("", socket, ca=str((raw.get("tls") or {}).get("ca", "")))

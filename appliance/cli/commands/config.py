@@ -51,7 +51,7 @@ def change(
     settings: Annotated[
         list[str],
         typer.Argument(
-            metavar="KEY=VALUE...", help="Set KEY to VALUE, which is parsed as YAML. KEY=null restores the default."
+            metavar="KEY=VALUE...", help="Set KEY to VALUE, as typed or as a YAML list. KEY=null restores the default."
         ),
     ],
     reason: Reason = "",

@@ -2,11 +2,12 @@
 
 import difflib
 import os
+import re
 import secrets
 import shlex
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Any
@@ -18,9 +19,12 @@ from appliance.cli.client.api import connect
 from appliance.cli.handlers.operation import ChangeRequest, RunOptions, emit_checks, request
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
-from appliance.cluster.config import KNOWN_KEYS, OF_A_LEASE, flat, merged, unknown_setting
+from appliance.cluster import config_input
+from appliance.cluster.config import KNOWN_KEYS, OF_A_LEASE, PARAMETER_SECTIONS, flat, unknown_setting
+from appliance.input import InputError, read_file, read_single, read_stream, read_value, read_yaml
 
 _PATH = "/api/v1/config"
+_WORD = re.compile(r"[\w.:+-]+")
 
 
 def show(version: int | None, output: Format) -> int:
@@ -42,9 +46,10 @@ def get(key: str, output: Format) -> int:
         raise CommandError(Code.USAGE, unknown_setting(key))
     value: object = _get()["document"]
     for part in _parts(key):
-        if not isinstance(value, Mapping) or part not in value:
+        alike = [name for name in value if name.lower() == part.lower()] if isinstance(value, Mapping) else []
+        if not isinstance(value, Mapping) or not alike:
             raise CommandError(Code.FAILED, f"{key} is not set in the cluster configuration; the default applies")
-        value = value[part]
+        value = value[alike[-1]]
     emit(value, Table([key], [[as_typed(value)]]), output, text=[as_typed(value)])
     return Code.DONE
 
@@ -73,20 +78,41 @@ def diff(old: int | None, new: int | None, output: Format) -> int:
 
 def change(settings: Sequence[str], reason: str, manner: RunOptions) -> int:
     """Apply KEY=VALUE settings. Fail with exit code 7 after a concurrent change, or exit code 4 if refused."""
-    patch, held = _patch(settings), _get()
-    return _propose("config set", held, merged(held["document"], patch), reason, manner)
+    return _change("config set", [(_patch(settings), False)], reason, manner)
 
 
 def apply(file: str, whole: bool, reason: str, manner: RunOptions) -> int:
     """Merge a file into the configuration, or replace the configuration if `whole` is set."""
-    settings, held = _read(file), _get()
-    document = settings if whole else merged(held["document"], settings)
-    return _propose("config apply", held, document, reason, manner)
+    return _change("config apply", [(_read(file), whole)], reason, manner)
+
+
+def combine(replacement: str, file: str, settings: Sequence[str], manner: RunOptions) -> int:
+    """Make one change from a replacement, a file to merge and KEY=VALUE settings, in that order. Each may be empty."""
+    files = [(_read(name), whole) for name, whole in ((replacement, True), (file, False)) if name]
+    return _change("config apply" if files else "config set", [*files, (_patch(settings), False)], "", manner)
+
+
+def _change(what: str, steps: Sequence[tuple[Mapping[str, object], bool]], reason: str, manner: RunOptions) -> int:
+    held = _get()
+    document = held["document"]
+    for given, whole in steps:
+        document = _converted(document, given, whole=whole)
+    return _propose(what, held, document, reason, manner)
+
+
+def _converted(present: Mapping[str, object], given: Mapping[str, object], *, whole: bool) -> Mapping[str, object]:
+    """Convert here as well as on the Raft leader, so that the notes and the true differences are shown first."""
+    if given.get("synchronous_mode") in ("on", "off"):  # a boolean, as Patroni's tools and 0.1.0 show it
+        given = {**given, "synchronous_mode": given["synchronous_mode"] == "on"}
+    converted = config_input.changed(present, given, whole=whole)
+    say(sys.stderr, *(f"note: {line}" for line in converted.notes))
+    return converted.document
 
 
 def validate(file: str, output: Format) -> int:
     """Check a file as a complete configuration. Fail with exit code 4 if it would be refused."""
-    held, change = _get(), ChangeRequest("config validate", _PATH, _read(file), "", method="PUT")
+    document = _converted({}, _read(file), whole=True)
+    held, change = _get(), ChangeRequest("config validate", _PATH, document, "", method="PUT")
     answer = connect().change(
         _PATH, change.body, operation=secrets.token_hex(8), dry_run=True, based_on=_etag(held), method="PUT"
     )
@@ -104,15 +130,26 @@ def edit(reason: str, manner: RunOptions) -> int:
     if not sys.stdin.isatty():
         raise CommandError(Code.REFUSED, "config edit needs a terminal; use `config set` or `config apply` instead")
     held = _get()
-    text = yaml.safe_dump(dict(held["document"]), sort_keys=False, allow_unicode=True) if held["document"] else ""
+    text = yaml.safe_dump(_editable(held["document"]), sort_keys=False, allow_unicode=True) if held["document"] else ""
     head = f"# Version {held['version']}. Omitted keys use defaults; see docs/reference/cluster-configuration.md.\n"
-    return _propose("config edit", held, _document(_edited(head + text), "the edited text"), reason, manner)
+    edited = _document(lambda: _edited(head + text), "the edited text")
+    return _propose("config edit", held, _converted({}, edited, whole=True), reason, manner)
 
 
-def _edited(text: str) -> str:
+def _editable(section: Mapping[str, object], *, parameters: bool = False) -> dict[str, object]:
+    """Write boolean parameters as PostgreSQL gets them, because `true` would be read back as that word."""
+    if parameters:
+        return {name: as_typed(value) if isinstance(value, bool) else value for name, value in section.items()}
+    return {
+        key: _editable(value, parameters=key in PARAMETER_SECTIONS) if isinstance(value, Mapping) else value
+        for key, value in section.items()
+    }
+
+
+def _edited(text: str) -> bytes:
     """Open the text in an editor and return the result. Fail with exit code 1 if the editor fails."""
     editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
-    with NamedTemporaryFile("w+", suffix=".yml", prefix="appliance-config-") as file:
+    with NamedTemporaryFile("w+", encoding="utf-8", suffix=".yml", prefix="appliance-config-") as file:
         file.write(text)
         file.flush()
         try:
@@ -121,7 +158,7 @@ def _edited(text: str) -> str:
             raise CommandError(Code.FAILED, f"{editor}: {error.strerror}; set $EDITOR to another editor") from None
         if ended != 0:
             raise CommandError(Code.FAILED, f"{editor} exited with code {ended}; nothing was changed")
-        return Path(file.name).read_text()  # some editors replace the file
+        return read_file(Path(file.name))  # some editors replace the file
 
 
 def _propose(
@@ -180,18 +217,14 @@ def _etag(held: Mapping[str, Any]) -> str:
 
 def _read(file: str) -> Mapping[str, object]:
     """Read a YAML or JSON file, or standard input if `file` is -."""
-    try:
-        text = sys.stdin.read() if file == "-" else Path(file).read_text()
-    except (OSError, UnicodeDecodeError) as error:
-        raise CommandError(Code.USAGE, f"{file}: {getattr(error, 'strerror', None) or 'not a text file'}") from None
-    return _document(text, file)
+    return _document(lambda: read_stream(sys.stdin.buffer) if file == "-" else read_file(Path(file)), file)
 
 
-def _document(text: str, where: str) -> Mapping[str, object]:
+def _document(read: Callable[[], bytes], where: str) -> Mapping[str, object]:
     try:
-        parsed = yaml.safe_load(text)
-    except yaml.YAMLError as error:
-        raise CommandError(Code.USAGE, f"{where}: invalid YAML: {' '.join(str(error).split())}") from None
+        parsed = read_yaml(read(), text_in=PARAMETER_SECTIONS)
+    except (OSError, InputError) as error:
+        raise CommandError(Code.USAGE, f"{where}: {getattr(error, 'strerror', None) or error}") from None
     if parsed is None:
         return {}
     if not isinstance(parsed, dict):
@@ -215,8 +248,13 @@ def _leaves(document: Mapping[str, object]) -> Iterator[tuple[str, object]]:
 def _changes(old: Mapping[str, object], new: Mapping[str, object]) -> list[list[str]]:
     """Return rows of setting, old value and new value. For lists, show only the removed and added items."""
     before, after = dict(_leaves(old)), dict(_leaves(new))
-    changed = sorted(key for key in before.keys() | after.keys() if before.get(key) != after.get(key))
+    changed = sorted(key for key in before.keys() | after.keys() if not _same(before.get(key), after.get(key)))
     return [[key, *_sides(before.get(key), after.get(key))] for key in changed]
+
+
+def _same(old: object, new: object) -> bool:
+    is_switch = isinstance(old, bool) or isinstance(new, bool)
+    return as_typed(old) == as_typed(new) if is_switch else old == new
 
 
 def _sides(old: object, new: object) -> tuple[str, str]:
@@ -228,9 +266,11 @@ def _sides(old: object, new: object) -> tuple[str, str]:
 
 
 def as_typed(value: object) -> str:
-    """Format a value as it would be typed. Booleans become PostgreSQL's on and off, which YAML also accepts."""
+    """Format a value as it would be typed. Booleans become PostgreSQL's on and off, which are read too."""
     if isinstance(value, bool):
         return "on" if value else "off"
+    if isinstance(value, str) and _WORD.fullmatch(value) and read_single(value, booleans=False) == value:
+        return value
     return yaml.safe_dump(value, default_flow_style=True, width=10**6).removesuffix("\n").removesuffix("\n...")
 
 
@@ -241,17 +281,20 @@ def _patch(settings: Sequence[str]) -> dict[str, object]:
         key, equals, text = setting.partition("=")
         if not key or not equals:
             raise CommandError(Code.USAGE, f"{setting!r} is not in the form KEY=VALUE, such as synchronous_mode=quorum")
-        try:
-            value = yaml.safe_load(text)
-        except yaml.YAMLError:
-            raise CommandError(Code.USAGE, f"{key}: {text!r} is not a valid YAML value") from None
         *sections, name = _parts(key)
+        is_text = len(sections) == 2 and sections[1] in {*PARAMETER_SECTIONS, "recovery_conf"}
+        try:
+            value = read_single(text, booleans=False) if is_text else read_value(text, text_in=PARAMETER_SECTIONS)
+        except InputError as error:
+            raise CommandError(Code.USAGE, f"{key}: {text!r:.80} is not a valid YAML value: {error}") from None
         inner = patch
         for section in sections:
             below = inner.setdefault(section, {})
             if not isinstance(below, dict):
                 raise CommandError(Code.USAGE, f"{key}: conflicts with the value given for {section}; set only one")
             inner = below
+        if name in inner and inner[name] != value:
+            raise CommandError(Code.USAGE, f"{key}: is set twice; set it only once")
         inner[name] = value
     return patch
 

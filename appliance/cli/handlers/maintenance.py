@@ -4,14 +4,13 @@ import secrets
 import time
 from collections.abc import Mapping, Sequence
 
-import yaml
-
 from appliance.cli.client.api import Client, Document, connect
 from appliance.cli.handlers.config import as_typed
 from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, RunOptions, request
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, emit
 from appliance.cli.term.progress import waiting
+from appliance.input import InputError, read_single
 
 
 def pause(for_: str, reason: str, manner: RunOptions) -> int:
@@ -109,13 +108,17 @@ def _may_stop(client: Client, member: str, timeout_s: float) -> bool:
 
 
 def _tags(settings: Sequence[str]) -> Mapping[str, object]:
+    from appliance.config.tags import typed
+
     tags = {}
     for setting in settings:
         name, equals, text = setting.partition("=")
         if not name or not equals:
             raise CommandError(Code.USAGE, f"{setting!r} is not in the form TAG=VALUE, such as nofailover=true")
+        if name in tags:
+            raise CommandError(Code.USAGE, f"{name}: is set twice; remove one")
         try:
-            tags[name] = yaml.safe_load(text)
-        except yaml.YAMLError:
-            raise CommandError(Code.USAGE, f"{name}: {text!r} is not a valid YAML value") from None
+            tags[name] = typed(name, read_single(text))
+        except InputError as error:
+            raise CommandError(Code.USAGE, f"{name}: {error}") from None
     return tags

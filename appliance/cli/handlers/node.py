@@ -17,13 +17,14 @@ def run(path: Path, *, check: bool, sample: bool) -> int:
 
         say(sys.stdout, SAMPLE.rstrip("\n"))
         return Code.DONE
-    from appliance.cli.client.node_file import ask_postgresql, check_certificate, load
+    from appliance.cli.client.node_file import ask_postgresql, check_certificate, check_files, load
 
     path = SYSTEM_CONFIG if path == Path() else path
     config = load(path)
     for line in config.advice():
         say(sys.stderr, f"appliance: {path}: {line}")
     if check:
+        check_files(path, config)
         check_certificate(path, config)
         ask_postgresql(path, config)
         members = counted(len(config.members), "member")

@@ -8,10 +8,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from appliance.cluster.config import Policy
+from appliance.cluster.spelling import pg_integer
 from appliance.cluster.state import ClusterState
 from appliance.config.backup import BackupSection, S3Section
 from appliance.config.model import NodeConfig
 from appliance.features.backup.jobs.specs import Site
+from appliance.input import decode
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import write_if_changed
@@ -33,7 +35,7 @@ def site_of(config: NodeConfig, binaries: Binaries, policy: Policy) -> Site:
         wal_dir=str(section.wal_dir or ""),
         socket_dir=str(section.socket_dir),
         port=section.port,
-        prepared_transactions=int(prepared) if prepared.isdecimal() else 0,
+        prepared_transactions=pg_integer(prepared) or 0,
     )
 
 
@@ -132,9 +134,7 @@ def read_secrets(path: Path) -> dict[str, str]:
     if len(raw) > _SECRETS_LIMIT_BYTES:
         raise PostgresError(f"{where} is larger than {_SECRETS_LIMIT_BYTES >> 10} kB; name the right file")
     try:
-        return parse_secrets(raw.decode("utf-16" if raw[:2] in {b"\xff\xfe", b"\xfe\xff"} else "utf-8-sig"))
-    except UnicodeDecodeError:
-        raise PostgresError(f"{where} is not UTF-8 text; save it as UTF-8") from None
+        return parse_secrets(decode(raw))
     except ValueError as error:
         raise PostgresError(f"{where}: {error}") from None
 

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import seconds
+from appliance.cli.options import time_of
 from appliance.cli.term.exits import Code, CommandError
 
 To = Annotated[
@@ -31,27 +31,16 @@ BackupLabel = Annotated[
 
 def target_of(to: str, lsn: str, name: str, timeline: int | None, backup: str, *, latest: bool) -> dict[str, object]:
     """Return the target for the API. Fail with exit code 2 unless exactly one is given."""
-    given: dict[str, object] = {"time": to and _time(to), "lsn": lsn and _lsn(lsn), "name": name, "latest": latest}
+    given: dict[str, object] = {
+        "time": to and time_of("--to", to, sign="-").isoformat(),
+        "lsn": lsn and _lsn(lsn),
+        "name": name,
+        "latest": latest,
+    }
     chosen = {key: value for key, value in given.items() if value}
     if len(chosen) != 1:
         raise CommandError(Code.USAGE, "name exactly one target: --to, --to-lsn, --to-name or --latest")
     return {**chosen, "timeline": timeline, "backup": backup}
-
-
-def _time(text: str) -> str:
-    from datetime import UTC, datetime, timedelta
-
-    written = text.strip()
-    try:
-        if written.startswith("-"):
-            return (datetime.now(UTC) - timedelta(seconds=seconds("--to", written[1:]))).isoformat()
-        found = datetime.fromisoformat(written.removesuffix(" UTC") + "Z" * written.endswith(" UTC"))
-    except (ValueError, OverflowError):
-        message = f"--to: {text!r} is not a valid time; use for example '2026-12-26 13:05+00' or -10min"
-        raise CommandError(Code.USAGE, message) from None
-    if found.tzinfo is None:
-        raise CommandError(Code.USAGE, f"--to: {text!r} has no time zone; use for example '{found.isoformat(' ')}+00'")
-    return found.isoformat()
 
 
 def _lsn(text: str) -> str:

@@ -9,9 +9,10 @@ from pathlib import Path
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.config.model import NodeConfig
+from appliance.config.pg_parameters import basebackup_problems
 from appliance.node.runtime.rpc import Examine, Examined
 from appliance.postgres.config.check_settings import needing_restart, objections
-from appliance.postgres.config.settings import Settings
+from appliance.postgres.config.settings import DEFAULTS, Settings, same_value
 from appliance.postgres.config.ssl import Certificate
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
@@ -32,6 +33,7 @@ class ConfigValidator:
             found = dict.fromkeys(
                 (*self._role_parameter_problems(policy), *self._objections(policy, read_policy(question.before)))
             )
+            found |= dict.fromkeys(basebackup_problems(self._binaries, policy.basebackup))
             return Examined(self._binaries.version, tuple(found), restart=self._restart(question, policy))
         except ConfigError as error:
             return Examined(self._binaries.version, error.problems)
@@ -41,7 +43,10 @@ class ConfigValidator:
     def _objections(self, policy: Policy, before: Policy) -> Iterator[str]:
         """Test the settings for a primary, and also for a standby if they differ."""
         place, segment_mb = self._config.state_dir, self._config.initdb.wal_segsize
-        alike = all(each.parameters_primary == each.parameters_standby for each in (policy, before))
+        alike = all(
+            self._settings(each, in_recovery=False) == self._settings(each, in_recovery=True)
+            for each in (policy, before)
+        )
         for in_recovery in (False,) if alike else (False, True):
             new, old = (self._settings(each, in_recovery=in_recovery) for each in (policy, before))
             yield from objections(self._binaries, place, new, old, segment_mb)
@@ -53,9 +58,9 @@ class ConfigValidator:
             self._config.name,
             own.port,
             Path(),
-            parameters={**policy.parameters_of(in_recovery=in_recovery), **self._own()},
-            hba=policy.pg_hba,
-            ident=policy.pg_ident,
+            parameters={**policy.parameters_of(in_recovery=in_recovery), **_lower(self._own())},
+            hba=policy.hba_of(in_recovery=in_recovery),
+            ident=policy.ident_of(in_recovery=in_recovery),
             certificate=None if tls is None else Certificate(tls.ca, tls.cert, tls.key),
         )
 
@@ -72,9 +77,16 @@ class ConfigValidator:
     def _restart(self, question: Examine, policy: Policy) -> tuple[str, ...]:
         """Return the changed parameters that need a restart."""
         before = read_policy(question.before)
-        changed = _changed(before.parameters, policy.parameters) - self._own().keys()
+        changed = _changed(before.parameters, policy.parameters) - _lower(self._own()).keys()
         return tuple(sorted(changed & needing_restart(self._binaries)))
 
 
-def _changed(old: Mapping[str, str], new: Mapping[str, str]) -> set[str]:
-    return {name.lower() for name in old.keys() | new.keys() if old.get(name) != new.get(name)}
+def _lower(parameters: Mapping[str, str]) -> dict[str, str]:
+    return {name.lower(): value for name, value in parameters.items()}
+
+
+def _changed(before: Mapping[str, str], after: Mapping[str, str]) -> set[str]:
+    old, new = _lower(before), _lower(after)
+    differing = {name for name in old.keys() & new.keys() if old[name] != new[name]}
+    respelled = {name for name in differing & DEFAULTS.keys() if same_value(name, old[name], new[name])}
+    return (old.keys() ^ new.keys()) | (differing - respelled)

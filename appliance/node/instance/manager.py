@@ -10,9 +10,10 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from appliance.cluster import synchronous
+from appliance.cluster import spelling, synchronous
 from appliance.cluster.addresses import split_address
-from appliance.cluster.config import Policy
+from appliance.cluster.config import Policy, read_policy
+from appliance.cluster.config_parsers import duration_s
 from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, SyncSet
@@ -75,6 +76,11 @@ def _names(wanted: SyncSet | None, state: ClusterState) -> str:
     known = synchronous.standby_names(state)
     names = (known.get(member, member) for member in wanted.order or sorted(wanted.members))
     return standby_names(wanted.k, names, by_priority=bool(wanted.order))
+
+
+def _milliseconds(duration: object) -> str:
+    """A bare number in a tag is seconds, but PostgreSQL would read it as milliseconds."""
+    return f"{round(1000 * duration_s('apply_delay', spelling.quantity(duration)))}ms"
 
 
 RELOAD_AGAIN_S = 5.0
@@ -162,7 +168,7 @@ class LocalPostgres:
         kept = {"wal_level": "logical"} if self._needs_logical(policy) else {}
         member = state.members.get(self.config.name)
         late = member.tags.get("apply_delay") if member is not None else None
-        delay = {"recovery_min_apply_delay": str(late)} if late else {}
+        delay = {"recovery_min_apply_delay": _milliseconds(late)} if late else {}
         archiving = archive_parameters(self.config, state, policy, self._configured(policy))
         restore = ""
         if upstream and state.appointment is not None and restores(state, policy, self.config.name):
@@ -173,8 +179,8 @@ class LocalPostgres:
             unix_socket_dir=section.socket_dir,
             listen=",".join(section.listen_hosts),
             parameters={**self.configuration.usable(policy, self._configured(policy)), **kept, **delay, **archiving},
-            hba=policy.pg_hba,
-            ident=policy.pg_ident,
+            hba=policy.hba_of(in_recovery=in_recovery),
+            ident=policy.ident_of(in_recovery=in_recovery),
             primary_conninfo=self._conninfo(state, upstream) if upstream else "",
             primary_slot_name=slot_name(self.config.name) if upstream else "",
             restore_command=restore,
@@ -189,7 +195,8 @@ class LocalPostgres:
 
     def _configured(self, policy: Policy) -> Mapping[str, str]:
         in_recovery = (self.data_dir / STANDBY_SIGNAL).exists()
-        return {**policy.parameters_of(in_recovery=in_recovery), **self.parameters}
+        own = {name.lower(): value for name, value in self.parameters.items()}
+        return {**policy.parameters_of(in_recovery=in_recovery), **own}
 
     def configuration_alerts(self, policy: Policy, *, all_in_force: bool) -> tuple[Alert, ...]:
         self.configuration.last_good.observe(self._configured(policy), all_in_force=all_in_force)
@@ -435,7 +442,7 @@ class LocalPostgres:
             application_role=section.user if section is not None else "",
             application_database=section.database if section is not None else "",
             wal_dir=self.config.postgresql.wal_dir,
-            options=InitdbOptions(initdb.locale, initdb.encoding, initdb.wal_segsize),
+            options=InitdbOptions(initdb.locale, initdb.encoding, initdb.wal_segsize, initdb.arguments),
             settings=replace(self.settings(state, policy, ""), refuses_writes=False),
             incarnation=new_incarnation(state.recovery.number),
             post_bootstrap=self.config.bootstrap.post_bootstrap or (),
@@ -454,6 +461,7 @@ class LocalPostgres:
                 slot_name(self.config.name) if source == state.primary else "",
                 new_incarnation(state.recovery.number),
                 keep_present,
+                (*read_policy(state.config.document).basebackup, *self.config.postgresql.basebackup),
             )
         )
 

@@ -31,12 +31,12 @@ def clean_auto_conf(data_dir: Path, names: Collection[str]) -> dict[str, str]:
         return {}
     if not (data_dir / COPY).exists():
         write_atomically(data_dir / COPY, present)
-    cleaned = "".join(_cleaned(line, names) for line in present.splitlines(keepends=True))
+    cleaned = "".join(_cleaned(line, names) for line in re.split(r"(?<=\n)", present))
     return foreign if replace_content(data_dir / AUTO_CONF, present, cleaned) else {}
 
 
 def _foreign(text: str, names: Collection[str]) -> dict[str, str]:
-    found = (_parameter(line) for line in text.splitlines())
+    found = (_parameter(line) for line in text.split("\n"))  # not splitlines: a value may contain a form feed
     return {name: value for name, value in filter(None, found) if name in names}
 
 

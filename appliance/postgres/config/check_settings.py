@@ -10,8 +10,9 @@ from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from appliance.cluster.spelling import pg_boolean
 from appliance.postgres.config.check_values import refused_values
-from appliance.postgres.config.settings import SAME, Settings, check_settings, effective
+from appliance.postgres.config.settings import Settings, check_settings, effective
 from appliance.postgres.config.trial_start import TRIAL_LOG, try_start
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError, SettingsError
@@ -137,7 +138,7 @@ def _too_much_memory(parameters: Mapping[str, str]) -> str | None:
 
 def _no_huge_pages(parameters: Mapping[str, str]) -> str | None:
     """The trial runs without huge pages, which the running server may be using."""
-    if parameters.get("huge_pages", "").lower() not in SAME["on"]:
+    if not pg_boolean(parameters.get("huge_pages", "")):
         return None
     needed = _buffers_bytes(parameters.get("shared_buffers", "128MB"))
     pools = list(_HUGE_PAGES.glob("hugepages-*kB"))
@@ -154,7 +155,7 @@ def _no_huge_pages(parameters: Mapping[str, str]) -> str | None:
 def _no_log_directory(parameters: Mapping[str, str]) -> str | None:
     """The trial runs without the logging collector. PostgreSQL creates only the last component of the path."""
     directory = Path(parameters.get("log_directory", "log"))
-    if parameters.get("logging_collector", "").lower() not in SAME["on"] or not directory.is_absolute():
+    if not pg_boolean(parameters.get("logging_collector", "")) or not directory.is_absolute():
         return None
     place = directory if os.path.lexists(directory) else directory.parent
     if os.path.isdir(place) and os.access(place, os.W_OK | os.X_OK):

@@ -4,7 +4,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
-from appliance.postgres.config.settings import ON_COMMAND_LINE, SAME, Settings, effective
+from appliance.cluster.spelling import pg_boolean
+from appliance.postgres.config.settings import ON_COMMAND_LINE, Settings, effective, same_value
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,11 +28,13 @@ def awaits_restart(fixed: Iterable[FixedParameter], settings: Settings, data_dir
     wanted, waits = effective(settings, data_dir), dict[str, tuple[str, str]]()
     for parameter in fixed:
         then = wanted[parameter.name] if parameter.name in ON_COMMAND_LINE else parameter.filed
-        if then is not None and _plain(then) != _plain(parameter.running):
+        if then is not None and not _same(parameter.name, then, parameter.running):
             waits[parameter.name] = parameter.running, then
     return waits
 
 
-def _plain(value: str) -> str:
-    """Normalize a value: PostgreSQL treats `yes` and `on` as the same."""
-    return next((name for name, same in SAME.items() if value.lower() in same), value.lower())
+def _same(name: str, then: str, running: str) -> bool:
+    """PostgreSQL shows every spelling of a boolean as `on` or `off`."""
+    if running in {"on", "off"} and pg_boolean(then) is not None:
+        return pg_boolean(then) == (running == "on")
+    return same_value(name, then, running)

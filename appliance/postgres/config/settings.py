@@ -13,6 +13,7 @@ from types import MappingProxyType
 from typing import Any, Self
 
 from appliance.cluster.config import REPLICATION_PLACES, WAL_KEEP_SIZE
+from appliance.cluster.spelling import pg_boolean, pg_integer
 from appliance.postgres.config.auto_conf import clean_auto_conf, foreign_auto_conf
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE, REPLICATION_FILE, include_last, included_last
@@ -211,6 +212,8 @@ def check_lines(lines: Iterable[str]) -> None:
     for line in lines:
         if "\n" in line or "\r" in line:
             raise SettingsError(f"a line of pg_hba or pg_ident contains a line break: {line!r}; write two lines")
+        if "\0" in line:
+            raise SettingsError(f"a line of pg_hba or pg_ident contains a zero byte: {line!r}; remove it")
 
 
 def check_parameter(name: str, value: str) -> None:
@@ -223,7 +226,7 @@ def check_parameter(name: str, value: str) -> None:
         raise SettingsError(f"postgresql.parameters.{name}: is set by the appliance; {where}")
     if name in _OWN | _FOREIGN:
         raise SettingsError(f"postgresql.parameters.{name}: is set by the appliance; remove it")
-    if name in _REQUIRED and value.lower() not in SAME.get(_REQUIRED[name], {_REQUIRED[name]}):
+    if name in _REQUIRED and not same_value(name, value, _REQUIRED[name]):
         raise SettingsError(f"postgresql.parameters.{name}: must be {_REQUIRED[name]}, not {value!r}; remove it")
     if name == "wal_level" and value.lower() == "minimal":
         raise SettingsError("postgresql.parameters.wal_level: standbys need replica or logical, not 'minimal'")
@@ -231,6 +234,18 @@ def check_parameter(name: str, value: str) -> None:
         raise SettingsError(f"postgresql.parameters.{name}: must be TLSv1.2 or TLSv1.3, not {value!r}")
     if "\0" in value:
         raise SettingsError(f"postgresql.parameters.{name}: contains a zero byte")
+
+
+def same_value(name: str, one: str, other: str) -> bool:
+    """Compare two values as PostgreSQL reads them, for the parameters that the appliance has a default or rule for."""
+    default = DEFAULTS.get(name) or _REQUIRED.get(name, "")
+    if name == "wal_level":
+        one, other = ("replica" if level.lower() in {"archive", "hot_standby"} else level for level in (one, other))
+    elif default in {"on", "off"} and pg_boolean(one) is not None:
+        return pg_boolean(one) == pg_boolean(other)
+    elif default.isdecimal() and pg_integer(one) is not None:
+        return pg_integer(one) == pg_integer(other)
+    return one.lower() == other.lower()
 
 
 def effective(settings: Settings, data_dir: Path, floor: ControlData | None = None) -> dict[str, str]:
@@ -269,11 +284,7 @@ def effective(settings: Settings, data_dir: Path, floor: ControlData | None = No
 
 def _raised(values: Mapping[str, str], floor: ControlData | None) -> dict[str, str]:
     least = needed(floor) if floor is not None else {}
-    return {
-        name: str(number)
-        for name, number in least.items()
-        if not values[name].isdecimal() or int(values[name]) < number
-    }
+    return {name: str(number) for name, number in least.items() if (pg_integer(values[name]) or 0) < number}
 
 
 def needed(floor: ControlData) -> dict[str, int]:

@@ -36,6 +36,7 @@ _SILENCE_LIMIT_S = 600.0
 _SIZE = "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace WHERE oid <> ALL ('{{{outside}}}')"
 _SIZE_LIMIT_S = 60.0
 """PostgreSQL has to stat every file to compute the size."""
+_CHECKPOINT_S = "SELECT setting FROM pg_settings WHERE name = 'checkpoint_timeout'"
 _NO_SPACE = "No space left on device"
 _FILE = re.compile(r'"(/[^"]+)"')
 _PROGRESS = re.compile(r"(\d+)/(\d+) kB")
@@ -73,7 +74,7 @@ def _grow(spec: Clone, growing: Path, source: Source, placement: Placement, prog
     progress.phase("waiting for a checkpoint")
     copying = _Watch(progress, "copying")
     try:
-        stream(_basebackup(spec, growing, source, placement), copying.said, silence_limit_s=_SILENCE_LIMIT_S)
+        stream(_basebackup(spec, growing, source, placement), copying.said, silence_limit_s=_silence_limit_s(spec))
     except PostgresError as error:
         if any(_UNREADABLE.search(line) for line in error.lines):
             raise unreadable(error) from error
@@ -159,7 +160,7 @@ def _basebackup(spec: Clone, growing: Path, source: Source, placement: Placement
         # A disk that is busy with the copy may stall WAL streaming for longer than a standby's usual timeout.
         f"--dbname={spec.source} application_name={COPY_NAME} options='-c wal_sender_timeout=60s'",
         "--wal-method=stream",
-        "--checkpoint=fast",
+        *_arguments(spec),
         "--progress",
         "--no-password",
         # Report well within the source's wal_sender_timeout.
@@ -169,6 +170,17 @@ def _basebackup(spec: Clone, growing: Path, source: Source, placement: Placement
         *([f"--waldir={wal_dir}"] if wal_dir else []),
         *(f"--tablespace-mapping={_escaped(old)}={_escaped(new)}" for old, new in mapping.items()),
     ]
+
+
+def _arguments(spec: Clone) -> list[str]:
+    return list({argument.partition("=")[0]: argument for argument in ("--checkpoint=fast", *spec.arguments)}.values())
+
+
+def _silence_limit_s(spec: Clone) -> float:
+    """A spread checkpoint may first wait for one that is in progress, and each takes up to checkpoint_timeout."""
+    if "--checkpoint=spread" not in _arguments(spec):
+        return _SILENCE_LIMIT_S
+    return _SILENCE_LIMIT_S + 2 * int(ask(spec.source_database, _CHECKPOINT_S, limit_s=_SIZE_LIMIT_S)[0][0] or 0)
 
 
 def _escaped(path: Path) -> str:

@@ -113,6 +113,7 @@ def _initdb(spec: Initialise, growing: Path, wal_dir: Path | None) -> list[str]:
         "--no-sync",
         "--no-instructions",
         "--data-checksums",
+        *options.arguments,
         *([f"--waldir={wal_dir}"] if wal_dir else []),
     ]
 

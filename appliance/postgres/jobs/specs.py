@@ -21,6 +21,8 @@ class InitdbOptions:
     """Unlike a language's collation, this one is the same on every host and in every release of the C library."""
     encoding: str = "UTF8"
     wal_segment_mb: int = 16
+    arguments: tuple[str, ...] = ()
+    """Additional arguments of initdb."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +66,8 @@ class Clone:
     """The data directory ID, written before the directory is installed (R13)."""
     keep_present: bool = False
     """If an earlier clone left a replaced directory, keep the current directory instead of that one (R12)."""
+    arguments: tuple[str, ...] = ()
+    """Additional arguments of pg_basebackup. Of two with the same name, the later one counts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,11 +104,12 @@ Spec = Initialise | Clone | Rewind | Recover | Discard
 _KINDS: Mapping[str, type[Spec]] = {kind.__name__.lower(): kind for kind in get_args(Spec)}
 
 _READERS: Mapping[str, Callable[[Any], Any]] = {
+    "arguments": tuple,
     "binaries": lambda value: Binaries(**{**value, "directory": Path(value["directory"])}),
     "credentials": Credentials.from_json,
     "data_dir": Path,
     "incarnation": lambda value: Incarnation(**value),
-    "options": lambda value: InitdbOptions(**value),
+    "options": lambda value: InitdbOptions(**{**value, "arguments": tuple(value.get("arguments", ()))}),
     "settings": lambda value: Settings.from_json(value) if value else None,
     "post_bootstrap": tuple,
     "restore": tuple,

@@ -2,10 +2,12 @@
 
 import errno
 import os
+import stat
 from contextlib import suppress
 from pathlib import Path
 
-_MODE = 0o600
+_PRIVATE = 0o600
+_GROUP_READS = 0o640
 RESERVE_NAME = "pgsql_tmp.appliance.reserve"
 """Backup tools skip this prefix; see `INCARNATION_FILE` in datadir/incarnation.py."""
 _RESERVE_BYTES = 256 * 1024
@@ -21,6 +23,7 @@ def keep_reserve(directory: Path) -> None:
         return
     try:
         path.write_bytes(os.urandom(_RESERVE_BYTES))  # random, so that the file system cannot compress it
+        path.chmod(_mode(path))
     except OSError:
         with suppress(OSError):
             path.unlink()
@@ -34,8 +37,19 @@ def _give_reserve_up(directory: Path) -> bool:
     return True
 
 
+def _mode(path: Path) -> int:
+    """Return 0640 in a data directory with group access, as PostgreSQL does, so that a backup user can read it all.
+
+    Passwords and tokens are stored elsewhere, and a private key stays private wherever it is.
+    """
+    for directory in () if ".key" in path.suffixes else path.parents[:3]:  # as deep as pg_wal/archive_status
+        if os.path.exists(directory / "PG_VERSION"):
+            return _GROUP_READS if directory.stat().st_mode & stat.S_IRGRP else _PRIVATE
+    return _PRIVATE
+
+
 def write_atomically(path: Path, content: str) -> None:
-    """Write a file with mode 0600. After a crash it has either the old or the new content, never a part.
+    """Write a file with mode 0600 (see `_mode`). After a crash it has the old or the new content, never a part.
 
     Here and in `read_text`, bytes that are not UTF-8 are represented as surrogates, so other encodings are preserved.
     """
@@ -70,9 +84,9 @@ def write_unsynced(path: Path, content: str) -> None:
 
 
 def _write(path: Path, content: str, *, sync: bool = True) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _MODE)
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _PRIVATE)
     with os.fdopen(descriptor, "w", encoding="utf-8", errors="surrogateescape", newline="") as file:
-        os.fchmod(descriptor, _MODE)  # the file may be a leftover with another mode
+        os.fchmod(descriptor, _mode(path))  # the file may be a leftover with another mode
         file.write(content)
         file.flush()
         if sync:
@@ -87,6 +101,9 @@ def _install(beside: Path, path: Path) -> None:
 def write_if_changed(path: Path, content: str) -> bool:
     """Write the file only if its content differs, to avoid a disk write and a reload. Return whether it did."""
     if not differs(path, content):
+        with suppress(OSError):  # group access may have been enabled since the file was written
+            if _mode(path) == _GROUP_READS and stat.S_IMODE(path.stat().st_mode) == _PRIVATE:
+                path.chmod(_GROUP_READS)
         return False
     write_atomically(path, content)
     return True

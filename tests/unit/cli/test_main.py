@@ -219,7 +219,8 @@ def test_the_sample_and_the_check_of_a_file(appliance, tmp_path):
     file.write_text("{name: pg1, cluster: shop, nmae: x, members: {pg1: 'h:1', pg2: 'h:2'}, role: king}")
     bad = appliance("node", "--config", file, "--check")
 
-    assert (good.code, good.err) == (0, "")
+    assert good.code == 0
+    assert [line.removeprefix(f"appliance: {file}: ")[:12] for line in good.err.splitlines()] == ["tls: not set"]
     assert good.out == f"{file} is valid: node pg1 of cluster shop, 3 members\n"
     assert (bad.code, bad.out) == (2, "")
     assert bad.err.splitlines() == [
@@ -231,7 +232,8 @@ def test_the_sample_and_the_check_of_a_file(appliance, tmp_path):
 def test_the_check_of_a_file_asks_postgresql_about_every_value(appliance, tmp_path):
     file = tmp_path / "node.yml"
     file.write_text("""
-        {name: pg1, cluster: shop, members: {pg1: 'h:1'}, postgresql: {parameters: {work_mem: a lot}},
+        {name: pg1, cluster: shop, members: {pg1: 'localhost:1'}, raft: {listen: 'localhost:1'},
+         postgresql: {parameters: {work_mem: a lot}},
          bootstrap: {config: {postgresql: {parameters: {max_connections: 99999999, shared_bufers: 1GB}}}}}
     """)
     found = appliance("node", "--check", "--config", file)

@@ -137,7 +137,7 @@ def test_local_parameters_are_kept_as_postgresql_writes_them():
         ({"members": {"pg2": "h:7400"}}, "members: this node's name 'pg1' is not listed (pg2)"),
         ({"members": {"pg1": "h:1", "pg2": "h:1"}}, "members: 'h:1' is shared by pg1, pg2"),
         ({"members": {"pg1": "h:1", "PG1": "h:2"}}, "members: pg1, PG1 differ only in case or punctuation"),
-        ({"members": None}, "members: None is not valid; expected the name and Raft host:port of every member"),
+        ({"members": None}, "members: missing; expected the name and Raft host:port of every member"),
         ({"raft": {"listen": "*:7400"}}, "raft.listen: '*:7400': the wildcard * is valid only for PostgreSQL"),
         ({"raft": {"election_timeout": ["1s", "1s"]}}, "raft.election_timeout: 1s to 1s must be ascending"),
         ({"raft": {"election_timeout": ["1x", "1s"]}}, "raft.election_timeout.0: unit 'x'"),
@@ -169,12 +169,12 @@ def test_local_parameters_are_kept_as_postgresql_writes_them():
         ({"tags": {"custom": {"nosync": True}}}, "tags.custom.nosync: this is a built-in tag; use tags.nosync"),
         ({"tags": {"nostream": True, "replicatefrom": "pg2"}}, "tags.replicatefrom: conflicts with nostream"),
         (
-            {"tags": {"nofailover": "true"}},
-            "tags.nofailover: 'true' is not valid; expected true or false, without quotes",
+            {"tags": {"nofailover": "ture"}},
+            "tags.nofailover: 'ture' is not valid; expected true or false",
         ),
-        ({"tags": {"noloadbalance": 1}}, "tags.noloadbalance: 1 is not valid; expected true or false"),
-        ({"tags": {"nosync": "no"}}, "tags.nosync: 'no' is not valid; expected true or false"),
-        ({"tags": {"failover_priority": "2"}}, "tags.failover_priority: '2' is not valid; expected an integer from 0"),
+        ({"tags": {"noloadbalance": 2}}, "tags.noloadbalance: 2 is not valid; expected true or false"),
+        ({"tags": {"nosync": "never"}}, "tags.nosync: 'never' is not valid; expected true or false"),
+        ({"tags": {"failover_priority": "b"}}, "tags.failover_priority: 'b' is not valid; expected an integer from 0"),
         ({"tags": {"failover_priority": True}}, "tags.failover_priority: True is not valid; expected an integer"),
         ({"tags": {"failover_priority": -1}}, "tags.failover_priority: -1 is not valid; expected an integer from 0 to"),
         ({"tags": {"sync_priority": 1001}}, "tags.sync_priority: 1001 is not valid; expected an integer from 0 to"),
@@ -205,7 +205,7 @@ def test_local_parameters_are_kept_as_postgresql_writes_them():
             {"http": {"token_file": "/var/lib/appliance/data/t"}},
             "http.token_file: '/var/lib/appliance/data/t' is inside",
         ),
-        ({"cluster": 7}, "cluster: YAML does not read 7 as a string; put it in quotes"),
+        ({"cluster": True}, "cluster: YAML does not read True as a string; put it in quotes"),
         ({"members": {"pg1": "h:1", 7: "h:2"}}, "members.7: YAML does not read 7 as a string; put it in quotes"),
         (
             {"bootstrap": {"config": {"clock_drift": "1x"}}},
@@ -245,7 +245,7 @@ def test_who_gives_the_node_a_certificate_does_not_give_postgresql_another():
 @pytest.mark.parametrize(
     ("section", "problem"),
     [
-        ({"parameters": {"Port": 5}}, "parameters.port: is set by the appliance; remove it"),
+        ({"parameters": {"Hba_File": "/a"}}, "parameters.hba_file: is set by the appliance; remove it"),
         ({"parameters": {"fsync": False}}, "parameters.fsync: must be on, not 'off'; remove it"),
         ({"parameters": {"wal_level": "minimal"}}, "parameters.wal_level: standbys need replica or logical"),
         ({"parameters": {"a b": 1}}, "parameters: 'a b' is not a valid parameter name"),
@@ -296,7 +296,7 @@ def test_missing_keys_say_what_to_write():
     [
         ("", "the file has no settings; `appliance node --sample`"),
         ("a: [", "invalid YAML: "),
-        ("members: {pg1: h:1, pg1: h:2}", "duplicate key 'pg1'; remove one"),
+        ("members: {pg1: h:1, pg1: h:2}", "duplicate key 'pg1', first on line 1; keep only one"),
     ],
 )
 def test_a_file_that_is_no_configuration(tmp_path, text, problem):
@@ -327,7 +327,7 @@ def test_the_sample_loads_and_shows_every_key(tmp_path):
 
     shown = SAMPLE.split()
     hidden = {key for key in known_keys(NodeConfig) if f"{key.rpartition('.')[2]}:" not in shown}
-    assert hidden == {"tls.ca", "tls.cert", "tls.key", "tls.ca_key"}
+    assert hidden == set()
 
 
 def test_the_commented_part_of_the_sample_is_what_stands_without_it():
@@ -341,6 +341,8 @@ def test_the_commented_part_of_the_sample_is_what_stands_without_it():
     for section in ("vip", "pgbouncer"):  # without them there are none
         shown = NodeConfig.read(MINIMAL | {section: document.pop(section)})
         assert shown == NodeConfig.read(MINIMAL | {section: {}})
+    shown = NodeConfig.read(MINIMAL | {section: document.pop(section) for section in ("tls", "adopt")})
+    assert (shown.tls.required, shown.tls.ca_key, shown.adopt.source) == (True, None, "patroni")
     shown = NodeConfig.read(MINIMAL | {"backup": document.pop("backup")})
     assert shown == NodeConfig.read(MINIMAL | {"backup": {"repository": {"path": "/mnt/backup"}}})
 
@@ -360,6 +362,8 @@ def test_reference_page_is_up_to_date(path):
     page = path.read_text()
 
     assert page == reference.updated(page, reference.PAGES[path]()), "run: python -m tests.manual.configuration"
+    assert reference.PATRONI_HEADER in page
+    assert page == reference.with_patroni_keys(page, reference.PATRONI_KEYS[path])
 
 
 @pytest.mark.parametrize(

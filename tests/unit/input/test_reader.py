@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from appliance.input import InputError, read_file, read_json, read_secret, read_toml, read_value, read_yaml
+from appliance.input import InputError, read_file, read_json, read_secret, read_single, read_toml, read_value, read_yaml
 from appliance.input.limits import MAX_BYTES, MAX_DEPTH, MAX_VALUES
 
 SAVED = {
@@ -119,7 +119,7 @@ def test_bad_input_is_refused_with_its_cause(read, raw, message):
 
 @pytest.mark.parametrize("text", ["%m [%p] ", '"$user", public', "[%p] ", "a: b", "cp %p /a # b", "true", "*", "{x}"])
 def test_a_text_option_is_taken_as_typed(text):
-    assert read_value(text, text_only=True) == text
+    assert read_single(text, booleans=False) == text
 
 
 def test_an_option_may_be_quoted_null_or_a_list():

@@ -64,7 +64,7 @@ def test_tags_are_read_as_yaml(appliance, node, config):
 
 @pytest.mark.parametrize(
     "arguments",
-    [("members", "tag", "pg2", "nofailover"), ("members", "tag", "pg2", "a=[", "b=1"), ("maintenance", "on", "a/b")],
+    [("members", "tag", "pg2", "nofailover"), ("members", "tag", "pg2", "a=1", "a=2"), ("maintenance", "on", "a/b")],
 )
 def test_what_cannot_be_meant_is_2(appliance, node, config, arguments):
     assert appliance(*arguments, "--yes", "--config", config).code == 2

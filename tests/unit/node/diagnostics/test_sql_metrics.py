@@ -2,13 +2,13 @@
 
 import pytest
 
-from appliance.node.diagnostics.sql_metrics import read_queries
+from appliance.config.queries import read_queries
 
 
 def test_a_query_needs_nothing_but_itself():
-    (query,) = read_queries("shop_orders: {query: SELECT 1 AS value, every: 2min, timeout: 500ms}").values()
+    (query,) = read_queries(b"shop_orders: {query: SELECT 1 AS value, every: 2min, timeout: 500ms}").values()
     assert (query.every, query.timeout, query.role, query.type) == (120.0, 0.5, "any", "gauge")
-    assert read_queries("") == {}
+    assert read_queries(b"") == {}
 
 
 @pytest.mark.parametrize(
@@ -25,4 +25,4 @@ def test_a_query_needs_nothing_but_itself():
 )
 def test_what_is_wrong_is_said(text, said):
     with pytest.raises(ValueError, match=said):
-        read_queries(text)
+        read_queries(text.encode())

@@ -1,0 +1,72 @@
+"""What `appliance node --check` verifies beyond the file itself: the files that it names, and its exposure."""
+
+import os
+from collections.abc import Iterator
+from ipaddress import ip_address
+from pathlib import Path
+
+from appliance.cluster.addresses import split_address
+from appliance.cluster.values import NodeRole
+from appliance.config.model import NodeConfig
+from appliance.config.queries import load_queries
+from appliance.input import read_secret
+
+_TLS_HOW_TO = "docs/how-to/tls-and-passwords.md"
+
+
+def file_problems(config: NodeConfig) -> Iterator[str]:
+    """Yield an error for each named file or program that the node could not use. The node starts despite them."""
+    has_postgres = config.role is not NodeRole.WITNESS
+    for key, path, read in (
+        ("http.queries", config.http.queries if has_postgres else None, load_queries),
+        ("webhooks.secret_file", config.webhooks.secret_file, read_secret),
+    ):
+        try:
+            if path is not None:
+                read(path)
+        except OSError as error:
+            yield f"{key}: {path}: {str(error.strerror).lower()}; correct the path or its permissions"
+        except ValueError as error:
+            yield f"{key}: {path}: {error}"
+    section = config.postgresql
+    programs = {
+        "postgresql.pre_promote": section.pre_promote,
+        "postgresql.before_stop": section.before_stop,
+        **{f"postgresql.callbacks.{name}": program for name, program in section.callbacks.programs.items()},
+    }
+    yield from _unusable(programs if has_postgres else {})
+
+
+def warnings(config: NodeConfig) -> Iterator[str]:
+    """The programs of `bootstrap` run once and on one host, so they may be missing."""
+    bootstrap = config.bootstrap
+    if config.role is not NodeRole.WITNESS:
+        yield from _unusable(
+            {"bootstrap.restore": bootstrap.restore, "bootstrap.post_bootstrap": bootstrap.post_bootstrap}
+        )
+    if config.tls is not None and not config.tls.required:
+        yield (
+            "tls.required: is false, so unencrypted and unauthenticated Raft connections are accepted; remove it once"
+            f" every member has TLS ({_TLS_HOW_TO})"
+        )
+    elif config.tls is None and not all(map(_is_loopback, (config.raft.listen, *config.members.values()))):
+        yield (
+            f"tls: not set, so Raft on {config.raft.listen} is unencrypted and unauthenticated beyond loopback; create"
+            f" the files with `appliance init`, or see {_TLS_HOW_TO}"
+        )
+
+
+def _unusable(programs: dict[str, tuple[str, ...] | None]) -> Iterator[str]:
+    for key, path in ((key, Path(program[0])) for key, program in programs.items() if program):
+        if not os.path.isfile(path):
+            yield f"{key}: the program {path} does not exist; install it, or correct the path"
+        elif not os.access(path, os.X_OK):
+            yield f"{key}: {path} is not executable; run `chmod +x {path}`"
+
+
+def _is_loopback(address: str) -> bool:
+    host = split_address(address)[0]
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
