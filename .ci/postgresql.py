@@ -35,12 +35,12 @@ class UnavailableError(Exception):
 
 def run(*command: str | Path, cwd: Path | None = None) -> str:
     name = Path(command[0]).name
+    if shutil.which(command[0]) is None:
+        raise UnavailableError(f"{name} is not installed")
     try:
         done = subprocess.run(
             command, cwd=cwd, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=LIMIT_S, check=False
         )
-    except FileNotFoundError:
-        raise UnavailableError(f"{name} is not installed") from None
     except subprocess.TimeoutExpired:
         raise UnavailableError(f"{name} did not finish within {LIMIT_S} s") from None
     if done.returncode != 0:
@@ -132,4 +132,5 @@ def main() -> None:
         say(f"using PostgreSQL {found.version} from {origin}, in {found.directory}")
 
 
-main()
+if __name__ == "__main__":
+    main()
