@@ -117,7 +117,9 @@ def _address(invitation: JoinTicket, known: NodeConfig | None, path: Path, given
 def _tls(invitation: JoinTicket, known: NodeConfig | None, path: Path) -> TlsSection | None:
     if known is None:
         below = DEFAULT_STATE_DIR / "tls"
-        tls = TlsSection(ca=below / "ca.crt", cert=below / "node.crt", key=below / "node.key", ca_key=None)
+        tls = TlsSection(
+            ca=below / "ca.crt", cert=below / "node.crt", key=below / "node.key", ca_key=None, required=True
+        )
         return tls if invitation.ca else None
     if (known.tls is not None) != bool(invitation.ca):
         has = "uses TLS" if invitation.ca else "does not use TLS"
