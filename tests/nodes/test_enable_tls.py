@@ -1,4 +1,4 @@
-"""Enable TLS on a running cluster with the manual's procedure, while clients write."""
+"""Enable and disable TLS on a running cluster with the manual's procedure, while clients write."""
 
 import signal
 
@@ -19,6 +19,21 @@ def restart(cluster, node, tls):
     cluster.wait_whole()
     for each in cluster:
         assert each.command("status").returncode == 0
+
+
+def test_tls_is_disabled_member_by_member_without_a_failover():
+    with Cluster() as cluster:
+        primary = cluster.up().wait_whole()
+        first, last = cluster.standbys()
+        with Ledger(cluster) as ledger:
+            for optional in (True, False):
+                for node in (first, primary, last):
+                    restart(cluster, node, node.config["tls"] | {"required": False} if optional else None)
+                    ledger.wait_for_writes(10, more=50)
+            audit = ledger.audit(primary)
+
+        audit.expect_uninterrupted()
+        assert primary.order("SHOW ssl") == [("off",)]
 
 
 def test_tls_is_enabled_member_by_member_without_a_failover():
