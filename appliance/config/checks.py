@@ -9,7 +9,7 @@ from appliance.cluster.addresses import split_address
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.queries import load_queries
-from appliance.input import read_secret
+from appliance.input import read_key
 
 _TLS_HOW_TO = "docs/how-to/tls-and-passwords.md"
 
@@ -19,7 +19,7 @@ def file_problems(config: NodeConfig) -> Iterator[str]:
     has_postgres = config.role is not NodeRole.WITNESS
     for key, path, read in (
         ("http.queries", config.http.queries if has_postgres else None, load_queries),
-        ("webhooks.secret_file", config.webhooks.secret_file, read_secret),
+        ("webhooks.secret_file", config.webhooks.secret_file, read_key),
     ):
         try:
             if path is not None:

@@ -6,13 +6,14 @@ It decodes text as editors save it, enforces the limits in `limits`, and never c
 
 from appliance.input.documents import read_json, read_single, read_toml, read_value, read_yaml
 from appliance.input.limits import InputError
-from appliance.input.text import decode, read_file, read_secret, read_stream
+from appliance.input.text import decode, read_file, read_key, read_secret, read_stream
 
 __all__ = [
     "InputError",
     "decode",
     "read_file",
     "read_json",
+    "read_key",
     "read_secret",
     "read_single",
     "read_stream",

@@ -9,7 +9,7 @@ from typing import Any
 
 from appliance.input.limits import MAX_DEPTH, MAX_VALUES, TOO_DEEP, TOO_MANY, InputError
 from appliance.input.scalars import plain_value, whole_characters
-from appliance.input.text import decode
+from appliance.input.text import decode, paste_error
 
 _QUOTED = re.compile(r"""'([^']|'')*'|"([^"\\]|\\.)*\"""", re.DOTALL)
 _STRUCTURED = re.compile(r"^([\[{]|- |[\w-]+:\s)|\n")
@@ -80,7 +80,7 @@ def read_toml(raw: bytes) -> dict[str, Any]:
     except RecursionError:
         raise InputError(TOO_DEEP) from None
     except ValueError as error:
-        raise InputError(f"invalid TOML: {error}") from None
+        raise paste_error(text) or InputError(f"invalid TOML: {error}") from None
     _check(document)
     return document
 

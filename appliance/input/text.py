@@ -2,6 +2,7 @@
 
 import codecs
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import IO
 
@@ -13,6 +14,9 @@ _MARKS = (
     (codecs.BOM_UTF16_LE, "UTF-16"),
     (codecs.BOM_UTF16_BE, "UTF-16"),
 )
+FOREIGN_BLANKS = "\xa0\u2002\u2003\u2007\u2009\u200b\u202f\u3000\ufeff"
+_FOREIGN_BLANK = re.compile(f"^[^#'\"\n:=]*(?:[:=] *)?[{FOREIGN_BLANKS}]", re.MULTILINE)
+_FENCE = re.compile("^```", re.MULTILINE)
 
 
 def read_file(path: Path) -> bytes:
@@ -61,6 +65,25 @@ def _encoding(raw: bytes) -> str:
 
 def line_at(text: str, index: int) -> int:
     return text.count("\n", 0, index) + 1
+
+
+def paste_error(text: str) -> InputError | None:
+    """Find what copying from a web page leaves behind, as the likely cause of a syntax error."""
+    if fence := _FENCE.search(text):
+        return InputError("a Markdown fence (```) is not part of the file; remove it", line_at(text, fence.start()))
+    if blank := _FOREIGN_BLANK.search(text):
+        problem = f"U+{ord(blank[0][-1]):04X} only looks like a space; replace it with one"
+        return InputError(problem, line_at(text, blank.start()))
+    return None
+
+
+def read_key(path: Path) -> bytes:
+    """Read a signing key, which may be any bytes. Only a file with a byte order mark is decoded, to UTF-8."""
+    raw = read_file(path)
+    if raw.startswith((codecs.BOM_UTF8, *(mark for mark, _ in _MARKS))):
+        with suppress(InputError):
+            return decode(raw).strip().encode()
+    return raw.strip()
 
 
 def read_secret(path: Path) -> str:

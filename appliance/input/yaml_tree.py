@@ -1,6 +1,5 @@
 """Build a document from the events of ruamel.yaml's parser, so that limits apply before any memory is spent."""
 
-import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -11,12 +10,11 @@ from ruamel.yaml.reader import ReaderError
 
 from appliance.input.limits import MAX_BYTES, MAX_DEPTH, MAX_VALUES, TOO_DEEP, TOO_LARGE, TOO_MANY, InputError
 from appliance.input.scalars import plain_value, whole_characters
-from appliance.input.text import line_at
+from appliance.input.text import FOREIGN_BLANKS, line_at, paste_error
 from appliance.input.yaml_scanner import TolerantScanner
 
 _STANDARD = "tag:yaml.org,2002:"
 _TAGS = frozenset({"None", "!", *(_STANDARD + name for name in ("str", "int", "float", "bool", "null", "map", "seq"))})
-_FOREIGN_BLANK = re.compile("^[ -]*[\xa0\u2000-\u200b\u202f\u3000\ufeff]|^[^#'\"\n:]*:[\xa0\u202f\u3000]", re.MULTILINE)
 _FIX = "check the indentation, and put a value with special characters in quotes"
 
 
@@ -40,9 +38,8 @@ def _explained(error: MarkedYAMLError, text: str) -> InputError:
     mark = error.problem_mark or error.context_mark
     if text[mark.index : mark.index + 1] == "\t":
         return InputError("invalid YAML: a tab is not allowed here; use spaces", mark.line + 1)
-    if blank := _FOREIGN_BLANK.search(text):
-        problem = f"invalid YAML: U+{ord(blank[0][-1]):04X} only looks like a space; replace it with one"
-        return InputError(problem, line_at(text, blank.start()))
+    if pasted := paste_error(text):
+        return pasted
     begun = error.context_mark
     context = f" ({error.context} from line {begun.line + 1})" if begun and begun.line != mark.line else ""
     return InputError(f"invalid YAML: {error.problem}{context}; {_FIX}", mark.line + 1)
@@ -141,6 +138,8 @@ class _Builder:
         if isinstance(key, dict | list):
             problem = "a key is a list or a section; put a value that starts with `{` or `[` in quotes"
             raise InputError(problem, _line(event))
+        if isinstance(key, str) and key.startswith(tuple(FOREIGN_BLANKS)) and not getattr(event, "style", None):
+            raise InputError(f"U+{ord(key[0]):04X} only looks like a space; indent with spaces", _line(event))
         return str(getattr(event, "value", "") if key is None else key)
 
 

@@ -6,8 +6,8 @@ from tests.unit.input.patroni import SHOW_CONFIG
 
 BY_ROLE = """
 postgresql:
-  pg_hba_primary: [host all writer all scram-sha-256, host all all all scram-sha-256]
-  pg_hba_replica: [host all reader all scram-sha-256, host all all all scram-sha-256]
+  pg_hba_primary: [host all writer all scram-sha-256, host all all all md5, local all all md5]
+  pg_hba_replica: [host all reader all scram-sha-256, host all all all md5, local all all md5]
   pg_ident_replica: [reports nobody reader]
   basebackup: [{max-rate: 500M}, {label: ours}]
   parameters: {log_replication_commands: on, app.zip: 01234}

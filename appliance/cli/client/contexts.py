@@ -45,6 +45,8 @@ def chosen() -> Mapping[str, str] | None:
         raise CommandError(
             Code.USAGE, f"unknown context {name!r}; saved contexts: {', '.join(sorted(known)) or 'none'}"
         )
+    if not known[name].get("api"):
+        raise CommandError(Code.USAGE, f"{_file()}: contexts.{name} has no api; add the URL of a node")
     return known[name]
 
 

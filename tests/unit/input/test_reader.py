@@ -7,7 +7,17 @@ from pathlib import Path
 import pytest
 import yaml
 
-from appliance.input import InputError, read_file, read_json, read_secret, read_single, read_toml, read_value, read_yaml
+from appliance.input import (
+    InputError,
+    read_file,
+    read_json,
+    read_key,
+    read_secret,
+    read_single,
+    read_toml,
+    read_value,
+    read_yaml,
+)
 from appliance.input.limits import MAX_BYTES, MAX_DEPTH, MAX_VALUES
 
 SAVED = {
@@ -87,6 +97,9 @@ def bomb(leaf):
         (read_yaml, b"a: {{ name }}\n", "line 1: a key is a list or a section"),
         (read_yaml, b"a: 1\nb: \x1b[8m\n", r"line 2: the control character U\+001B"),
         (read_yaml, "a: 1\nb:\xa02\nc: 3\n".encode(), r"line 2: .*U\+00A0 only looks like a space"),
+        (read_yaml, "a:\n\xa0\xa0b: 2\n".encode(), r"line 2: U\+00A0 only looks like a space"),
+        (read_toml, "a =\xa01\n".encode(), r"line 1: U\+00A0 only looks like a space"),
+        (read_yaml, b"```yaml\na: 1\n```\n", "line 1: a Markdown fence"),
         (read_yaml, b"a: 'open\nb: 1\n", "from line 1"),
         (read_yaml, b'a: "\\ud800"', "not valid Unicode"),
         (read_yaml, b'a: "\\UFFFFFFFF"', "out of range"),
@@ -129,6 +142,9 @@ def test_an_option_may_be_quoted_null_or_a_list():
 def test_a_secret_is_one_line_in_any_encoding(tmp_path):
     (file := tmp_path / "token").write_bytes("s3cret\r\n".encode("utf-16"))
     assert read_secret(file) == "s3cret"
+    assert read_key(file) == b"s3cret"
+    file.write_bytes(b"\x00\xfc\n\x01\n")
+    assert read_key(file) == b"\x00\xfc\n\x01"
     file.write_text("s3cret\nmore\n")
     with pytest.raises(InputError, match="several lines") as refused:
         read_secret(file)
