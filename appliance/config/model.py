@@ -12,7 +12,6 @@ from typing import Self
 
 from pydantic import Field, PrivateAttr, ValidationError, model_validator
 
-from appliance.cluster import config_input
 from appliance.cluster.addresses import join_address, split_address
 from appliance.cluster.config import PARAMETER_SECTIONS, Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
@@ -215,11 +214,11 @@ def _folded(name: str) -> str:
 
 
 def _bootstrap_is_valid(config: NodeConfig) -> Iterator[str]:
-    document = config.bootstrap.config
-    if problems := config_input.problems(document):
-        yield from (f"bootstrap.config.{problem}" for problem in problems)
+    try:
+        policy = read_policy(config.bootstrap.config)
+    except ConfigError as error:
+        yield from (f"bootstrap.config.{problem}" for problem in error.problems)
         return
-    policy = read_policy(document)
     yield from _election_fits(config)
     yield from _enough_standbys(config, policy)
     if policy.parameters:

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from appliance.cluster.config import read_policy
+from appliance.cluster.config_input import ambiguities
 from appliance.config.model import NodeConfig
 from appliance.postgres.config.check_values import refused_values
 from appliance.postgres.util.binaries import Binaries
@@ -22,9 +23,10 @@ def basebackup_problems(binaries: Binaries, arguments: Sequence[str]) -> tuple[s
 
 
 def refused_at_bootstrap(binaries: Binaries, config: NodeConfig) -> tuple[str, ...]:
-    """Return an error for each parameter in `bootstrap.config` that PostgreSQL rejects."""
-    policy = read_policy(config.bootstrap.config)
-    return _refused(binaries, "bootstrap.config.postgresql.parameters", policy.parameters)
+    """Return the errors in `bootstrap.config` that prevent a bootstrap, but not the start of an existing member."""
+    document = config.bootstrap.config
+    refused = _refused(binaries, "bootstrap.config.postgresql.parameters", read_policy(document).parameters)
+    return (*(f"bootstrap.config.{problem}" for problem in ambiguities(document)), *refused)
 
 
 def _refused(binaries: Binaries, section: str, parameters: Mapping[str, str]) -> tuple[str, ...]:

@@ -38,7 +38,8 @@ class TolerantScanner(Scanner):
 
     def scan_plain(self) -> Any:
         token, reader = super().scan_plain(), self.reader
-        if self.flow_level and token.value[1:].endswith(":") and reader.buffer[reader.pointer - 1] == ":":
+        ends_with_colon = token.value[1:].endswith(":") and reader.buffer[reader.pointer - 1] == ":"
+        if self.flow_level and ends_with_colon and reader.peek() in ",[]{}":
             token.value = token.value[:-1].rstrip()
             reader.pointer, reader.index, reader.column = reader.pointer - 1, reader.index - 1, reader.column - 1
         return token

@@ -116,7 +116,7 @@ def test_a_logical_slot_is_never_physical(slot):
     ],
 )
 def test_what_would_be_dropped_or_misread_is_refused(text, message):
-    assert message in " ".join(failed(state(), convert(parsed(text)).document))
+    assert message in " ".join(failed(replace(state(), format=2), convert(parsed(text)).document))
 
 
 def test_a_parameter_replaces_the_stored_one_in_any_case():

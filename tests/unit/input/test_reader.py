@@ -70,6 +70,7 @@ def test_a_value_stays_as_typed(text):
         ("a: {b:, c:{d:[1]}, e: 10.0.0.1:7400}", {"a": {"b": None, "c": {"d": [1]}, "e": "10.0.0.1:7400"}}),
         ("a: &a {b: 1, c: 2}\nd: {<<: *a, c: 3}", {"a": {"b": 1, "c": 2}, "d": {"b": 1, "c": 3}}),
         ("1: !!str 2\nno: !!int '3'\nnull: ~", {"1": "2", "no": 3, "null": None}),
+        ("{fd00:: 1}", {"fd00:": 1}),
         ("---\na: 1\n---\n", {"a": 1}),
         ("a: true\nas_text: {b: true}", {"a": True, "as_text": {"b": "true"}}),
         ("# nothing\n", None),

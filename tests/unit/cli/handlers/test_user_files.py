@@ -123,6 +123,13 @@ def test_an_ordinary_node_file_is_valid_without_a_warning(check, content):
     assert (found.code, found.err) == (0, "")
 
 
+def test_an_old_mistake_in_the_first_configuration_fails_the_check_but_not_the_start(check, file):
+    text = NODE + "bootstrap: {config: {slots: {feed: {tpye: physical}}}}"
+
+    assert NodeConfig.load(file(text)).name == "pg1"
+    assert "bootstrap.config.slots.feed.tpye: unknown setting" in check(text).err
+
+
 def test_values_of_a_node_file_are_read_as_meant(file):
     text = NODE.replace("shop", "2024") + "tags: {nofailover: YES, nosync: 'false', custom: {land: NO, v: 1.10, n: 3}}"
     config = NodeConfig.load(file(text))
