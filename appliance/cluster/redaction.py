@@ -100,7 +100,8 @@ def restored(given: Any, present: Any, key: str = "") -> Any:
     """
     if isinstance(given, Mapping) and isinstance(present, Mapping):
         above = f"{key}." if key else ""
-        return {name: restored(value, present.get(name), f"{above}{name}") for name, value in given.items()}
+        known = {**{str(name).lower(): value for name, value in present.items()}, **present}  # clients may fold names
+        return {name: restored(value, known.get(name), f"{above}{name}") for name, value in given.items()}
     return present if HIDDEN in repr(given) and given == hidden_setting(key, present) else given
 
 

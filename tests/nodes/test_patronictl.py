@@ -67,7 +67,7 @@ def test_force_cancels_a_restart_that_hangs(cluster):
     transport = httpx2.HTTPTransport(uds=str(member.directory / "run" / "api.sock"))
     with httpx2.Client(transport=transport, base_url="http://node", timeout=30) as http, frozen(member.postmaster):
         restart = primary.post("restarts", {"members": [member.name]}).body["id"]
-        cluster.wait_until(lambda: member.view()["operation"], 10, "the member knows of the restart")
+        cluster.wait_until(lambda: member.get(f"operations/{restart}").get("id"), 10, "the member knows of the restart")
         assert http.post("/reinitialize", json={}).status_code == 503
         forced = http.post("/reinitialize", json={"force": True})
     assert (forced.status_code, forced.text) == (200, "reinitialize started")

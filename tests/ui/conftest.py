@@ -35,6 +35,8 @@ def visit(browser):
         page.on("pageerror", errors.append)
         page.on("console", heard)
         page.goto(url_of(node, host) + path)
+        if path == "/":
+            page.wait_for_url("**/ui/")
         return page
 
     yield opened

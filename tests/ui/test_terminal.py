@@ -63,7 +63,7 @@ def test_top_explains_switches_over_outlives_its_node_and_quits(cluster, termina
     terminal.press("s")
     terminal.shows("the best candidate?")
     terminal.press("t")
-    terminal.shows(f"to {target.name}?", "candidate.", "y switch over")
+    terminal.shows(f"to {target.name}?", "is streaming from the primary", "y switch over")
     other.tell(signal.SIGSTOP)
     terminal.press("y")
     terminal.press("q")

@@ -43,7 +43,7 @@ _PHRASES = {
 """Patroni's exact phrases, including its spelling, because clients match them."""
 _ROLES = {"primary": "primary", "master": "primary", "replica": "standby", "standby_leader": "standby"}
 _RESTART_KEYS = frozenset({"role", "postgres_version", "timeout", "restart_pending", "schedule"})
-_GIVE_WAY = frozenset({OperationKind.RESTART, OperationKind.RELOAD, OperationKind.REINIT})
+_GIVE_WAY = frozenset({OperationKind.RESTART, OperationKind.RELOAD})
 _VERSION = re.compile(r"([1-9][0-9]?)(?:\.([0-9]{1,2}))?(?:\.([0-9]{1,2}))?")
 
 Body = Mapping[str, object]
@@ -156,7 +156,10 @@ async def _reinitialize(caller: Caller, body: Body) -> Text:
 
 
 async def _cancel_own_operations(caller: Caller) -> None:
-    """Cancel a restart, reload or reinitialization of this member alone. One that involves other members continues."""
+    """Cancel a restart or reload of this member alone.
+
+    A reinitialization is left alone: cancelling it would not stop its base backup, so a new one would still be refused.
+    """
     published = caller.dispatcher.gateway.published()
     for operation in published.state.under_way:
         if operation.kind in _GIVE_WAY and {step.member for step in operation.steps} == {published.node}:

@@ -137,10 +137,8 @@ def edit_config(
 
     manner = RunOptions(yes, False, True, 0.0, output, quiet)
     given = [*(settings or ()), *(f"postgresql.parameters.{pair}" for pair in parameters or ())]
-    if given:
-        return config.change(given, "", manner)
-    if apply or replace:
-        return config.apply(apply or replace, bool(replace), "", manner)
+    if given or apply or replace:
+        return config.combine(replace, apply, given, manner)
     return config.edit("", manner)
 
 

@@ -4,6 +4,7 @@ import os
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from getpass import getpass
 from pathlib import Path
@@ -92,9 +93,8 @@ def _run(client: Client, asked: Query, conninfo: str) -> None:
     wanted = "" if asked.member else role_of("primary" if asked.role is None else asked.role)
     session = {"primary": "primary", "standby": "standby", "": "any"}[wanted]  # libpq verifies the role
     try:
-        with psycopg.connect(
-            conninfo, host=member["host"], port=member["port"], target_session_attrs=session, autocommit=True
-        ) as connection:
+        place = {"host": member["host"], "port": member["port"], "target_session_attrs": session}
+        with closing(psycopg.connect(conninfo, autocommit=True, **place)) as connection:
             cursor = connection.execute(asked.sql.encode(errors="surrogateescape"))
             while cursor.nextset():
                 pass  # print the result of the last statement

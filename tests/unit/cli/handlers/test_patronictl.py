@@ -86,3 +86,11 @@ def test_list_with_a_timestamp_and_the_versions_of_members(appliance, config):
 def test_what_cannot_be_done_is_named(appliance, node, config, words, cause):
     found = appliance(*words.split(), "--config", config)
     assert (found.code, cause in found.err, node.requests) == (2, True, [])
+
+
+def test_edit_config_applies_the_file_and_the_options(appliance, node, config, tmp_path):
+    (tmp_path / "more.yml").write_text("ttl: 9s\n")
+    words = ("edit-config", "-p", "jit=off", "--apply", tmp_path / "more.yml", "--force", "--config", config)
+    assert appliance(*words).code == 0
+    document = node.value.state.config.document
+    assert (document["ttl"], document["postgresql"]["parameters"]) == ("9s", {"work_mem": "8MB", "jit": "off"})

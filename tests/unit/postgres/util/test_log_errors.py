@@ -1,5 +1,7 @@
 """What PostgreSQL complained about since its last start."""
 
+import pytest
+
 from appliance.postgres.util.log_errors import last_words, plain
 
 START = "2026-11-23 05:53:22.042 UTC [2] LOG:  starting PostgreSQL 15.18\n"
@@ -87,3 +89,36 @@ def test_what_a_program_says_comes_without_times_and_process_ids():
     assert plain(said) == (
         'invalid value for parameter "work_mem": "5XB"; Valid units are "B" and "kB"; postgres: no luck'
     )
+
+
+REDIRECTED = """\
+2026-11-23 05:53:22.040 UTC [2] LOG:  redirecting log output to logging collector process
+2026-11-23 05:53:22.040 UTC [2] HINT:  Future log output will appear in directory "log".
+"""
+COLLECTED = {
+    "stderr": f"{START}[1] FATAL:  long ago\n{START}[2] FATAL:  no port\n[2] HINT:  Free it.\n",
+    "csvlog": '2026-11-23 05:53:22.042 UTC,,,2,,a,3,,2026-11-23 05:53:22 UTC,,0,FATAL,XX000,"no port",,"Free it.",,\n',
+    "jsonlog": 'cut"}\n{"error_severity":"FATAL","message":"no port","hint":"Free it."}\n'
+    '{"user":"app","error_severity":"ERROR","message":"of a client"}\n',
+}
+
+
+@pytest.mark.parametrize("form", COLLECTED)
+def test_the_cause_is_read_from_the_logging_collector(tmp_path, form):
+    (tmp_path / "current_logfiles").write_text(f"{form} collected\n")
+    (tmp_path / "collected").write_text(COLLECTED[form])
+    assert last_words(written(tmp_path, REDIRECTED), 0, tmp_path) == "no port (Free it)"
+    assert last_words(written(tmp_path, PORT_TAKEN), 0, tmp_path) == PORT_TAKEN_SAID, "this start had no collector"
+
+
+def test_a_log_that_cannot_be_read_is_named(tmp_path):
+    assert last_words(written(tmp_path, REDIRECTED), 0, tmp_path) == (
+        'the cause is in PostgreSQL\'s own log (Future log output will appear in directory "log")'
+    )
+
+
+def test_a_command_in_a_message_is_hidden(tmp_path):
+    log = written(
+        tmp_path, "[2] LOG:  archive command failed\n[2] DETAIL:  The failed archive command was: push FAKE\n"
+    )
+    assert last_words(log) == "archive command failed (The failed archive command was: [HIDDEN])"
