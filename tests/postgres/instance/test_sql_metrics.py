@@ -47,4 +47,4 @@ def test_queries_are_asked_where_and_as_often_as_they_say(primary, tmp_path, spe
     assert (found["appliance_queries_readable",], found["orders", "c"]) == (0.0, 2.0), "the last ones stay"
     metrics.look(1002.0)
     assert sorted(query for query, _ in logged) == ["", "slow", "taken", "unnamed", "words", "writes"]
-    assert dict(logged)[""].startswith("invalid YAML")
+    assert dict(logged)[""].startswith(f"{file}: line 1: invalid YAML")
