@@ -423,7 +423,7 @@ const signed = (tone, words) => html("b", { class: `toned ${tone}` }, `${SIGNS[t
 function drawAnswer({ outcome, words, checks }) {
   fill($("answer"), signed(...OUTCOMES[outcome]), withCode(words));
   fill($("checks"), checks.sort((a, b) => a.ok - b.ok).map(({ ok, candidate, detail, code }) =>
-    html("li", {}, signed(ok ? "healthy" : "critical", candidate || "cluster"), withCode(`${detail} `), quiet(code))));
+    html("li", {}, signed(ok ? "healthy" : "critical", candidate || "cluster"), withCode(`${detail} `), !ok && quiet(code))));
 }
 
 /** Runs a dry run. Only a checked request can be confirmed, and responses to earlier checks are ignored. */
