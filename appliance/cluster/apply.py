@@ -24,7 +24,6 @@ from appliance.cluster import (
 )
 from appliance.cluster.backup import tasks
 from appliance.cluster.backup.commands import BeginTask, EndTask, NameStanza, NoteCatalog, Restored, RestoreStaged
-from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.backup.values import Backups
 from appliance.cluster.commands import (
     AbandonBootstrap,
@@ -66,7 +65,7 @@ from appliance.cluster.commands import (
     StartOperation,
     UseToken,
 )
-from appliance.cluster.config import read_policy
+from appliance.cluster.config import needing_format_2, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.events import chronicled
 from appliance.cluster.records import Change, Config, HistoryEntry, Phase
@@ -469,8 +468,8 @@ def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None
     """
     if (size := len(json.dumps(document))) > DOCUMENT_LIMIT_BYTES:
         return f"config.invalid: the configuration is {size} bytes; the limit is {DOCUMENT_LIMIT_BYTES}"
-    if "backup" in document and state.format < BACKUPS_SINCE_FORMAT:
-        return "config.invalid: backup: needs state format 2; start and upgrade every member first"
+    if state.format < 2 and (key := needing_format_2(document)) is not None:
+        return f"config.invalid: {key}: needs state format 2; start and upgrade every member first"
     try:
         policy = read_policy(document)
     except ConfigError as error:

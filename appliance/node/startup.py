@@ -12,6 +12,7 @@ from pathlib import Path
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.pg_parameters import refused_locally
+from appliance.input import InputError, read_secret
 from appliance.node.instance.manager import state_directories
 from appliance.node.instance.witness import NO_PROGRAMS, witness_problem
 from appliance.node.routing.vip import VirtualIp
@@ -101,9 +102,11 @@ def api_token(path: Path) -> str:
     try:
         if not path.exists():
             write_atomically(path, secrets.token_urlsafe(24) + "\n")
-        token = path.read_text(encoding="ascii").strip()
-    except (OSError, UnicodeDecodeError) as error:
-        why = (error.strerror or str(error)) if isinstance(error, OSError) else "not an ASCII text file"
+        token = read_secret(path)
+        if not token.isascii():
+            raise InputError("not an ASCII text file")
+    except (OSError, InputError) as error:
+        why = getattr(error, "strerror", None) or error
         raise StartError(f"http.token_file: {path}: {why}; remove it to have a new token generated") from error
     if not token:
         raise StartError(f"http.token_file: {path}: file is empty; write a token into it, or remove it to generate one")

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Literal, Protocol
 
 from appliance.cluster.backup.values import RestorePlan, Target
-from appliance.cluster.config import merged
+from appliance.cluster.config_input import changed
 from appliance.cluster.records import AcceptedLoss, ApiToken, RestartWish
 from appliance.cluster.values import Scalar
 
@@ -164,7 +164,7 @@ class Configure:
 
     def document(self, present: Mapping[str, object]) -> Mapping[str, object]:
         """Return the cluster configuration that results from this request."""
-        return self.patch if self.whole else merged(present, self.patch)
+        return changed(present, self.patch, whole=self.whole).document
 
 
 def extra_wait_s(request: Request) -> float:

@@ -20,6 +20,7 @@ from appliance.cluster.redaction import hidden_event
 from appliance.cluster.state import ClusterState
 from appliance.config.sections import WebhooksSection
 from appliance.ha.model.observation import Alert
+from appliance.input import InputError, read_key
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.runtime.event_log import EventLog
 from raft import Replica
@@ -115,8 +116,8 @@ class EventNotifier:
         if self._hooks.secret_file is None:
             return headers
         try:
-            secret = self._hooks.secret_file.read_bytes().strip()
-        except OSError:
+            secret = read_key(self._hooks.secret_file)
+        except (OSError, InputError):
             return headers  # a receiver that checks signatures rejects it, and that failure is logged
         return headers | {"X-Appliance-Signature-256": f"sha256={hmac.new(secret, body, sha256).hexdigest()}"}
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command, RevokeToken
-from appliance.cluster.config import ELECTION_MAX_S, read_policy
+from appliance.cluster.config import ELECTION_MAX_S, needing_format_2, read_policy
 from appliance.cluster.records import Order
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
@@ -154,8 +154,8 @@ class RequestHandler:
             ended = isinstance(wish, requests.Remove) and wish.member in heard - up
             # A bootstrap is validated against all connected nodes, which may have only just started.
             awaited = up if isinstance(wish, requests.Bootstrap) else up & known
-            # Backups need the state format, which is raised just after the last member's first report.
-            early = isinstance(wish, requests.Bootstrap) and wish.reads_repository
+            # Backups and some settings need the state format, which is raised after the last member's first report.
+            early = isinstance(wish, requests.Bootstrap) and (wish.reads_repository or needing_format_2(wish.document))
             early = early and self._replica.view().state.format < BACKUPS_SINCE_FORMAT
             if not (ended or early or awaited - (heard & known)):
                 return

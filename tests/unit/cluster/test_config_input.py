@@ -10,6 +10,7 @@ from appliance.cluster.config_input import changed, convert, notes, problems
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.records import Right
 from appliance.ha.admission.config import config_checks
+from appliance.ha.model.requests import Configure
 from appliance.input import read_yaml
 from tests.unit.cluster.building import state
 from tests.unit.input.patroni import SHOW_CONFIG
@@ -142,3 +143,19 @@ def test_lines_by_role_need_the_scope_admin(key):
 
     assert failed(present, document) == []
     assert "needs the scope admin" in failed(present, document, Right.OPERATE)[0]
+
+
+@pytest.mark.parametrize(
+    "text", ["postgresql: {pg_hba_replica: []}", "postgresql: {basebackup: []}", "slots: {s: {database: d, plugin: p}}"]
+)
+def test_a_key_that_release_0_1_0_would_refuse_needs_the_second_format(text):
+    document = convert(parsed(text)).document
+
+    assert "needs state format 2" in failed(replace(state(), format=1), document)[0]
+    assert failed(replace(state(), format=2), document) == []
+
+
+@pytest.mark.parametrize("whole", [True, False])
+def test_the_raft_leader_converts_a_request_from_any_client(whole):
+    request = Configure({"retry_timeout": 10, "failsafe_mode": "on"}, whole=whole)
+    assert request.document({}) == {"failsafe_mode": True}

@@ -227,3 +227,8 @@ def test_the_hint_for_a_time_is_accepted(text):
     with pytest.raises(CommandError) as refused:
         moment("--at", text)
     assert moment("--at", str(refused.value).partition("for example ")[2].split()[0].rstrip(",")).startswith("2027-01")
+
+
+def test_edit_config_uses_both_its_file_and_its_options(appliance, node, config, file):
+    appliance("edit-config", "-p", "work_mem=1MB", "--apply", file("ttl: 20s"), "--force", "--config", config)
+    assert proposed(node) == {"ttl": "20s", "postgresql": {"parameters": {"work_mem": "1MB"}}}
