@@ -34,6 +34,7 @@ from appliance.node.agent.reporter import ANSWER_LIMIT_S, Reporter
 from appliance.node.api_loader import ApiLoader
 from appliance.node.diagnostics.config_validator import ConfigValidator
 from appliance.node.diagnostics.sql_metrics import SqlMetrics
+from appliance.node.diagnostics.threads import ThreadWatch
 from appliance.node.gateway import NodeGateway, PeerHandler
 from appliance.node.instance import watchdog
 from appliance.node.instance.manager import LocalPostgres
@@ -165,6 +166,8 @@ class _Node:
         self._config = config
         self._hung_up = False
         self._events = EventLog(config.name, config.log.level, config.log.format)
+        self._threads = ThreadWatch(self._events)
+        self._threads.install()
         self._alarm, answers = Alarm(), Alarm()
         self._stop_signal = 0
         self._interrupts = 0
@@ -270,6 +273,7 @@ class _Node:
         self._state: ClusterState | None = None
 
     def _amend(self, report: Report) -> Report:
+        report = replace(report, alerts=(*report.alerts, *self._notifier.alerts, *self._threads.alerts))
         return replace(self._backups.amend(self._router.amend(report)), passwords_at=self._passwords.rotated_at)
 
     def _sql_metrics(self) -> SqlMetrics | None:

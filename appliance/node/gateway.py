@@ -14,7 +14,7 @@ from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestio
 from appliance.ha.model.requests import Bootstrap, extra_wait_s
 from appliance.node.agent.failsafe import Failsafe
 from appliance.node.diagnostics.config_validator import ConfigValidator
-from appliance.node.diagnostics.host_checks import host_checks, ports_check
+from appliance.node.diagnostics.host_checks import host_checks, ports_check, setup_checks
 from appliance.node.diagnostics.raft_status import raft_view
 from appliance.node.diagnostics.sql_metrics import SqlMetrics
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, Coordinator
@@ -159,7 +159,8 @@ class NodeGateway:
         return self.queries.text(scope=self._config.cluster, name=self._config.name)
 
     def host(self) -> tuple[HostCheck, ...]:
-        checks, members = host_checks(self._replica.status()), self.published().state.members.values()
+        checks = (*host_checks(self._replica.status()), *setup_checks(self._config, self._binaries))
+        members = self.published().state.members.values()
         others = {
             m.name: m.postgres for m in members if m.postgres and m.name != self._config.name and not m.maintenance
         }

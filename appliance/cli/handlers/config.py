@@ -21,7 +21,9 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cluster import config_input
 from appliance.cluster.config import KNOWN_KEYS, OF_A_LEASE, PARAMETER_SECTIONS, flat, unknown_setting
+from appliance.cluster.redaction import is_redacted
 from appliance.input import InputError, read_file, read_single, read_stream, read_value, read_yaml
+from appliance.words import escaped
 
 _PATH = "/api/v1/config"
 _WORD = re.compile(r"[\w.:+-]+")
@@ -122,6 +124,8 @@ def validate(file: str, output: Format) -> int:
 
 def rollback(version: int, reason: str, manner: RunOptions) -> int:
     reason = reason or f"rollback to version {version}"
+    if is_redacted(_version(version)["document"]):  # the node would keep the current secrets, not those of that version
+        raise CommandError(Code.NOT_ALLOWED, f"version {version} has hidden values; use a token with scope admin")
     return _propose("config rollback", _get(), _version(version)["document"], reason, manner)
 
 
@@ -169,7 +173,8 @@ def _propose(
     if not changed:
         emit(held, _table(held["document"]), manner.output, text=[f"nothing to change in version {held['version']}"])
         return Code.DONE
-    say(sys.stderr, *(f"  {key}: {old} -> {new}" for key, old, new in changed))
+    if not manner.quiet:
+        say(sys.stderr, *(escaped(f"  {key}: {old} -> {new}") for key, old, new in changed))
     question = f"Apply these changes to version {held['version']} of the cluster configuration?"
     path = f"{_PATH}?{urlencode({'reason': reason})}" if reason else _PATH
     wanted = ChangeRequest(what, path, document, question, _etag(held), "PUT")

@@ -371,7 +371,7 @@ class LocalPostgres:
     def _start(self, settings: Settings, deadline: Deadline | None, floor: ControlData | None) -> None:
         check_mounted(self.data_dir, self.binaries.major)
         write_settings(self.data_dir, settings, floor)
-        make_missing(self.data_dir, last_words(self.log_file, self.log_begin))
+        make_missing(self.data_dir, last_words(self.log_file, self.log_begin, self.data_dir))
         self.config.postgresql.socket_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._guard.clean(self.data_dir)
         remove_stale_lock(self.data_dir, settings.socket)

@@ -113,10 +113,10 @@ class Observer:
         self._elected_s = boottime_s()
         """When there was last no open election, or when this process started."""
         self._replay = ReplayWatch()
-        self._faults = LatentFaults(local.monitor, local.log_file)
+        self._faults = LatentFaults(local.monitor, local.log_file, local.data_dir)
         self._heard_s: dict[str, float] = {}
         """By member: the time of its last report, as far as this process knows."""
-        self._starts = StartWatch(local.log_file)
+        self._starts = StartWatch(local.log_file, local.data_dir)
         self._settings = SettingsWatch(me.name, local)
         self._relay = CascadeWatch(me.name)
         self._wal = WalWatch(local.binaries, local.data_dir)

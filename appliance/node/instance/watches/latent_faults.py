@@ -29,7 +29,8 @@ _WRONG_HBA_LINE = "SELECT error FROM pg_hba_file_rules WHERE error NOT LIKE '%ca
 class LatentFaults:
     """Used by the control loop only. Costs some milliseconds every LOOK_AGAIN_S."""
 
-    def __init__(self, monitor: Monitor, log_file: Path) -> None:
+    def __init__(self, monitor: Monitor, log_file: Path, data_dir: Path | None = None) -> None:
+        self._data_dir = data_dir
         self._monitor = monitor
         self._log_file = log_file
         self._looked: tuple[float, object] = (-LOOK_AGAIN_S, None)
@@ -103,4 +104,4 @@ class LatentFaults:
 
     def _why_silent(self, seen: InstanceSeen) -> str:
         waits = seen.in_recovery and seen.upstream and not seen.streaming and seen.silent_s >= SILENT_LIMIT_S
-        return last_complaint(self._log_file) if waits and not seen.restoring else ""
+        return last_complaint(self._log_file, self._data_dir) if waits and not seen.restoring else ""
