@@ -64,10 +64,10 @@ tcp_keepintvl = 1
 tcp_user_timeout = 5000
 """
 _PGBOUNCER_TLS = """\
-client_tls_sslmode = require
+client_tls_sslmode = {client_mode}
 client_tls_cert_file = {tls.cert}
 client_tls_key_file = {tls.key}
-server_tls_sslmode = verify-full
+server_tls_sslmode = {server_mode}
 server_tls_ca_file = {tls.ca}
 """
 
@@ -124,7 +124,10 @@ def _pgbouncer(config: NodeConfig) -> str:
     files = {"directory": config.pgbouncer_dir, "databases": DATABASES, "users": USERS, "listen": LISTEN}
     for path in (config.pgbouncer_dir, *((config.tls.ca, config.tls.cert, config.tls.key) if config.tls else ())):
         _path(str(path))
-    return text.format(port=config.pgbouncer.port, tls=config.tls, **files)
+    # While TLS is being enabled, clients and the primary may not have it yet.
+    optional = config.tls is not None and not config.tls.required
+    client, server = ("prefer", "prefer") if optional else ("require", "verify-full")
+    return text.format(port=config.pgbouncer.port, tls=config.tls, client_mode=client, server_mode=server, **files)
 
 
 def _path(path: str) -> str:

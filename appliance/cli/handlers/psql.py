@@ -10,6 +10,7 @@ from appliance.cli.client.node_file import load
 from appliance.cli.client.target import find_target
 from appliance.cli.handlers import dsn
 from appliance.cli.term.exits import Code, CommandError
+from appliance.postgres.util.binaries import IN_ENVIRONMENT
 
 
 def psql(role: dsn.Role, superuser: bool, arguments: Sequence[str]) -> int:
@@ -40,6 +41,7 @@ def _socket(client: Client, configs: Sequence[Path], role: dsn.Role) -> str:
 
 def _installed() -> str:
     found = sorted(Path("/usr/lib/postgresql").glob("*/bin/psql"), reverse=True)
+    found += IN_ENVIRONMENT.glob("bin/psql")
     if not found:
         raise CommandError(Code.FAILED, "psql was not found in PATH; install PostgreSQL's client programs")
     return str(found[0])
