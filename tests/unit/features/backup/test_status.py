@@ -10,6 +10,7 @@ from appliance.cluster.backup.values import Attempt, Gap
 from appliance.cluster.config import read_policy
 from appliance.cluster.records import Config
 from appliance.ha.model.archiving import Archived
+from appliance.ha.model.observation import Pending
 from appliance.status.cluster import cluster_view
 from appliance.status.current import CurrentStatus
 from appliance.status.doctor import checkup
@@ -55,7 +56,11 @@ def test_a_cluster_with_a_backup_is_healthy_and_shows_its_window_and_schedule():
         (shown(catalog=replace(CATALOG, listed_s=NOW_S - 901)), "backup.stale", "degraded"),
         (shown(last_backup=FAILED), "backup.failed", "degraded"),
         (shown(last_drill=FAILED, passed_drill=PASSED), "backup.drill_failed", "degraded"),
-        (shown(primary={"pending": ("archive_mode",)}, catalog=None), "backup.not_archiving", "degraded"),
+        (
+            shown(primary={"pending": {"archive_mode": Pending("off", "on")}}, catalog=None),
+            "backup.not_archiving",
+            "degraded",
+        ),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
