@@ -12,6 +12,7 @@ from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.http.problem import ProblemError
 from appliance.api.page import feed
 from appliance.api.v1 import cluster, docs, maintenance, operations, reads, tokens
+from appliance.features.adopt import routes as adopt
 from appliance.features.backup import routes as backup
 from appliance.features.reload import routes as reload
 
@@ -21,6 +22,7 @@ ROUTERS = (
     operations.router,
     reload.router,
     backup.router,
+    adopt.router,
     maintenance.router,
     tokens.router,
     cluster.router,

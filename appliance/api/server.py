@@ -8,8 +8,9 @@ import errno
 import os
 import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from threading import Thread
 
@@ -27,17 +28,35 @@ from appliance.status.snapshot import Gateway
 START_LIMIT_S = 10.0
 _BACKLOG = 256
 _TICK_S = 1.0
+_PORT_RETRY_S = 0.02
 
 
 class ApiError(Exception):
     """The API cannot start. The message gives the address, the cause and the fix."""
 
 
+@dataclass(frozen=True, slots=True)
+class _LatePort:
+    """A TCP port that another program still uses, and that the API takes over as soon as it is free."""
+
+    listen: str
+    may_listen: Callable[[], bool | None]
+
+    def bind(self) -> list[socket.socket]:
+        with suppress(ApiError), ExitStack() as bound:
+            wanted = _bind_tcp(self.listen) if self.may_listen() is not False else ()
+            sockets = [bound.enter_context(s) for s in wanted]
+            bound.pop_all()
+            return sockets
+        return []
+
+
 class _Server(uvicorn.Server):
     """A server that is notified of shutdown. uvicorn's polling at 10 Hz is a sixth of an idle node's CPU use."""
 
-    def __init__(self, config: uvicorn.Config, encryption: Encryption | None) -> None:
+    def __init__(self, config: uvicorn.Config, encryption: Encryption | None, late: "_LatePort | None") -> None:
         super().__init__(config)
+        self._late = late
         self._encryption = encryption
         self._ending = asyncio.Event()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -48,15 +67,22 @@ class _Server(uvicorn.Server):
         encrypted = [s for s in sockets if s.family != socket.AF_UNIX] if self._encryption is not None else []
         await super().startup([s for s in sockets if s not in encrypted])
         if self._encryption is not None:
-            self.config.ssl, plain = self._encryption.context, self.servers
-            await super().startup(encrypted)
-            self.servers = [*plain, *self.servers]
+            await self._serve_tcp(encrypted)
+
+    async def _serve_tcp(self, sockets: list[socket.socket]) -> None:
+        self.config.ssl = self._encryption.context if self._encryption is not None else None
+        earlier = self.servers
+        await super().startup(sockets)
+        self.servers = [*earlier, *self.servers]
 
     async def main_loop(self) -> None:
         self._loop = asyncio.get_running_loop()
         while not await self.on_tick(0):  # 0 refreshes the Date header
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._ending.wait(), _TICK_S)
+                await asyncio.wait_for(self._ending.wait(), _TICK_S if self._late is None else _PORT_RETRY_S)
+            if self._late is not None and (sockets := self._late.bind()):
+                self._late = None
+                await self._serve_tcp(sockets)
             if self._encryption is not None:
                 self._encryption.renew()
 
@@ -77,7 +103,10 @@ class ApiServer:
         token: str,
         encryption: Encryption | None = None,
         admission: Admission | None = None,
+        may_listen: Callable[[], bool | None] = lambda: None,
     ) -> None:
+        """Unless `may_listen` returns None, the TCP port is bound later: when it is free and the result is True."""
+        self._late = None if may_listen() is None else _LatePort(listen, may_listen)
         self._encryption = encryption
         self._listen = listen
         self._socket_path = socket_path
@@ -99,7 +128,7 @@ class ApiServer:
         with ExitStack() as bound:
             listeners = [bound.enter_context(s) for s in self._bind(bound)]
             self.addresses = tuple(s.getsockname()[:2] for s in listeners if s.family != socket.AF_UNIX)
-            self._server = server = _Server(_configuration(self._middleware), self._encryption)
+            self._server = server = _Server(_configuration(self._middleware), self._encryption, self._late)
             self._thread = Thread(target=_serve, args=(server, listeners), name="api", daemon=True)
             self._thread.start()
             self._wait_until_started(server, self._thread)
@@ -129,7 +158,8 @@ class ApiServer:
             self._socket_path.unlink(missing_ok=True)
 
     def _bind(self, undo: ExitStack) -> Iterator[socket.socket]:
-        yield from _bind_tcp(self._listen)
+        if self._late is None:
+            yield from _bind_tcp(self._listen)
         if self._socket_path is not None:
             yield _bind_unix(self._socket_path)
             undo.callback(self._socket_path.unlink, missing_ok=True)

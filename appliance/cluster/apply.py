@@ -22,6 +22,16 @@ from appliance.cluster import (
     synchronous,
     wording,
 )
+from appliance.cluster.adoption import steps as adoption
+from appliance.cluster.adoption.commands import (
+    AdvanceAdoption,
+    AdvanceMember,
+    AppointAdopted,
+    BeginAdoption,
+    FinishAdoption,
+    StartRestarts,
+    UndoAdoption,
+)
 from appliance.cluster.backup import tasks
 from appliance.cluster.backup.commands import BeginTask, EndTask, NameStanza, NoteCatalog, Restored, RestoreStaged
 from appliance.cluster.backup.values import Backups
@@ -100,7 +110,7 @@ class Applied:
 
 
 def apply(state: ClusterState, command: Command) -> Applied:
-    answer = _step(state, command)
+    answer = adoption.blocks(state, command) or _step(state, command)
     return Applied(state, refused=answer) if isinstance(answer, str) else Applied(chronicled(state, command, answer))
 
 
@@ -188,6 +198,12 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return _raise_format(state, command)
         case NameStanza() | NoteCatalog() | BeginTask() | EndTask() | RestoreStaged() | Restored():
             return tasks.step(state, command)
+        case BeginAdoption():
+            return _unusable(state, command.document) or adoption.step(state, command)
+        case StartRestarts() | AdvanceAdoption() | AdvanceMember() | AppointAdopted():
+            return adoption.step(state, command)
+        case UndoAdoption() | FinishAdoption():
+            return adoption.step(state, command)
         case _:
             assert_never(command)
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
 
+from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.records import (
@@ -432,6 +433,7 @@ Command = (
     | RaiseFormat
     | BootstrapFromBackup
     | BackupCommand
+    | AdoptionCommand
 )
 
 

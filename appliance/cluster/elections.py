@@ -70,8 +70,9 @@ def _grounds(state: ClusterState, votes: Iterable[Vote]) -> tuple[Grounds, ...]:
 
 def _began_with(held: Appointment, position: Position) -> bool:
     """Return whether `position` includes the primary's starting WAL. Its new timeline counts only after promotion."""
-    same = position.timeline == held.start.timeline and position.lsn >= held.start.lsn
-    return same or (held.opened and position.timeline == held.timeline)
+    if position.timeline == held.start.timeline:  # an adopted primary stays on this timeline (R20)
+        return position.lsn >= held.start.lsn
+    return held.opened and position.timeline == held.timeline
 
 
 def _reach_the_end(state: ClusterState, votes: Iterable[Vote]) -> bool:

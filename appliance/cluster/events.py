@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from appliance.cluster import wording
+from appliance.cluster.adoption import events as adoption
 from appliance.cluster.backup.commands import BeginTask, EndTask, Restored, RestoreStaged
 from appliance.cluster.commands import (
     AddApiToken,
@@ -154,6 +155,7 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
             name = next((token.name for token in before.api_tokens if token.id == number), number)
             yield _event("token.revoked", name, wording.TOKEN_REVOKED.render(after.format, name=name), command.order)
         case _:
+            yield from adoption.events_of(command, after)
             yield from _member(before, command)
 
 

@@ -6,6 +6,7 @@ It never contains secrets or volatile facts such as live positions, lag or "last
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from appliance.cluster.adoption.values import Adoption
 from appliance.cluster.backup.values import Backups, RestorePlan
 from appliance.cluster.records import (
     ApiToken,
@@ -95,6 +96,8 @@ class ClusterState:
     backups: Backups = field(default_factory=Backups)
     bootstrap_plan: RestorePlan | None = None
     """the backup that the running bootstrap restores instead of running initdb"""
+    adoption: Adoption | None = None
+    """set from `adopt release` until `adopt finish` (R20)"""
 
     @property
     def primary(self) -> str | None:

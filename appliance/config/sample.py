@@ -80,6 +80,8 @@ members:                           # Raft address of each member, the same on ev
 
 # adopt:                           # written by `appliance adopt plan`; see docs/how-to/migrate-from-patroni.md
 #   from: patroni                  # patroni, repmgr, debian or pgdata
+#   file: /etc/patroni/config.yml  # the old manager's configuration
+#   not_kept: {}                   # its settings that have no counterpart
 
 # bootstrap:                       # used once, by `appliance bootstrap`
 #   config:                        # first version of the cluster configuration

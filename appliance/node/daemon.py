@@ -17,9 +17,11 @@ from typing import TYPE_CHECKING, TypedDict
 
 from appliance import __version__
 from appliance.cluster.addresses import split_address
+from appliance.cluster.adoption.values import AdoptionPhase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, NodeRole
 from appliance.config.model import NodeConfig
+from appliance.features.adopt.runtime.survey import survey
 from appliance.features.backup.runtime.service import BackupService
 from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
@@ -223,6 +225,7 @@ class _Node:
             self._events,
             self._router.pause,
             self._backups.answer,
+            lambda question: survey(question, config, self._binaries, local.parameters),
         )
         self._gateway = NodeGateway(config, self._replica, self._join_server, self._binaries)
         self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, self._events)
@@ -347,7 +350,14 @@ class _Node:
         http, tls = self._config.http, self._config.tls
         encryption = Encryption(tls.cert, tls.key, tls.ca) if http.tls and tls is not None else None
         admission = Admission(http.open, http.rate_limit, http.allowlist, http.allowlist_include_members)
-        return ApiServer(self._gateway, http.listen, http.socket, self._token, encryption, admission)
+        return ApiServer(self._gateway, http.listen, http.socket, self._token, encryption, admission, self._may_listen)
+
+    def _may_listen(self) -> bool | None:
+        """Return None for the usual start. In an adoption, Patroni keeps the HTTP port until it is being released."""
+        state, section = self._replica.view().state, self._config.adopt
+        if section is None or section.source != "patroni" or (state.initialised and state.adoption is None):
+            return None
+        return state.adoption is not None and state.adoption.phase is not AdoptionPhase.UNDONE
 
     def _announce_ready(self) -> None:
         self._began = True
@@ -394,10 +404,10 @@ class _Node:
             _print_error(self._failure)
             return FAILED
         notify("STOPPING=1")
-        if self._stop_signal == signal.SIGINT:
+        if self._stop_signal == signal.SIGINT and not self._loop.leaves_server():
             stop_everything(self._ending())
             self._router.leave()
-        elif self._stop_signal == signal.SIGTERM:
+        else:
             announce_restart(self._ending())
         self._events.emit("node.stopped", signal=signal.Signals(self._stop_signal).name)
         return 0

@@ -10,6 +10,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.pg_parameters import refused_at_bootstrap
+from appliance.features.adopt.rules.survey import AskSurvey, Survey
 from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestion
 from appliance.ha.model.requests import Bootstrap, extra_wait_s
 from appliance.node.agent.failsafe import Failsafe
@@ -83,7 +84,9 @@ class PeerHandler:
         events: EventLog,
         pause_pooler: Callable[[int], bytes],
         backups: Callable[[str, BackupQuestion], BackupAnswer],
+        survey: Callable[[AskSurvey], Survey],
     ) -> None:
+        self._survey = survey
         self._backups = backups
         self._pause_pooler = pause_pooler
         self._replica = replica
@@ -117,6 +120,8 @@ class PeerHandler:
                 return encode(self._failsafe.ask(message).result(PROMISE_LIMIT_S))
             case Admit() | Certify() as question:
                 return lambda: encode(self._join_server.answer(question))
+            case AskSurvey() as inquiry:
+                return lambda: encode(self._survey(inquiry))
             case asked if isinstance(asked, BackupQuestion):
                 return lambda: encode(self._backups(peer, asked))
             case other:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from appliance.cluster.addresses import parse_address
+from appliance.cluster.adoption.values import Adoption
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import HistoryEntry, Operation
 from appliance.cluster.redaction import hidden_message, hidden_parameter
@@ -175,6 +176,8 @@ class ClusterView:
     rule: str
     backup: BackupView | None
     """null if backups are not enabled"""
+    adoption: Adoption | None
+    """set from `adopt release` until `adopt finish`"""
     notices: tuple[Finding, ...]
     """findings with the severity `advice`, which do not affect `verdict`"""
 
@@ -202,6 +205,7 @@ def cluster_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False
         members=members_view(published, now_s, secrets=secrets),
         slots=tuple(slot_views(present)),
         backup=backup_view(present),
+        adoption=state.adoption,
         raft=_raft(published),
         config_version=state.config.version,
         format=state.format,
@@ -320,7 +324,8 @@ def _may_stop(present: CurrentStatus, name: str) -> bool:
 def _role(present: CurrentStatus, member: Member) -> str:
     if member.role is NodeRole.WITNESS:
         return "witness"
-    if present.state.primary == member.name:
+    state = present.state
+    if member.name == (state.adoption.primary if state.adoption and not state.initialised else state.primary):
         return "primary"
     return present.synchronous_role(member.name) or "standby"
 

@@ -5,6 +5,7 @@ The API reads all node status through this module, so a hung control loop stops 
 
 from dataclasses import dataclass, replace
 
+from appliance.cluster.adoption.values import Adoption
 from appliance.cluster.config import Policy
 from appliance.cluster.member_validation import as_known
 from appliance.cluster.state import ClusterState
@@ -88,6 +89,8 @@ class CurrentStatus:
     def writable(self) -> bool:
         """Return whether PostgreSQL is running, promoted on its timeline, leased (R5) and open to clients (R5a)."""
         held, instance = self.state.appointment, self.instance
+        if held is None and self.state.adoption is not None:
+            return self._is_primary_to_adopt(self.state.adoption)
         if held is None or not held.opened or self.state.primary != self.me or not self.running:
             return False
         # After a missed poll it is still promoted: it opened in this epoch and has not restarted since.
@@ -95,6 +98,15 @@ class CurrentStatus:
         # R17: while the cluster is paused it needs no lease
         entitled = (self.lease_left_s or 0.0) > 0.0 or not needs_lease(held, self.published.seen)
         return promoted and self.published.seen.admitted and entitled
+
+    def _is_primary_to_adopt(self, adoption: Adoption) -> bool:
+        """R20: before its restart the recorded primary needs no lease, because no election can replace it."""
+        seen, instance = self.published.seen, self.instance
+        if adoption.primary != self.me or not self.running or seen.postmaster is None:
+            return False
+        if instance is None:
+            return seen.unseen_s < min(self.policy.failure_timeout_s, seen.postmaster.age_s)
+        return not instance.in_recovery and instance.timeline == adoption.timeline
 
     @property
     def standby(self) -> bool:
@@ -128,10 +140,18 @@ class CurrentStatus:
 
     def synchronous_role(self, name: str) -> str | None:
         """Return Patroni's `sync_standby` or `quorum_standby` for a member of the newest synchronous set."""
+        if not self.state.initialised and self.state.adoption is not None:
+            return self._role_before_adoption(self.state.adoption, name)
         wanted = self.state.sync_now.wanted
         if wanted.k == 0 or name not in wanted.members or name == self.state.primary:
             return None
         return "sync_standby" if wanted.order else "quorum_standby"
+
+    def _role_before_adoption(self, adoption: Adoption, name: str) -> str | None:
+        reports = (self.report(adoption.primary), self.report(name))
+        primary, standby = (None if seen is None else seen.report.adoption for seen in reports)
+        states = primary.senders.get(standby.application_name.lower(), ()) if primary and standby else ()
+        return next((f"{state}_standby" for state in states if state in {"sync", "quorum"}), None)
 
     @property
     def member(self) -> Member:

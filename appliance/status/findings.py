@@ -10,6 +10,7 @@ from typing import Literal
 from appliance.cluster.redaction import hidden_message
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
+from appliance.features.adopt.status import adoption_finding
 from appliance.features.backup.status import backup_findings
 from appliance.features.slots.status import slot_findings
 from appliance.ha.election import clock_drift
@@ -103,7 +104,9 @@ def _contact(present: CurrentStatus) -> Iterator[Finding]:
 
 def _primary(present: CurrentStatus) -> Iterator[Finding]:
     state, held, name = present.state, present.state.appointment, present.state.primary
-    if not state.initialised:
+    if (adopting := adoption_finding(present)) is not None:
+        yield adopting
+    elif not state.initialised:
         running = state.bootstrap
         message = (
             "the cluster is not initialized yet" if running is None else f"{running.node} is initializing the cluster"

@@ -94,7 +94,7 @@ AREAS = {
         *("simulation/cluster", "model", "nodes", "netns", "compatibility"),
     ),
     "node": (
-        *("unit/node", "unit/guard", "unit/config", "unit/features"),
+        *("unit/node", "unit/guard", "unit/config", "unit/input", "unit/features"),
         *("postgres/test_guard_adversity.py", "postgres/test_guard_postgres.py", "nodes", "netns/test_vip.py"),
     ),
     "postgres": ("unit/postgres", "postgres", "nodes/test_releases.py"),
@@ -102,6 +102,7 @@ AREAS = {
         *("unit/features/backup", "unit/cluster/test_backups.py", "unit/cluster/test_restore.py"),
         *("model/test_restore.py", "nodes/backup"),
     ),
+    "adopt": ("unit/features/adopt", "unit/cluster/test_adoption.py", "model/test_adoption.py", "nodes/adopt"),
     "api": (
         *("unit/api", "unit/status"),
         *("compatibility/test_stable_names.py", "nodes/test_check_patroni.py", "nodes/test_haproxy.py"),

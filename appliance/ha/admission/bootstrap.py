@@ -33,6 +33,9 @@ def bootstrap_checks(request: requests.Bootstrap, context: RequestContext) -> tu
     checks.append(Check("member.unknown", node, alive, detail))
     if alive and state.members[node].role is NodeRole.WITNESS:
         return (*checks, Check("bootstrap.witness", node, False, "is a witness: bootstrap on a node with PostgreSQL"))
+    if waiting := sorted(name for name, other in reports.items() if other.report.adoption and other.report.running):
+        detail = f"a running server on {', '.join(waiting)} waits for `appliance adopt`; a bootstrap would ignore it"
+        return (*checks, Check("adopt.running", "", False, detail))
     if seen is not None:
         kind = seen.report.directory
         free = kind in {DirectoryKind.MISSING, DirectoryKind.EMPTY}

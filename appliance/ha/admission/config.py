@@ -68,7 +68,11 @@ def _unreadable(document: Mapping[str, object], election_max_s: float) -> str:
         read_policy(document, election_max_s=election_max_s)
     except ConfigError as error:
         return str(error)
-    return "the configuration contains redacted secrets: fetch it again with a token" if is_redacted(document) else ""
+    return (
+        "the configuration contains redacted secrets: replace each [HIDDEN], or fetch it with scope admin"
+        if is_redacted(document)
+        else ""
+    )
 
 
 def _new_problems(state: ClusterState, document: Mapping[str, object]) -> str:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from appliance.cluster.state import ClusterState
+from appliance.ha.agent.adoption import is_foreign
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.predicates import crash_loop, foreign_directory, may_resume, orphaned_wal, owns_directory
 
@@ -12,7 +13,8 @@ def alerts(state: ClusterState, seen: Observation) -> tuple[Alert, ...]:
 
 
 def _server(state: ClusterState, seen: Observation) -> Iterator[Alert]:
-    pid = seen.directory.stray_pid
+    watched = seen.adoption is not None and is_foreign(state, seen.me.name, converted=seen.adoption.converted)
+    pid = 0 if watched else seen.directory.stray_pid
     if pid and not owns_directory(state, seen):
         message = f"its data_dir is in use by a PostgreSQL server (pid {pid}) that does not belong to this cluster"
         yield Alert("member.foreign_server", message, "correct postgresql.data_dir in node.yml")

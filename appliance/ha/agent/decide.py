@@ -15,6 +15,7 @@ from appliance.cluster.values import LeaseStatus, NodeRole
 from appliance.features.reload.rules import reload
 from appliance.features.slots import rules as slots
 from appliance.ha.agent import (
+    adoption,
     connection_gate,
     failsafe,
     fencing,
@@ -57,8 +58,16 @@ from appliance.ha.model.reports import NOT_ARCHIVED_BYTES
 Rule = Callable[[ClusterState, Observation, Policy], Decision | None]
 
 
+def watch_server(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Register this node, and poll slowly while an adoption waits for the operator (R20)."""
+    decision = adoption.take_over(state, seen, policy)
+    if decision is None or decision.actions:
+        return None
+    return announce(state, seen, policy) or (None if adoption.restarts(state) else decision)
+
+
 def wait_for_log(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Never act on a state older than one this node has acted on (R5). Only `fencing.end_stray` comes earlier."""
+    """Never act on a state older than one this node has acted on (R5). The rules before it check that too."""
     waiting = behind(state, seen)
     return Decision(waiting) if waiting is not None else None
 
@@ -180,6 +189,8 @@ def discard_replaced(state: ClusterState, seen: Observation, policy: Policy) -> 
 
 
 RULES: tuple[Rule, ...] = (
+    watch_server,
+    adoption.take_over,
     fencing.end_stray,
     wait_for_log,
     leave_foreign_server,
@@ -196,6 +207,7 @@ RULES: tuple[Rule, ...] = (
     fencing.without_watchdog,
     fencing.hand_over,
     pause.settle_guard,
+    adoption.hand_back,
     storage.await_disk,
     finish_job,
     retire,
@@ -240,6 +252,7 @@ RULES: tuple[Rule, ...] = (
     slots.clear_slot_xmin,
     sync_apply.settle_sync,
     discard_replaced,
+    adoption.tidy_up,
     connection_gate.await_confirmation,
     slots.advance_slots,
     storage.remove_wal,
@@ -253,12 +266,13 @@ ACTIVE_IN_PAUSE: frozenset[Rule] = frozenset(
         fencing.fence_reverted,
         fencing.give_back_after_fence,
         retire,
+        adoption.hand_back,
     }
 )
-"""R17: a pause does not suspend the rules that stop a second primary or a diverged server."""
+"""R17: a pause does not suspend the rules that stop a second primary or a diverged server, nor an undo."""
 
 _AT_REST = "at_rest"
-IDLE_RULE_NAMES = frozenset({_AT_REST, slots.advance_slots.__name__})
+IDLE_RULE_NAMES = frozenset({_AT_REST, watch_server.__name__, slots.advance_slots.__name__})
 """Values of `Decision.rule` that need no prompt follow-up. Slots advance with every WAL segment."""
 
 

@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING, Any, Union
 
 from appliance.cluster.commands import RemoveMember, SetPause, SetTags
+from appliance.features.adopt.rules import admission as adopt
 from appliance.features.backup.rules import admission as backup
 from appliance.features.reload import rules as reload
 from appliance.ha.admission import api_tokens, bootstrap, config, maintenance, members, primary_change, restart
@@ -67,6 +68,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
     OperationSpec(requests.Configure, config.check_configure, config.configure_command, needs_reports=False),
     reload.SPEC,
     *backup.SPECS,
+    adopt.SPEC,
 )
 _BY_KIND = {spec.kind: spec for spec in SPECS}
 

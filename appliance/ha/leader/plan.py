@@ -24,6 +24,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.events import whom
 from appliance.cluster.records import OperationKind, Order, Phase
 from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
+from appliance.features.adopt.rules.leader import advance_adoption
 from appliance.features.backup.rules.restore import advance_restore
 from appliance.features.backup.rules.schedule import name_stanza, start_due
 from appliance.ha.election.eligibility import switchover_checks
@@ -191,6 +192,7 @@ RULES: tuple[Rule, ...] = (
     advance_restore,
     drop_target,
     appoint,
+    advance_adoption,
     change_sync,
     end_rest,
     relieve,

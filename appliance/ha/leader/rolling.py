@@ -55,7 +55,10 @@ def start_limit_s(now: Situation, operation: Operation) -> float:
     return (operation.wish.timeout_s if operation.wish is not None else 0.0) or now.policy.primary_start_timeout_s
 
 
-def _has_no_own_directory(_state: ClusterState, report: Report) -> bool:
+def _has_no_own_directory(state: ClusterState, report: Report) -> bool:
+    left_out = state.adoption is not None and report.node in state.adoption.left_out
+    if left_out and not (report.incarnation or report.running):
+        return True
     foreign = any(alert.code == "member.foreign_directory" for alert in report.alerts)
     return foreign or report.damaged or report.directory in {DirectoryKind.MISSING, DirectoryKind.EMPTY}
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from appliance.cluster.values import Member, Position
+from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
 
 ARCHIVE = "the archive of timeline "
@@ -490,3 +491,5 @@ class Observation:
     """the space that a new copy of the data directory needs; None: unknown"""
     alerts: tuple[Alert, ...] = ()
     """problems found outside the rules: configuration files, the archive and the layout of the data directory"""
+    adoption: AdoptionSeen | None = None
+    """None: this member takes no part in an adoption"""

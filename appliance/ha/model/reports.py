@@ -10,6 +10,7 @@ from operator import attrgetter
 from appliance.cluster.config import RENEW_LIMIT_S
 from appliance.cluster.records import Standstill
 from appliance.cluster.values import Vote
+from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.observation import (
     Alert,
@@ -190,6 +191,7 @@ class Report:
     """of a primary; None: not verified"""
     archived: Archived | None = None
     alerts: tuple[Alert, ...] = ()
+    adoption: AdoptionSeen | None = None
 
     @property
     def replay_backlog_bytes(self) -> int:

@@ -27,6 +27,8 @@ class ActionContext:
     keep_lease: Callable[[], None]
     """Call this between statements: each may take its whole timeout, and the lease must be renewed meanwhile."""
     reread: ReloadNodeFile
+    fetch_passwords: Callable[[str], bool]
+    """Request the roles' passwords from this member. Returns False until they have arrived."""
 
 
 Handlers = Mapping[type[FeatureAction], Callable[[Any, ActionContext], bool]]

@@ -15,6 +15,7 @@ from appliance.cluster.commands import Command, stamped
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import standby_names
+from appliance.features.adopt.runtime import handlers as adopt
 from appliance.features.backup.runtime import handlers as backup
 from appliance.features.reload import runtime as reload
 from appliance.features.slots import runtime as slots
@@ -81,7 +82,7 @@ from raft import Applied, Outcome, Refused, Replica, ReplicaError
 CHECKPOINT_LIMIT_S = 600.0
 CREDENTIALS_LIMIT_S = 2.0
 REWINDS_BEFORE_CLONE = 3
-HANDLERS: Handlers = {**reload.HANDLERS, **slots.HANDLERS, **backup.HANDLERS}
+HANDLERS: Handlers = {**reload.HANDLERS, **slots.HANDLERS, **backup.HANDLERS, **adopt.HANDLERS}
 
 
 class Executor:
@@ -267,7 +268,7 @@ class Executor:
                 self._apply_settings(there, state, policy)
             case FeatureAction():
                 shared = (self._local, self._guard, self._pending_actions, self._events, self.between, self._reread)
-                return HANDLERS[type(action)](action, ActionContext(state, policy, *shared))
+                return HANDLERS[type(action)](action, ActionContext(state, policy, *shared, self._fetch_passwords))
             case _:
                 assert_never(action)
         return True
@@ -390,6 +391,9 @@ class Executor:
                 self._events.emit("proposal.refused", command=kind.__name__, reason=reason)
             case _:
                 self._events.emit("proposal.unknown", "warning", command=kind.__name__, reason=outcome.reason)
+
+    def _fetch_passwords(self, source: str) -> bool:
+        return self._with_credentials(source, lambda: None, refresh=True)
 
     def _with_credentials(self, source: str, begin: Callable[[], None], *, refresh: bool = False) -> bool:
         """Call `begin` once the role passwords are available, requesting them from the source if necessary.

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
+from appliance.cluster.adoption.values import AdoptionPhase
 from appliance.cluster.config import Policy, policy_in_force
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.records import Config
@@ -178,7 +179,7 @@ class ControlLoop:
         self._executor.lease, self._executor.index = self._keeper.lease, view.index
         if self._executor.run(decision, view.state, seen, policy) and decision.rule not in IDLE_RULE_NAMES:
             self._done_s = boottime_s()
-        if not seen.directory.stray_pid:
+        if not seen.directory.stray_pid and (seen.adoption is None or view.state.initialised):
             self._local.keep_reserves(seen.storage)
         self._failsafe.tell(view.state, seen, policy)
         coordinating = self._coordinator.step(view, policy)
@@ -211,6 +212,14 @@ class ControlLoop:
         """Return the end of WAL of a primary that has just shut down cleanly, otherwise None."""
         state = self._replica.view().state
         return clean_end(state, self._look(state, self._policies.of(state)))
+
+    def leaves_server(self) -> bool:
+        """Return whether PostgreSQL must outlive the node: it is not adopted yet, or is being returned (R20)."""
+        shown = self._shown
+        if shown is None or shown.seen.adoption is None:
+            return False
+        undone = shown.state.adoption is not None and shown.state.adoption.phase is AdoptionPhase.UNDONE
+        return undone or (not shown.seen.adoption.converted and bool(shown.seen.directory.stray_pid))
 
     def postgres_runs(self) -> bool:
         """Return whether PostgreSQL may be running. Check the data directory too, since the guard may be a new one.

@@ -111,6 +111,7 @@ def make_report(
         durability=seen.durability if seen.postmaster is not None else None,
         archived=seen.archived if ours else None,
         alerts=alerts(state, seen),
+        adoption=seen.adoption,
     )
 
 

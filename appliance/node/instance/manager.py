@@ -339,7 +339,7 @@ class LocalPostgres:
         """
         remove_durably(self.data_dir / STANDBY_SIGNAL)
         self._prepare_start(state, policy)
-        self._start(self.settings(state, policy, ""), deadline, None)
+        self.start(self.settings(state, policy, ""), deadline, None)
         return self._needs_logical(policy)
 
     def start_standby(self, state: ClusterState, policy: Policy, upstream: str) -> tuple[str, ...]:
@@ -349,7 +349,7 @@ class LocalPostgres:
         self._prepare_start(state, policy)
         settings = replace(self.settings(state, policy, upstream), admits=True)
         self._prepare_archive(state, settings)
-        self._start(settings, None, self._floor())
+        self.start(settings, None, self._floor())
         self.started_detached = not upstream
         return self._needs_logical(policy)
 
@@ -368,7 +368,8 @@ class LocalPostgres:
         else:
             configuration.last_good.before_start(self._configured(policy), failed.in_a_row, failed.error)
 
-    def _start(self, settings: Settings, deadline: Deadline | None, floor: ControlData | None) -> None:
+    def start(self, settings: Settings, deadline: Deadline | None, floor: ControlData | None) -> None:
+        """Write the files and start the postmaster under the guard."""
         check_mounted(self.data_dir, self.binaries.major)
         write_settings(self.data_dir, settings, floor)
         make_missing(self.data_dir, last_words(self.log_file, self.log_begin, self.data_dir))

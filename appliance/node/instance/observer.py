@@ -9,6 +9,7 @@ from appliance.cluster.progress import is_record_end, reached_lsn
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, Position
 from appliance.config.sections import NO_WATCHDOG, WatchdogSection
+from appliance.features.adopt.runtime.watch import AdoptionWatch
 from appliance.features.slots.rules import needed_from
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits
@@ -123,6 +124,7 @@ class Observer:
         self._senders, self._crashes, self._xmin = SenderWatch(), CrashWatch(), XminWatch()
         self._readiness = ReadinessWatch(local.binaries, local.data_dir, pre_promote)
         self._durability = DurabilityWatch(local.monitor)
+        self._adoption = AdoptionWatch(local.config, local.monitor)
         self._archive, self._archive_mode = local.archive_keeper(), "off"
         self.answer: Answer | None = None
         """The full result of the last status query, for the API; None if there was none."""
@@ -143,12 +145,14 @@ class Observer:
         found = inspect(self._local.data_dir, self._local.binaries, afresh=self._pending_actions.stop_s is not None)
         directory = self._directory(found, guard)
         postmaster = guard.postmaster if guard is not None else self._without_guard()
+        adopting = self._adoption.is_foreign(state)
+        postmaster = self._adoption.aim(found, postmaster, foreign=adopting)
         self.answer = self._local.monitor.look(LOOK_LIMIT_S) if postmaster is not None else None
         instance = (
             self._compared(self._instance(state, self.answer, found.control)) if self.answer is not None else None
         )
         self._detached = instance is not None and not (instance.receiver_running or instance.upstream)
-        if not self._changing_primary(state, now_s) or instance is None:
+        if not adopting and (not self._changing_primary(state, now_s) or instance is None):
             self._faults.look(instance, self._local.credentials, now_s, self._local.configuration.repaired_files)
         refuses = postmaster is not None and self._local.monitor.refusal != ""
         if instance is not None or not state.initialised or refuses:
@@ -169,7 +173,7 @@ class Observer:
         if instance is not None and not instance.in_recovery:
             self._pending_actions.promote_s = None
         patience_s = max(policy.failure_timeout_s, ROUND_LIMIT_S)
-        foreign = directory.stray_pid and not directory.incarnation  # the probe would write a file into it
+        foreign = adopting or (directory.stray_pid and not directory.incarnation)  # the probe would write a file
         storage = self._probe.look(patience_s) if self._probe is not None and not foreign else None
         if storage is not None and postmaster is not None:
             # The postmaster's port cannot have been stalled for longer than it has been running.
@@ -224,12 +228,25 @@ class Observer:
             wrong_roles=self._faults.wrong_roles,
             away=self._away(state, reports, now_s),
             successors=successors(state, reports, policy, self.me.name),
+            adoption=self._adoption.seen(state, self.answer, reports),
         )
+        return seen if adopting else self._as_managed(seen, state, policy, reports, found.control, now_s)
+
+    def _as_managed(
+        self,
+        seen: Observation,
+        state: ClusterState,
+        policy: Policy,
+        reports: Mapping[str, ReportSeen],
+        control: ControlData | None,
+        now_s: float,
+    ) -> Observation:
+        """Add the observations that concern only a server which runs with the appliance's settings."""
         seen = self._with_wal_end(self._with_upkeep(seen, state, policy, reports, now_s), state, now_s)
         self._local.admits, self._local.configuration.failed_start = admits(state, seen), seen.failed_start
         seen = self._with_settings(seen, state, policy)
-        if found.control is not None:
-            self._archive.see(Inputs(state, seen, reports, self._archive_mode, found.control.wal_segment_bytes))
+        if control is not None:
+            self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))
         sources = (self._settings, self._faults, self._archive, self._readiness)
         alerts = (alert for source in sources for alert in source.alerts)
         return replace(seen, alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)))

@@ -14,6 +14,8 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.config.tags import problem_of
+from appliance.features.adopt.rules.admission import AdoptRequest
+from appliance.features.adopt.runtime import examine as adoption
 from appliance.features.backup.runtime import examine as backups
 from appliance.ha.admission.members import never_announced
 from appliance.ha.admission.spec import RequestContext
@@ -73,7 +75,8 @@ class RequestHandler:
         if spec.refused_by(checks) is None:  # only now, as a trial start loads the libraries in the settings
             checks += self._examined(wish, context.state)
         if spec.refused_by(checks) is None:
-            wish, more = backups.examine(wish, context, self._replica)
+            examine = adoption.examine if isinstance(wish, AdoptRequest) else backups.examine
+            wish, more = examine(wish, context, self._replica)
             checks += more
         failed = spec.refused_by(checks)
         if failed is not None:

@@ -11,6 +11,7 @@ from typing import Any, get_args
 
 from appliance.cluster.codec import from_json, to_json
 from appliance.cluster.values import NodeRole
+from appliance.features.adopt.rules.survey import AskSurvey, Survey
 from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestion
 from appliance.ha.model.reports import ClockReading, Report, ReportSeen
 from appliance.status.snapshot import LogLine, OperatorAnswer, OperatorRequest
@@ -214,6 +215,8 @@ KINDS: Mapping[str, type] = {
         Declined,
         *get_args(BackupQuestion),
         BackupAnswer,
+        AskSurvey,
+        Survey,
     )
 }
 

@@ -13,6 +13,7 @@ from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE, REPLICATI
 
 _UNREAD = ("pg_hba.conf", "pg_ident.conf")
 _ORIGINAL = ".initdb"
+BASELINES = tuple(f"{name}{_ORIGINAL}" for name in (MAIN_FILE, *_UNREAD))
 _MOST = 32
 """The list is limited because it is sent with every report."""
 

@@ -83,6 +83,13 @@ class Monitor:
         """The database that the node connects to: `postgres`, or another one if that is unavailable."""
         return self._target["dbname"]
 
+    def aim(self, socket_dir: Path, port: int) -> None:
+        """Connect to this socket from now on. A server that is being adopted may use another one than the node's."""
+        target = {"host": str(socket_dir), "port": str(port)}
+        if not target.items() <= self._target.items():
+            self.close()
+            self._target |= target
+
     def look(self, limit_s: float) -> ServerStatus | None:
         """Run the status query. Return None on a timeout or an error; PostgreSQL may or may not be running then."""
         self.refusal = ""

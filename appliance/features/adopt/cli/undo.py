@@ -1,0 +1,151 @@
+"""`appliance adopt undo`: return this host's server to its old manager. Every step can be repeated after a kill."""
+
+import signal
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from appliance.cli.client.api import Client, Document, connect
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import say
+from appliance.cluster.addresses import join_address
+from appliance.cluster.codec import from_json, to_json
+from appliance.config.model import NodeConfig
+from appliance.features.adopt.cli import node_file
+from appliance.features.adopt.cli.release import node_pid
+from appliance.features.adopt.cli.steps import ask_first, passed, post
+from appliance.features.adopt.managers import host
+from appliance.features.adopt.managers.host import Record
+from appliance.features.adopt.managers.plain import Plain, Return
+from appliance.features.adopt.originals import Originals
+from appliance.features.adopt.server import read_server
+from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.util.binaries import find
+from appliance.postgres.util.errors import PostgresError
+
+_WHAT = "adopt undo"
+_SLOTS_LIMIT_S = 15.0
+_STATE = ("adoption", "guard", "last_start.json", "notes.json")
+"""With the Raft directory, what would keep a later adoption from starting."""
+_MEANWHILE = {
+    "patroni": "Unless Patroni is in strict mode, commits are asynchronous until a standby has been returned.",
+    "": "Standbys do not stream, and synchronous commits wait, until each has been returned.",
+}
+
+
+def undo(*, yes: bool, dry_run: bool) -> int:
+    path, config = node_file.own(_WHAT)
+    manager, record, client = node_file.manager_of(config), Record.beside(path), connect()
+    view = None if record.undo else client.cluster()
+    if view is not None:
+        _check(client, view, config)
+    if dry_run:
+        say(sys.stdout, "all checks passed; nothing was changed")
+        return Code.DONE
+    source = config.adopt.source if config.adopt is not None else ""
+    note = _MEANWHILE.get(source, _MEANWHILE[""]) if view is not None and view["primary"] == config.name else ""
+    ask_first(
+        _WHAT, f"Stop the node on {config.name}, and return its server to the old manager? {note}".strip(), yes=yes
+    )
+    if note and yes:
+        say(sys.stderr, f"  {note}")
+    if view is not None and view["adoption"] is not None:
+        record.undo = to_json(_hand_back(client, view, config))
+        record.store()
+    _stop_node(config)
+    with node_file.refusing():
+        _return(config, manager, record)
+    _set_aside(path, config, record)
+    say(sys.stdout, f"✓ {config.name} has left the appliance; its node.yml is now {path.name}.undone")
+    if record.undo.get("primary") == config.name:
+        roles = f"{REPLICATION_ROLE}, {REWIND_ROLE}"
+        say(
+            sys.stdout,
+            "Next: `appliance adopt undo` on each other host.",
+            f"Then drop the roles {roles}, if they exist.",
+        )
+    return Code.DONE
+
+
+def _check(client: Client, view: Document, config: NodeConfig) -> None:
+    adoption = view["adoption"]
+    if adoption is None and view["system_identifier"]:
+        raise CommandError(Code.REFUSED, f"{_WHAT} refused: no adoption is in progress (adopt.not_begun)")
+    if adoption is not None and adoption["phase"] != "undone":
+        passed(_WHAT, post(client, "undo", config.name, dry_run=True))
+
+
+def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
+    """Record the undo, and wait until this node has let go of its server."""
+    if view["adoption"]["phase"] != "undone":
+        passed(_WHAT, post(client, "undo", config.name))
+
+    def let_go() -> Document | None:
+        seen = client.cluster()
+        undone = seen["adoption"]["phase"] == "undone"
+        return seen if undone and (seen["rule"] == "hand_back" or not seen["system_identifier"]) else None
+
+    view = host.wait_for(let_go, "the node to stop managing its server", 30)
+    adoption = view["adoption"]
+    if config.name in adoption["stages"]:
+        _wait_for_slots(config.postgresql.data_dir)
+    primary = next(member for member in view["members"] if member["name"] == adoption["primary"])
+    return Return(
+        member=config.name,
+        primary=primary["name"],
+        primary_address=join_address(primary["host"], primary["port"]),
+        members=tuple(sorted(adoption["stages"].keys() - set(adoption["left_out"]))),
+        slot=adoption["old_slots"].get(config.name, ""),
+        restarted=bool(view["system_identifier"]),
+        failed_over=view["timeline"] > adoption["timeline"],
+    )
+
+
+def _wait_for_slots(data_dir: Path) -> None:
+    """The appliance's slots would retain WAL for ever. The node drops each one when its standby has let go of it."""
+    until_s, left = time.monotonic() + _SLOTS_LIMIT_S, ["appliance_*"]
+    while left and time.monotonic() < until_s:
+        with suppress(PostgresError), host.as_owner(data_dir):
+            left = [
+                name
+                for name in read_server(data_dir).slots
+                if name.endswith("_appliance") or name.startswith("appliance_")
+            ]
+        time.sleep(0.1 if left else 0)
+    if left:
+        say(sys.stderr, f"  drop the replication slots {', '.join(left)} on this server afterwards, if they exist")
+
+
+def _stop_node(config: NodeConfig) -> None:
+    """The node leaves an adopted server running. It stops one that it has cloned."""
+    if (pid := node_pid(config)) is None:
+        return
+    if unit := host.unit_of(pid):
+        host.systemctl("disable", "--now", unit)
+    host.end_process(pid, signal.SIGINT, "the node")
+
+
+def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
+    if manager is None:
+        return
+    if record.undo:
+        binaries = find(config.postgresql.bin_dir, manager.data_dir)
+        manager.take_back(
+            record, Originals(config.state_dir, manager.data_dir), binaries, from_json(Return, record.undo)
+        )
+    elif record.paused:  # `release` was interrupted before the adoption began
+        manager.resume()
+
+
+def _set_aside(path: Path, config: NodeConfig, record: Record) -> None:
+    aside = config.state_dir / f"undone-{time.strftime('%Y%m%dT%H%M%S')}"
+    with host.as_owner(config.state_dir):
+        aside.mkdir(mode=0o700, exist_ok=True)
+        for old in (*(config.state_dir / name for name in _STATE), config.raft.dir):
+            if old.exists():
+                old.rename(
+                    aside / old.name if old.parent == config.state_dir else old.with_name(f"{old.name}.{aside.name}")
+                )
+    path.replace(path.with_name(f"{path.name}.undone"))
+    Path(record.path).unlink(missing_ok=True)

@@ -1,0 +1,99 @@
+"""`appliance adopt`."""
+
+from typing import Annotated
+
+import typer
+
+from appliance.cli.options import DryRun, Output, Timeout, Yes, seconds
+from appliance.cli.term.output import Format
+
+app = typer.Typer(rich_markup_mode=None)
+Accept = Annotated[
+    list[str] | None,
+    typer.Option(metavar="CODE", help="Continue although the check with this code fails. Can be repeated."),
+]
+
+
+@app.callback(invoke_without_command=True)
+def adopt(
+    context: typer.Context,
+    accept: Accept = None,
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    timeout: Timeout = "10min",
+    output: Output = Format.TABLE,
+) -> int:
+    """Take over a running server, or a Patroni or repmgr cluster.
+
+    Run `adopt plan` on each host and start the nodes. `adopt --dry-run` then shows the checks and every setting. Run
+    `adopt release` on each host, and `adopt` once to restart the servers. No data is copied, and writes stop once.
+    """
+    if context.invoked_subcommand is not None:
+        if accept or yes or dry_run:
+            raise typer.BadParameter(f"put the options after `{context.invoked_subcommand}`")
+        return 0
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.adopt.cli import steps
+
+    return steps.adopt(accept or (), RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output))
+
+
+@app.command()
+def plan(
+    patroni: Annotated[str, typer.Option(metavar="FILE", help="Read this Patroni configuration.")] = "",
+    repmgr: Annotated[str, typer.Option(metavar="FILE", help="Read this repmgr.conf.")] = "",
+    debian: Annotated[
+        str, typer.Option(metavar="VERSION/NAME", help="Read this Debian cluster, such as 15/main.")
+    ] = "",
+    pgdata: Annotated[str, typer.Option(metavar="DIR", help="Read the server that runs in this directory.")] = "",
+    name: Annotated[
+        str, typer.Option("--name", metavar="NAME", help="Name this member. Default: its old name, or the host name.")
+    ] = "",
+    cluster: Annotated[str, typer.Option(metavar="NAME", help="Name the cluster. Default: its old name.")] = "",
+    members: Annotated[
+        list[str] | None,
+        typer.Option("--member", metavar="NAME=HOST", help="Add a member, or set its Raft address. Can be repeated."),
+    ] = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Print node.yml instead of writing it.")] = False,
+) -> int:
+    """Write node.yml for this host's running server.
+
+    Run it as root on each host that has a server. An existing node.yml, such as one from `appliance init`, is extended.
+    Nothing else is changed.
+    """
+    from appliance.features.adopt.cli.plan import plan
+
+    sources = {"patroni": patroni, "repmgr": repmgr, "debian": debian, "pgdata": pgdata}
+    return plan(sources, name, cluster, members or (), dry_run=dry_run)
+
+
+@app.command()
+def release(accept: Accept = None, yes: Yes = False, dry_run: DryRun = False) -> int:
+    """Retire the old manager on this host.
+
+    Run it as root on each host, starting with the primary's. It pauses and stops the old manager, masks its unit and
+    renames its configuration. PostgreSQL keeps running, but cannot fail over until `appliance adopt` has run.
+    """
+    from appliance.features.adopt.cli.release import release
+
+    return release(accept or (), yes=yes, dry_run=dry_run)
+
+
+@app.command()
+def finish(yes: Yes = False, dry_run: DryRun = False) -> int:
+    """Remove the saved files and give up the way back."""
+    from appliance.features.adopt.cli.steps import finish
+
+    return finish(yes=yes, dry_run=dry_run)
+
+
+@app.command()
+def undo(yes: Yes = False, dry_run: DryRun = False) -> int:
+    """Return this host's server to the old manager.
+
+    Run it as root on each host, starting with the current primary's. It stops the node, restores the saved files and
+    starts the old manager. A server that the appliance has restarted is restarted once more.
+    """
+    from appliance.features.adopt.cli.undo import undo
+
+    return undo(yes=yes, dry_run=dry_run)

@@ -1,0 +1,249 @@
+"""Patroni, through its configuration file and its REST API. Its DCS is never contacted."""
+
+import base64
+import json
+import ssl
+import sys
+from collections.abc import Collection, Mapping
+from contextlib import closing, suppress
+from functools import partial
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import psutil
+
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import say
+from appliance.cluster.addresses import join_address, parse_address
+from appliance.cluster.config import merged
+from appliance.config.parsers import WILDCARDS
+from appliance.features.adopt.managers import host, patroni_config
+from appliance.features.adopt.managers.host import Record
+from appliance.features.adopt.managers.patroni_config import Settings, is_true, section
+from appliance.features.adopt.managers.plain import Described, Plain, Return, start_daemon
+from appliance.features.adopt.originals import Originals
+from appliance.features.adopt.server import Server
+from appliance.input import InputError, read_file, read_json, read_yaml
+from appliance.postgres.datadir.directory import postmaster_pid
+from appliance.postgres.util.binaries import Binaries
+
+_ASK_LIMIT_S = 5.0
+_RESTART_LIMIT_S = 170.0
+_VARIABLES = (
+    "name", "scope", "restapi.connect_address", "postgresql.data_dir", "postgresql.connect_address",
+    "restapi.authentication.username", "restapi.authentication.password",
+)  # fmt: skip
+"""The settings that are also read from the running Patroni's environment."""
+
+
+class Patroni(Plain):
+    def __init__(self, file: Path) -> None:
+        self._file = file
+        self._local: Settings = _read(host.present(file))
+        address = parse_address(str(section(self._local, "restapi").get("listen", "")))
+        if address is None:
+            raise CommandError(Code.USAGE, f"{file}: restapi.listen is not host:port; is this Patroni's configuration?")
+        self._address = address
+        self._local = merged(self._local, self._environment())
+        data_dir = Path(str(section(self._local, "postgresql").get("data_dir", "")))
+        pid = self._listener()
+        if not data_dir.is_absolute() and pid is None:
+            raise CommandError(Code.USAGE, f"{file}: postgresql.data_dir is not absolute, and Patroni is not running")
+        super().__init__(data_dir if data_dir.is_absolute() else Path(psutil.Process(pid).cwd()) / data_dir)
+
+    @property
+    def _url(self) -> str:
+        name, port = self._address
+        scheme = "https" if section(self._local, "restapi").get("certfile") else "http"
+        advertised = section(self._local, "restapi").get("connect_address")
+        return f"{scheme}://{advertised or join_address('localhost' if name in WILDCARDS else name, port)}"
+
+    def _listener(self) -> int | None:
+        """Return the process that listens on Patroni's address, unless that is the node."""
+        name, port = self._address
+        for found in psutil.net_connections("tcp"):
+            bound, number = found.laddr or ("", 0)
+            here = number == port and found.status == psutil.CONN_LISTEN
+            if here and found.pid and (bound == name or not name.startswith("127.")):
+                with suppress(psutil.Error):
+                    words = psutil.Process(found.pid).cmdline()
+                    if "node" not in words and any("patroni" in word.lower() for word in words):
+                        return int(found.pid)
+        return None
+
+    def _environment(self) -> dict[str, object]:
+        pid, settings = self._listener(), dict[str, object]()
+        variables = psutil.Process(pid).environ() if pid is not None else {}
+        for key in _VARIABLES:
+            value: Any = variables.get(f"PATRONI_{key.replace('.authentication', '').replace('.', '_').upper()}")
+            for name in reversed(key.split(".")) if value else ():
+                value = {name: value}
+            settings = merged(settings, value or {})
+        return settings
+
+    def _ask(self, path: str, body: object = None, *, method: str = "GET", url: str = "") -> Any:
+        """Return the response, or None if a GET was not answered by Patroni. A failed change raises CommandError."""
+        if method == "GET" and path != "/patroni" and self._ask("/patroni", url=url) is None:
+            return None
+        place, control, api = urlsplit(url or self._url), section(self._local, "ctl"), section(self._local, "restapi")
+        login = section(control, "authentication") or section(api, "authentication")
+        secret = base64.b64encode(f"{login.get('username')}:{login.get('password')}".encode()).decode()
+        headers = {"content-type": "application/json"}
+        if login and method != "GET":  # Patroni needs no login to read, and a node would reject this one
+            headers["authorization"] = f"Basic {secret}"
+        limit_s = _ASK_LIMIT_S if method == "GET" else _RESTART_LIMIT_S
+        try:
+            with closing(self._connection(place.scheme, place.netloc, limit_s)) as connection:
+                connection.request(method, path, None if body is None else json.dumps(body), headers)
+                response = connection.getresponse()
+                text = response.read()
+            if method == "GET":
+                found = read_json(text) if response.status in {200, 503} else None
+                return None if path == "/patroni" and not _is_patroni(found) else found
+            problem = f"HTTP {response.status} {text.decode(errors='replace')[:200]}" if response.status >= 300 else ""
+        except (OSError, HTTPException, InputError) as error:
+            problem = str(error)
+        if problem and method != "GET":
+            raise CommandError(Code.FAILED, f"Patroni at {place.netloc}: {method} {path} failed: {problem}")
+        return None
+
+    def _connection(self, scheme: str, address: str, limit_s: float) -> HTTPConnection:
+        if scheme != "https":
+            return HTTPConnection(address, timeout=limit_s)
+        control = section(self._local, "ctl")
+        context = ssl.create_default_context(
+            cafile=control.get("cacert") or section(self._local, "restapi").get("cafile")
+        )
+        if is_true(control.get("insecure")):
+            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        if control.get("certfile"):
+            context.load_cert_chain(control["certfile"], control.get("keyfile"), control.get("keyfile_password"))
+        return HTTPSConnection(address, timeout=limit_s, context=context)
+
+    def _members(self) -> dict[str, Mapping[str, Any]]:
+        return {member["name"]: member for member in (self._ask("/cluster") or {}).get("members", ())}
+
+    def _dynamic(self) -> Settings:
+        dynamic = self._ask("/config")
+        if dynamic is None:
+            with host.as_owner(self.data_dir):
+                dynamic = _read(self.data_dir / "patroni.dynamic.json")
+        if not isinstance(dynamic, Mapping):
+            raise CommandError(
+                Code.FAILED, f"Patroni at {self._url} returned no configuration; check that it is healthy"
+            )
+        if dynamic.get("standby_cluster") or self._local.get("citus"):
+            what = "a Citus group" if self._local.get("citus") else "a standby cluster"
+            raise CommandError(Code.REFUSED, f"this is {what}, which cannot be adopted (adopt.server)")
+        return dynamic
+
+    def describe(self, server: Server) -> Described:
+        dynamic = self._dynamic()
+        document, not_kept = patroni_config.document(dynamic)
+        if document["synchronous_mode"] == "off":  # synchronous_standby_names is then the operator's own
+            document |= {"synchronous_mode": "off", **super().describe(server).document}
+        node, more = patroni_config.node_settings(self._local, dynamic)
+        hosts = {name: str(member["host"]) for name, member in self._members().items() if member.get("host")}
+        name, scope = (str(self._local.get(key, "")) for key in ("name", "scope"))
+        return Described(name, scope, hosts, node, document, not_kept | more)
+
+    def check(self, members: Collection[str]) -> None:
+        self._dynamic()
+        cluster = self._ask("/cluster") or {}
+        listed = {member["name"]: member for member in cluster.get("members", ())}
+        if missing := sorted(listed.keys() - set(members)):
+            message = (
+                f"Patroni's member {missing[0]} has no node; run `appliance adopt plan` there, or stop its Patroni"
+            )
+            raise CommandError(Code.REFUSED, f"{message} (adopt.server)")
+        if "scheduled_switchover" in cluster or any("scheduled_restart" in member for member in listed.values()):
+            message = "Patroni has a scheduled switchover or restart; cancel it with `patronictl flush`"
+            raise CommandError(Code.REFUSED, f"{message} (adopt.pending)")
+
+    def pause(self, record: Record, released: Collection[str]) -> None:
+        """Without a pause, stopping Patroni would stop PostgreSQL."""
+        own = self._ask("/patroni")
+        if record.daemon and (own is None or own.get("pause")):  # an earlier attempt has begun to stop it
+            return
+        if own is None:
+            if self._listener() is not None or not released:
+                raise CommandError(Code.FAILED, f"Patroni does not answer at {self._url}; start it, and try again")
+            return
+        if not self._dynamic().get("pause"):
+            record.paused = True
+            record.store()
+            self._ask("/config", {"pause": True}, method="PATCH")
+        urls = {name: member["api_url"] for name, member in self._members().items() if name not in released}
+        for name, url in {**urls, str(self._local.get("name")): self._url}.items():
+            host.wait_for(partial(self._is_paused, url), f"Patroni on {name} to pause")
+
+    def _is_paused(self, url: str) -> bool:
+        return bool((self._ask("/patroni", url=url) or {}).get("pause"))
+
+    def resume(self) -> None:
+        self._ask("/config", {"pause": None}, method="PATCH")
+
+    def release(self, record: Record, config_file: Path) -> None:
+        pid = self._listener()
+        record.retire(self._file)
+        host.stop_daemon(record, pid, "patroni")
+        super().release(record, config_file)
+
+    def take_back(self, record: Record, originals: Originals, binaries: Binaries, how: Return) -> None:
+        """Start Patroni, still paused. The primary restarts last: until then it serves both kinds of standby."""
+        primary = how.member == how.primary
+        if self._ask("/patroni") is None:
+            if not primary:  # Patroni would keep a running standby's command line in place of its own settings
+                self.stop_if_guarded(binaries)
+            with host.as_owner(self.data_dir):
+                originals.restore()
+                if not primary:
+                    originals.remove_authentication()
+            record.reverse()
+            if primary and postmaster_pid(self.data_dir) is None:
+                self.start(record, originals, binaries)
+            start_daemon(record, "Patroni")
+        own = host.wait_for(lambda: self._ask("/patroni"), "Patroni to start")
+        host.wait_for(lambda: self._leads(how.primary), f"Patroni on {how.primary} to take the leader lock")
+        if postmaster_pid(self.data_dir) is None and self._dynamic().get("pause"):
+            self._restart(self._url)
+        members = self._members()
+        waiting = [
+            n for n in how.members if n not in members or self._ask("/patroni", url=members[n]["api_url"]) is None
+        ]
+        if waiting and (own.get("pause") or self._dynamic().get("pause")):
+            say(sys.stderr, f"  Patroni stays paused until `appliance adopt undo` has run on {', '.join(waiting)}")
+        elif self._dynamic().get("pause"):
+            if how.restarted:
+                self._restart(members[how.primary]["api_url"])
+            self.resume()
+            say(sys.stderr, "  resumed Patroni")
+
+    def _leads(self, name: str) -> bool:
+        members = self._members()
+        return members.get(name, {}).get("role") == "leader" and str(self._local.get("name")) in members
+
+    def _restart(self, url: str) -> None:
+        self._ask("/restart", {}, method="POST", url=url)
+
+
+def _is_patroni(status: object) -> bool:
+    """A node takes over Patroni's port and serves the same routes, but names its implementation."""
+    about = status.get("patroni") if isinstance(status, Mapping) else None
+    return isinstance(about, Mapping) and "implementation" not in about
+
+
+def _read(path: Path) -> Settings:
+    """Read a file, or as Patroni does all YAML files of a directory."""
+    settings: dict[str, object] = {}
+    for file in sorted(f for f in path.iterdir() if f.suffix in {".yml", ".yaml"}) if path.is_dir() else [path]:
+        try:
+            found = read_yaml(read_file(file))
+        except InputError as error:
+            raise CommandError(Code.USAGE, f"{file}: {error}") from None
+        if not isinstance(found, Mapping):
+            raise CommandError(Code.USAGE, f"{file}: the file has no settings; is this Patroni's configuration?")
+        settings = merged(settings, found) if settings else dict(found)
+    return settings

@@ -1,0 +1,125 @@
+"""Translate Patroni's local and dynamic configuration. PostgreSQL's parameters come from the running server instead."""
+
+import shlex
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from appliance.cluster import config_input, patroni_keys
+from appliance.cluster.config import merged
+from appliance.cluster.spelling import truth
+from appliance.config.tags import TagsSection
+
+_CALLBACKS = ("on_start", "on_stop", "on_restart", "on_reload", "on_role_change")
+_SHARED = (
+    "synchronous_mode_strict", "synchronous_node_count", "maximum_lag_on_failover", "maximum_lag_on_syncnode",
+    "failsafe_mode", "slots", "ignore_slots", "member_slots_ttl",
+)  # fmt: skip
+_BY_ROLE = tuple(f"{key}_{role}" for key in ("parameters", "pg_hba", "pg_ident") for role in ("primary", "replica"))
+_TIMING = "the appliance has its own, shorter timings"
+_WHY = {
+    **patroni_keys.LOCAL_REFUSED,
+    **patroni_keys.LOCAL_NOT_NEEDED,
+    **patroni_keys.NOT_NEEDED,
+    **dict.fromkeys(("ttl", "loop_wait", "primary_start_timeout", "primary_stop_timeout"), _TIMING),
+    **dict.fromkeys(patroni_keys.RENAMED, _TIMING),
+    "bootstrap": "it applies only to a new cluster",
+    "log": "the node logs to the journal",
+    "postgresql.basebackup": "set postgresql.basebackup if you still need it",
+    "postgresql.config_dir": "the configuration files move into the data directory",
+    "postgresql.custom_conf": "its settings are taken from the running server",
+    "postgresql.recovery_conf": "standbys only stream; see the tag nostream",
+    "postgresql.use_pg_rewind": "pg_rewind is used by default",
+}
+_READ_ELSEWHERE = frozenset(
+    {
+        "name", "scope", "tags", "pause", "synchronous_mode", "watchdog", "restapi.listen", "restapi.connect_address",
+        "restapi.allowlist", "restapi.allowlist_include_members", "postgresql.listen", "postgresql.connect_address",
+        "postgresql.data_dir", "postgresql.bin_dir", "postgresql.parameters", "postgresql.pg_hba",
+        "postgresql.pg_ident", "postgresql.callbacks", "postgresql.pre_promote", "postgresql.before_stop",
+    }
+)  # fmt: skip
+
+Settings = Mapping[str, Any]
+
+
+def is_true(value: object) -> bool:
+    return truth(value) is True
+
+
+def section(settings: Settings, name: str) -> Settings:
+    found = settings.get(name)
+    return found if isinstance(found, Mapping) else {}
+
+
+def document(dynamic: Settings) -> tuple[dict[str, object], dict[str, str]]:
+    """Return the cluster configuration, and why each remaining setting is not kept."""
+    mode = str(dynamic.get("synchronous_mode")).lower()
+    kept: dict[str, object] = {"synchronous_mode": "quorum" if mode == "quorum" else "on" if is_true(mode) else "off"}
+    not_kept: dict[str, str] = {}
+    for key, value in _flat(dynamic):
+        name = key.removeprefix("postgresql.")
+        if key not in _SHARED and name not in _BY_ROLE:
+            not_kept |= _reason(key)
+            continue
+        patch = {key: value} if key in _SHARED else {"postgresql": {name: value}}
+        if key == "slots":  # a slot without settings is null, which a merge patch would remove
+            patch = {key: {slot: given or {"type": "physical"} for slot, given in section(dynamic, key).items()}}
+        candidate = config_input.changed(kept, patch, whole=False).document
+        if problems := config_input.problems(candidate):
+            not_kept[key] = problems[0].partition(": ")[2]
+        else:
+            kept = dict(candidate)
+    return kept, not_kept
+
+
+def node_settings(local: Settings, dynamic: Settings) -> tuple[dict[str, object], dict[str, str]]:
+    """Return the keys of node.yml, and why each remaining setting of Patroni's file is not kept."""
+    api, postgresql = section(local, "restapi"), {**section(dynamic, "postgresql"), **section(local, "postgresql")}
+    not_kept = {name: why for key, _ in _flat(local) for name, why in _reason(key).items()}
+    programs = {name: postgresql.get(name) for name in ("pre_promote", "before_stop")}
+    callbacks = {name: section(postgresql, "callbacks").get(name) for name in _CALLBACKS}
+    for name, program in (*programs.items(), *callbacks.items()):
+        if program and not shlex.split(str(program))[0].startswith("/"):
+            not_kept[f"postgresql.{name}"] = "its program must be an absolute path"
+    usable = {n: p for n, p in (programs | callbacks).items() if p and f"postgresql.{n}" not in not_kept}
+    settings = {
+        "http": {
+            "listen": api.get("listen"),
+            "advertise": api.get("connect_address"),
+            "allowlist": api.get("allowlist"),
+            "allowlist_include_members": is_true(api.get("allowlist_include_members")) or None,
+        },
+        "postgresql": {
+            "advertise": postgresql.get("connect_address"),
+            **{name: usable.get(name) for name in programs},
+            "callbacks": {name: usable.get(name) for name in callbacks},
+        },
+        "tags": _tags(section(local, "tags")),
+        "watchdog": {name: section(local, "watchdog").get(name) for name in ("mode", "device")},
+    }
+    return merged({}, settings), not_kept
+
+
+def _tags(tags: Settings) -> dict[str, object]:
+    flags = {"nofailover", "nosync", "noloadbalance", "nostream", "clonefrom"}
+    built_in = TagsSection.model_fields.keys() - {"custom"}
+    known = {
+        name: is_true(value) or None if name in flags else value for name, value in tags.items() if name in built_in
+    }
+    if known.get("nofailover") or known.get("nostream"):  # Patroni lets these win over a priority
+        known |= {"failover_priority": None, "sync_priority": None}
+    if known.get("nosync"):
+        known["sync_priority"] = None
+    return {**known, "custom": {name: value for name, value in tags.items() if name not in built_in} or None}
+
+
+def _flat(settings: Settings) -> Iterator[tuple[str, object]]:
+    for key, value in settings.items():
+        if key in {"postgresql", "restapi"}:
+            yield from ((f"{key}.{name}", below) for name, below in section(settings, key).items())
+        else:
+            yield key, value
+
+
+def _reason(key: str) -> dict[str, str]:
+    return {} if key in _READ_ELSEWHERE else {key: _WHY.get(key, "it has no counterpart")}

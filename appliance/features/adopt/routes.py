@@ -1,0 +1,48 @@
+"""`POST /api/v1/adoption`."""
+
+from typing import Annotated, Any
+
+from fastapi import APIRouter, Depends
+from fastapi.security import HTTPBearer
+from pydantic import Field
+from starlette.responses import JSONResponse
+
+from appliance.api.http.dispatcher import SEEN_LIMIT_S
+from appliance.api.http.problem import ProblemError, problem
+from appliance.api.v1.dependencies import Submitted, answer
+from appliance.api.v1.schemas import Body, DryRun, Name
+from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.cluster.adoption.values import SINCE_FORMAT
+from appliance.cluster.records import Right
+from appliance.features.adopt.rules.admission import ACCEPTABLE, AdoptRequest, Step
+
+_RESPONSES: dict[int | str, dict[str, Any]] = {
+    200: {"model": DryRun, "description": "All checks passed. Unless it was a dry run, the step is recorded."},
+    **REFUSALS,
+}
+# The middleware checks the token; the dependency only declares it in the schema.
+router = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error=False))])
+
+
+class AdoptionBody(Body):
+    step: Step
+    member: Annotated[Name, Field(description="The member that is released or returned.")] = ""
+    accept: Annotated[tuple[Name, ...], Field(max_length=20, description="Reason codes to accept.")] = ()
+
+
+@router.post("/adoption", response_model=None, responses=_RESPONSES)
+async def adopt(asked: Submitted, body: AdoptionBody) -> JSONResponse:
+    """Record one step of an adoption. `appliance adopt` uses this route, and does the work on each host itself."""
+    asked.expect(Right.ADMIN)
+    shown = asked.dispatcher.gateway.published()
+    if unknown := sorted(set(body.accept) - set(ACCEPTABLE)):
+        detail = f"accept: {unknown[0]!r} cannot be accepted; valid codes: {', '.join(ACCEPTABLE)}"
+        raise ProblemError(problem(422, "request.invalid", detail))
+    if shown.state.format < SINCE_FORMAT:  # the Raft leader might not understand the request
+        hint = "start the node on every host that `members` lists"
+        raise ProblemError(problem(409, "adopt.format", "not every member has reported", hint=hint))
+    request = asked.for_(AdoptRequest(body.step, body.member, frozenset(body.accept)), "")
+    reply = await accepted(asked.dispatcher, request, dry_run=asked.dry_run)
+    if not asked.dry_run:
+        await asked.dispatcher.applied(shown.raft.index, SEEN_LIMIT_S)
+    return answer(DryRun(reply.message or "the step is recorded", reply.checks))

@@ -1,0 +1,192 @@
+"""The operator's requests in an adoption, and the checks on the members' surveys."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Literal
+
+from appliance.cluster import durability
+from appliance.cluster.adoption.commands import (
+    AdoptionCommand,
+    AdvanceMember,
+    BeginAdoption,
+    FinishAdoption,
+    StartRestarts,
+    UndoAdoption,
+)
+from appliance.cluster.adoption.values import SINCE_FORMAT, Adoption, Stage
+from appliance.cluster.apply import apply
+from appliance.cluster.config import Policy
+from appliance.cluster.names import slot_name
+from appliance.cluster.refusal import Refusal
+from appliance.cluster.state import ClusterState
+from appliance.features.adopt.rules.survey import FACTS_LIMIT_S, TRIAL_LIMIT_S, Survey
+from appliance.ha.admission.config import minimums_check
+from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.model.checks import Check
+
+STANDBY = "adopt.standby"
+ACCEPTABLE = (
+    STANDBY,
+    "adopt.certificate",
+    "adopt.https",
+    "adopt.logical_slots",
+    "adopt.pg_hba",
+    "adopt.sandbox",
+    "adopt.synchronous",
+)
+"""The checks that an operator can override with `--accept`."""
+Step = Literal["begin", "release", "start", "undo", "finish"]
+
+
+@dataclass(frozen=True, slots=True)
+class AdoptRequest:
+    step: Step
+    member: str = ""
+    """the host on which `release` or `undo` runs"""
+    accept: frozenset[str] = frozenset()
+    found: Adoption | None = None
+    """set by the Raft leader from the surveys, as are the next two"""
+    cluster: str = ""
+    document: Mapping[str, object] = field(default_factory=dict, hash=False)
+    kind: Literal["adopt"] = "adopt"
+
+    @property
+    def surveys(self) -> bool:
+        return self.step in {"begin", "start"}
+
+    @property
+    def tests_s(self) -> float:
+        return FACTS_LIMIT_S + TRIAL_LIMIT_S if self.surveys else 0.0
+
+
+def command(request: AdoptRequest, context: RequestContext) -> AdoptionCommand:
+    match request.step:
+        case "begin":
+            assert request.found is not None
+            return BeginAdoption(request.cluster, request.found, request.document, context.order)
+        case "release":
+            return AdvanceMember(request.member, Stage.RELEASED, at=context.order.at)
+        case "start":
+            left_out = frozenset() if request.found is None else request.found.left_out
+            return StartRestarts(left_out, request.accept, context.order)
+        case "undo":
+            return UndoAdoption(request.member, context.order)
+        case "finish":
+            return FinishAdoption(context.order)
+
+
+def _checks(request: AdoptRequest, context: RequestContext) -> tuple[Check, ...]:
+    state = context.state
+    if state.format < SINCE_FORMAT:
+        return (Check("adopt.format", "", False, "not every member has reported; start the node on each host"),)
+    if request.step == "begin":
+        exists = state.initialised or state.bootstrap is not None or state.adoption is not None
+        detail = f"cluster {state.name} already exists, or its adoption has begun"
+        return (Check("bootstrap.done", "", False, detail),) if exists else ()
+    if request.step == "start" and context.dry_run and state.adoption is not None and not state.initialised:
+        return ()  # it shows the plan, also while hosts remain to be released
+    return refusals(state, command(request, context))
+
+
+def refusals(state: ClusterState, wanted: AdoptionCommand) -> tuple[Check, ...]:
+    code, reason = Refusal.parse(apply(state, wanted).refused)
+    return (Check(code, "", False, reason),) if code else ()
+
+
+SPEC = OperationSpec(AdoptRequest, _checks, command)
+
+
+def accepted(checks: tuple[Check, ...], codes: frozenset[str]) -> tuple[Check, ...]:
+    """Let the accepted checks pass, and name the option for the others that could be accepted."""
+
+    def judged(check: Check) -> Check:
+        if check.ok or check.code not in ACCEPTABLE:
+            return check
+        if check.code in codes:
+            return replace(check, ok=True, detail=f"accepted: {check.detail}")
+        return replace(check, detail=f"{check.detail}; to continue anyway, pass --accept {check.code}")
+
+    return tuple(map(judged, checks))
+
+
+def topology(surveys: Mapping[str, Survey], begun: Adoption | None) -> tuple[Adoption | None, tuple[Check, ...]]:
+    """Find the primary and the standbys that can be adopted. The result is None without exactly one primary."""
+    servers = {name: survey for name, survey in sorted(surveys.items()) if survey.source}
+    primaries = [name for name, survey in servers.items() if not survey.standby]
+    if len(primaries) != 1 or not servers[primaries[0]].system_identifier:
+        return None, (Check("adopt.primary", "", False, _not_one_primary(primaries)),)
+    name, primary = primaries[0], servers[primaries[0]]
+    if begun is not None and (begun.primary, begun.timeline) != (name, primary.timeline):
+        detail = f"the primary is no longer {begun.primary} on timeline {begun.timeline}; run `appliance adopt undo`"
+        return None, (Check("adopt.primary", name, False, detail),)
+    checks = [Check("adopt.primary", name, True, f"is the only primary, on timeline {primary.timeline}")]
+    served = {sender for survey in servers.values() for sender in survey.senders}
+    standbys = sorted((servers.keys() if begun is None else begun.stages.keys()) - {name})
+    checks += (_standby(other, surveys.get(other), primary, served) for other in standbys)
+    needed = len(standbys)
+    detail = f"has {primary.free_slots} unused replication slots and needs {needed}"
+    if primary.free_slots < needed and (begun is None or begun.stages[name] is Stage.RELEASED):
+        checks.append(Check("adopt.slots", name, False, f"{detail}; raise max_replication_slots, or drop a slot"))
+    found = Adoption(
+        source=primary.source,
+        primary=name,
+        system_identifier=primary.system_identifier,
+        timeline=primary.timeline,
+        highest_timeline=max(survey.highest_timeline for survey in servers.values()),
+        stages=dict.fromkeys(servers, Stage.WATCHED),
+        left_out=frozenset(check.candidate for check in checks if check.code == STANDBY and not check.ok),
+        old_slots={member: slot for member, survey in servers.items() if (slot := _old_slot(member, survey, servers))},
+    )
+    return found, tuple(checks)
+
+
+def _not_one_primary(primaries: list[str]) -> str:
+    if len(primaries) > 1:
+        return f"{' and '.join(primaries)} are all primaries; resolve that with the old manager first"
+    if primaries:
+        return f"the primary {primaries[0]} cannot be read"
+    return "no member has a running primary; a standby cluster cannot be adopted"
+
+
+def _standby(name: str, survey: Survey | None, primary: Survey, served: set[str]) -> Check:
+    if survey is None or not survey.system_identifier:
+        problem = "its server cannot be read"
+    elif (survey.system_identifier, survey.major) != (primary.system_identifier, primary.major):
+        detail = f"belongs to another PostgreSQL cluster ({survey.system_identifier}); correct its data_dir"
+        return Check("adopt.identifier", name, False, detail)
+    elif survey.timeline != primary.timeline:
+        problem = f"is on timeline {survey.timeline}, and the primary on {primary.timeline}"
+    elif not survey.streaming or survey.application_name.lower() not in served:
+        problem = "does not stream from a member"
+    else:
+        return Check(STANDBY, name, True, f"streams on timeline {survey.timeline}, and is adopted without a copy")
+    return Check(STANDBY, name, False, f"{problem}, so it would be left out and need `appliance reinit`")
+
+
+def _old_slot(name: str, survey: Survey, servers: Mapping[str, Survey]) -> str:
+    """Patroni also keeps a slot for the primary on its standbys, named as it names all slots."""
+    if survey.source == "patroni" and not survey.standby and any(other.slot for other in servers.values()):
+        plain = name.lower().replace("-", "_").replace(".", "_")
+        return plain[:63]
+    return "" if survey.slot == slot_name(name) else survey.slot
+
+
+def policy_checks(
+    state: ClusterState, policy: Policy, found: Adoption, surveys: Mapping[str, Survey]
+) -> Iterator[Check]:
+    """Check that the configuration suits the members, and that commits stay as durable as they are."""
+    if problems := "; ".join(durability.problems(policy)):
+        yield Check("config.invalid", "", False, problems)
+    yield minimums_check(state, policy)
+    primary = surveys[found.primary]
+    count = 0 if policy.synchronous_mode == "off" else min(policy.synchronous_node_count, len(found.standbys))
+    members = {surveys[name].application_name.lower() for name in found.standbys}
+    others = sorted(
+        name for name, states in primary.senders.items() if set(states) != {"async"} and name not in members
+    )
+    if others:
+        detail = f"commits may wait for {', '.join(others)} now, but only members can be synchronous standbys"
+        yield Check("adopt.synchronous", found.primary, False, detail)
+    else:
+        detail = f"commits wait for {primary.commits_need} of the standbys now, and for {count} afterwards"
+        yield Check("adopt.synchronous", found.primary, count >= primary.commits_need, detail)

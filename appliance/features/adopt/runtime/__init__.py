@@ -1,0 +1,1 @@
+"""The parts of an adoption that run in the node process."""

@@ -1,0 +1,180 @@
+"""A member's answer to the Raft leader's survey: the facts about its server, its checks, and its settings."""
+
+import os
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from appliance.cluster.config import Policy, read_policy
+from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.values import NodeRole
+from appliance.config.model import NodeConfig
+from appliance.features.adopt import mapping
+from appliance.features.adopt.rules.survey import SETTING, AskSurvey, Survey
+from appliance.features.adopt.server import Server, read_server, synchronous_rule
+from appliance.ha.model.checks import Check
+from appliance.ha.model.observation import DirectoryKind
+from appliance.postgres.config.check_settings import objections
+from appliance.postgres.config.settings import Settings, effective
+from appliance.postgres.config.ssl import Certificate
+from appliance.postgres.datadir.directory import inspect
+from appliance.postgres.datadir.swap import check_place
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError, SettingsError
+from appliance.postgres.util.subprocesses import run
+
+_HIDDEN = re.compile(r"(?<![\w./-])(/home/|/root/|/run/user/)|\bsudo\b")
+"""What the node's systemd unit hides or forbids."""
+_RESTORE_LIMIT_S = 3.0
+_HISTORIES_TRIED = 16
+
+
+def survey(question: AskSurvey, config: NodeConfig, binaries: Binaries, local: Mapping[str, str]) -> Survey:
+    """Callable from any thread. `local` is `postgresql.parameters` of node.yml as of the last reload."""
+    name, data_dir = config.name, config.postgresql.data_dir
+    found = inspect(data_dir, binaries)
+    if config.role is NodeRole.WITNESS or found.kind in {DirectoryKind.MISSING, DirectoryKind.EMPTY}:
+        detail = "is a witness" if config.role is NodeRole.WITNESS else "has no data, and is cloned afterwards"
+        return Survey((Check("adopt.server", name, True, detail),))
+    if config.adopt is None or found.problem:
+        problem = found.problem or "its data_dir is not empty; run `appliance adopt plan` there, and restart its node"
+        return Survey((Check("adopt.server", name, False, problem),))
+    try:
+        server = read_server(data_dir)
+        if question.document is not None:
+            return Survey(tuple(_settings(question, config, binaries, local, server)))
+        return _facts(config, server)
+    except (PostgresError, OSError, ConfigError, SettingsError) as error:
+        stopped_standby = found.standby_signal and found.postmaster_pid is None  # `adopt.standby` reports it
+        checks = () if stopped_standby else (Check("adopt.server", name, False, str(error)),)
+        return Survey(checks, config.adopt.source, standby=found.standby_signal)
+
+
+def _facts(config: NodeConfig, server: Server) -> Survey:
+    assert config.adopt is not None
+    running = server.running
+    return Survey(
+        checks=tuple(Check(code, config.name, False, detail) for code, detail in _problems(config, server)),
+        source=config.adopt.source,
+        system_identifier=server.system_identifier,
+        major=server.major,
+        standby=server.standby,
+        timeline=server.timeline,
+        highest_timeline=_highest_timeline(server),
+        streaming=server.streaming,
+        application_name=server.application_name,
+        slot=running["primary_slot_name"] if server.standby else "",
+        senders=server.senders,
+        commits_need=synchronous_rule(running["synchronous_standby_names"])[0],
+        free_slots=int(running["max_replication_slots"]) - len(server.slots),
+        cluster=config.cluster,
+        proposal=config.bootstrap.config,
+    )
+
+
+def _problems(config: NodeConfig, server: Server) -> Iterator[tuple[str, str]]:
+    running = server.running
+    if server.data_dir.stat().st_uid != os.geteuid():
+        yield "adopt.server", f"{server.data_dir} belongs to another user than the node's"
+    if "citus" in running["shared_preload_libraries"]:
+        yield "adopt.server", "it loads Citus, which cannot be adopted"
+    try:
+        check_place(server.data_dir)
+    except PostgresError as error:
+        yield "adopt.place", str(error)
+    if server.pending:
+        yield "adopt.pending", f"{', '.join(server.pending)} wait for a restart; restart with the old manager first"
+    if server.hba_errors:
+        yield "adopt.pending", f"{running['hba_file']} does not load: {'; '.join(server.hba_errors)}"
+    yield from _losses(config, server)
+
+
+def _losses(config: NodeConfig, server: Server) -> Iterator[tuple[str, str]]:
+    """Yield what an operator can accept."""
+    assert config.adopt is not None
+    running, section = server.running, config.postgresql
+    logical = sorted(name for name, kind in server.slots.items() if kind == "logical")
+    if logical and not server.standby:
+        yield "adopt.logical_slots", f"the logical slots {', '.join(logical)} are kept, but not across a failover"
+    if config.tls is not None and running["ssl"] == "on" and running["ssl_cert_file"] != str(config.tls.cert):
+        yield "adopt.certificate", f"clients get the certificate in `tls` instead of {running['ssl_cert_file']}"
+    if "restapi.certfile" in config.adopt.not_kept and not config.http.tls:
+        yield "adopt.https", "health checks change from HTTPS to HTTP, because node.yml has no `http.tls`"
+    programs = (*section.callbacks.programs.values(), section.pre_promote or (), section.before_stop or ())
+    used = {
+        "data_dir": str(server.data_dir.resolve()),
+        "archive_command": running["archive_command"],
+        "a callback": " ".join(word for program in programs for word in program),
+    }
+    if hidden := [what for what, text in used.items() if _HIDDEN.search(text)]:
+        yield "adopt.sandbox", f"the node's unit hides home directories and forbids sudo; check {', '.join(hidden)}"
+
+
+def _highest_timeline(server: Server) -> int:
+    """Look in pg_wal, and then in the archive as a promotion would, if the server has a restore_command (R14)."""
+    files = (server.data_dir / "pg_wal").glob("????????.history")
+    highest = max([server.timeline, *(int(file.stem, 16) for file in files)])
+    command = server.running["restore_command"]
+    for _ in range(_HISTORIES_TRIED if command else 0):
+        if not _is_archived(command, f"{highest + 1:08X}.history", server.data_dir):
+            break
+        highest += 1
+    return highest
+
+
+def _is_archived(restore_command: str, file: str, data_dir: Path) -> bool:
+    with TemporaryDirectory() as directory:
+        places = {"f": file, "p": f"{directory}/{file}", "r": "0" * 24, "%": "%"}
+        command = re.sub("%([fpr%])", lambda found: places[found[1]], restore_command)
+        try:
+            run(["/bin/sh", "-c", f"cd {shlex.quote(str(data_dir))} && {command}"], limit_s=_RESTORE_LIMIT_S)
+        except PostgresError as error:
+            if error.exit_code is None:
+                raise PostgresError("restore_command", None, error.lines) from error
+            return False
+        return Path(places["p"]).exists()
+
+
+def _settings(
+    question: AskSurvey, config: NodeConfig, binaries: Binaries, local: Mapping[str, str], server: Server
+) -> Iterator[Check]:
+    """Test the configuration as `config set` would, and compare it with the running server."""
+    assert config.adopt is not None
+    name, policy = config.name, read_policy(question.document or {})
+    if not question.released:
+        proposed = read_policy(config.bootstrap.config).parameters
+        local = {**mapping.own_values(policy.parameters, proposed, server.running, tls=config.tls is not None), **local}
+    settings = _future(config, policy, local, standby=server.standby)
+    problems = objections(binaries, config.state_dir, replace(settings, unix_socket_dir=Path(), primary_conninfo=""))
+    accepts = f"PostgreSQL {binaries.version} starts with the new settings"
+    yield Check("config.parameters", name, not problems, "; ".join(problems) or accepts)
+    for key, new in (("hba", settings.hba), ("ident", settings.ident)):
+        old = server.lines(f"{key}_file")
+        if missing := [line for line in old if line not in {" ".join(rule.split()) for rule in new}]:
+            lost = f"{len(missing)} of its pg_{key} lines are not in bootstrap.config of the primary's node.yml"
+            yield Check("adopt.pg_hba", name, False, lost)
+        elif old:
+            yield Check(f"{SETTING}kept", name, True, f"pg_{key}: {len(old)} lines")
+    yield from mapping.listed(name, server, effective(settings, server.data_dir), local)
+    for slot in sorted(set() if server.standby else server.slots.keys() - {*policy.slots, *question.old_slots}):
+        if server.slots[slot] == "physical" and not slot.startswith("appliance_"):
+            yield Check(f"{SETTING}changed", name, True, f"slot {slot}: stays on {name} alone; add it to `slots`")
+    yield from (Check(f"{SETTING}unsupported", name, True, f"{k}: {why}") for k, why in config.adopt.not_kept.items())
+
+
+def _future(config: NodeConfig, policy: Policy, local: Mapping[str, str], *, standby: bool) -> Settings:
+    section, tls = config.postgresql, config.tls
+    return Settings(
+        config.name,
+        section.port,
+        section.socket_dir,
+        listen=",".join(section.listen_hosts),
+        parameters={**policy.parameters_of(in_recovery=standby), **local},
+        hba=policy.hba_of(in_recovery=standby),
+        ident=policy.ident_of(in_recovery=standby),
+        primary_conninfo="host=primary" if standby else "",
+        certificate=None if tls is None else Certificate(tls.ca, tls.cert, tls.key),
+    )

@@ -1,0 +1,199 @@
+"""Read the settings and the replication state of a running server that the appliance has not started."""
+
+import json
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from psycopg import ProgrammingError
+from psycopg.conninfo import conninfo_to_dict
+
+from appliance.postgres.client.connection import ask
+from appliance.postgres.client.conninfo import keywords
+from appliance.postgres.config.settings import SUPERUSER
+from appliance.postgres.datadir.directory import postmaster_pid
+from appliance.postgres.util.errors import PostgresError
+
+_LIMIT_S = 5.0
+_INCLUDE_DEPTH = 10
+"""PostgreSQL's own limit."""
+_FACTS = """
+SELECT json_build_object(
+  'settings', (SELECT json_agg(json_build_array(
+      lower(name), current_setting(name), source, boot_val, pending_restart)) FROM pg_catalog.pg_settings),
+  'files', (SELECT json_agg(json_build_array(lower(name), setting, current_setting(name, true)) ORDER BY seqno)
+      FROM pg_catalog.pg_file_settings WHERE applied),
+  'hba_errors', (SELECT json_agg('line ' || line_number || ': ' || error)
+      FROM pg_catalog.pg_hba_file_rules WHERE error IS NOT NULL),
+  'standby', pg_is_in_recovery(),
+  'identifier', (SELECT system_identifier::text FROM pg_control_system()),
+  'timeline', CASE WHEN pg_is_in_recovery() THEN coalesce(
+      (SELECT nullif(received_tli, 0) FROM pg_catalog.pg_stat_wal_receiver),
+      (SELECT timeline_id FROM pg_control_checkpoint()))
+    ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END,
+  'streaming', EXISTS (SELECT FROM pg_catalog.pg_stat_wal_receiver WHERE status = 'streaming'),
+  'senders', (SELECT json_agg(json_build_array(application_name, sync_state))
+      FROM pg_catalog.pg_stat_replication WHERE state = 'streaming'),
+  'slots', (SELECT json_object_agg(slot_name, slot_type) FROM pg_catalog.pg_replication_slots WHERE NOT temporary)
+)
+"""
+_CONFIGURED = frozenset({"configuration file", "command line"})
+_OF_THE_SESSION = frozenset({"client", "session", "user", "database", "database user", "global"})
+_SHOWN_OTHERWISE = re.compile("archive_command|tcp_keepalives_.*|tcp_user_timeout")
+"""SHOW prints `(disabled)` for the first without archive_mode, and zero for the others on a Unix socket."""
+
+
+@dataclass(frozen=True, slots=True)
+class Server:
+    data_dir: Path
+    socket_dir: Path
+    running: Mapping[str, str]
+    """the value of every parameter, by name in lower case"""
+    configured: frozenset[str]
+    """the parameters that a file or the command line sets"""
+    pending: tuple[str, ...]
+    hba_errors: tuple[str, ...]
+    standby: bool
+    system_identifier: str
+    timeline: int
+    streaming: bool
+    senders: Mapping[str, tuple[str, ...]]
+    slots: Mapping[str, str]
+    """physical or logical, by name"""
+
+    @property
+    def major(self) -> int:
+        return int(self.running["server_version_num"]) // 10000
+
+    @property
+    def application_name(self) -> str:
+        return standby_name(self.running["primary_conninfo"], self.running["cluster_name"])
+
+    def lines(self, parameter: str) -> tuple[str, ...]:
+        """Return the rules in `hba_file` or `ident_file`, with included files in place. Raises OSError."""
+        return tuple(_rules(Path(self.running[parameter]), _INCLUDE_DEPTH if self.major >= 16 else 0))
+
+
+def socket_of(data_dir: Path) -> tuple[Path, int] | None:
+    """Return the directory and port of the postmaster's first Unix socket; None if it has none yet."""
+    try:
+        port, directory = (data_dir / "postmaster.pid").read_text().split("\n")[3:5]
+        return (data_dir / directory, int(port)) if directory else None
+    except (OSError, ValueError):
+        return None
+
+
+def local_conninfo(data_dir: Path) -> str:
+    """Return a connection string for the superuser. Raises PostgresError if there is no socket to connect to."""
+    if postmaster_pid(data_dir) is None:
+        raise PostgresError(f"no PostgreSQL server is running in {data_dir}; start it with its present manager")
+    if (socket := socket_of(data_dir)) is None:
+        raise PostgresError("the server has no Unix socket; set unix_socket_directories, and restart it")
+    place = {"host": str(socket[0]), "port": str(socket[1]), "user": SUPERUSER, "dbname": "postgres"}
+    return keywords({**place, "application_name": "appliance", "client_encoding": "UTF8"})
+
+
+def read_server(data_dir: Path) -> Server:
+    """Query the server as the current user. Raises PostgresError, or OSError for another user's directory."""
+    conninfo = local_conninfo(data_dir)
+    try:
+        ((answer,),) = ask(conninfo, _FACTS, limit_s=_LIMIT_S)
+    except PostgresError as error:
+        raise PostgresError(
+            f"cannot query the server as superuser {SUPERUSER} in database postgres ({error}); create both, and put"
+            f" `local all {SUPERUSER} peer` first in pg_hba.conf"
+        ) from error
+    facts: dict[str, Any] = json.loads(answer or "")
+    running, configured = _values(facts["settings"], facts["files"] or [])
+    return Server(
+        data_dir=data_dir,
+        socket_dir=Path(str(conninfo_to_dict(conninfo)["host"])).resolve(),
+        running=running,
+        configured=configured,
+        pending=tuple(name for name, *_, pending in facts["settings"] if pending),
+        hba_errors=tuple(facts["hba_errors"] or ()),
+        standby=facts["standby"],
+        system_identifier=facts["identifier"],
+        timeline=facts["timeline"],
+        streaming=facts["streaming"],
+        senders=by_name(facts["senders"] or []),
+        slots=facts["slots"] or {},
+    )
+
+
+def _values(settings: list[list[Any]], files: list[list[Any]]) -> tuple[dict[str, str], frozenset[str]]:
+    """Take a value from the files only where this session hides the server's own, or pg_settings omits it."""
+    filed = {name: text for name, text, loaded in files if loaded is not None}
+    known = {row[0] for row in settings}
+    running = {name: text for name, text in filed.items() if name not in known}
+    configured = set(running)
+    for name, shown, source, default, _ in settings:
+        hidden = source in _OF_THE_SESSION or (_SHOWN_OTHERWISE.fullmatch(name) and source != "command line")
+        running[name] = filed.get(name, default or "") if hidden else shown
+        if source in _CONFIGURED or (hidden and name in filed):
+            configured.add(name)
+    return running, frozenset(configured)
+
+
+def by_name(senders: list[tuple[str, str]]) -> dict[str, tuple[str, ...]]:
+    """Group the `sync_state` of walsenders by application name, which PostgreSQL compares case-insensitively."""
+    found: dict[str, tuple[str, ...]] = {}
+    for name, state in sorted(senders):
+        found[name.lower()] = (*found.get(name.lower(), ()), state)
+    return found
+
+
+def standby_name(primary_conninfo: str, cluster_name: str) -> str:
+    """Return the application name under which a standby with these settings streams."""
+    try:
+        named = conninfo_to_dict(primary_conninfo).get("application_name")
+    except ProgrammingError:
+        named = None
+    return str(named or cluster_name or "walreceiver")
+
+
+def synchronous_rule(names: str) -> tuple[int, bool]:
+    """Return how many standbys `synchronous_standby_names` makes commits wait for, and whether any of them do."""
+    if found := re.fullmatch(r"\s*(any\s+|first\s+)?(\d+)\s*\(.*\)\s*", names, re.IGNORECASE | re.DOTALL):
+        return int(found[2]), (found[1] or "").lower().startswith("any")
+    return int(bool(names.strip())), False
+
+
+def _rules(file: Path, depth: int) -> Iterator[str]:
+    """https://www.postgresql.org/docs/current/auth-pg-hba-conf.html"""
+    try:
+        text = file.read_text(errors="replace")
+    except FileNotFoundError:  # as with include_if_exists, or a missing pg_ident.conf
+        return
+    for line in re.sub(r"\\\r?\n", "", text).split("\n"):
+        words = re.findall(r'(?:"[^"]*"?|[^\s"#])+|#.*', line)
+        words = [word for word in words if not word.startswith("#")]
+        if depth and len(words) == 2 and words[0] in {"include", "include_if_exists", "include_dir"}:
+            path = file.parent / words[1].replace('"', "")
+            files = sorted(path.glob("[!.]*.conf")) if words[0] == "include_dir" else [path]
+            yield from (rule for included in files for rule in _rules(included, depth - 1))
+        elif words:
+            yield " ".join(_with_absolute_lists(word, file.parent) for word in words)
+
+
+def _with_absolute_lists(word: str, directory: Path) -> str:
+    """`@FILE` is relative to the file that names it, and the appliance's file is elsewhere."""
+    return word if '"' in word else re.sub(r"(^|,)@(?!/)", lambda found: f"{found[1]}@{directory}/", word)
+
+
+def command_line(options: str, data_dir: Path) -> list[str]:
+    """Parse postmaster.opts. PostgreSQL puts every argument in double quotes, and escapes nothing."""
+    program, _, arguments = options.strip().partition(' "')
+    words = arguments.removesuffix('"').split('" "') if arguments else []
+    named = any(word.startswith("-D") for word in words)
+    if "-D" in words[:-1] and not Path(words[words.index("-D") + 1]).is_absolute():
+        words[words.index("-D") + 1] = str(data_dir)
+    return [program, *words, *(() if named else ("-D", str(data_dir)))]
+
+
+def options_of(argv: list[str]) -> str:
+    """Return a command line's arguments for `pg_ctl start -o`."""
+    return shlex.join(argv[1:])
