@@ -52,6 +52,12 @@ appliance_firewall: false
 appliance_firewall_clients: [0.0.0.0/0, "::/0"]
 appliance_monitoring_dir: /etc/prometheus/appliance
 
+# Adoption of running servers
+appliance_adopt_from: none
+appliance_adopt_source: ""
+appliance_adopt_accept: []
+appliance_adopt_step: check
+
 # Options for a single run
 appliance_guard: true
 appliance_guard_timeout: 30

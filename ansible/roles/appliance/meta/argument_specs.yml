@@ -193,6 +193,28 @@ argument_specs:
         description: Seconds to wait for a base backup, the first backup, a restart or a switchover.
         type: int
         default: 3600
+      appliance_adopt_from:
+        description: For adopt.yml, what manages the running servers.
+        type: str
+        choices: [none, patroni, repmgr, debian, pgdata]
+        default: none
+      appliance_adopt_source:
+        description: >-
+          For adopt.yml, the manager's configuration file, Debian's VERSION/NAME, or the data directory. Leave it empty
+          on a host without a server.
+        type: str
+        default: ""
+      appliance_adopt_accept:
+        description: For adopt.yml, the reason codes of failing checks to accept.
+        type: list
+        elements: str
+        default: []
+      appliance_adopt_step:
+        description: >-
+          For adopt.yml, what to do. With check, the nodes are installed and started, but the servers are not changed.
+        type: str
+        choices: [check, adopt, finish, undo]
+        default: check
       appliance_to:
         description: For switchover.yml, the new primary. If empty, the best candidate is chosen.
         type: str

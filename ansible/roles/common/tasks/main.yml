@@ -16,7 +16,9 @@
 - name: Check address, ports and disks
   pg_appliance.cluster.preflight:
     address: "{{ _appliance_addresses[inventory_hostname] }}"
-    ports: "{{ [appliance_raft_port, appliance_http_port] + ([appliance_postgres_port] if _appliance_data else []) }}"
+    ports: >-
+      {{ [appliance_raft_port] + ([] if appliance_adopt_source else
+         [appliance_http_port] + ([appliance_postgres_port] if _appliance_data else [])) }}
     vips: >-
       {{ _appliance_vips if _appliance_data and not appliance_node.vip.interface | d(appliance_vip_interface) else [] }}
     state_dir: "{{ appliance_state_dir }}"

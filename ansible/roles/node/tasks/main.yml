@@ -34,9 +34,13 @@
     dest: /etc/appliance/node.yml
     content: |
       # Written by ansible. `appliance node --sample` explains it.
-      {{ lookup('template', 'node.yml.j2') | from_yaml | combine(appliance_node, recursive=true) | to_nice_yaml(2) }}
-    mode: "0644"
+      {{ lookup('template', 'node.yml.j2') | from_yaml | combine(node_adopted, appliance_node, recursive=true)
+         | to_nice_yaml(2) }}
+    # An adopted server's parameters may contain secrets.
+    group: "{{ 'postgres' if node_adopted else 'root' }}"
+    mode: "{{ '0640' if node_adopted else '0644' }}"
     validate: "{{ node_release.path }}/bin/appliance node --check --config %s"
+  diff: "{{ ansible_diff_mode and not node_adopted }}"
   register: node_file
 
 - name: Write the node's systemd unit
@@ -71,10 +75,16 @@
   pg_appliance.cluster.status:
   register: node_before
 
+- name: Add the running server to node.yml
+  ansible.builtin.include_tasks: plan_adoption.yml
+  when:
+    - node_adopts and appliance_adopt_source != ''
+    - not (node_before.view.adoption | d(none) or node_before.view.system_identifier | d(''))
+
 - name: Start nodes that are not running
   ansible.builtin.include_tasks: start.yml
   when: not node_process.running
 
 - name: Bootstrap the cluster
   ansible.builtin.include_tasks: bootstrap.yml
-  when: not ansible_check_mode and node_members | length == 0
+  when: not ansible_check_mode and node_members | length == 0 and not node_adopts

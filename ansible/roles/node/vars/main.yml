@@ -7,3 +7,8 @@ node_holders: >-
 node_members: >-
   {{ ansible_play_hosts | map('extract', hostvars, ['node_before', 'view']) | select
      | selectattr('system_identifier') | selectattr('quorum') | list }}
+# The sections that `appliance adopt` has written to node.yml. They are kept, unless appliance_node overrides them.
+node_present: "{{ common_host.node_file | from_yaml or {} }}"
+node_adopted: >-
+  {{ node_present | dict2items | selectattr('key', 'in', ['adopt', 'http', 'postgresql', 'tags']) | items2dict
+     if 'adopt' in node_present else {} }}
