@@ -5,7 +5,8 @@ time through the DSN that applications use; `raft` is about replicas alone (test
 cluster under pgbench for `--minutes`. Medians of N runs, with the smallest and the largest; real processes on loopback,
 cuts are made between hosts of their own (network namespaces), which needs root. `limits` runs the tests that have a
 speed limit and fails if one is missed. `backup` compares backup and restore with plain pgBackRest, and fails above
-1.15 times its duration; it also measures failover with backups, and the listing of a large archive.
+1.15 times its duration; it also measures failover with backups, and the listing of a large archive. `adopt`
+compares the write stop of an adoption with a switchover by the adopted Patroni.
 """
 
 import argparse
@@ -19,6 +20,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
+from tests.bench.adopt import adopt
 from tests.bench.backup.failover import failover
 from tests.bench.backup.speed import speed
 from tests.bench.backup.window import window
@@ -37,7 +39,7 @@ from tests.raft import measure as raft
 SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
 AT_REST = {"health": health, "cli": commands, "config": configuration, "page": page}
-ON_REQUEST = ("load", "scale", "backup", "limits")
+ON_REQUEST = ("load", "scale", "backup", "adopt", "limits")
 NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, *ON_REQUEST)
 
 
@@ -72,6 +74,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         yield from speed(runs, options.megabytes)
         yield from failover(runs)
         yield from window(runs)
+    yield from adopt(runs, options.megabytes, options.mode) if "adopt" in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:
         yield from _partitions(cuts, runs, settings, config)
 
@@ -122,18 +125,18 @@ def limits() -> int:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__)
-    parser.add_argument("--runs", type=int, help="default: 5, or 3 with `backup`")
+    parser.add_argument("--runs", type=int, help="default: 5, or 3 with `backup` or `adopt`")
     parser.add_argument("--only", nargs="*", default=[], choices=NAMES)
     parser.add_argument("--mode", choices=["quorum", "on", "off"], default="quorum", help="synchronous_mode")
     parser.add_argument("--minutes", type=float, default=30.0, help="of `load`, which runs only when it is named")
-    parser.add_argument("--megabytes", type=int, default=2048, help="of data for `backup` (default 2048)")
+    parser.add_argument("--megabytes", type=int, default=2048, help="of data for `backup` and `adopt` (default 2048)")
     parser.add_argument("-o", "--output", choices=["table", "json"], default="table")
     parser.add_argument("--clear", action="store_true", help="nodes without certificates: nothing is encrypted")
     parser.add_argument(
         "--compare", type=Path, metavar="PYTHON", help="alternate with the version that this interpreter has installed"
     )
     options = parser.parse_args()
-    options.runs = options.runs or (3 if "backup" in options.only else 5)
+    options.runs = options.runs or (3 if {"backup", "adopt"} & set(options.only) else 5)
     if options.compare and not (options.only and set(options.only) <= EVENTS.keys()):
         parser.error(f"--compare needs --only with some of {', '.join(EVENTS)}")
     if options.compare and (options.mode != "quorum" or options.clear):

@@ -8,7 +8,10 @@ import pytest
 from tests.harness.arp import REPLICA_VIP, VIP
 from tests.lab.lab import built
 
-ORDER = ("test_files", "test_site", "test_upkeep", "test_faults", "test_members", "test_backup", "test_packages")
+ORDER = (
+    *("test_files", "test_site", "test_upkeep", "test_faults", "test_members", "test_backup", "test_packages"),
+    "test_adopt",
+)
 
 
 def pytest_collection_modifyitems(items):

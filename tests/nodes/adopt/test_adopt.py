@@ -1,0 +1,209 @@
+"""Real Patroni, repmgr and Debian clusters are adopted under load, and returned (R20)."""
+
+import json
+import os
+import signal
+
+import pytest
+
+from tests.harness.ledger import expect_same_everywhere
+from tests.harness.old_clusters import DebianCluster, PatroniCluster, RepmgrCluster, Writers, expect
+
+pytestmark = pytest.mark.timeout(400)
+SETTINGS = (
+    "SELECT lower(name), current_setting(name) FROM pg_settings WHERE source <> 'override' AND context <> 'internal'"
+)
+MODES = {"off": {}, "on": {"synchronous_mode": True}, "quorum": {"synchronous_mode": "quorum"}}
+
+
+def settings(cluster):
+    return {node.name: dict(node.order(SETTINGS)) for node in cluster.servers}
+
+
+def inodes(cluster):
+    return {n.name: [(n.data_dir / name).stat().st_ino for name in ("base", "base/1/1259")] for n in cluster.servers}
+
+
+def listed_as_changed(cluster):
+    checks = json.loads(expect(cluster["n1"].command("adopt", "--dry-run", "-o", "json")).stdout)["checks"]
+    changes = [check for check in checks if check["code"] in {"setting.changed", "setting.unsupported"}]
+    return {
+        node.name: {c["detail"].partition(":")[0] for c in changes if node.name in (c["candidate"] or node.name)}
+        for node in cluster.servers
+    }
+
+
+def adopt_under_load(cluster, *, synchronous):
+    """Run every step of the manual, and check what it promises."""
+    primary = cluster.primary()
+    primary.sql("CREATE UNLOGGED TABLE kept AS SELECT 1 AS one")
+    before, files, pids = settings(cluster), inodes(cluster), [node.postmaster for node in cluster.servers]
+    cluster.plan().watch()
+    with Writers(cluster) as writers:
+        listed = listed_as_changed(cluster)
+        cluster.release()
+        assert [node.postmaster for node in cluster.servers] == pids
+        assert not writers.errors
+        writers.wait_for_writes(20, more=5)
+        cluster.adopt()
+        assert cluster.wait_whole() is primary
+        writers.wait_for_writes(20)
+        audit = writers.audit(primary)
+    audit.expect_no_loss()
+    assert len({row.timeline for row in audit.acknowledged}) == 1
+    assert len(writers.outages()) == 1, writers.outages()
+    assert not (synchronous and "" in writers.synchronous)
+    assert inodes(cluster) == files
+    assert [node.jobs() for node in cluster.servers] == [[] for _ in cluster.servers]
+    assert primary.sql("SELECT one FROM kept") == [(1,)]
+    for name, after in settings(cluster).items():
+        assert {key for key, value in before[name].items() if after[key] != value} <= listed[name]
+    assert all(node.sql("SHOW app.region") == [("01234",)] for node in cluster)
+    assert [member["drift"] for member in primary.view()["members"]] == [[], [], []]
+    return primary
+
+
+def fail_over_and_rewind(cluster, old):
+    with Writers(cluster) as writers:
+        old.lose_host()
+        new = cluster.wait_until(lambda: (n := cluster.writable_node()) is not old and n, 30, "another primary")
+        writers.wait_for_writes(30, on=[new])
+        old.start()
+        cluster.wait_whole()
+        audit = writers.audit(new)
+    expect_same_everywhere(cluster)
+    assert ("clone", "done") not in old.jobs()
+    return audit
+
+
+def finish(cluster):
+    expect(cluster["n1"].command("adopt", "finish", "--yes"))
+    cluster.wait_until(lambda: not list(cluster.directory.glob("*/adoption")), 10, "the saved files are removed")
+    slots = {name for node in cluster for (name,) in node.order("SELECT slot_name FROM pg_replication_slots")}
+    assert slots == {"appliance_n1", "appliance_n2", "appliance_n3"}
+    expect(cluster["n1"].command("adopt", "undo", "--yes"), 4)
+
+
+@pytest.mark.parametrize("mode", ["off", pytest.param("on", marks=pytest.mark.gate("R20")), "quorum"])
+def test_patroni(mode):
+    with PatroniCluster() as cluster:
+        cluster.build(**MODES[mode]).start_proxy()
+        primary = adopt_under_load(cluster, synchronous=mode != "off")
+        view = primary.view()
+        assert view["sync"]["mode"] == mode
+        assert [member["tags"] for member in view["members"]] == [{"rack": f"r-n{n}"} for n in (1, 2, 3)]
+        assert all(process.poll() is not None for process in cluster.patroni.values())
+        audit = fail_over_and_rewind(cluster, primary)
+        assert mode == "off" or not audit.lost
+        finish(cluster)
+        assert not list(cluster.directory.glob("*/data/patroni.dynamic.json"))
+
+
+def test_repmgr():
+    with RepmgrCluster() as cluster:
+        primary = adopt_under_load(cluster.build(), synchronous=True)
+        assert primary.get("config")["document"]["synchronous_mode_strict"] is True
+        fail_over_and_rewind(cluster, primary).expect_no_loss()
+        finish(cluster)
+        assert primary.get("config")["document"]["postgresql"]["parameters"]["shared_preload_libraries"] == ""
+
+
+@pytest.fixture
+def debian(monkeypatch):
+    with DebianCluster() as cluster:
+        monkeypatch.setenv("PG_CLUSTER_CONF_ROOT", cluster.build().variables["PG_CLUSTER_CONF_ROOT"])
+        yield cluster
+
+
+def test_debian(debian):
+    primary = adopt_under_load(debian, synchronous=False)
+    assert all(node.sql("SHOW maintenance_work_mem") == [("77MB",)] for node in debian)
+    refused = debian.run("pg_ctlcluster", debian.version, "main", "start", check=False, **debian.variables)
+    assert "disabled" in refused.stderr
+    fail_over_and_rewind(debian, primary).expect_no_loss()
+    assert "switch over to n1" in expect(debian.primary().command("adopt", "undo", "--yes"), 4).stderr
+    finish(debian)
+
+
+def files_of(cluster):
+    names = ("postgresql.conf", "postgresql.auto.conf", "pg_hba.conf", "pg_ident.conf", "postgresql.base.conf")
+    files = (node.data_dir / name for node in cluster.servers for name in names)
+    return {file: file.read_bytes() for file in files if file.exists()}
+
+
+def test_undo_for_debian(debian):
+    node, files, before = debian["n1"], files_of(debian), settings(debian)
+    debian.plan().watch().release()
+    debian.adopt()
+    debian.wait_whole()
+    debian.undo()
+    assert (files_of(debian), settings(debian)) == (files, before)
+    assert (debian.etc / "start.conf").read_text().split()[-1] == "auto"
+    assert node.order("SELECT slot_name FROM pg_replication_slots") == []
+    assert [other.postmaster for other in debian if other is not node] == [None, None]
+
+
+def advance(cluster, step):
+    cluster.plan().watch()
+    if step == "one host released":
+        expect(cluster.primary().command("adopt", "release", "--yes"))
+    elif step != "watching":
+        cluster.release()
+    if step == "a standby restarted":
+        adopting = cluster["n1"].begin("adopt", "--yes")
+        cluster.wait_until(lambda: "restarting" in cluster.adoption()["stages"].values(), 30, "a standby restarts")
+        frozen = next(
+            name for name, stage in cluster.adoption()["stages"].items() if stage == "prepared" and name != "n1"
+        )
+        os.kill(receiver := cluster[frozen].walreceiver(), signal.SIGSTOP)
+        cluster[frozen].tell(signal.SIGSTOP)
+        cluster.wait_until(lambda: "guarded" in cluster["n1"].view()["adoption"]["stages"].values(), 30, "it has")
+        adopting.kill()
+        adopting.communicate()
+        os.kill(receiver, signal.SIGCONT)
+        assert cluster["n1"].post("adoption", {"step": "undo", "member": "n1"}).status == 200
+        cluster[frozen].tell(signal.SIGCONT)
+    if step in {"adopted", "switched over"}:
+        cluster.adopt()
+        cluster.wait_whole()
+    if step == "switched over":
+        expect(cluster["n1"].command("switchover", "--to", "n2", "--yes"))
+        cluster.wait_whole()
+
+
+@pytest.mark.parametrize(
+    "step", ["watching", "one host released", "released", "a standby restarted", "adopted", "switched over"]
+)
+def test_undo_for_patroni(step):
+    with PatroniCluster() as cluster:
+        before = settings(cluster.build(synchronous_mode="quorum"))
+        with Writers(cluster) as writers:
+            advance(cluster, step)
+            primary = cluster.primary()
+            cluster.undo()
+            assert cluster.wait_healthy() is primary
+            for name, after in settings(cluster).items():
+                changed = {key for key, value in before[name].items() if after[key] != value}
+                assert changed <= {"primary_conninfo", "primary_slot_name", "synchronous_standby_names"}
+            assert not [
+                row for n in cluster for row in n.order("SELECT FROM pg_replication_slots WHERE slot_name ~ 'appl'")
+            ]
+            cluster.patroni[primary.name].terminate()
+            new = cluster.wait_until(
+                lambda: (n := cluster.writable_node()) is not primary and n, 60, "Patroni fails over"
+            )
+            writers.wait_for_writes(30)
+            writers.audit(new).expect_no_loss()
+
+
+@pytest.mark.parametrize("step", ["released", "adopted", "switched over"])
+def test_undo_for_repmgr(step):
+    with RepmgrCluster() as cluster, Writers(cluster.build()) as writers:
+        advance(cluster, step)
+        primary = cluster.primary()
+        cluster.undo()
+        assert cluster.wait_healthy() is primary
+        primary.lose_host()
+        new = cluster.wait_until(lambda: (n := cluster.writable_node()) is not primary and n, 60, "repmgrd fails over")
+        writers.wait_for_writes(60)
+        writers.audit(new).expect_no_loss()
