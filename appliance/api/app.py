@@ -15,6 +15,7 @@ from appliance.api.v1 import cluster, docs, maintenance, operations, reads, toke
 from appliance.features.adopt import routes as adopt
 from appliance.features.backup import routes as backup
 from appliance.features.reload import routes as reload
+from appliance.features.slots import routes as slots
 
 ROUTERS = (
     feed.router,
@@ -23,6 +24,7 @@ ROUTERS = (
     reload.router,
     backup.router,
     adopt.router,
+    slots.router,
     maintenance.router,
     tokens.router,
     cluster.router,

@@ -35,6 +35,7 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import OutputError, say
 from appliance.features.adopt import commands as adopt
 from appliance.features.backup import commands as backup
+from appliance.features.slots import commands as slots
 
 app = typer.Typer(
     name="appliance",
@@ -56,6 +57,7 @@ app.add_typer(operations.app, name="operations")
 app.add_typer(schedule.app, name="schedule")
 app.add_typer(backup.app, name="backup")
 app.add_typer(adopt.app, name="adopt")
+app.add_typer(slots.app, name="slots")
 app.add_typer(members.app, name="members")
 app.add_typer(configuration.app, name="config")
 app.add_typer(tokens.app, name="tokens")

@@ -79,6 +79,8 @@ from appliance.cluster.config import needing_format_2, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.events import chronicled
 from appliance.cluster.records import Change, Config, HistoryEntry, Phase
+from appliance.cluster.slots import steps as slots
+from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlots
 from appliance.cluster.state import CONFIGS_KEPT, ClusterState
 from appliance.cluster.values import (
     UNENDED,
@@ -204,6 +206,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return adoption.step(state, command)
         case UndoAdoption() | FinishAdoption():
             return adoption.step(state, command)
+        case AdoptSlots() | ForgetSlots() | CancelReset():
+            return slots.step(state, command)
         case _:
             assert_never(command)
 

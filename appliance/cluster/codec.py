@@ -12,11 +12,17 @@ from typing import Any, Literal, NamedTuple, Union, get_args, get_origin, get_ty
 from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.commands import Command, RaiseFormat
+from appliance.cluster.slots.commands import SlotCommand
 from appliance.cluster.state import FORMAT, ClusterState
 
 COMMANDS: Mapping[str, type] = {c.__name__: c for c in get_args(Command)}
 SINCE: Mapping[str, int] = dict.fromkeys(
-    ("NoteProgress", "BootstrapFromBackup", *(c.__name__ for c in get_args(BackupCommand | AdoptionCommand))), 2
+    (
+        "NoteProgress",
+        "BootstrapFromBackup",
+        *(c.__name__ for c in get_args(BackupCommand | AdoptionCommand | SlotCommand)),
+    ),
+    2,
 )
 """The format that introduced each command added after format 1."""
 LIMIT_BYTES = 1 << 20

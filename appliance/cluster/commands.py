@@ -22,6 +22,7 @@ from appliance.cluster.records import (
     RestartWish,
     Standstill,
 )
+from appliance.cluster.slots.commands import SlotCommand
 from appliance.cluster.values import Member, Position, Reached, Rest, Scalar, SyncSet, Vote
 
 
@@ -434,6 +435,7 @@ Command = (
     | BootstrapFromBackup
     | BackupCommand
     | AdoptionCommand
+    | SlotCommand
 )
 
 

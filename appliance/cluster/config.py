@@ -14,6 +14,8 @@ from appliance.cluster import patroni_keys as patroni
 from appliance.cluster.backup import policy as backup_policy
 from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.config_parsers import ConfigError, duration_s, size_bytes
+from appliance.cluster.slots import policy as slot_policy
+from appliance.cluster.slots.policy import LogicalPolicy
 from appliance.cluster.state import ClusterState
 
 RENEW_LIMIT_S = 1.0
@@ -75,6 +77,7 @@ class Policy:
     basebackup: tuple[str, ...] = ()
     """additional arguments of pg_basebackup"""
     backup: BackupPolicy = field(default_factory=BackupPolicy)
+    logical: LogicalPolicy = field(default_factory=LogicalPolicy)
 
     def parameters_of(self, *, in_recovery: bool) -> Mapping[str, str]:
         """Return the PostgreSQL parameters for a standby or a primary, with lower-case names."""
@@ -168,12 +171,19 @@ _POSTGRESQL: Mapping[str, tuple[str, _Reader]] = {
     "recovery_conf": ("restore_command", read.recovery_conf),
     "use_pg_rewind": ("use_pg_rewind", read.flag),
 }
-_SECTIONS = {"": _TOP, "failover": _FAILOVER, "postgresql": _POSTGRESQL, "backup": backup_policy.SETTINGS}
+_SECTIONS = {
+    "": _TOP,
+    "failover": _FAILOVER,
+    "postgresql": _POSTGRESQL,
+    "backup": backup_policy.SETTINGS,
+    "logical_slots": slot_policy.SETTINGS,
+}
 KNOWN_KEYS = (
     *_TOP,
     *(f"failover.{k}" for k in _FAILOVER),
     *(f"postgresql.{k}" for k in _POSTGRESQL),
     *(f"backup.{k}" for k in backup_policy.SETTINGS),
+    *(f"logical_slots.{k}" for k in slot_policy.SETTINGS),
 )
 
 
@@ -217,8 +227,8 @@ def unknown_setting(key: str) -> str:
 
 def needing_format_2(document: Mapping[str, object]) -> str | None:
     """Return the first key that a replica of format 1 would refuse, or None."""
-    if "backup" in document:
-        return "backup"
+    if sections := sorted(document.keys() & {"backup", "logical_slots"}):
+        return sections[0]
     keys = flat(document)
     later = (f"postgresql.{name}" for name in _SINCE_FORMAT_2 if f"postgresql.{name}" in keys)
     logical = (f"slots.{name}" for name, slot in sorted(_slots(document).items()) if _has_type_logical(slot))
@@ -249,6 +259,7 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
             problems += error.problems
     if problems:
         raise ConfigError(*problems)
+    values = slot_policy.nested(values, document)
     policy = replace(Policy(), **backup_policy.nested(values))  # type: ignore[arg-type]  # typed by the readers
     if "fencing" not in values and policy.synchronous_mode == "off":
         policy = replace(policy, fencing="lease")

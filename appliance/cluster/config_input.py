@@ -14,12 +14,14 @@ from appliance.cluster import patroni_keys as patroni
 from appliance.cluster import spelling
 from appliance.cluster.config import KNOWN_KEYS, PARAMETER_SECTIONS, flat, merged, read_policy, read_setting
 from appliance.cluster.config_parsers import ConfigError, is_logical
+from appliance.cluster.slots.policy import RESERVED
 
 Document = Mapping[str, object]
 
 _PARAMETERS = frozenset(f"postgresql.{name}" for name in PARAMETER_SECTIONS)
-_SECTIONS = frozenset({"failover", "backup", "postgresql", "postgresql.recovery_conf", *_PARAMETERS})
-_SLOT_KEYS = ("type", "database", "plugin", "cluster_type")
+_SECTIONS = frozenset({"failover", "backup", "logical_slots", "postgresql", "postgresql.recovery_conf", *_PARAMETERS})
+_SLOT_KEYS = ("type", "database", "plugin", "two_phase", "cluster_type")
+_HOLD_BACK = "manage_synchronized_standby_slots"
 _GROUPED_DIGITS = re.compile(r"[0-9]{1,3}(_[0-9]{3})+")
 _SEGMENT_MB = 16
 """PostgreSQL's default, which Patroni also assumes for wal_keep_segments."""
@@ -44,7 +46,7 @@ def notes(given: Document) -> tuple[str, ...]:
 def changed(present: Document, given: Document, *, whole: bool) -> Converted:
     """Return the document that replaces `present`. Unless `whole` is set, `given` is a merge patch."""
     found: list[str] = []
-    section = _section("", given, found)
+    section = _section("", _with_hold_back(given, found), found)
     document = _without_nulls("", section) if whole else merged(present, section)
     postgresql = given.get("postgresql")
     from_patroni = "retry_timeout" in given or (isinstance(postgresql, Mapping) and "use_slots" in postgresql)
@@ -54,6 +56,15 @@ def changed(present: Document, given: Document, *, whole: bool) -> Converted:
             del document[key]
             found.append(f"{key}: left out, because it needs synchronous replication, and synchronous_mode is off")
     return Converted(document, tuple(found))
+
+
+def _with_hold_back(given: Document, found: list[str]) -> Document:
+    own = given.get("logical_slots", {})
+    if _HOLD_BACK not in given or not isinstance(own, Mapping):
+        return given
+    found.append(f"{_HOLD_BACK}: stored as logical_slots.hold_back, unless that is set")
+    rest = {name: value for name, value in given.items() if name != _HOLD_BACK}
+    return rest | {"logical_slots": {"hold_back": given[_HOLD_BACK], **own}}
 
 
 def _without_nulls(prefix: str, section: Document) -> dict[str, object]:
@@ -132,7 +143,7 @@ def _slots(given: Document, found: list[str]) -> Iterator[tuple[str, object]]:
         if kept.get("cluster_type") == "standby":
             found.append(patroni.note(f"slots.{name}", "it is only for a standby cluster"))
         elif is_logical(kept):
-            found.append(f"slots.{name}: a logical slot is not created or kept on standbys yet, so a failover loses it")
+            kept |= {"two_phase": spelling.truth(slot["two_phase"])} if "two_phase" in slot else {}
             yield name, {"type": "logical", **kept}  # release 0.1.0 would read it as physical without the type
         else:
             yield name, kept
@@ -186,5 +197,9 @@ def _slot_problems(key: str, slot: Document) -> Iterator[str]:
         yield f"{key}.{name}: unknown setting; use {', '.join(_SLOT_KEYS)}"
     if slot.get("cluster_type", "primary") != "primary":
         yield f"{key}.cluster_type: {slot['cluster_type']!r} is neither primary nor standby"
-    if not is_logical(slot) and slot.keys() & {"database", "plugin"}:
-        yield f"{key}: a physical slot has no database or plugin; remove them, or set type: logical"
+    if not is_logical(slot) and slot.keys() & {"database", "plugin", "two_phase"}:
+        yield f"{key}: a physical slot has no database, plugin or two_phase; remove them, or set type: logical"
+    if not isinstance(slot.get("two_phase", False), bool):
+        yield f"{key}.two_phase: {slot['two_phase']!r} is neither true nor false"
+    if is_logical(slot) and key.removeprefix("slots.").startswith(RESERVED):
+        yield f"{key}: names that start with {' or '.join(RESERVED)} are reserved; choose another name"

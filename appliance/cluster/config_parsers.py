@@ -139,7 +139,7 @@ def is_logical(slot: object) -> bool:
 
 
 def ignored(key: str, value: object) -> frozenset[str]:
-    """Parse Patroni's `ignore_slots` patterns. Only physical slots are managed, so their names are enough."""
+    """Parse Patroni's `ignore_slots` patterns. Return the names of the physical slots that they match."""
     if not isinstance(value, list | tuple) or not all(isinstance(slot, Mapping) for slot in value):
         raise ConfigError(f"{key}: {value!r} is not a list like [{{name: backup, type: physical}}]")
     if wrong := [slot for slot in value if slot.keys() - {"name", "type", "database", "plugin"}]:

@@ -284,6 +284,7 @@ def appoint(state: ClusterState, command: Appoint) -> ClusterState | str:
         return refused
     own = next(v for v in command.votes if v.node == command.node)
     previous = state.appointment.node if state.appointment is not None else ""
+    ended = state.appointment.ended if state.appointment is not None else None
     level = frozenset(v.node for v in command.votes if v.position == own.position)
     given_up = winner_refused(state, own, command.votes)
     policy = read_policy(state.config.document)
@@ -321,6 +322,7 @@ def appoint(state: ClusterState, command: Appoint) -> ClusterState | str:
             clock_drift=policy.clock_drift,
             guard_margin_s=policy.guard_margin_s,
             before=before,
+            has_all_wal=state.format >= 2 and ended is not None and ended < own.position,
         ),
         lease=LeaseStatus.HELD,
         lease_over="",

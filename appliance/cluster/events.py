@@ -42,6 +42,8 @@ from appliance.cluster.commands import (
 )
 from appliance.cluster.records import Event, Order, Phase
 from appliance.cluster.redaction import redacted_setting
+from appliance.cluster.slots import steps as slots
+from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlots
 from appliance.cluster.state import EVENTS_KEPT, FORMAT, ClusterState
 from appliance.cluster.values import Scalar, SyncSet
 
@@ -131,6 +133,8 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
             yield from _operation(command, after)
         case BeginTask() | EndTask() | RestoreStaged() | Restored():
             yield from _operation(command, after)
+        case AdoptSlots() | ForgetSlots() | CancelReset():
+            yield from slots.events_of(before, command, after)
         case SetConfig():
             order = Order(command.requester, command.reason, command.at)
             text = wording.CONFIG_CHANGED.render(after.format, version=after.config.version)

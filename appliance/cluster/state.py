@@ -20,6 +20,7 @@ from appliance.cluster.records import (
     Standstill,
     Step,
 )
+from appliance.cluster.slots.values import LogicalSlots
 from appliance.cluster.values import (
     ASYNCHRONOUS,
     Appointment,
@@ -98,6 +99,7 @@ class ClusterState:
     """the backup that the running bootstrap restores instead of running initdb"""
     adoption: Adoption | None = None
     """set from `adopt release` until `adopt finish` (R20)"""
+    logical_slots: LogicalSlots = field(default_factory=LogicalSlots)
 
     @property
     def primary(self) -> str | None:

@@ -207,6 +207,8 @@ class Appointment:
     before: tuple[Grounds, ...] = ()
     """the grounds of earlier primaries back to the last finalized synchronous set, newest first; empty once this
     primary's own set is finalized (R7a)"""
+    has_all_wal: bool = False
+    """it has the previous primary's shutdown checkpoint, so no consumer of a logical slot is ahead of it (R21)"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from appliance.cluster.values import Member, NodeRole
 from appliance.config.model import NodeConfig
 from appliance.features.adopt.runtime.survey import survey
 from appliance.features.backup.runtime.service import BackupService
+from appliance.features.slots.runtime.service import SlotService
 from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
 from appliance.ha.model.reports import Report
@@ -214,6 +215,9 @@ class _Node:
         self._router = Router(config, vips, self._binaries, self._replica, self._events)
         self._passwords = PasswordSync(local, self._replica, self._events)
         self._backups = BackupService(config, self._binaries, self._replica, self._events)
+        self._slots = SlotService(
+            config, self._binaries.major, self._replica, self._events, lambda: local.logical.fetch_errors
+        )
         self._peer_handler = PeerHandler(
             self._coordinator,
             handler,
@@ -277,7 +281,8 @@ class _Node:
 
     def _amend(self, report: Report) -> Report:
         report = replace(report, alerts=(*report.alerts, *self._notifier.alerts, *self._threads.alerts))
-        return replace(self._backups.amend(self._router.amend(report)), passwords_at=self._passwords.rotated_at)
+        report = self._slots.amend(self._router.amend(report))
+        return replace(self._backups.amend(report), passwords_at=self._passwords.rotated_at)
 
     def _sql_metrics(self) -> SqlMetrics | None:
         section, file = self._config.postgresql, self._config.http.queries
@@ -341,6 +346,7 @@ class _Node:
         self._passwords.see(shown)
         self._callbacks.see(shown)
         self._backups.see(shown)
+        self._slots.see(shown)
 
     def _make_api(self) -> "ApiServer":
         from appliance.api.http.auth import Admission

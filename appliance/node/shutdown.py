@@ -110,7 +110,7 @@ def _switch_over(node: Shutdown) -> None:
     began_s, reason = time.monotonic(), f"{node.me} is shutting down"
     if node.state.primary != node.me:
         return
-    request = OperatorRequest(secrets.token_hex(6), node.me, Switchover(source=node.me), reason)
+    request = OperatorRequest(secrets.token_hex(6), node.me, Switchover(source=node.me, allow_slot_loss=True), reason)
     asked = node.ask(request, ASK_LIMIT_S)
     asked.add_done_callback(lambda _: node.loop.wake())
     node.wait(ASK_LIMIT_S + _POLL_S, asked.done)
@@ -174,6 +174,7 @@ def _stop_postgres(node: Shutdown) -> bool:
     """Stop PostgreSQL and return whether it is confirmed down. A guard error or timeout does not confirm that."""
     with suppress(GuardError):
         node.guard.stop_postgres("fast")
+    node.loop.end_consumers_soon()
     if _ends_within(node, node.loop.stop_limit_s(LONE_STOP_LIMIT_S), hurried=node.hurried):
         return True
     with suppress(GuardError):

@@ -13,6 +13,7 @@ from appliance.cluster.records import HistoryEntry, Operation
 from appliance.cluster.redaction import hidden_message, hidden_parameter
 from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Scalar
 from appliance.features.backup.status import BackupView, backup_view
+from appliance.features.slots.logical_status import LogicalSlotView, logical_views
 from appliance.features.slots.status import SlotView, slot_views
 from appliance.ha.model.observation import Drift, Pending, WatchdogSeen
 from appliance.ha.model.reports import CertificateSeen, Copying, ReportSeen
@@ -152,6 +153,7 @@ class ClusterView:
     members: tuple[MemberView, ...]
     slots: tuple[SlotView, ...]
     """excludes the standbys' copies of the primary's slots"""
+    logical_slots: tuple[LogicalSlotView, ...]
     raft: RaftSummary
     config_version: int
     format: int
@@ -204,6 +206,7 @@ def cluster_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False
         sync=_sync(present),
         members=members_view(published, now_s, secrets=secrets),
         slots=tuple(slot_views(present)),
+        logical_slots=tuple(logical_views(present)),
         backup=backup_view(present),
         adoption=state.adoption,
         raft=_raft(published),

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from appliance.cluster.values import NodeRole
 from appliance.features.backup.status import backup_checks
+from appliance.features.slots.logical_status import logical_checks
 from appliance.features.slots.status import slot_checks
 from appliance.ha.model.storage import places
 from appliance.status.current import CurrentStatus
@@ -18,7 +19,7 @@ def checkup(present: CurrentStatus) -> Iterator[HostCheck]:
     found = [*_time(present), *_certificate(present)]
     if present.member.role is not NodeRole.WITNESS:
         found += [*_disks(present), *_copy_space(present), *_watchdog(present), *slot_checks(present)]
-        found += backup_checks(present)
+        found += [*backup_checks(present), *logical_checks(present)]
     return (HostCheck(*check, advice=True) for check in found)
 
 

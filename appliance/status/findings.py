@@ -12,6 +12,7 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
 from appliance.features.adopt.status import adoption_finding
 from appliance.features.backup.status import backup_findings
+from appliance.features.slots.logical_status import logical_findings
 from appliance.features.slots.status import slot_findings
 from appliance.ha.election import clock_drift
 from appliance.ha.model import storage
@@ -61,6 +62,7 @@ def _all(present: CurrentStatus) -> tuple[Finding, ...]:
         *_clocks(present),
         *_rejected_tags(present),
         *slot_findings(present),
+        *logical_findings(present),
         *_latent_faults(present),
         *_alerts(present),
         *backup_findings(present),

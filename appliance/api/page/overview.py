@@ -8,10 +8,12 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from appliance.api.page.members import MemberShown, members_shown
+from appliance.cluster.codec import to_json
 from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
 from appliance.cluster.records import Change, Event, HistoryEntry, Operation, OperationKind, Phase
 from appliance.cluster.redaction import hidden_event
 from appliance.features.backup.page import BackupsShown, backups_shown, task_title
+from appliance.features.slots.text import slot_table
 from appliance.ha.model.reports import Report
 from appliance.status.cluster import Applied, ClusterView, cluster_view
 from appliance.status.current import CurrentStatus
@@ -93,6 +95,8 @@ class Overview:
     """newest first"""
     backups: BackupsShown | None
     """null if backups are not enabled"""
+    slots: tuple[Sequence[str], ...]
+    """the table of logical slots with its header; empty without any"""
 
 
 def overview(published: NodeSnapshot, now_s: float) -> Overview:
@@ -120,6 +124,7 @@ def overview(published: NodeSnapshot, now_s: float) -> Overview:
         trends=_trends(published.recent.samples),
         events=tuple(map(hidden_event, state.events[: -EVENTS_SHOWN - 1 : -1])),
         backups=backups_shown(view.backup),
+        slots=tuple(slot_table(to_json(view.logical_slots))) if view.logical_slots else (),
     )
 
 

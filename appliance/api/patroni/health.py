@@ -8,6 +8,7 @@ import re
 from collections.abc import Mapping
 
 from appliance.cluster.config_parsers import ConfigError, size_bytes
+from appliance.ha.model.reports import ready_slots
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
 
@@ -36,6 +37,8 @@ def health(published: NodeSnapshot, path: str, query: Mapping[str, str], now_s: 
     present = CurrentStatus.at(published, now_s)
     name = _route(tidy(path))
     if not _answer(present, name, query):
+        return UNAVAILABLE
+    if "slot" in query and query["slot"] not in ready_slots(present.state, present.report(present.me)):
         return UNAVAILABLE
     ignores_tags = name in {"primary", "liveness", "readiness"}
     return OK if ignores_tags or _tags_match(present, query) else UNAVAILABLE

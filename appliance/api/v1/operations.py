@@ -33,7 +33,10 @@ router = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error
 @router.post("/switchovers", status_code=202, response_model=None, responses=BEGUN)
 async def switchover(asked: Submitted, body: SwitchoverBody = SwitchoverBody()) -> JSONResponse:
     """Switch over to another member without data loss, now or at the time given in `at`."""
-    return await begin_operation(asked, requests.Switchover(body.to, body.source, _due(body.at)), body.reason)
+    if body.allow_slot_loss and body.at is not None:
+        raise ProblemError(problem(422, "request.invalid", "allow_slot_loss: a scheduled switchover cannot use it"))
+    request = requests.Switchover(body.to, body.source, _due(body.at), body.allow_slot_loss)
+    return await begin_operation(asked, request, body.reason)
 
 
 @router.post("/failovers", status_code=202, response_model=None, responses=BEGUN)

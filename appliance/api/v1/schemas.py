@@ -90,6 +90,7 @@ class SwitchoverBody(Body):
     to: Annotated[Name, Field(description="The new primary. Empty selects the best candidate.")] = ""
     source: _From = ""
     at: _At = None
+    allow_slot_loss: Annotated[bool, Field(description="Accept a new primary that lacks logical slots.")] = False
     reason: Text = ""
 
 

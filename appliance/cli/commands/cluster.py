@@ -171,6 +171,9 @@ def switchover(
     to: Annotated[
         str | None, typer.Option(metavar="MEMBER", help="Promote this member. Default: the best candidate.")
     ] = None,
+    allow_slot_loss: Annotated[
+        bool, typer.Option("--allow-slot-loss", help="Switch over even if logical slots are not ready on the target.")
+    ] = False,
     at: At = "",
     reason: Reason = "",
     yes: Yes = False,
@@ -186,7 +189,9 @@ def switchover(
     from appliance.cli.handlers.operation import RunOptions, switchover
 
     manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
-    return switchover(named("--to", to), named("--from", source), reason, moment("--at", at), manner)
+    return switchover(
+        named("--to", to), named("--from", source), reason, moment("--at", at), manner, allow_slot_loss=allow_slot_loss
+    )
 
 
 @app.command()

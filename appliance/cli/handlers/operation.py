@@ -47,8 +47,11 @@ class ChangeRequest:
     limit_s: float = CHANGE_LIMIT_S
 
 
-def switchover(to: str, source: str, reason: str, at: str | None, manner: RunOptions) -> int:
-    body = {"to": to, "from": source, "reason": reason, "at": at}
+def switchover(
+    to: str, source: str, reason: str, at: str | None, manner: RunOptions, *, allow_slot_loss: bool = False
+) -> int:
+    loss = {"allow_slot_loss": True} if allow_slot_loss else {}  # 0.1.0 refuses the key
+    body = {"to": to, "from": source, "reason": reason, "at": at, **loss}
     when = f"At {at}, stop" if at else "Stop"
     question = f"{when} writes for about a second and make {to or 'the best candidate'} the primary?"
     return carry_out(ChangeRequest("switchover", "/api/v1/switchovers", body, question), manner)

@@ -1,1 +1,1 @@
-"""Replication slots that retain WAL for members and for configured clients (R15)."""
+"""Physical replication slots that retain WAL (R15), and logical slots that survive a failover (R21)."""

@@ -35,3 +35,25 @@ class ClearSlotXmin(FeatureAction):
     """Reset xmin and catalog_xmin of idle physical slots. They keep their WAL."""
 
     names: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class PrepareSlots(FeatureAction):
+    """Prepare a new primary's logical slots. It is tried once, because no failover waits for a slot."""
+
+    flags: tuple[str, ...]
+    """the slots that need the `failover` flag"""
+    skips_wal: bool
+    """leave a segment of WAL empty, so that a consumer that is ahead of the fork skips no new commit"""
+
+
+@dataclass(frozen=True, slots=True)
+class FetchSlots(FeatureAction):
+    """Start fetching the files of the logical slots that a stopped standby lacks."""
+
+    needs_disk = True
+
+
+@dataclass(frozen=True, slots=True)
+class PlaceSlots(FeatureAction):
+    needs_disk = True

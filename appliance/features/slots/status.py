@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from appliance.features.slots.rules import owners
+from appliance.features.slots.rules.physical import owners
 from appliance.ha.model.archiving import ARCHIVE_SLOT
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
@@ -15,14 +15,18 @@ class SlotView:
     member: str
     """the member that has the slot"""
     owner: str | None
-    """a member or `configuration`; null for an unmanaged slot, which is left alone"""
+    """a member, `configuration`, or `consumer` for a kept logical slot; null for an unmanaged slot"""
     active: bool
     retained_bytes: int | None
     """retained WAL; null if the slot retains none"""
 
 
+def all_owners(present: CurrentStatus) -> dict[str, str]:
+    return dict.fromkeys(present.state.logical_slots.kept, "consumer") | owners(present.state, present.policy)
+
+
 def slot_views(present: CurrentStatus) -> Iterator[SlotView]:
-    owner = owners(present.state, present.policy)
+    owner = all_owners(present)
     for name in sorted(present.state.members):
         seen = present.report(name)
         for slot in seen.report.slots if seen is not None and seen.age_s <= present.policy.ttl_s else ():
@@ -40,7 +44,7 @@ def slot_findings(present: CurrentStatus) -> Iterator[Finding]:
 def slot_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
     instance, hoards = present.instance, present.published.report.slot_wal
     if instance is not None:
-        idle = sorted(hoards.keys() - instance.active_slots - {ARCHIVE_SLOT})
+        idle = sorted(hoards.keys() - instance.active_slots - {ARCHIVE_SLOT, *present.state.logical_slots.kept})
         detail = (
             f"replication slots: {len(instance.slots)}, retaining"
             f" {max([0, *instance.slot_wal.values()]) >> 20} MiB of WAL"

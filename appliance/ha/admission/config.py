@@ -1,5 +1,6 @@
 """Requests to change the cluster configuration: check the caller's scope and the new settings."""
 
+import re
 from collections.abc import Iterator, Mapping
 
 from appliance.cluster import config_input, durability, spelling
@@ -30,6 +31,12 @@ _RUNS_PROGRAMS = frozenset(
 """These settings give the privileges of PostgreSQL's user on every host. The log settings can write to any file."""
 _LEAST = {"max_connections": 25, "max_locks_per_transaction": 32, "max_worker_processes": 2}
 """Patroni's minimums."""
+_SLOT_PARAMETERS = {
+    "sync_replication_slots": "|off|false|no|0",
+    "synchronized_standby_slots": "",
+    "idle_replication_slot_timeout": r"|0\s*[a-z]*",
+}
+"""With the values that turn each off."""
 _SENDERS_OF_A_COPY = 2
 """pg_basebackup uses one WAL sender for the files and one for the WAL."""
 
@@ -82,7 +89,18 @@ def _new_problems(state: ClusterState, document: Mapping[str, object]) -> str:
 
 
 def _tolerated(document: Mapping[str, object]) -> tuple[str, ...]:
-    return (*durability.problems(read_policy(document)), *config_input.ambiguities(document))
+    policy = read_policy(document)
+    return (*durability.problems(policy), *_against_logical_slots(policy), *config_input.ambiguities(document))
+
+
+def _against_logical_slots(policy: Policy) -> Iterator[str]:
+    """Check what would keep logical slots from working, or would compete with the appliance for them (R21)."""
+    roles = [policy.parameters_of(in_recovery=in_recovery) for in_recovery in (False, True)]
+    if policy.logical.declared and any(given.get("wal_level", "").lower() != "logical" for given in roles):
+        yield f"slots.{min(policy.logical.declared)}: a logical slot needs postgresql.parameters.wal_level: logical"
+    for name, off in _SLOT_PARAMETERS.items():
+        if any(not re.fullmatch(off, given.get(name, "").strip().lower()) for given in roles):
+            yield f"postgresql.parameters.{name}: the appliance keeps logical slots on all members itself; remove it"
 
 
 def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, ...]:
@@ -118,7 +136,9 @@ def minimums_check(state: ClusterState, policy: Policy, before: Policy | None = 
 
 def _too_little(state: ClusterState, policy: Policy) -> Iterator[str]:
     others = sum(member.role is not NodeRole.WITNESS for member in state.members.values()) - 1
-    slots = len(policy.slots)
+    logical = {**{name: slot.spec for name, slot in state.logical_slots.kept.items()}, **policy.logical.declared}
+    # Copying logical slots takes a seed in each database, and one temporary slot.
+    slots = len(policy.slots) + len(logical) + len({spec.database for spec in logical.values()}) + bool(logical)
     needed = {
         **{name: (least, "") for name, least in _LEAST.items()},
         "max_wal_senders": (others + _SENDERS_OF_A_COPY, f" for {others} standbys and a base backup"),

@@ -12,7 +12,8 @@ from appliance.ha.model.checks import Check
 
 
 def check_switchover(request: requests.Switchover, context: RequestContext) -> tuple[Check, ...]:
-    checks = switchover_checks(context.state, context.reports, context.policy, request.to, request.source)
+    known = (context.state, context.reports, context.policy)
+    checks = switchover_checks(*known, request.to, request.source, allow_slot_loss=request.allow_slot_loss)
     return checks if request.to else (*checks, *_expected_target(context, checks))
 
 

@@ -12,6 +12,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment
+from appliance.features.slots.rules.agent import preparation
 from appliance.ha.model.actions import ApplySettings, Decision, EndApplications, StopPostgres
 from appliance.ha.model.observation import InstanceSeen, Observation
 from appliance.ha.model.predicates import appointed, may_resume
@@ -19,6 +20,10 @@ from appliance.ha.model.predicates import appointed, may_resume
 
 def admits(state: ClusterState, seen: Observation) -> bool:
     """Return whether the gate should be open. If PostgreSQL is stopped, answer for a primary restarted in place."""
+    return _is_replicated(state, seen) and preparation(state, seen) is None
+
+
+def _is_replicated(state: ClusterState, seen: Observation) -> bool:
     held, instance = appointed(state, seen), seen.instance
     if held is not None and not held.opened and instance is None and seen.wal_end is not None:
         return False  # a promotion without SQL: the gate opens when the new primary answers
@@ -79,6 +84,8 @@ def why_closed(state: ClusterState, seen: Observation) -> str:
     instance = seen.instance
     if instance is None or instance.in_recovery or instance.admits or appointed(state, seen) is None:
         return ""
+    if _is_replicated(state, seen) and state.logical_slots.kept:
+        return "rejects client connections until its logical slots are prepared"
     members, k = synchronous.union(state.sync)
     position = format_lsn(seen.opened_lsn or instance.lsn)
     return f"rejects client connections until {k} of {', '.join(sorted(members))} confirm WAL up to {position}"

@@ -13,7 +13,8 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, NodeRole
 from appliance.features.reload.rules import reload
-from appliance.features.slots import rules as slots
+from appliance.features.slots.rules import agent as logical
+from appliance.features.slots.rules import physical as slots
 from appliance.ha.agent import (
     adoption,
     connection_gate,
@@ -24,6 +25,7 @@ from appliance.ha.agent import (
     promotion,
     quorum_recovery,
     restore,
+    slot_files,
     startup,
     storage,
     sync_apply,
@@ -230,6 +232,7 @@ RULES: tuple[Rule, ...] = (
     restore.yield_directory,
     restore.restore_standby,
     startup.rebuild,
+    slot_files.place_slots,
     startup.start_standby,
     operations.restart,
     startup.finish_stop,
@@ -242,6 +245,7 @@ RULES: tuple[Rule, ...] = (
     upkeep.end_foreign_senders,
     storage.refuse_writes,
     slots.release_wal,
+    logical.prepare_slots,
     connection_gate.admit,
     settings,
     reload,

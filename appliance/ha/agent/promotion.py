@@ -5,7 +5,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment
-from appliance.features.slots import rules as slots
+from appliance.features.slots.rules import physical as slots
 from appliance.ha.agent import connection_gate, fencing
 from appliance.ha.agent.votes import REPLAY_IDLE_S
 from appliance.ha.model.actions import (

@@ -24,6 +24,8 @@ def synchronize_subscriptions(state: ClusterState, seen: Observation, policy: Po
     """R7b: an apply worker confirms rows to its publisher, so it must wait for the standbys like any client."""
     if not seen.weak_subscriptions or not state.sync or state.sync_now.wanted.asynchronous:
         return None
+    if not policy.logical.sync_subscriptions:
+        return None
     names = ", ".join(name for _, name in seen.weak_subscriptions)
     action = SynchronizeSubscriptions(seen.weak_subscriptions)
     return Decision(f"setting synchronous_commit = on for subscriptions {names}", (action,))

@@ -27,6 +27,7 @@ _ORDER = (
     "has had fewer failed promotions",
     "has more free disk space",
     "has replayed all of its WAL",
+    "has more logical slots ready",
     "has a clock within clock_drift",
     "is not about to leave the cluster",
     "has the higher failover_priority",

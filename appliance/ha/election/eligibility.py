@@ -10,7 +10,7 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, Member, NodeRole
 from appliance.ha.model.checks import Check
-from appliance.ha.model.reports import FRESH_S, REPLAY_LIMIT_BYTES, ReportSeen, flushed_lsn
+from appliance.ha.model.reports import FRESH_S, REPLAY_LIMIT_BYTES, ReportSeen, flushed_lsn, ready_slots
 from appliance.ha.model.storage import NO_ROOM, disk_stalled_s, hung_after_s, lack, least_room, level, why_stalled
 
 _TAGGED = "is tagged nofailover (or nostream, or failover_priority 0): choose another member, or remove the tag"
@@ -184,6 +184,8 @@ def switchover_checks(
     policy: Policy,
     target: str,
     expected_primary: str = "",
+    *,
+    allow_slot_loss: bool = False,
 ) -> tuple[Check, ...]:
     """Run all checks of a switchover. Without a target, check every standby: one that passes is enough."""
     blockers = (*_paused(state, target), *_busy(state, target), *_archive(state, reports))
@@ -191,8 +193,23 @@ def switchover_checks(
     others = (m for m in state.members.values() if m.name != state.primary and m.role is not NodeRole.WITNESS)
     names = [target] if target else sorted(m.name for m in others)
     for name in names:
-        checks += candidate_checks(state, reports, policy, name)
+        own = candidate_checks(state, reports, policy, name)
+        checks += (*own, *_slots(state, reports, name, allowed=allow_slot_loss)) if own[-1].ok else own
     return checks
+
+
+def _slots(state: ClusterState, reports: Mapping[str, ReportSeen], name: str, *, allowed: bool) -> tuple[Check, ...]:
+    """Require every logical slot that consumers could read on the primary (R21)."""
+    if not state.logical_slots.kept:
+        return ()
+    primary = reports.get(state.primary or "")
+    unknown = primary is None or primary.report.logical is None
+    needed = frozenset(state.logical_slots.kept) if unknown else ready_slots(state, primary)
+    lacking = sorted(needed - ready_slots(state, reports.get(name)))
+    if not lacking:
+        return (Check("candidate.slots", name, True, "has every logical slot that is ready on the primary"),)
+    remedy = " (accepted)" if allowed else ": see `appliance slots`, or use `switchover --allow-slot-loss`"
+    return (Check("candidate.slots", name, allowed, f"logical slots are not ready: {', '.join(lacking)}{remedy}"),)
 
 
 def _paused(state: ClusterState, target: str) -> tuple[Check, ...]:

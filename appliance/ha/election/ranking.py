@@ -8,6 +8,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Vote
 from appliance.ha.election import clock_drift
 from appliance.ha.election.eligibility import voters
+from appliance.ha.model.reports import ready_slots
 from appliance.ha.model.situation import Situation
 from appliance.ha.model.storage import NO_ROOM, lack, level, steps
 
@@ -170,7 +171,7 @@ def ends(now: Situation, node: str) -> bool:
     return seen is not None and seen.report.ending
 
 
-def rank(now: Situation, vote: Vote) -> tuple[int, int, bool, int, int, bool, bool, bool, int]:
+def rank(now: Situation, vote: Vote) -> tuple[int, int, bool, int, int, bool, int, bool, bool, int]:
     """Return a vote's sort key; the highest wins. Ties go to the first by name, the order of `counted_votes`.
 
     Failed promotions are counted, because a member with a full disk could otherwise win repeatedly against equal
@@ -186,6 +187,7 @@ def rank(now: Situation, vote: Vote) -> tuple[int, int, bool, int, int, bool, bo
         -failed,
         _steps(now, vote.node),
         not _replay_pending(now, vote.node),
+        len(ready_slots(now.state, now.reports.get(vote.node))),
         not _clock_drifts(now, vote.node),
         not member.leaving,
         least,

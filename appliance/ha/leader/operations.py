@@ -6,6 +6,7 @@ from appliance.cluster.commands import RemoveMember, SetPause, SetTags
 from appliance.features.adopt.rules import admission as adopt
 from appliance.features.backup.rules import admission as backup
 from appliance.features.reload import rules as reload
+from appliance.features.slots.rules import leader as slots
 from appliance.ha.admission import api_tokens, bootstrap, config, maintenance, members, primary_change, restart
 from appliance.ha.admission.spec import OperationSpec
 from appliance.ha.leader import rolling
@@ -69,6 +70,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
     reload.SPEC,
     *backup.SPECS,
     adopt.SPEC,
+    slots.SPEC,
 )
 _BY_KIND = {spec.kind: spec for spec in SPECS}
 

@@ -27,6 +27,7 @@ from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
 from appliance.features.adopt.rules.leader import advance_adoption
 from appliance.features.backup.rules.restore import advance_restore
 from appliance.features.backup.rules.schedule import name_stanza, start_due
+from appliance.features.slots.rules.leader import restart_for_slots
 from appliance.ha.election.eligibility import switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.failover import appoint, depose_silent_primary, drop_target, open_election
@@ -204,6 +205,7 @@ RULES: tuple[Rule, ...] = (
     note_standstill,
     name_stanza,
     start_due,
+    restart_for_slots,
 )
 
 

@@ -99,4 +99,5 @@ def _checks_again(now: Situation, operation: Operation) -> tuple[Check, ...]:
     if operation.kind is OperationKind.FAILOVER:
         loss = operation.allow_data_loss
         return failover_checks(idle, now.reports, now.policy, operation.target, allow_data_loss=loss)
-    return switchover_checks(idle, now.reports, now.policy, operation.target)
+    # The operation does not record whether the operator has accepted the loss of slots.
+    return switchover_checks(idle, now.reports, now.policy, operation.target, allow_slot_loss=True)

@@ -10,6 +10,7 @@ from enum import StrEnum
 from appliance.cluster.values import Member, Position
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
+from appliance.ha.model.logical_slots import NO_LOGICAL, LogicalSeen
 
 ARCHIVE = "the archive of timeline "
 """Followed by the timeline number, this takes the place of an upstream address."""
@@ -493,3 +494,4 @@ class Observation:
     """problems found outside the rules: configuration files, the archive and the layout of the data directory"""
     adoption: AdoptionSeen | None = None
     """None: this member takes no part in an adoption"""
+    logical: LogicalSeen = NO_LOGICAL

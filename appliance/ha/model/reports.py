@@ -9,9 +9,11 @@ from operator import attrgetter
 
 from appliance.cluster.config import RENEW_LIMIT_S
 from appliance.cluster.records import Standstill
+from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Vote
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
+from appliance.ha.model.logical_slots import LogicalReport
 from appliance.ha.model.observation import (
     Alert,
     DirectoryKind,
@@ -44,6 +46,7 @@ _MOVING = {
     "unstreamed_s",
     "archived",
     "vitals",
+    "logical",
 }
 
 
@@ -192,6 +195,8 @@ class Report:
     archived: Archived | None = None
     alerts: tuple[Alert, ...] = ()
     adoption: AdoptionSeen | None = None
+    logical: LogicalReport | None = None
+    """None: there are no logical slots, or its PostgreSQL has not been checked since its start"""
 
     @property
     def replay_backlog_bytes(self) -> int:
@@ -235,6 +240,11 @@ class ReportSeen:
     """since the Raft leader received it"""
     clock: ClockSeen | None = None
     """as measured by the Raft leader; None: unknown"""
+
+
+def ready_slots(state: ClusterState, seen: ReportSeen | None) -> frozenset[str]:
+    """Return the logical slots on which a consumer could continue on this member (R21)."""
+    return frozenset() if seen is None or seen.report.logical is None else seen.report.logical.ready(state)
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,6 +50,7 @@ class Switchover:
     """refuse unless this member is the primary (Patroni's `leader`); empty: any primary"""
     due_unix_s: float | None = None
     """when to start; None: immediately"""
+    allow_slot_loss: bool = False
     kind: Literal["switchover"] = "switchover"
 
 

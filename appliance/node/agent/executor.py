@@ -18,7 +18,7 @@ from appliance.cluster.synchronous import standby_names
 from appliance.features.adopt.runtime import handlers as adopt
 from appliance.features.backup.runtime import handlers as backup
 from appliance.features.reload import runtime as reload
-from appliance.features.slots import runtime as slots
+from appliance.features.slots.runtime import handlers as slots
 from appliance.guard.client import Deadline, GuardClient
 from appliance.guard.connection import GuardError
 from appliance.ha.agent import upstream
@@ -175,6 +175,7 @@ class Executor:
                 if mode is StopMode.FAST and (self._before_stop.run(running) is None or not self._drained(state)):
                     return False
                 self._stop(mode)
+                self._local.logical.end_consumers_soon()
                 self._pending_actions.stop_s = self._pending_actions.stop_s or boottime_s()
             case EndStray(pid):
                 self._local.end_stray(pid)

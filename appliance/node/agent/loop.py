@@ -257,6 +257,9 @@ class ControlLoop:
         """Wake the loop. Callable from any thread."""
         self._alarm.ring()
 
+    def end_consumers_soon(self) -> None:
+        self._local.logical.end_consumers_soon()
+
     def end_job(self) -> None:
         """Kill the running job, which must not outlive a node that is shutting down."""
         if self._local.job is not None:

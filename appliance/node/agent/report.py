@@ -8,7 +8,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.member_validation import announcement_refused
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import NodeRole
-from appliance.features.slots.rules import reported, slots_problem
+from appliance.features.slots.rules.physical import reported, slots_problem
 from appliance.ha.agent.alerts import alerts
 from appliance.ha.agent.connection_gate import why_closed
 from appliance.ha.agent.decide import wants_lease

@@ -19,6 +19,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, SyncSet
 from appliance.config.model import NodeConfig
 from appliance.features.backup.host import archive_parameters
+from appliance.features.slots.runtime.watch import LogicalWatch
 from appliance.guard.client import Deadline, GuardClient
 from appliance.guard.linux import look_at
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
@@ -114,6 +115,7 @@ class LocalPostgres:
         self.log_begin = 0
         """The size of the log before the last start by this process; 0 if unknown."""
         self.configuration = Configuration(binaries, self.data_dir, config.state_dir)
+        self.logical = LogicalWatch(config.name, self.data_dir, binaries, monitor)
         self.started_detached = False
         """The standby was started without an upstream, and has been given none since (R6)."""
         self._started_s: float | None = None
@@ -170,6 +172,8 @@ class LocalPostgres:
         late = member.tags.get("apply_delay") if member is not None else None
         delay = {"recovery_min_apply_delay": _milliseconds(late)} if late else {}
         archiving = archive_parameters(self.config, state, policy, self._configured(policy))
+        parameters = {**self.configuration.usable(policy, self._configured(policy)), **kept, **delay, **archiving}
+        parameters |= self.logical.parameters(state, policy, parameters, in_recovery=in_recovery)
         restore = ""
         if upstream and state.appointment is not None and restores(state, policy, self.config.name):
             upstream, restore = "", archive.filtered(policy.restore_command, state.appointment.timeline)
@@ -178,7 +182,7 @@ class LocalPostgres:
             port=section.port,
             unix_socket_dir=section.socket_dir,
             listen=",".join(section.listen_hosts),
-            parameters={**self.configuration.usable(policy, self._configured(policy)), **kept, **delay, **archiving},
+            parameters=parameters,
             hba=policy.hba_of(in_recovery=in_recovery),
             ident=policy.ident_of(in_recovery=in_recovery),
             primary_conninfo=self._conninfo(state, upstream) if upstream else "",
@@ -470,6 +474,10 @@ class LocalPostgres:
         self.configuration.repair({})  # pg_rewind runs crash recovery with these files
         database = self._conninfo(state, source, database=True)
         self._begin(Rewind(self.binaries, self.data_dir, database, timeline, new_incarnation(state.recovery.number)))
+
+    def fetch_slots(self, state: ClusterState) -> None:
+        control = inspect(self.data_dir, self.binaries, afresh=True).control
+        self.logical.fetch(lambda member: self._conninfo(state, member, database=True), control)
 
     def replaced_kept_s(self) -> float | None:
         """Return the age in seconds of a replaced directory that is kept or partly removed; None if none (R12)."""

@@ -10,7 +10,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, Position
 from appliance.config.sections import NO_WATCHDOG, WatchdogSection
 from appliance.features.adopt.runtime.watch import AdoptionWatch
-from appliance.features.slots.rules import needed_from
+from appliance.features.slots.rules.physical import needed_from
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
@@ -243,6 +243,7 @@ class Observer:
     ) -> Observation:
         """Add the observations that concern only a server which runs with the appliance's settings."""
         seen = self._with_wal_end(self._with_upkeep(seen, state, policy, reports, now_s), state, now_s)
+        seen = replace(seen, logical=self._local.logical.observe(state, policy, seen, self.answer, reports))
         self._local.admits, self._local.configuration.failed_start = admits(state, seen), seen.failed_start
         seen = self._with_settings(seen, state, policy)
         if control is not None:

@@ -56,6 +56,8 @@ CATALOGUE = frozenset(
         "routing.failed",
         "settings.kept",
         "settings.taken_back",
+        "slot.consumer_ahead",
+        "slots.error",
         "thread.failed",
         "vip.changed",
         "webhook.failed",

@@ -95,6 +95,13 @@ class SqlConnection:
             self._connection.consume_input()
             return not self._connection.is_busy()
 
+    def answers_within(self, limit_s: float) -> bool:
+        with _Broken(self):
+            poll = select.poll()
+            poll.register(self._connection.socket, select.POLLIN)
+            poll.poll(limit_s * 1000)
+        return self.answered()
+
     def answer(self, until_s: float) -> list[Row]:
         rows: list[Row] = []
         refusal: PostgresError | None = None

@@ -340,6 +340,10 @@ class Monitor:
         self.refusal = ""
         return wire
 
+    def conninfo(self, *options: str, **more: str) -> str:
+        """Return the connection string for another session like the node's own. Callable from any thread."""
+        return self._conninfo((*_OPTIONS, *options), **more)
+
     def _conninfo(self, options: Sequence[str], **more: str) -> str:
         written = " ".join(f"-c {option}" for option in options)
         return keywords({**self._target, "application_name": "appliance", "options": written, **more})

@@ -21,8 +21,8 @@ others, including the version.
 """
 
 APPLICATIONS = f"""
-FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
-  AND usename NOT IN ('{REPLICATION_ROLE}', '{REWIND_ROLE}')
+FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender') AND datid IS NOT NULL
+  AND pid <> pg_backend_pid() AND usename NOT IN ('{REPLICATION_ROLE}', '{REWIND_ROLE}')
   AND (client_addr IS NOT NULL OR usename <> '{SUPERUSER}')
 """
 """The sessions that a closed connection gate (R5a) would reject. A session has no user name during authentication."""
@@ -49,6 +49,7 @@ SELECT row_to_json(seen) FROM (
     current_setting('archive_mode') AS archive_mode,
     current_setting('restore_command') AS restore_command,
     current_setting('synchronous_standby_names') AS synchronous_standby_names,
+    current_setting('synchronized_standby_slots', true) AS synchronized_slots,
     {SHOWN_SYNC_VERSION} AS sync_version,
     current_setting('appliance.refuses_writes', true) AS refuses_writes,
     current_setting('{ADMITS}', true) AS admits,
@@ -64,8 +65,9 @@ SELECT row_to_json(seen) FROM (
     ) AS sender) AS walsenders,
     (SELECT json_agg(slot) FROM (
       SELECT slot_name, slot_type, active, active_pid, wal_status, restart_lsn,
-        xmin IS NOT NULL OR catalog_xmin IS NOT NULL AS has_xmin
-      FROM pg_replication_slots
+        xmin IS NOT NULL OR catalog_xmin IS NOT NULL AS has_xmin, database,
+        CASE WHEN slot_type = 'logical' THEN to_jsonb(s) -> 'failover' END AS failover
+      FROM pg_replication_slots AS s
     ) AS slot) AS slots,
     pg_conf_load_time()::text AS conf_load_time,
     CASE WHEN pg_conf_load_time()::text IS DISTINCT FROM $1
@@ -122,6 +124,9 @@ class Slot:
     """The slot retains WAL from this position; None if it retains none."""
     active_pid: int = 0
     has_xmin: bool = False
+    database: str = ""
+    failover: bool = False
+    """PostgreSQL 17 holds only logical slots with this flag back."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,6 +180,7 @@ class ServerStatus:
     """Finished write transactions, counted by transaction ID: in release 14, pg_stat_database can block the query."""
     receiver_pid: int = 0
     archive_mode: str = "off"
+    synchronized_slots: str = ""
 
     @property
     def position_lsn(self) -> int:
@@ -230,6 +236,7 @@ def read_answer(answer: str, known: StatusCache, server_version: int) -> tuple[S
         conf_load_time=row["conf_load_time"],
         receiver_pid=(receiver or {}).get("pid") or 0,
         archive_mode=row.get("archive_mode") or "off",
+        synchronized_slots=row.get("synchronized_slots") or "",
     )
     return seen, known
 
@@ -273,6 +280,8 @@ def _slot(row: dict[str, Any]) -> Slot:
         restart_lsn=_lsn(row.get("restart_lsn")),
         active_pid=row.get("active_pid") or 0,
         has_xmin=bool(row.get("has_xmin")),
+        database=row.get("database") or "",
+        failover=bool(row.get("failover")),
     )
 
 

@@ -10,7 +10,7 @@ _DATABASE = struct.Struct("=16x64xI")
 def logical_slots(data_dir: Path) -> tuple[str, ...]:
     """Return the slots' names. A running PostgreSQL replaces the state files atomically, so they are safe to read."""
     states = (data_dir / "pg_replslot").glob("*/state")
-    return tuple(sorted(state.parent.name for state in states if _is_logical(state)))
+    return tuple(sorted(state.parent.name for state in states if state.parent.suffix != ".tmp" and _is_logical(state)))
 
 
 def _is_logical(state: Path) -> bool:

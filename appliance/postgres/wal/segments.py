@@ -67,10 +67,10 @@ def highest_timeline(wal_dir: Path) -> int:
 
 def segment_numbers(wal_dir: Path, segment_bytes: int) -> set[int]:
     """Return the segment numbers of all timelines: recovery and walsenders use any timeline in their history."""
-    return {_number(path.name, segment_bytes) for path in wal_dir.iterdir() if is_segment(path.name)}
+    return {segment_number(path.name, segment_bytes) for path in wal_dir.iterdir() if is_segment(path.name)}
 
 
-def _number(name: str, segment_bytes: int) -> int:
+def segment_number(name: str, segment_bytes: int) -> int:
     return int(name[8:16], 16) * (_WAL_ID_BYTES // segment_bytes) + int(name[16:], 16)
 
 
@@ -92,7 +92,7 @@ def end_of_wal(wal_dir: Path, begin_lsn: int, segment_bytes: int) -> int:
     files = defaultdict[int, list[Path]](list)
     for path in wal_dir.iterdir():
         if is_segment(path.name):
-            files[_number(path.name, segment_bytes)].append(path)
+            files[segment_number(path.name, segment_bytes)].append(path)
     number = begin_lsn // segment_bytes
     while any(_pages(path, (number + 1) * segment_bytes + 1) for path in files[number + 1]):
         number += 1

@@ -208,6 +208,16 @@ function drawLeadership() {
 }
 
 /** The timeline runs from the oldest entry to now. The list below it has the same entries as text. */
+function drawSlots() {
+  const [header, ...rows] = view.slots;
+  $("logical").hidden = !header;
+  if (!header) return;
+  fill($("slots"),
+    html("thead", {}, html("tr", {}, header.map((title) => html("th", { scope: "col" }, title)))),
+    html("tbody", {}, rows.map(([name, ...cells]) =>
+      html("tr", {}, html("th", { scope: "row" }, name), cells.map((cell) => html("td", {}, cell))))));
+}
+
 function drawBackups() {
   $("backups").hidden = !view.backups;
   if (!view.backups) return;
@@ -268,6 +278,7 @@ const DRAWN = {
   trends: [drawTrends, drawLeadership, drawBackups],
   leadership: [drawLeadership],
   backups: [drawBackups],
+  slots: [drawSlots],
   events: [drawEvents],
   paused: [drawActions],
 };

@@ -98,7 +98,10 @@ def _losses(config: NodeConfig, server: Server) -> Iterator[tuple[str, str]]:
     running, section = server.running, config.postgresql
     logical = sorted(name for name, kind in server.slots.items() if kind == "logical")
     if logical and not server.standby:
-        yield "adopt.logical_slots", f"the logical slots {', '.join(logical)} are kept, but not across a failover"
+        yield (
+            "adopt.logical_slots",
+            f"the logical slots {', '.join(logical)} survive a failover only after `adopt finish`",
+        )
     if config.tls is not None and running["ssl"] == "on" and running["ssl_cert_file"] != str(config.tls.cert):
         yield "adopt.certificate", f"clients get the certificate in `tls` instead of {running['ssl_cert_file']}"
     if "restapi.certfile" in config.adopt.not_kept and not config.http.tls:

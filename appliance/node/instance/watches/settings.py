@@ -49,6 +49,9 @@ class SettingsWatch:
             self._local.parameters,
             self._local.room,
             self._local.admits,
+            self._local.logical.inputs,
+            state.logical_slots,
+            state.adoption,
             self._local.configuration.last_good.parameters,
         )
         if self._local.refuses_reload(answer):

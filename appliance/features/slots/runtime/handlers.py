@@ -1,6 +1,15 @@
 """Perform the slot actions on the local PostgreSQL."""
 
-from appliance.features.slots.actions import AdvanceSlots, ClearSlotXmin, CreateSlots, DropSlots
+from appliance.features.slots.actions import (
+    AdvanceSlots,
+    ClearSlotXmin,
+    CreateSlots,
+    DropSlots,
+    FetchSlots,
+    PlaceSlots,
+    PrepareSlots,
+)
+from appliance.features.slots.rules.physical import owners
 from appliance.node.agent.action_context import ActionContext, Handlers
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.util.errors import PostgresError
@@ -43,4 +52,28 @@ def _clear_xmin(action: ClearSlotXmin, context: ActionContext) -> bool:
     return True
 
 
-HANDLERS: Handlers = {CreateSlots: _create, DropSlots: _drop, AdvanceSlots: _advance, ClearSlotXmin: _clear_xmin}
+def _prepare(action: PrepareSlots, context: ActionContext) -> bool:
+    context.local.logical.prepare(action, context.keep_lease)
+    return True
+
+
+def _fetch(_: FetchSlots, context: ActionContext) -> bool:
+    context.local.fetch_slots(context.state)
+    return True
+
+
+def _place(_: PlaceSlots, context: ActionContext) -> bool:
+    parameters = context.local.settings(context.state, context.policy, "").parameters
+    context.local.logical.place(parameters, len(owners(context.state, context.policy)))
+    return True
+
+
+HANDLERS: Handlers = {
+    CreateSlots: _create,
+    DropSlots: _drop,
+    AdvanceSlots: _advance,
+    ClearSlotXmin: _clear_xmin,
+    PrepareSlots: _prepare,
+    FetchSlots: _fetch,
+    PlaceSlots: _place,
+}

@@ -52,7 +52,7 @@ def advance_slots(state: ClusterState, seen: Observation, policy: Policy) -> Dec
     instance = seen.instance
     if instance is None or not instance.gets_wal:
         return None
-    if behind := _behind(state, seen, _wanted(state, seen, policy)):
+    if behind := _behind(state, seen, _wanted(state, seen, policy) - seen.logical.listed):
         return Decision(f"advancing slots {_names(name for name, _ in behind)}", (AdvanceSlots(behind),))
     return None
 
@@ -64,9 +64,13 @@ def before_opening(state: ClusterState, seen: Observation, policy: Policy) -> tu
 
 
 def to_make(state: ClusterState, seen: Observation, policy: Policy) -> tuple[str, ...]:
-    """Return the next batch of missing slots, or nothing if creation has just failed."""
+    """Return the next batch of missing slots, or nothing if creation has just failed.
+
+    A slot that consumers wait for is neither created nor advanced: its position must be its member's own (R21).
+    """
     waits = seen.failed_slots is not None and seen.failed_slots.seconds < _PAUSE_S
-    return () if waits else _missing(state, seen, policy)[:_AT_ONCE]
+    missing = (name for name in _missing(state, seen, policy) if name not in seen.logical.listed)
+    return () if waits else tuple(missing)[:_AT_ONCE]
 
 
 def slots_problem(state: ClusterState, seen: Observation, policy: Policy) -> str:
@@ -89,8 +93,8 @@ def reported(state: ClusterState, seen: Observation, policy: Policy) -> tuple[Sl
     instance = seen.instance
     if instance is None:
         return ()
-    copies = instance.idle_slots & _wanted(state, seen, policy) if instance.in_recovery else frozenset()
-    names = sorted(instance.slots - copies)
+    copies = instance.idle_slots & _wanted(state, seen, policy) | state.logical_slots.kept.keys()
+    names = sorted(instance.slots - copies if instance.in_recovery else instance.slots)
     return tuple(SlotSeen(name, name in instance.active_slots, instance.slot_wal.get(name)) for name in names)
 
 

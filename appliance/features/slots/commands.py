@@ -1,0 +1,60 @@
+"""The `appliance slots` commands."""
+
+from typing import Annotated
+
+import typer
+
+from appliance.cli.options import DryRun, Output, Reason, Yes
+from appliance.cli.term.output import Format
+
+app = typer.Typer()
+_Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the logical slot.")]
+_Force = Annotated[bool, typer.Option("--force", help="Disconnect a consumer that is reading the slot.")]
+
+
+@app.callback(invoke_without_command=True)
+def listed(context: typer.Context, output: Output = Format.TABLE) -> int:
+    """Show the logical replication slots, or drop or reset one.
+
+    For each slot this shows where it is read, its lag, and whether a consumer could continue on each member.
+    """
+    if context.invoked_subcommand is not None:
+        return 0
+    from appliance.features.slots import cli
+
+    return cli.listed(output)
+
+
+@app.command()
+def drop(
+    name: _Name,
+    force: _Force = False,
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    output: Output = Format.TABLE,
+) -> int:
+    """Drop a logical slot on all members."""
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.slots import cli
+
+    return cli.change("drop", name, {"force": force, "reason": reason}, RunOptions(yes, dry_run, True, 0.0, output))
+
+
+@app.command()
+def reset(
+    name: _Name,
+    force: _Force = False,
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    output: Output = Format.TABLE,
+) -> int:
+    """Create a logical slot again at the current position.
+
+    The consumer misses all changes that it has not received, so it usually needs a new initial copy.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.slots import cli
+
+    return cli.change("reset", name, {"force": force, "reason": reason}, RunOptions(yes, dry_run, True, 0.0, output))

@@ -1,0 +1,65 @@
+"""`/api/v1/slots`: the logical slots that are kept on all members."""
+
+from dataclasses import dataclass
+from typing import Annotated, Any
+
+from fastapi import APIRouter, Depends, Path
+from fastapi.security import HTTPBearer
+from pydantic import Field
+from starlette.responses import JSONResponse
+
+from appliance.api.http.problem import ProblemError, problem
+from appliance.api.v1.dependencies import AtDesk, Submission, Submitted, answer, fresh_enough
+from appliance.api.v1.schemas import Body, DryRun, Text
+from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.cluster.records import Right
+from appliance.cluster.slots.values import SINCE_FORMAT
+from appliance.features.slots.logical_status import LogicalSlotView, logical_views
+from appliance.features.slots.rules.leader import DropSlot
+from appliance.status.current import CurrentStatus
+
+_RESPONSES: dict[int | str, dict[str, Any]] = {
+    200: {"model": DryRun, "description": "All checks passed. Unless it was a dry run, the members now carry it out."},
+    **REFUSALS,
+}
+_Name = Annotated[str, Path(pattern=r"^[a-z0-9_]{1,63}$")]
+# The middleware checks the token; the dependency only declares it in the schema.
+router = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error=False))])
+
+
+@dataclass(frozen=True, slots=True)
+class LogicalSlots:
+    slots: tuple[LogicalSlotView, ...]
+
+
+class SlotBody(Body):
+    force: Annotated[bool, Field(description="Disconnect a consumer that is reading the slot.")] = False
+    reason: Text = ""
+
+
+@router.get("/slots", response_model=LogicalSlots, dependencies=[Depends(fresh_enough)])
+async def list_slots(dispatcher: AtDesk) -> JSONResponse:
+    """List the logical slots, with their lag and their readiness on each member."""
+    present = CurrentStatus.at(dispatcher.gateway.published(), dispatcher.gateway.now_s())
+    return answer(LogicalSlots(tuple(logical_views(present))))
+
+
+@router.post("/slots/{name}/drop", response_model=None, responses=_RESPONSES)
+async def drop_slot(name: _Name, asked: Submitted, body: SlotBody = SlotBody()) -> JSONResponse:
+    """Drop a logical slot on all members."""
+    return await _submit(asked, DropSlot(name, False, body.force), body.reason)
+
+
+@router.post("/slots/{name}/reset", response_model=None, responses=_RESPONSES)
+async def reset_slot(name: _Name, asked: Submitted, body: SlotBody = SlotBody()) -> JSONResponse:
+    """Create a logical slot again at the current position. Its consumer misses the changes before that."""
+    return await _submit(asked, DropSlot(name, True, body.force), body.reason)
+
+
+async def _submit(asked: Submission, request: DropSlot, reason: str) -> JSONResponse:
+    asked.expect(Right.ADMIN)
+    if asked.dispatcher.gateway.published().state.format < SINCE_FORMAT:  # the Raft leader might not understand it
+        hint = "start and upgrade every member first"
+        raise ProblemError(problem(409, "slot.unknown", "logical slots are kept from state format 2 on", hint=hint))
+    reply = await accepted(asked.dispatcher, asked.for_(request, reason), dry_run=asked.dry_run)
+    return answer(DryRun(reply.message or "the request is recorded", reply.checks))

@@ -1,0 +1,1 @@
+"""The pure rules for physical slots (R15) and logical slots (R21)."""

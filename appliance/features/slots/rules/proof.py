@@ -1,0 +1,40 @@
+"""Prove on PostgreSQL 14 and 15 that vacuum has kept the catalog rows that a standby's copy needs (R21).
+
+Later versions invalidate a copy that has lost them. These versions fail only when the copy is decoded.
+"""
+
+from collections.abc import Mapping
+
+from appliance.cluster.names import slot_name
+from appliance.cluster.state import ClusterState
+from appliance.ha.model.logical_slots import CopySeen, Readiness
+from appliance.ha.model.predicates import primary_report
+from appliance.ha.model.reports import ReportSeen
+
+_XIDS = 1 << 32
+
+
+def reaches(xid: int, other: int) -> bool:
+    """Compare two transaction IDs, which wrap around: return whether `xid` is not older."""
+    return (xid - other) % _XIDS < _XIDS // 2
+
+
+def is_pinned(state: ClusterState, reports: Mapping[str, ReportSeen], me: str, upstream: str, xmin: int) -> bool | None:
+    """Return whether every physical slot between this standby and the primary protects `xmin`; None if unknown."""
+    member = me
+    for _ in state.members:
+        seen = reports.get(upstream or state.primary or "")
+        if seen is None or seen.report.logical is None:
+            return None
+        pins = {pin.slot: pin.catalog_xmin for pin in seen.report.logical.pins}
+        if slot_name(member) not in pins or not reaches(xmin, pins[slot_name(member)]):
+            return False
+        if seen.report is primary_report(state, reports):
+            return True
+        member, upstream = seen.report.node, seen.report.upstream
+    return None
+
+
+def horizon(there: CopySeen | None, next_xid: int) -> int:
+    """Return a transaction ID from which the primary has kept all catalog rows until now."""
+    return there.catalog_xmin if there is not None and there.readiness is Readiness.READY else next_xid % _XIDS

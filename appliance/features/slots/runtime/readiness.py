@@ -1,0 +1,95 @@
+"""Judge whether a consumer could continue on each of this member's copies (R21)."""
+
+from collections.abc import Mapping
+
+from appliance.cluster.slots.values import KeptSlot
+from appliance.features.slots.rules import copies, proof
+from appliance.features.slots.rules.copies import SEED_PREFIX, LocalSlot, Survey
+from appliance.features.slots.rules.members import STANDBY_DECODING
+from appliance.ha.model.logical_slots import CopySeen, Readiness
+from appliance.ha.model.predicates import primary_report
+from appliance.node.runtime.clock import boottime_s
+from appliance.status.snapshot import NodeSnapshot
+
+_RESTART_WAIT_S = 2.0
+"""Slots that are created in a row need only one restart."""
+
+
+class ReadinessWatch:
+    """Lives as long as one postmaster. Used by the service's thread only."""
+
+    def __init__(self) -> None:
+        self._needed: dict[str, int | None] = {}
+        """By slot ID: the catalog_xmin from which a standby's copy is proven; None until it is protected."""
+        self._epoch = 0
+        self._adoptions = (0, 0.0)
+
+    def copies(
+        self, shown: NodeSnapshot, survey: Survey, errors: Mapping[str, str], *, holds_back: bool
+    ) -> tuple[CopySeen, ...]:
+        adoptions, held = survey.state.logical_slots.adoptions, survey.state.appointment
+        if adoptions != self._adoptions[0]:
+            self._adoptions = (adoptions, boottime_s())
+        if held is not None and held.opened and held.epoch != self._epoch and survey.in_recovery:
+            self._epoch, self._needed = held.epoch, {}
+        found = []
+        for _, kept in sorted(survey.kept.items()):
+            if (slot := survey.copy_of(kept)) is None:
+                self._needed.pop(kept.id, None)
+                found += [CopySeen(kept.id, *self._why_missing(survey, kept, errors))] if survey.keeps else []
+            elif slot.invalid:
+                found.append(CopySeen(kept.id, Readiness.INVALID))
+            else:
+                readiness, error = self._judge(shown, survey, kept, slot, errors)
+                positions = (slot.confirmed_lsn, slot.restart_lsn, slot.catalog_xmin)
+                use = (slot.read, slot.spec.two_phase, holds_back and slot.failover)
+                found.append(CopySeen(kept.id, readiness, error, *positions, *use))
+        return tuple(found)
+
+    def _why_missing(self, survey: Survey, kept: KeptSlot, errors: Mapping[str, str]) -> tuple[Readiness, str]:
+        seed = f"{SEED_PREFIX}{kept.database_oid}"
+        by_sql = copies.copied_by_sql(survey, kept) and survey.major >= STANDBY_DECODING
+        error = errors.get(f"copy {kept.id}") or ("" if seed in survey.slots else errors.get(f"create {seed}", ""))
+        if copies.donor(survey, kept) is not None or (by_sql and seed not in survey.slots):
+            return Readiness.ERROR if error else Readiness.COPYING, error
+        if not survey.in_recovery and not (by_sql and survey.elsewhere.is_read(kept.id)):
+            return Readiness.STRANDED, ""
+        if by_sql:
+            return Readiness.CONSUMER, ""
+        if error:
+            return Readiness.ERROR, error
+        due = survey.elsewhere.source(kept.id) and boottime_s() - self._adoptions[1] > _RESTART_WAIT_S
+        return Readiness.RESTART if due else Readiness.COPYING, ""
+
+    def _judge(
+        self, shown: NodeSnapshot, survey: Survey, kept: KeptSlot, slot: LocalSlot, errors: Mapping[str, str]
+    ) -> tuple[Readiness, str]:
+        proven = survey.major >= STANDBY_DECODING or self._is_proven(shown, survey, kept, slot)
+        if error := errors.get(f"load {kept.spec.plugin}") or errors.get(f"advance {kept.id}"):
+            return Readiness.FAILING, error
+        if survey.is_two_phase(kept) and not slot.spec.two_phase:
+            return Readiness.FAILING, "it lacks two_phase"
+        unchecked = f"load {kept.spec.plugin}" not in errors and not slot.read
+        if unchecked or (slot.mark is not None and slot.mark.placed is not None):
+            return Readiness.REPLAYING, ""
+        return Readiness.READY if proven else Readiness.UNPROVEN, ""
+
+    def _is_proven(self, shown: NodeSnapshot, survey: Survey, kept: KeptSlot, slot: LocalSlot) -> bool:
+        """The primary has kept all catalog rows from its own horizon on, and keeps them for this copy once pinned."""
+        state, primary = survey.state, primary_report(survey.state, shown.reports)
+        if not survey.in_recovery:
+            if self._needed.get(kept.id, 0) is None:  # promoted without a proof
+                self._needed[kept.id] = proof.horizon(None, shown.report.vitals.transactions)
+        elif primary is not None and state.primary is not None and shown.report.streaming:
+            pinned = proof.is_pinned(state, shown.reports, survey.me, shown.report.upstream, slot.catalog_xmin)
+            if pinned and self._needed.get(kept.id) is None:
+                there = survey.elsewhere.on(primary.node, kept.id)
+                self._needed[kept.id] = proof.horizon(there, primary.vitals.transactions)
+            elif pinned is False:
+                self._needed[kept.id] = None
+        if survey.in_recovery:
+            self._needed.setdefault(kept.id, None)
+        elif kept.id not in self._needed:
+            return True
+        needed = self._needed[kept.id]
+        return needed is not None and proof.reaches(slot.catalog_xmin, needed)

@@ -1,0 +1,104 @@
+"""The slot service's long statements: creating, copying and advancing slots. Each batch has a thread and a session."""
+
+import threading
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from appliance.features.slots.runtime import sql
+from appliance.node.runtime.clock import boottime_s
+from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.log_errors import plain
+
+ADVANCE = "advance"
+"""The other kinds of batch are not delayed by it, and are not slowed down to a share of the time."""
+_AT_ONCE = 2
+_PAUSE_S = 1.0
+_SHARE = 0.1
+"""An advance decodes again from restart_lsn, so it may take no more than this share of the time."""
+_ERROR_CHARACTERS = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Work:
+    subject: str
+    """the key of its result"""
+    run: Callable[[sql.Session], None]
+    slot: str = ""
+    """the slot that it creates"""
+
+
+def described(error: Exception) -> str:
+    lines = [line.removeprefix("ERROR:").strip() for line in error.lines] if isinstance(error, PostgresError) else []
+    return (plain(lines) or str(error))[:_ERROR_CHARACTERS]
+
+
+class Workers:
+    """Used by the service's thread only. A batch is identified by its kind and its database."""
+
+    def __init__(self, monitor: Monitor, wake: Callable[[], None]) -> None:
+        self._monitor = monitor
+        self._wake = wake
+        self._running: dict[tuple[str, str], _Batch] = {}
+        self._due_s: dict[tuple[str, str], float] = {}
+
+    @property
+    def busy(self) -> bool:
+        return bool(self._running)
+
+    def creating(self) -> frozenset[str]:
+        return frozenset(work.slot for batch in self._running.values() for work in batch.works)
+
+    def collect(self) -> dict[str, str]:
+        """Return the results of the batches that have ended, by subject: an error, or an empty text."""
+        found: dict[str, str] = {}
+        for key, batch in tuple(self._running.items()):
+            if batch.ended_s is not None:
+                del self._running[key]
+                found |= {} if batch.cancelled else batch.results
+                took_s = batch.ended_s - batch.began_s
+                pause_s = max(_PAUSE_S, took_s / _SHARE - took_s) if key[0] == ADVANCE else 0.0
+                self._due_s[key] = batch.ended_s + max(pause_s, _PAUSE_S * any(batch.results.values()))
+        return found
+
+    def start(self, kind: str, batches: dict[str, list[Work]]) -> None:
+        """Start the batches that are due, by database. The one that has waited longest comes first."""
+        for database in sorted(batches, key=lambda database: self._due_s.get((kind, database), 0.0)):
+            key = (kind, database)
+            free = key not in self._running and sum(other == kind for other, _ in self._running) < _AT_ONCE
+            if free and boottime_s() >= self._due_s.get(key, 0.0):
+                self._running[key] = _Batch(self._monitor, database, batches[database], self._wake)
+
+    def cancel(self) -> None:
+        for batch in self._running.values():
+            batch.cancelled = True
+        sql.end_workers(self._monitor)
+
+
+class _Batch:
+    def __init__(self, monitor: Monitor, database: str, works: Sequence[Work], wake: Callable[[], None]) -> None:
+        self.works = works
+        self.results: dict[str, str] = {}
+        self.cancelled = False
+        self.began_s = boottime_s()
+        self.ended_s: float | None = None
+        threading.Thread(target=self._run, args=(monitor, database, wake), name="slot-worker", daemon=True).start()
+
+    def _run(self, monitor: Monitor, database: str, wake: Callable[[], None]) -> None:
+        left = list(self.works)
+        try:
+            while left and not self.cancelled:
+                self._run_in_session(monitor, database, left)
+        finally:
+            self.ended_s = boottime_s()
+            wake()
+
+    def _run_in_session(self, monitor: Monitor, database: str, left: list[Work]) -> None:
+        """Work until the first error. The next session then has no temporary slot left from it."""
+        try:
+            with sql.session(monitor, database) as session:
+                while left and not self.cancelled:
+                    left[0].run(session)
+                    self.results[left.pop(0).subject] = ""
+        except (PostgresError, OSError) as error:
+            self.results[left.pop(0).subject] = described(error)
