@@ -196,7 +196,7 @@ class Model:
             opened_lsn=node.shows if node.running == "primary" else None,
             electing_s=ENOUGH_S,
         )
-        expected = setting(state, name, in_recovery=node.signal, admits=admits(state, seen))
+        expected = self.wanted(world, i, admits=admits(state, seen))
         changed = instance is not None and (node.file != expected or node.upstream != source)
         return replace(seen, settings_changed=changed)
 
@@ -547,8 +547,11 @@ class Model:
     def _file(self, world: World, i: int) -> Setting:
         node = world.nodes[i]
         state = self.state(node.view)
-        lets_in = admits(state, self.observe(world, i))
-        return setting(state, self.names[i], in_recovery=node.signal, admits=lets_in)
+        return self.wanted(world, i, admits=admits(state, self.observe(world, i)))
+
+    def wanted(self, world: World, i: int, *, admits: bool) -> Setting:
+        node = world.nodes[i]
+        return setting(self.state(node.view), self.names[i], in_recovery=node.signal, admits=admits)
 
     def _senders_ended(self, world: World, i: int, members: tuple[str, ...]) -> World:
         for name in members:

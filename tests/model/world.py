@@ -37,6 +37,8 @@ class Setting(NamedTuple):
     members: frozenset[str]
     admits: bool = True
     """applications are let in (R5a)"""
+    holds: tuple[str, ...] | None = None
+    """synchronized_standby_slots, in a model with a consumer (R21)"""
 
 
 NOBODY = Setting(NOT_APPOINTED, 1, frozenset({"nobody"}))

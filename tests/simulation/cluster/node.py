@@ -11,7 +11,7 @@ from unittest.mock import patch
 from appliance.cluster import progress, synchronous
 from appliance.cluster.values import Member, NodeRole, Position
 from appliance.config.sections import NO_WATCHDOG
-from appliance.features.slots import runtime as slots
+from appliance.features.slots.runtime import handlers as slots
 from appliance.ha.agent import storage
 from appliance.ha.agent.connection_gate import admits
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
@@ -212,6 +212,7 @@ class Local:
     started_detached = False
 
     def __init__(self, world, host, guard, mortal):
+        self.logical = SimpleNamespace(end_consumers_soon=lambda: None)
         self.world, self.host, self._guard, self._mortal = world, host, guard, mortal
         self.data_dir = host.directory
         self.monitor = self

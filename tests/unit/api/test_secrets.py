@@ -29,7 +29,7 @@ READS = (
     "/", "/patroni", "/cluster", "/config", "/history", "/metrics",
     *(f"/api/v1/{name}" for name in (
         "cluster", "members", "members/pg1", "config", "config/history", "events", "explain", "overview", "operations",
-        "history", "checks", "logs",
+        "history", "checks", "logs", "slots",
     )),
 )  # fmt: skip
 

@@ -55,9 +55,10 @@ BACKUP_CHANGES = [
     "reinit pg2 --from backup",
     "bootstrap --from-backup shop-1 --latest",
 ]
-CHANGES += BACKUP_CHANGES
-ON_THE_HOST = {"passwords rotate"}
-"""It needs the primary's files and PostgreSQL: its exit codes are in tests/nodes/test_passwords.py."""
+SLOT_CHANGES = ["slots drop cdc", "slots reset cdc"]
+CHANGES += BACKUP_CHANGES + SLOT_CHANGES
+ON_THE_HOST = {"passwords rotate", "adopt release", "adopt undo", "adopt finish"}
+"""They need a host's files and PostgreSQL: see tests/nodes/test_passwords.py and tests/nodes/adopt/."""
 OFFLINE = {"raft recover"}
 ENDINGS = {
     3: OperatorAnswer("no_quorum", code="quorum.none", message="because"),
@@ -121,7 +122,7 @@ def test_no_command_that_asks_first_is_left_out():
 
 @pytest.mark.parametrize("line", CHANGES)
 def test_every_change_ends_with_the_code_of_its_outcome(run, node, line):
-    if line in BACKUP_CHANGES:
+    if line in BACKUP_CHANGES + SLOT_CHANGES:
         node.value = replace(node.value, state=replace(node.value.state, format=2))
     unknown = "leadership transfer is unknown" if line == "raft transfer-leader" else "outcome unknown"
     for code, node.answer in ENDINGS.items():

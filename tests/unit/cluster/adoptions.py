@@ -7,13 +7,15 @@ from appliance.cluster.adoption.commands import (
     AdvanceMember,
     AppointAdopted,
     BeginAdoption,
+    FinishAdoption,
     StartRestarts,
+    UndoAdoption,
 )
 from appliance.cluster.adoption.values import Adoption, AdoptionPhase, Stage
 from appliance.cluster.apply import apply
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import Position, SyncSet
-from tests.unit.cluster.building import LSN, NAMES, member
+from tests.unit.cluster.building import LSN, NAMES, member, next_command
 
 SYSTEM = "7423474350493388827"
 END = Position(2, LSN)
@@ -62,3 +64,22 @@ def adopted(state=None, wanted=BOTH):
     state = appointed(state, wanted)
     guarded = (AdvanceMember(name, Stage.GUARDED) for name in ("pg1", *state.adoption.standbys))
     return after(state, *guarded, AdvanceAdoption(AdoptionPhase.ADOPTED))
+
+
+def phases():
+    return watching(), begun(), released(), prepared(), stopping(), appointed(), adopted()
+
+
+def next_step(present, tape):
+    """Return any step of an adoption, or sometimes any other command."""
+    name = tape.name()
+    steps = (
+        BeginAdoption("shop", begun().adoption, {}),
+        StartRestarts(frozenset()),
+        AdvanceAdoption(tape.pick(AdoptionPhase.PRIMARY, AdoptionPhase.ADOPTED)),
+        AdvanceMember(name, tape.pick(*Stage), f"inc-{name}"),
+        AppointAdopted(name, f"inc-{name}", END, BOTH),
+        UndoAdoption(name),
+        FinishAdoption(),
+    )
+    return tape.pick(*steps, None) or next_command(present, tape)

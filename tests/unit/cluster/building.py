@@ -58,6 +58,8 @@ from appliance.cluster.records import (
     Standstill,
     Step,
 )
+from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlots
+from appliance.cluster.slots.values import KeptSlot, SlotSpec
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import (
     ASYNCHRONOUS,
@@ -383,6 +385,18 @@ def next_backup_command(present, tape):
     return tape.pick(*[fitting] * 10, *odd)
 
 
+def _on_slots(present, tape):
+    """Return mostly the next step of one logical slot: it is adopted, reset, and the reset is cancelled."""
+    slots, order = present.logical_slots, Order("me", "", AT)
+    if present.format < 2:
+        return RaiseFormat(2)
+    slot = KeptSlot("cdc", tape.pick("id0", "id1"), SlotSpec("app", "pgoutput"), 16384)
+    adopt = AdoptSlots(tape.name(), slots.adoptions - tape.pick(0, 0, 0, 1), (slot,), AT)
+    forget, cancel = ForgetSlots((slot.id,), tape.pick(True, True, False), order), CancelReset("cdc", order)
+    fitting = cancel if slots.reset else forget if slots.kept else adopt
+    return tape.pick(fitting, fitting, fitting, adopt, forget, cancel)
+
+
 def _begin_bootstrap(present, tape):
     begin = BeginBootstrap("shop", tape.name(), tape.pick(*DOCUMENTS))
     return tape.pick(begin, begin, BootstrapFromBackup(begin, PLAN))
@@ -432,4 +446,5 @@ _MAKERS = (
         NoteTold(present.told + tape.pick(1, 1, 0, 999)),
     ),
     *[next_backup_command] * 3,
+    _on_slots,
 )

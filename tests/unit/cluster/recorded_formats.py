@@ -16,11 +16,12 @@ from appliance.cluster.codec import THIS, encode_command, encode_state
 from appliance.cluster.commands import RaiseFormat
 from appliance.cluster.config import KNOWN_KEYS, needing_format_2
 from appliance.cluster.records import JoinToken
+from appliance.cluster.slots.values import LogicalSlots, SlotSpec
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import Appointment, Bootstrap, NodeRole, Position, Timeline
 from appliance.node.runtime.state_machine import ClusterMachine
 from tests.compatibility.releases import RELEASES
-from tests.unit.cluster import backups
+from tests.unit.cluster import adoptions, backups
 from tests.unit.cluster.building import (
     API_TOKEN,
     LSN,
@@ -57,6 +58,7 @@ STARTS = (
     backups.staging(synchronous()),
     backups.stopped(),
     backups.restored(),
+    state(logical_slots=LogicalSlots(adoptions=1, reset={"cdc": SlotSpec("app", "pgoutput")})),
 )
 WALK_BYTES, SEEDS = 100, 4000
 ADDED_IN = {"backup": 2, "drill": 2, "restore": 2}
@@ -106,17 +108,19 @@ def walks():
     Only those that try something that none before them tried.
     """
     tried = set()
-    for seed in range(SEEDS):
-        walk, news = _walk(replace(STARTS[seed % len(STARTS)], format=FORMAT), Tape(Random(seed).randbytes(WALK_BYTES)))
+    ordinary = ((seed, STARTS[seed % len(STARTS)], next_command) for seed in range(SEEDS))
+    adopting = ((seed, start, adoptions.next_step) for seed, start in enumerate(adoptions.phases() * 30))
+    for seed, start, choose in (*ordinary, *adopting):
+        walk, news = _walk(replace(start, format=FORMAT), Tape(Random(seed).randbytes(WALK_BYTES)), choose)
         if not news <= tried:
             tried |= news
             yield walk
 
 
-def _walk(start, tape):
+def _walk(start, tape, choose):
     machine, present, steps, tried = ClusterMachine(), start, [], set()
     while tape.left > 0:
-        command = next_command(present, tape)
+        command = choose(present, tape)
         if isinstance(command, RaiseFormat) and command.format > FORMAT:
             continue
         entry = encode_command(command)

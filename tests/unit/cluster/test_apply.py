@@ -8,6 +8,7 @@ from typing import get_args
 import pytest
 from hypothesis import given, settings
 
+from appliance.cluster.adoption.commands import AdoptionCommand, AppointAdopted
 from appliance.cluster.apply import apply
 from appliance.cluster.backup.commands import Restored
 from appliance.cluster.commands import (
@@ -50,6 +51,7 @@ from appliance.cluster.values import (
     SyncSet,
 )
 
+from . import adoptions
 from .building import (
     AT,
     LIMIT,
@@ -219,7 +221,25 @@ def test_random_walks_get_everywhere_and_break_no_promise():
                 applied_kinds.add(type(command))
             present = applied.state
     bootstraps = {BeginBootstrap, BootstrapFromBackup, AbandonBootstrap, FinishBootstrap}
-    assert applied_kinds == set(get_args(Command)) - bootstraps
+    assert applied_kinds == set(get_args(Command)) - bootstraps - set(get_args(AdoptionCommand))
+
+
+def test_random_walks_through_an_adoption_get_everywhere_and_break_no_promise():
+    applied_kinds = set()
+    for seed, start in enumerate(adoptions.phases() * 30):
+        present, tape = start, Tape(Random(seed).randbytes(200))
+        while tape.left > 0:
+            command = adoptions.next_step(present, tape)
+            applied = apply(present, command)
+            if isinstance(command, AppointAdopted) and applied.refused is None:
+                assert (present.appointment, applied.state.epoch) == (None, 1)
+                check_state(applied.state)
+            else:
+                check_step(present, command, applied)
+            if applied.refused is None:
+                applied_kinds.add(type(command))
+            present = applied.state
+    assert applied_kinds >= set(get_args(AdoptionCommand))
 
 
 # Members

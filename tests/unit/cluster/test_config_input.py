@@ -98,7 +98,8 @@ def test_a_logical_slot_is_never_physical(slot):
         assert (read_policy(document).slots, read_policy(document).ignore_slots) == (("feed",), frozenset())
     assert permanent_slots(converted.document) == ("feed",)
     assert needing_format_2(converted.document) == "slots.cdc"
-    assert [line.partition(" is not created")[0] for line in converted.notes] == ["slots.cdc: a logical slot"]
+    assert list(read_policy(converted.document).logical.declared) == ["cdc"]
+    assert not converted.notes
 
 
 @pytest.mark.parametrize(
@@ -106,7 +107,7 @@ def test_a_logical_slot_is_never_physical(slot):
     [
         ("slots: {s: {tpye: logical}}", "slots.s.tpye: unknown setting"),
         ("slots: {s: {database: d}}", "needs a database and a plugin"),
-        ("slots: {s: {type: physical, plugin: p}}", "a physical slot has no database or plugin"),
+        ("slots: {s: {type: physical, plugin: p}}", "a physical slot has no database, plugin or two_phase"),
         ("ignore_slots: [{type: logcal}]", "is not a slot type"),
         ("postgresql: {parameters: {timezone: a, TimeZone: b}}", "TimeZone and timezone are the same parameter"),
         ("postgresql: {parameters_replica: {a: 1}, parameters_standby: {b: 1}}", "use only one of them"),
@@ -146,7 +147,12 @@ def test_lines_by_role_need_the_scope_admin(key):
 
 
 @pytest.mark.parametrize(
-    "text", ["postgresql: {pg_hba_replica: []}", "postgresql: {basebackup: []}", "slots: {s: {database: d, plugin: p}}"]
+    "text",
+    [
+        "postgresql: {pg_hba_replica: []}",
+        "postgresql: {basebackup: []}",
+        "slots: {s: {database: d, plugin: p}}\npostgresql: {parameters: {wal_level: logical}}",
+    ],
 )
 def test_a_key_that_release_0_1_0_would_refuse_needs_the_second_format(text):
     document = convert(parsed(text)).document

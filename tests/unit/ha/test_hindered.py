@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from appliance.cluster.names import slot_name
 from appliance.features.slots.actions import CreateSlots
-from appliance.features.slots.rules import slots_problem
+from appliance.features.slots.rules.physical import slots_problem
 from appliance.ha.agent.decide import decide
 from appliance.ha.agent.votes import cast_vote
 from appliance.ha.model.actions import Checkpoint

@@ -57,6 +57,7 @@ class Node:
             end_job=lambda: self.story.append("job ends"),
             clean_end=lambda: Position(2, LSN),
             stop_limit_s=lambda alone_s: 0.3,
+            end_consumers_soon=lambda: None,
             wake=lambda: None,
             ending=False,
         )
@@ -132,7 +133,10 @@ def test_a_primary_hands_over_first_and_lives_on_until_another_is_open(tmp_path)
 
     assert node.end() == ["down", "job ends"], "there is no lease any more to give back"
     assert node.story[:4] == ["round"] * 4
-    assert (node.request.wish, node.request.reason) == (Switchover(source="pg1"), "pg1 is shutting down")
+    assert (node.request.wish, node.request.reason) == (
+        Switchover(source="pg1", allow_slot_loss=True),
+        "pg1 is shutting down",
+    )
     (ended,) = node.said.named("handover.ended")
     assert (ended["phase"], ended["primary"]) == (Phase.DONE, "pg2")
 

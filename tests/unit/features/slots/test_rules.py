@@ -6,7 +6,7 @@ from appliance.cluster.config import read_policy
 from appliance.cluster.names import slot_name
 from appliance.cluster.records import Config
 from appliance.features.slots.actions import AdvanceSlots, CreateSlots, DropSlots
-from appliance.features.slots.rules import needed_from, reported
+from appliance.features.slots.rules.physical import needed_from, reported
 from appliance.ha.agent.decide import decide
 from appliance.ha.model.reports import ReportSeen, SlotSeen
 from appliance.node.agent.report import make_report

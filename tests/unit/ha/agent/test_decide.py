@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from appliance.cluster.adoption.values import AdoptionPhase
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import (
     AbandonBootstrap,
@@ -21,9 +22,17 @@ from appliance.cluster.commands import (
 from appliance.cluster.records import Change, Config, HistoryEntry, Lost, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Bootstrap, LeaseStatus, NodeRole, Position, Timeline
+from appliance.features.adopt.actions import RemoveOriginals, StreamWithoutSlot
 from appliance.features.backup.actions import InstallRestored, RestoreFirst, RestoreStandby
 from appliance.features.reload.rules import Reload
-from appliance.features.slots.actions import AdvanceSlots, ClearSlotXmin, CreateSlots, DropSlots
+from appliance.features.slots.actions import (
+    AdvanceSlots,
+    ClearSlotXmin,
+    CreateSlots,
+    DropSlots,
+    FetchSlots,
+    PrepareSlots,
+)
 from appliance.ha.agent import startup
 from appliance.ha.agent.decide import RULES, decide, wants_lease
 from appliance.ha.model.actions import (
@@ -56,6 +65,8 @@ from appliance.ha.model.actions import (
     StopPostgres,
     SynchronizeSubscriptions,
 )
+from appliance.ha.model.adoption import AdoptionSeen
+from appliance.ha.model.logical_slots import Fetch, LogicalSeen
 from appliance.ha.model.observation import (
     DirectoryKind,
     DirectorySeen,
@@ -70,7 +81,7 @@ from appliance.ha.model.observation import (
     WatchdogSeen,
 )
 from appliance.node.agent.report import make_report
-from tests.unit.cluster import backups
+from tests.unit.cluster import adoptions, backups
 from tests.unit.cluster.building import (
     AT,
     LSN,
@@ -84,6 +95,7 @@ from tests.unit.cluster.building import (
     vacant,
     with_members,
 )
+from tests.unit.features.slots.building import keeping
 from tests.unit.ha.building import (
     APPOINTED,
     FORKED,
@@ -142,6 +154,8 @@ FROM_BACKUP = backups.after(
     Rebuild("pg2"),
 )
 CASES = {
+    "watch_server": (adoptions.begun(), standby(notes=Notes(), adoption=AdoptionSeen()), []),
+    "take_over": (adoptions.prepared(), standby(notes=Notes(), adoption=AdoptionSeen()), []),
     "end_stray": (state(), stopped(primary(), stray_pid=4711), [EndStray(4711)]),
     "wait_for_log": (state(), primary(notes=Notes(epoch=5)), []),
     "leave_foreign_server": (state(), stopped(standby(), stray_pid=4711, system_identifier="1"), []),
@@ -177,6 +191,11 @@ CASES = {
     ),
     "hand_over": (MOVING, primary(), [StopPostgres(StopMode.FAST)]),
     "settle_guard": (state(pause=REST), primary(), [Propose(SetGuarded(4, guarded=False))]),
+    "hand_back": (
+        state(adoption=replace(adoptions.begun().adoption, phase=AdoptionPhase.UNDONE)),
+        standby(),
+        [StreamWithoutSlot()],
+    ),
     "await_disk": (state(), stopped(standby(storage=StorageSeen(PlaceSeen(stalled_s=2.1)))), []),
     "finish_job": (REBUILDING, replace(LOST, job=job(running=False, seconds=0.1)), [FinishJob()]),
     "retire": (REMOVED, standby(), [StopPostgres(StopMode.FAST)]),
@@ -228,6 +247,7 @@ CASES = {
         [RestoreStandby(PLAN, delta=False, keep_present=False)],
     ),
     "rebuild": (REBUILDING, LOST, [Rewind("pg2", 3)]),
+    "place_slots": (keeping(), stopped(standby(logical=LogicalSeen(fetch=Fetch.DUE))), [FetchSlots()]),
     "start_standby": (state(), stopped(standby()), [StartStandby("pg1")]),
     "restart": (
         turn(OperationKind.RESTART),
@@ -273,6 +293,15 @@ CASES = {
         ),
         [DropSlots(slots_of("pg3")), Checkpoint()],
     ),
+    "prepare_slots": (
+        keeping(base=synchronous()),
+        primary(
+            instance=instance(primary=True, admits=False, senders=senders("pg3")),
+            opened_lsn=LSN,
+            logical=LogicalSeen(holds_back=True, present=frozenset({"cdc"}), unflagged=frozenset({"cdc"})),
+        ),
+        [PrepareSlots(("cdc",), skips_wal=False)],
+    ),
     "admit": (
         synchronous(),
         primary(instance=instance(primary=True, admits=False, senders=senders("pg3")), opened_lsn=LSN),
@@ -303,6 +332,7 @@ CASES = {
     ),
     "settle_sync": (JOINT, primary(), [ShowSync(2)]),
     "discard_replaced": (state(), standby(replaced_kept_s=4000.0), [DiscardReplaced()]),
+    "tidy_up": (state(), standby(adoption=AdoptionSeen(converted=True, saved=True)), [RemoveOriginals()]),
     "await_confirmation": (
         synchronous(),
         primary(instance=instance(primary=True, admits=False, senders=senders("pg3")), opened_lsn=LSN + 1),

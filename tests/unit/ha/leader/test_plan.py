@@ -38,10 +38,11 @@ from appliance.ha.leader.failover import VOTES_WAIT_S
 from appliance.ha.leader.plan import NOTE_EVERY_S, RULES, plan
 from appliance.ha.leader.switchover import CHECKPOINT_WAIT_S
 from appliance.ha.model.archiving import Archived
+from appliance.ha.model.logical_slots import Readiness
 from appliance.ha.model.observation import Notes, WatchdogSeen
 from appliance.ha.model.reports import FRESH_S, LeaderSeen
 from appliance.ha.model.situation import Plan
-from tests.unit.cluster import backups
+from tests.unit.cluster import adoptions, backups
 from tests.unit.cluster.building import (
     LSN,
     NAMES,
@@ -57,6 +58,7 @@ from tests.unit.cluster.building import (
     vote,
     with_members,
 )
+from tests.unit.features.slots.building import copy, having, keeping
 from tests.unit.ha.building import (
     ALL,
     APPOINTED,
@@ -113,6 +115,7 @@ CASES = {
     "advance_restore": situation(backups.stopping(vacant())),
     "drop_target": situation(targeted(), {}, election_s=TARGET_WAIT_S + 0.1),
     "appoint": situation(vacant(), voted(vote("pg2"), vote("pg3"))),
+    "advance_adoption": situation(adoptions.appointed()),
     "change_sync": situation(synchronous(sync(0)), streaming("pg2", "pg3"), policy=WAITING),
     "end_rest": replace(situation(state(pause=replace(REST, until_unix_s=1e9))), wall_s=1e9),
     "relieve": situation(with_members(state(), replace(state().members["pg1"], maintenance=REST))),
@@ -127,6 +130,7 @@ CASES = {
         situation(backups.enabled(), heard(report("pg1", archived=Archived(2, LSN))), BACKING_UP),
         wall_s=backups.NOW_S + 86400,
     ),
+    "restart_for_slots": situation(keeping(), ALL | heard(having("pg2", copy(Readiness.RESTART)))),
 }
 
 

@@ -1,6 +1,7 @@
 """The executor: in order, until the first that fails; one proposal of a kind at a time; nothing is written by two."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -51,6 +52,7 @@ class Local:
         self.began = []
         self.notes, self.noted = notes, []
         """the synchronous version on disk, each time PostgreSQL may load one"""
+        self.logical = SimpleNamespace(end_consumers_soon=lambda: None)
 
     def start_primary(self, present, policy, deadline):
         self.began.append(deadline)

@@ -46,6 +46,7 @@ class Node:
         self.local = local = SimpleNamespace(
             settle=lambda: None, keep_reserves=lambda _: None, fileno_of_job=lambda: None, data_dir=self.data_dir
         )
+        local.logical = SimpleNamespace(end_consumers_soon=lambda: None)
         reporter = Reporter(self.consensus, answers.ring)
         self.loop = ControlLoop(
             SimpleNamespace(name="pg1", cluster="shop", role=NodeRole.DATA, watchdog=NO_WATCHDOG),

@@ -11,6 +11,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Election
 from appliance.guard.client import Postmaster
+from appliance.ha.model.logical_slots import NO_LOGICAL
 from appliance.ha.model.observation import DirectoryKind, Notes
 from appliance.ha.model.predicates import strange
 from appliance.ha.model.storage import Room
@@ -150,14 +151,22 @@ def test_the_upstream_is_read_from_our_own_connection_string(conninfo, address):
 def nothing_there(directory):
     """`LocalPostgres` of a node without data."""
     return SimpleNamespace(
+        config=SimpleNamespace(
+            name="pg1",
+            adopt=None,
+            state_dir=directory,
+            postgresql=SimpleNamespace(data_dir=directory / "data", socket_dir=directory, port=5432),
+        ),
         data_dir=directory / "data",
         binaries=None,
         log_file=directory / "log",
         log_begin=0,
+        logical=SimpleNamespace(observe=lambda *_: NO_LOGICAL, inputs=()),
         monitor=SimpleNamespace(
             checkpointing=False,
             checkpoint_error=None,
             refusal="",
+            aim=lambda *_: None,
             go_home=lambda: True,
             wrong_line=lambda: "",
             execute=lambda *_, **__: [],
