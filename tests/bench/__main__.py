@@ -6,7 +6,8 @@ cluster under pgbench for `--minutes`. Medians of N runs, with the smallest and 
 cuts are made between hosts of their own (network namespaces), which needs root. `limits` runs the tests that have a
 speed limit and fails if one is missed. `backup` compares backup and restore with plain pgBackRest, and fails above
 1.15 times its duration; it also measures failover with backups, and the listing of a large archive. `adopt`
-compares the write stop of an adoption with a switchover by the adopted Patroni.
+compares the write stop of an adoption with a switchover by the adopted Patroni. `slots` compares failover with and
+without 50 logical slots, and measures when a subscriber resumes.
 """
 
 import argparse
@@ -32,6 +33,7 @@ from tests.bench.load import load
 from tests.bench.operating import commands, configuration, scale
 from tests.bench.page import page
 from tests.bench.result import Result
+from tests.bench.slots import slots
 from tests.harness.cluster import Cluster
 from tests.harness.network import Network
 from tests.raft import measure as raft
@@ -39,7 +41,7 @@ from tests.raft import measure as raft
 SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
 AT_REST = {"health": health, "cli": commands, "config": configuration, "page": page}
-ON_REQUEST = ("load", "scale", "backup", "adopt", "limits")
+ON_REQUEST = ("load", "scale", "backup", "adopt", "slots", "limits")
 NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, *ON_REQUEST)
 
 
@@ -75,6 +77,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         yield from failover(runs)
         yield from window(runs)
     yield from adopt(runs, options.megabytes, options.mode) if "adopt" in wanted else ()
+    yield from slots(runs) if "slots" in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:
         yield from _partitions(cuts, runs, settings, config)
 

@@ -19,6 +19,7 @@ from tests.chaos.recoveries import describe, slow
 from tests.chaos.repository import LEFT_OUT
 from tests.chaos.total import recorded, table
 from tests.harness.record import EVIDENCE, commit_of, record
+from tests.suite.servers import MAJORS
 
 SOURCES = ("appliance", "raft", "tests/chaos", "tests/harness")
 
@@ -42,6 +43,8 @@ def main() -> int:
         machine_only=options.machine_only,
         only=tuple(options.only),
         backups=options.backups,
+        major=options.postgresql,
+        subscribers=options.subscribers,
     )
     began_s, commit = time.monotonic(), commit_of(*SOURCES)
     layout = f"{plan.nodes - 1} data nodes and a witness" if plan.witness else f"{plan.nodes} nodes"
@@ -71,6 +74,8 @@ def _parse() -> argparse.Namespace:
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3)
     parser.add_argument("--witness", action="store_true", help="make the last of the nodes a witness")
     parser.add_argument("--backups", action="store_true", help="take backups, and verify restores to random moments")
+    parser.add_argument("--subscribers", action="store_true", help="add subscribers on the primary and on a standby")
+    parser.add_argument("--postgresql", type=int, choices=MAJORS, default=0, help="default: the installed version")
     scope = parser.add_mutually_exclusive_group()
     scope.add_argument("--machine-only", action="store_true", help="use only the faults and operations of the gate")
     scope.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run these faults or groups once each")
@@ -83,6 +88,8 @@ def _parse() -> argparse.Namespace:
         chosen = select(options.only, options.mode, backups=options.backups)
     except ValueError as error:
         parser.error(str(error))
+    if options.subscribers and (options.postgresql < 17 or options.mode == "off"):
+        parser.error("--subscribers needs --postgresql 17 or newer and a synchronous mode, where rows must be equal")
     if chosen and options.round >= len(chosen):
         parser.error(f"--round must be below {len(chosen)}, the number of chosen faults")
     return options
@@ -100,6 +107,8 @@ def _report(campaign: Campaign, commit: str, broken: str, took_s: float) -> dict
         "schedule": list(plan.only) or ("machine" if plan.machine_only else "all"),
         "mode": plan.mode,
         "backups": plan.backups,
+        "postgresql": plan.major or None,
+        "subscribed_rows": tally.subscribed,
         "took_s": round(took_s),
         "verdict": "failed" if broken else "ok",
         "failed": broken[:500],
@@ -143,6 +152,7 @@ def _line(report: dict[str, object]) -> str:
         "healed_s",
         "can_lose",
         *(("backups_taken", "archive_gaps", "restores_verified") if report["backups"] else ()),
+        *(("subscribed_rows",) if report["subscribed_rows"] else ()),
         "commit",
     )
     return f"{report['verdict']}: " + ", ".join(f"{key} {report[key]}" for key in keys)

@@ -9,6 +9,7 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import nullcontext
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from random import Random
@@ -25,6 +26,7 @@ from tests.chaos.recoveries import FindingLog, Recovery
 from tests.chaos.repository import SHARES
 from tests.chaos.restores import BackupTally, Restores, Segment
 from tests.chaos.schedule import FaultKind, Round, Strike, once_each, rounds, with_extras, with_scenarios
+from tests.chaos.subscribers import subscribed
 from tests.chaos.tables import Tables
 from tests.chaos.tolerance import HOST_LOSS, Claims, HostLoss
 from tests.harness.cluster import Cluster
@@ -71,6 +73,8 @@ class Tally:
     """of each round"""
     can_lose: Claims = field(default_factory=Claims)
     backups: BackupTally = field(default_factory=BackupTally)
+    subscribed: dict[str, int] = field(default_factory=dict)
+    """by subscriber: the rows that it had at the end, all equal to the primary's"""
 
     def add(self, operations: list[Operation], windows: list[Window], verdict: Verdict) -> None:
         writes = [each for each in operations if each.kind is not Kind.READ]
@@ -102,6 +106,10 @@ class Plan:
     """names of faults or groups to run once each, instead of a random schedule and regardless of `limit_s`"""
     backups: bool = False
     """take backups during the faults, and end with restores to random moments"""
+    major: int = 0
+    """of PostgreSQL; 0: the installed one"""
+    subscribers: bool = False
+    """one subscriber reads on the primary and one on a standby, and both must end with the primary's rows"""
 
     def schedule(self) -> Iterator[Round]:
         if self.only:
@@ -135,10 +143,18 @@ class Campaign:
         plan = self.plan
         try:
             with Field(
-                plan.nodes, plan.mode, witness=plan.witness, foreign_clients=not plan.machine_only, backups=plan.backups
+                plan.nodes,
+                plan.mode,
+                witness=plan.witness,
+                foreign_clients=plan.subscribers or not plan.machine_only,
+                backups=plan.backups,
+                major=plan.major,
             ) as field:
                 try:
-                    with FindingLog(field) as findings:
+                    with (
+                        FindingLog(field) as findings,
+                        subscribed(field, self.tally.subscribed) if plan.subscribers else nullcontext(),
+                    ):
                         self._segments(field, findings)
                 except Exception as error:
                     self._keep(field, _told(error))
@@ -362,6 +378,8 @@ class Campaign:
         self._note("tables", digests=self._tables.differences(field.cluster.data()), answers=field.answers)
         if (foreign_log := field.cluster.directory / "foreign.log").exists():
             shutil.copy(foreign_log, self.directory)
+        for log in field.cluster.directory.glob("on_*/postgres.log"):
+            shutil.copy(log, self.directory / f"{log.parent.name}.log")
         if field.repository is not None:
             files = sorted(str(file.relative_to(field.repository)) for file in field.repository.glob("archive/**/*"))
             (self.directory / "archive.txt").write_text("\n".join(files))

@@ -13,8 +13,10 @@ from typing import TypeVar
 
 from appliance.cli.term.exits import Code
 from appliance.node.instance.watches.upkeep import CRASH_WINDOW_S
+from appliance.postgres.util.binaries import find
 from tests.harness.backups import up, with_backups
 from tests.harness.cluster import Cluster, view_of
+from tests.harness.consumers import release
 from tests.harness.disk import Disk
 from tests.harness.network import CLIENT, Network
 from tests.harness.node import Document, Node
@@ -52,13 +54,21 @@ class Field:
     """A context; leaving it ends everything."""
 
     def __init__(
-        self, size: int, mode: str, *, witness: bool = False, foreign_clients: bool = False, backups: bool = False
+        self,
+        size: int,
+        mode: str,
+        *,
+        witness: bool = False,
+        foreign_clients: bool = False,
+        backups: bool = False,
+        major: int = 0,
     ) -> None:
         """`witness` makes the last node one. `foreign_clients` lets FOREIGN_ROLE replicate to the clients' host."""
         self.network = Network(size, name="chaos")
         self.cluster = Cluster(network=self.network, roles={f"n{size}": "witness"} if witness else {}, on_disk=True)
         self._foreign_clients = foreign_clients
         self._backups = backups
+        self.binaries = release(major) if major else find()
         self.repository: Path | None = None
         """of the backups, on a path that all hosts share"""
         self.filled: set[Node] = set()
@@ -109,6 +119,7 @@ class Field:
             disk = self.disks[node.name] = Disk(node.directory / "disk", DISK_MIB)
             node.data_dir = disk.place / "data"
             node.config["postgresql"]["data_dir"] = str(node.data_dir)
+            node.config["postgresql"]["bin_dir"] = str(self.binaries.directory)
         clock = self.clocks[node.name] = SkewClock(node.directory)
         node.environment = clock.environment
         node.config["bootstrap"]["config"] |= {

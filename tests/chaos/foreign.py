@@ -61,9 +61,14 @@ def subscriber(field: Field, node: Node, pick: float) -> Iterator[None]:
             _expect_uncounted(field, primary, f"usename = '{FOREIGN_ROLE}'")
         yield
 
-    def dropped() -> bool:  # a rewind removes it too
-        sql(primary, f"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '{SLOT}'")
-        return True
+    def dropped() -> bool:
+        """The slot has survived a failover. A copy that is dropped takes the others with it."""
+        drop = f"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '{SLOT}'"
+        found = [sql(member, drop) for member in field.cluster.data()]
+        kept = [slot["name"] for slot in field.cluster.primary().get("slots")["slots"]]
+        if SLOT in kept and not any(found):
+            field.cluster.primary().post(f"slots/{SLOT}/drop", {"force": True})
+        return SLOT not in kept and not any(found)
 
     field.owe(lambda: field.wait_until(dropped, HEAL_LIMIT_S, "the subscriber's slot is dropped"))
 

@@ -11,7 +11,6 @@ from typing import Any
 import psycopg
 
 from appliance.node.runtime.privileges import run_user
-from appliance.postgres.util.binaries import find
 from tests.chaos.field import Field
 from tests.harness.node import Node
 from tests.harness.places import give
@@ -27,7 +26,7 @@ def start_tool(field: Field, host: str, tool: str, *arguments: object, log: Path
     with log.open("ab") as output:
         give(log)
         return subprocess.Popen(
-            [*enter, find().tool(tool), *map(str, arguments)],
+            [*enter, field.binaries.tool(tool), *map(str, arguments)],
             cwd="/",
             env={"PATH": os.environ["PATH"], "LC_ALL": "C"},
             stdin=subprocess.DEVNULL,

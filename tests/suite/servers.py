@@ -1,5 +1,6 @@
 """Provide every supported PostgreSQL major version: Debian's build where it is installed, otherwise conda-forge's."""
 
+import fcntl
 import os
 import shutil
 import subprocess
@@ -15,7 +16,14 @@ INSTALL_LIMIT_S = 900
 def provide() -> None:
     """Set VARIABLE, unless the caller has."""
     if not os.environ.get(VARIABLE):
-        os.environ[VARIABLE] = ":".join(str(prefix / "bin") for prefix in map(_prefix, MAJORS) if prefix)
+        os.environ[VARIABLE] = ":".join(str(prefix / "bin") for prefix in map(prefix_of, MAJORS) if prefix)
+
+
+def prefix_of(major: int) -> Path | None:
+    """Return the installation of this version, which is installed first if necessary. Workers may call it at once."""
+    with Path(sys.prefix, "postgresql.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        return _prefix(major)
 
 
 def _prefix(major: int) -> Path | None:

@@ -103,6 +103,10 @@ AREAS = {
         *("model/test_restore.py", "nodes/backup"),
     ),
     "adopt": ("unit/features/adopt", "unit/cluster/test_adoption.py", "model/test_adoption.py", "nodes/adopt"),
+    "slots": (
+        *("unit/features/slots", "unit/cluster/test_logical_slots.py", "model/test_delivery.py"),
+        *("nodes/slots", "nodes/test_slots.py", "netns/test_consumers.py"),
+    ),
     "api": (
         *("unit/api", "unit/status"),
         *("compatibility/test_stable_names.py", "nodes/test_check_patroni.py", "nodes/test_haproxy.py"),
