@@ -116,6 +116,30 @@ groups:
         annotations:
           summary: "{{ $labels.name }} has local settings that would not apply after a failover"
           description: "Run `appliance doctor` to list them."
+      # The logical slot rules are silent unless a logical slot is kept.
+      - alert: ApplianceLogicalSlotNotReady
+        expr: appliance_logical_slot_ready == 0 unless on (scope, slot) appliance_logical_slot_lost == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }}: the consumer of slot {{ $labels.slot }} could not continue on this member"
+          description: "Run `appliance slots` to see the reason, and `appliance status` for the suggested fix."
+      - alert: ApplianceLogicalSlotLost
+        expr: max by (scope, slot) (appliance_logical_slot_lost) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: no member has a valid copy of logical slot {{ $labels.slot }}"
+          description: "Run `appliance slots reset` and give the consumer a new initial copy, or drop the slot."
+      - alert: ApplianceLogicalSlotUnread
+        expr: max by (scope, slot) (appliance_logical_slot_lag_bytes) > 128 * 1024 * 1024
+          and max by (scope, slot) (delta(appliance_logical_slot_lag_bytes[15m])) > 0
+          and max by (scope, slot) (appliance_logical_slot_read) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: slot {{ $labels.slot }} is not read, and lags by {{ $value | humanize1024 }}B"
+          description: "Start its consumer, or run `appliance slots drop`. The members retain this WAL on their disks."
       # The backup rules are silent unless backups are enabled. Their age limits suit the default schedule.
       # The end of the recovery window is the last archived commit. It stands still on an idle database, so no rule
       # uses its age.
