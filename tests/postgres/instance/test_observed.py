@@ -12,6 +12,8 @@ from appliance.cluster.config import Policy
 from appliance.cluster.records import Config
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, LeaseStatus, Member, NodeRole, Position
+from appliance.config.model import NodeConfig
+from appliance.features.slots.runtime.watch import LogicalWatch
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
 from appliance.ha.model.observation import Notes, PlaceSeen, StorageSeen
@@ -46,7 +48,22 @@ def observed(primary, probe=None):
     """Its observer, beside a guard that says what a guard would say."""
     postmaster = Postmaster(primary.process.pid, 0.0, primary.data_dir)
     guard = GuardStatus(1, 1, True, postmaster, False, None, None, None, None)
+    config = NodeConfig.read(
+        {
+            "name": ME.name,
+            "cluster": "c",
+            "members": {ME.name: "127.0.0.1:7400"},
+            "state_dir": str(primary.root / "state"),
+            "postgresql": {
+                "listen": f"127.0.0.1:{primary.port}",
+                "data_dir": str(primary.data_dir),
+                "socket_dir": str(primary.root),
+            },
+        }
+    )
     local = SimpleNamespace(
+        config=config,
+        logical=LogicalWatch(ME.name, primary.data_dir, primary.binaries, primary.monitor),
         log_begin=0,
         monitor=primary.monitor,
         data_dir=primary.data_dir,
