@@ -11,7 +11,7 @@ from appliance.api.http import problem
 from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.http.problem import ProblemError
 from appliance.api.page import feed
-from appliance.api.v1 import cluster, docs, maintenance, operations, reads, tokens
+from appliance.api.v1 import cluster, docs, errors, maintenance, operations, reads, tokens
 from appliance.features.adopt import routes as adopt
 from appliance.features.backup import routes as backup
 from appliance.features.reload import routes as reload
@@ -54,10 +54,10 @@ def create(dispatcher: Dispatcher) -> FastAPI:
         redoc_url=None,
         redirect_slashes=False,
         exception_handlers={
-            ProblemError: problem.on_problem,
-            RequestValidationError: problem.on_invalid,
-            HTTPException: problem.on_http_error,
-            Exception: problem.on_bug,
+            ProblemError: errors.on_problem,
+            RequestValidationError: errors.on_invalid,
+            HTTPException: errors.on_http_error,
+            Exception: errors.on_bug,
         },
     )
     app.state.dispatcher = dispatcher

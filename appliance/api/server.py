@@ -16,11 +16,11 @@ from threading import Thread
 
 import uvicorn
 
-from appliance.api.app import create
 from appliance.api.http.auth import Admission
 from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.http.protocol import Connection
 from appliance.api.http.tls import Encryption
+from appliance.api.lazy_app import LazyApp
 from appliance.api.middleware import Middleware
 from appliance.cluster.addresses import parse_address
 from appliance.status.snapshot import Gateway
@@ -111,7 +111,7 @@ class ApiServer:
         self._listen = listen
         self._socket_path = socket_path
         self._dispatcher = Dispatcher(gateway)
-        self._middleware = Middleware(self._dispatcher, create(self._dispatcher), token, admission or Admission())
+        self._middleware = Middleware(self._dispatcher, LazyApp(self._dispatcher), token, admission or Admission())
         self._server: _Server | None = None
         self._thread: Thread | None = None
         self.addresses: tuple[tuple[str, int], ...] = ()

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from appliance.input import decode, read_json
 from appliance.input.scalars import plain_value
 
+NAME_LIMIT = 200
+
 
 @dataclass(frozen=True, slots=True)
 class _Decimal:

@@ -11,10 +11,9 @@ from datetime import UTC, datetime
 from typing import TypeGuard
 
 from appliance.api.http.auth import Requester, sees_secrets
-from appliance.api.http.body import read_body
+from appliance.api.http.body import NAME_LIMIT, read_body
 from appliance.api.http.dispatcher import SEEN_LIMIT_S, Dispatcher, new_id
 from appliance.api.patroni.documents import config_document
-from appliance.api.v1.schemas import NAME_LIMIT
 from appliance.cluster.config_parsers import ConfigError, duration_s
 from appliance.cluster.records import Operation, OperationKind, Phase, RestartWish
 from appliance.features.reload.rules import ReloadRequest

@@ -9,11 +9,11 @@ from typing import Annotated
 from fastapi import APIRouter, Depends, Header, Query
 from starlette.responses import JSONResponse, StreamingResponse
 
+from appliance.api.http.body import NAME_LIMIT
 from appliance.api.http.dispatcher import SEEN_LIMIT_S, Dispatcher
 from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import AtDesk, SeesSecrets, WaitS, answer, config_answer, config_view, fresh_enough
 from appliance.api.v1.schemas import (
-    NAME_LIMIT,
     ConfigHistory,
     ConfigView,
     Events,

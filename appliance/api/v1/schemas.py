@@ -8,6 +8,7 @@ from typing import Annotated, Literal, Self
 from pydantic import AwareDatetime, BaseModel, BeforeValidator, ConfigDict, Field, StrictBool, model_validator
 from pydantic_core import PydanticCustomError
 
+from appliance.api.http.body import NAME_LIMIT
 from appliance.cluster.backup.values import Target
 from appliance.cluster.lsn import parse_lsn
 from appliance.cluster.records import AcceptedLoss, Event, HistoryEntry, Operation, Right
@@ -17,7 +18,6 @@ from appliance.ha.model.checks import Check
 from appliance.status.cluster import MemberView
 from appliance.status.snapshot import HostCheck
 
-NAME_LIMIT = 200
 KEYS_LIMIT = 32
 _FIRST_YEAR = 1971
 Name = Annotated[str, Field(max_length=NAME_LIMIT)]

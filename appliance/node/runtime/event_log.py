@@ -1,12 +1,11 @@
 """The catalogue of log events, and the only way to emit them. Log changes, not loop iterations."""
 
 import json
-import logging
 import sys
 from collections import deque
-from typing import Any, Literal
-
-import structlog
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Literal
 
 from appliance.cluster.redaction import hidden_message
 from appliance.node.runtime.clock import wall_time
@@ -70,14 +69,7 @@ _LONGEST = 2000
 TOLD_BYTES = 512 << 10
 
 Level = Literal["debug", "info", "warning", "error"]
-_LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
-
-
-class _Queue:
-    """The sink of structlog's processor chain, which passes each line to the writer."""
-
-    def __init__(self, writer: LogWriter) -> None:
-        self.debug = self.info = self.warning = self.error = writer.put
+_LEVELS = {"debug": 0, "info": 1, "warning": 2, "error": 3}
 
 
 class EventLog:
@@ -87,16 +79,11 @@ class EventLog:
     """
 
     def __init__(self, node: str, level: Level, form: Literal["json", "pretty", "auto"]) -> None:
-        pretty = form == "pretty" or (form == "auto" and sys.stdout.isatty())
+        self._pretty = form == "pretty" or (form == "auto" and sys.stdout.isatty())
         self._node, self._level = node, level
         self._kept: deque[LogLine] = deque(maxlen=KEPT)
-        self._renderers: list[structlog.typing.Processor] = (
-            [_escape, structlog.dev.ConsoleRenderer()] if pretty else [structlog.processors.JSONRenderer()]
-        )
-        self._rendered = self._logger(structlog.ReturnLogger())
         sys.stdout.flush()
         self._writer = LogWriter(sys.stdout.fileno(), self._say_lost)
-        self._log = self._logger(_Queue(self._writer))
 
     def emit(self, event: str, level: Level = "info", **fields: object) -> None:
         assert event in CATALOGUE, event
@@ -104,7 +91,7 @@ class EventLog:
         if _LEVELS[level] >= _LEVELS[self._level]:
             texts = {name: _plain(value) for name, value in fields.items()}
             self._kept.append(LogLine(self._node, wall_time(), level, event, texts))
-        getattr(self._log, level)(event, **fields)
+            self._writer.put(self._line(event, level, fields))
 
     def recent(self, after: str) -> tuple[LogLine, ...]:
         """Return the newest lines after `after`, limited to TOLD_BYTES so that the response delays no other message."""
@@ -120,27 +107,25 @@ class EventLog:
         """Flush the emitted lines, waiting at most `limit_s`."""
         self._writer.close(limit_s)
 
-    def _logger(self, end: object) -> Any:
-        return structlog.wrap_logger(
-            end,
-            processors=[
-                structlog.processors.add_log_level,
-                structlog.processors.TimeStamper(fmt="iso", utc=True),
-                *self._renderers,
-            ],
-            wrapper_class=structlog.make_filtering_bound_logger(_LEVELS[self._level]),
-            node=self._node,
-        )
+    def _line(self, event: str, level: Level, fields: Mapping[str, object]) -> str:
+        timestamp = datetime.now(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
+        fields = {"node": self._node, **fields}
+        if not self._pretty:
+            return json.dumps({**fields, "event": event, "level": level, "timestamp": timestamp}, default=repr)
+        pairs = " ".join(f"{name}={_shown(value)}" for name, value in sorted(fields.items()))
+        return f"{timestamp} [{level:<9}] {event:<30} {pairs}"
 
     def _say_lost(self, lines: int) -> str:
         """Render the line about lost lines. It is an error, so that no log level hides it."""
-        line: str = self._rendered.error("log.lost", lines=lines)
-        return line
+        return self._line("log.lost", "error", {"lines": lines})
 
 
-def _escape(_logger: object, _level: str, line: structlog.typing.EventDict) -> structlog.typing.EventDict:
-    """Escape text for the console renderer, which prints strings as they are and other values with `repr`."""
-    return {name: escaped(value) if isinstance(value, str) else value for name, value in line.items()}
+def _shown(value: object) -> str:
+    """Render a value for a terminal. Text is quoted unless it is a single word."""
+    if not isinstance(value, str):
+        return repr(value)
+    text = escaped(value)
+    return text if text and not set(text) & set(" ='\"") else repr(text)
 
 
 def _plain(value: object) -> str:
