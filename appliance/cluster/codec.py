@@ -89,6 +89,16 @@ def to_json(value: object) -> Any:
     return value
 
 
+def shallow_json(value: object) -> object:
+    """Convert only the outermost value. As the `default` of a JSON encoder, this is faster than `to_json`."""
+    kind = type(value)
+    if is_dataclass(kind):
+        return {f.name: getattr(value, f.name) for f in _fields(kind)}
+    if isinstance(value, Mapping | frozenset | set):
+        return to_json(value)
+    raise TypeError(f"{kind.__name__} cannot be encoded as JSON")
+
+
 class _Field(NamedTuple):
     name: str
     kind: Any

@@ -286,7 +286,7 @@ _STILL = attrgetter(*(field.name for field in fields(Report) if field.name not i
 
 def alike(one: Report, other: Report) -> bool:
     """Compare two reports, ignoring values that change constantly. Any other difference warrants an immediate run."""
-    return _lasting(one) == _lasting(other)
+    return one is other or _lasting(one) == _lasting(other)
 
 
 def _lasting(report: Report) -> object:

@@ -55,6 +55,7 @@ class Reporter:
         self._awaited: Confirmed | None = None
         self._said: ReportAnswer | None = None
         self._reports: Mapping[str, ReportSeen] = {}
+        self._serials: Mapping[str, int] = {}
         self._reports_at_s = 0.0
         self.leader_says = ""
         self.problem = ""
@@ -69,7 +70,7 @@ class Reporter:
     def reports(self, at_s: float) -> Mapping[str, ReportSeen]:
         """Return all members' reports from the Raft leader's last response, with their ages at `at_s`."""
         passed_s = at_s - self._reports_at_s
-        return {name: replace(seen, age_s=seen.age_s + passed_s) for name, seen in self._reports.items()}
+        return {name: ReportSeen(s.report, s.age_s + passed_s, s.clock) for name, s in self._reports.items()}
 
     def contact_s(self) -> float | None:
         """Return the send time of the last request whose response this node has also applied."""
@@ -104,7 +105,8 @@ class Reporter:
         return view.is_leader or any(now_s - at_s <= self._silence_limit_s for at_s in heard)
 
     def _send(self, leader: str, report: Report, now_s: float, interval_s: float) -> None:
-        future = self._replica.request(leader, encode(SendReport(report, clock_reading())), ANSWER_LIMIT_S)
+        message = SendReport(report, clock_reading(), self._serials, self._said.term if self._said else 0)
+        future = self._replica.request(leader, encode(message), ANSWER_LIMIT_S)
         self._sent = _Sent(leader, now_s, report, future)
         self._last, self._next_s = report, now_s + interval_s
         future.add_done_callback(lambda _: self._wake())
@@ -123,7 +125,7 @@ class Reporter:
         if not isinstance(answer, ReportAnswer) or not answer.leader:
             self._failed(f"{sent.leader} is no longer the Raft leader")
             return None
-        self._answered_s = boottime_s()
+        self._answered_s, answer = boottime_s(), self._completed(answer)
         confirmed = Confirmed(sent.asked_s, answer, self._is_news(sent, answer))
         self.problem, self._said, self.answered = "", answer, sent.report
         self._reports, self._reports_at_s, self.leader_says = answer.reports, boottime_s(), answer.says
@@ -131,6 +133,13 @@ class Reporter:
         if sent.report.renew_epoch is not None and answer.confirmed_epoch is None:
             self._next_s = min(self._next_s, boottime_s() + RETRY_S)
         return confirmed
+
+    def _completed(self, answer: ReportAnswer) -> ReportAnswer:
+        """Add the reports that the Raft leader left out because this node has them."""
+        had = {name: seen for name, seen in self._reports.items() if name in answer.ages_s and name in self._serials}
+        self._serials = {**{name: self._serials[name] for name in had}, **answer.serials}
+        kept = {name: ReportSeen(seen.report, answer.ages_s[name], seen.clock) for name, seen in had.items()}
+        return replace(answer, reports={**kept, **answer.reports})
 
     def _is_news(self, sent: _Sent, answer: ReportAnswer) -> bool:
         before = self._said

@@ -23,15 +23,17 @@ from appliance.ha.leader.plan import plan
 from appliance.ha.leader.raft_leadership import LeadershipSeen, Tries, heir, may_hand_over
 from appliance.ha.leader.raft_membership import ChangeRole, DropReplica, HandOver, MembershipChange, next_change
 from appliance.ha.model.replicas import ReplicaRole, Replicas, seen_by
-from appliance.ha.model.reports import ClockReading, LeaderSeen, Report, ReportSeen, alike
+from appliance.ha.model.reports import ClockReading, ClockSeen, LeaderSeen, Report, ReportSeen, alike
 from appliance.ha.model.situation import Plan, Situation, silence_s
 from appliance.node.leader.missed_failovers import MissedFailovers
+from appliance.node.leader.report_relay import ReportRelay
 from appliance.node.runtime.clock import boottime_s, wall_s, wall_time
 from appliance.node.runtime.counters import writable_age_s
 from appliance.node.runtime.rpc import ReportAnswer, SendReport
 from raft import Applied, Members, Outcome, Refused, Replica, ReplicaStatus, Unknown, View
 
 BARRIER_LIMIT_S = 1.0
+COMPARE_CLOCKS_S = 1.0
 PROPOSE_LIMIT_S = 2.0
 REFUSED_PAUSE_S = 0.2
 """Backoff after a refusal, because an immediate retry is usually refused again."""
@@ -131,7 +133,9 @@ class Coordinator:
         self._log = log
         self._ledger = LeaseLedger()
         self._received: dict[str, tuple[float, Report]] = {}
+        self._relay = ReportRelay()
         self._clocks: dict[str, Track] = {}
+        self._compared: tuple[float, Mapping[str, ClockSeen]] = (-math.inf, {})
         self._epoch, self._election, self._phase, self._removed = Watch(), Watch(), Watch(), Watch()
         self._config = Watch()
         self._away: dict[tuple[object, ...], float] = {}
@@ -155,8 +159,13 @@ class Coordinator:
 
     def reports(self) -> Mapping[str, ReportSeen]:
         now_s = boottime_s()
-        clocks = compared(dict(self._clocks), now_s)
+        clocks = self._compared_clocks(now_s)
         return {name: ReportSeen(r, now_s - at_s, clocks.get(name)) for name, (at_s, r) in dict(self._received).items()}
+
+    def _compared_clocks(self, now_s: float) -> Mapping[str, ClockSeen]:
+        if now_s - self._compared[0] >= COMPARE_CLOCKS_S:
+            self._compared = now_s, compared(dict(self._clocks), now_s)
+        return self._compared[1]
 
     def receive(self, message: SendReport) -> ReportAnswer:
         """Store a report. If it requests a lease, run a read barrier and answer whether the sender still holds it.
@@ -169,7 +178,7 @@ class Coordinator:
         current = report.renew_epoch is not None and isinstance(
             self._replica.barrier(BARRIER_LIMIT_S).result(), Applied
         )
-        return self.answer(report, view, current=current)
+        return self.answer(message, view, current=current)
 
     def take(self, report: Report, clock: ClockReading | None = None) -> View[ClusterState] | None:
         """Store a report for the next plan. Return the current view, or None if this node is not the Raft leader."""
@@ -177,20 +186,28 @@ class Coordinator:
         if not view.is_leader:
             return None
         if clock is not None:
+            if report.node not in self._clocks:
+                self._compared = -math.inf, {}
             self._clocks[report.node] = heard(self._clocks.get(report.node, Track()), clock, boottime_s(), wall_s())
         _, before = self._received.get(report.node, (0.0, None))
         self._received[report.node] = (boottime_s(), report)
+        self._relay.add(report, boottime_s())
         if before is None or not alike(before, report):
             self._wake()
         return view
 
-    def answer(self, report: Report, view: View[ClusterState], *, current: bool) -> ReportAnswer:
+    def answer(self, message: SendReport, view: View[ClusterState], *, current: bool) -> ReportAnswer:
         """Answer a report that was stored at `view`. `current` means that a barrier requested after that has passed."""
-        epoch = report.renew_epoch
-        confirmed = self._confirm(view.term, report.node, epoch) if current and epoch is not None else None
-        return ReportAnswer(
-            leader=True, confirmed_epoch=confirmed, index=view.index, reports=self.reports(), says=self._said
-        )
+        node, epoch = message.report.node, message.report.renew_epoch
+        confirmed = self._confirm(view.term, node, epoch) if current and epoch is not None else None
+        known = message.known if message.term == view.term else {}
+        # The serials are read first, so that a report is never older than its serial.
+        serials, now_s = self._relay.due(node, known, view.state.primary), boottime_s()
+        received, clocks = dict(self._received), self._compared_clocks(now_s)
+        ages_s = {name: now_s - at_s for name, (at_s, _) in received.items()}
+        reports = {name: ReportSeen(received[name][1], ages_s[name], clocks.get(name)) for name in serials}
+        kept = {name: age_s for name, age_s in ages_s.items() if name in known and name not in serials}
+        return ReportAnswer(True, confirmed, view.index, reports, self._said, view.term, serials, kept)
 
     def _confirm(self, term: int, node: str, epoch: int) -> int | None:
         view = self._replica.view()

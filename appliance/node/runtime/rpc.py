@@ -5,11 +5,11 @@ They are JSON, encoded with the cluster codec. An invalid message always raises 
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields, replace
-from functools import lru_cache
+from dataclasses import dataclass, field, fields
+from operator import attrgetter
 from typing import Any, get_args
 
-from appliance.cluster.codec import from_json, to_json
+from appliance.cluster.codec import from_json, shallow_json
 from appliance.cluster.values import NodeRole
 from appliance.features.adopt.rules.survey import AskSurvey, Survey
 from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestion
@@ -26,6 +26,10 @@ class SendReport:
     report: Report
     clock: ClockReading | None = None
     """the sender's clocks at send time; None from a version that does not send them"""
+    known: Mapping[str, int] = field(default_factory=dict)
+    """the serial numbers of the reports that the sender has, by member"""
+    term: int = 0
+    """the Raft term in which it received those"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +43,11 @@ class ReportAnswer:
     reports: Mapping[str, ReportSeen] = field(default_factory=dict)
     says: str = ""
     """a description of what the Raft leader is doing"""
+    term: int = 0
+    serials: Mapping[str, int] = field(default_factory=dict)
+    """the serial numbers of `reports`"""
+    ages_s: Mapping[str, float] = field(default_factory=dict)
+    """for each report that the receiver already has and keeps: the time since its member last reported"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,38 +231,20 @@ KINDS: Mapping[str, type] = {
 
 
 def encode(message: object) -> bytes:
-    body = _answer_text(message) if isinstance(message, ReportAnswer) else _text(message)
-    return _joined({"type": _text(type(message).__name__), "body": body}).encode()
+    return _JSON.encode({"type": type(message).__name__, "body": message}).encode()
 
 
-def _answer_text(answer: ReportAnswer) -> str:
-    """Encode a response from cached reports.
-
-    Every member receives every report, so encoding them for each response would be most of a Raft leader's work.
-    """
-    reports = {
-        name: _joined({"report": _report_text(seen.report), "age_s": repr(seen.age_s), "clock": _text(seen.clock)})
-        for name, seen in answer.reports.items()
-    }
-    rest = {name: _text(value) for name, value in to_json(replace(answer, reports={})).items()}
-    return _joined(rest | {"reports": _joined(reports)})
+def _plain(value: object) -> object:
+    """Convert what JSON has no type for. A report omits the fields that have their default value."""
+    if type(value) is Report:
+        given = zip(_REPORT_DEFAULTS.items(), _REPORT_VALUES(value), strict=True)
+        return {name: each for (name, default), each in given if each != default}
+    return shallow_json(value)
 
 
-@lru_cache(maxsize=128)
-def _report_text(report: Report) -> str:
-    """Encode a report, omitting fields that have their default value."""
-    return _text({f.name: value for f in fields(report) if (value := getattr(report, f.name)) != f.default})
-
-
-_JSON = json.JSONEncoder(separators=(",", ":"))
-
-
-def _text(value: object) -> str:
-    return _JSON.encode(to_json(value))
-
-
-def _joined(texts: Mapping[str, str]) -> str:
-    return "{" + ",".join(f"{_JSON.encode(name)}:{text}" for name, text in texts.items()) + "}"
+_REPORT_DEFAULTS = {each.name: each.default for each in fields(Report)}
+_REPORT_VALUES = attrgetter(*_REPORT_DEFAULTS)
+_JSON = json.JSONEncoder(separators=(",", ":"), default=_plain, check_circular=False)
 
 
 def decode(raw: bytes) -> Any:
