@@ -2,7 +2,7 @@
 
 from appliance.cluster import data_loss, elections, synchronous
 from appliance.cluster.commands import Appoint, Depose, OpenElection
-from appliance.cluster.records import Phase
+from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, LeaseStatus, Vote
 from appliance.ha.election import outcome
@@ -32,8 +32,9 @@ def depose_silent_primary(now: Situation) -> Plan | None:
     # If the votes do not fence the holder of a contested lease, the election must wait for that lease to expire. This
     # happens when data loss was accepted, or when `failover.fencing` changed to `lease` after the election opened.
     restores = now.state.restore_in(Phase.STOPPING) is not None  # R19: it needs no votes
-    unfenced = restores or _accepts_loss(now.state) or not elections.fences_by_votes(now.state)
-    waits = lease is LeaseStatus.CONTESTED and unfenced
+    waits = lease is LeaseStatus.CONTESTED and (
+        restores or _accepts_loss(now.state) or not elections.fences_by_votes(now.state)
+    )
     if held is None or not (waits or lease is LeaseStatus.HELD):
         return None
     if held.unguarded and not data_loss.stated_stopped(now.state):
@@ -151,11 +152,19 @@ def appoint(now: Situation) -> Plan | None:
     notes = f"{for_want_of_room(now, choice)}{for_its_clock(now, choice)}{in_vain(now.leader)}"
     summary = outcome.summary(state, choice, votes)
     # After an accepted loss, a member that is ahead of the winner must be rebuilt before it can be synchronous.
-    followers = (v.node for v in votes if v.position <= choice.position and not ends(now, v.node))
-    wanted = wanted_next(state, now.policy, choice.node, followers)
+    followers = {v.node for v in votes if v.position <= choice.position} | _late_followers(state, missing)
+    wanted = wanted_next(state, now.policy, choice.node, (name for name in followers if not ends(now, name)))
     timeline, reason = free_timeline(state, now.reports), f"{summary}{notes}"
     command = Appoint(election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
     return Plan(f"{summary}; election {election.number}: {outcome.tally(state, choice, votes)}{notes}", (command,))
+
+
+def _late_followers(state: ClusterState, missing: set[str]) -> set[str]:
+    """Return the standbys whose votes a switchover does not wait for. The first commits must still wait for them."""
+    operation = state.running_operation()
+    if operation is None or operation.kind is not OperationKind.SWITCHOVER:
+        return set()
+    return missing - {operation.source}
 
 
 def _votes_wait_s(state: ClusterState, missing: set[str]) -> float:

@@ -66,6 +66,15 @@ def test_a_clean_switchover_loses_no_data(base, target):
     assert reason(electing(switching(base, target), STOPPED)) == "Planned switchover from pg1 to pg2; no data lost"
 
 
+def test_the_first_commits_after_a_switchover_wait_for_a_standby_that_has_not_voted_yet():
+    present = electing(switching(synchronous()), STOPPED)
+    target = report("pg2", primary=False, streaming=False, vote=vote("pg2", LSN + 120))
+    reports = heard(report("pg1", primary=False, running=False), target, report("pg3", primary=False))
+    (command,) = appoint(situation(present, reports, read_policy(present.config.document), election_s=0.1)).commands
+    assert [each.node for each in command.votes] == ["pg2"]
+    assert applied(present, command).sync_now.wanted == sync(1, "pg3").wanted
+
+
 def test_a_switchover_keeps_the_reason_that_the_operator_gave():
     present = electing(switching(synchronous(), why="patching"), STOPPED)
     assert reason(present) == "Planned switchover from pg1 to pg2 (patching); no data lost"
