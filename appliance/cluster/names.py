@@ -1,6 +1,9 @@
 """Derive replication slot names and standby names from member names."""
 
+from functools import lru_cache
 
+
+@lru_cache(maxsize=256)
 def slot_name(name: str) -> str:
     """Return the name of a member's physical slot: at most 63 of the characters that PostgreSQL allows.
 

@@ -40,6 +40,7 @@ from appliance.ha.model.actions import (
     Decision,
     DiscardReplaced,
     FinishJob,
+    Follow,
     MendRoles,
     NoteNeedsClone,
     Pledge,
@@ -48,6 +49,7 @@ from appliance.ha.model.actions import (
 from appliance.ha.model.observation import DirectoryKind, Observation
 from appliance.ha.model.predicates import (
     behind,
+    changes_role,
     may_resume,
     me,
     needs_rebuild,
@@ -128,13 +130,15 @@ def announce(state: ClusterState, seen: Observation, policy: Policy) -> Decision
 
 
 def pledge(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Write the pledge to disk before any other step of an election (R6). `upstream.follow` then stops streaming."""
+    """Write the pledge to disk before any other step of an election (R6), and then stop streaming at once."""
     election = state.election
     if election is None or me(state, seen).role is NodeRole.WITNESS or needs_rebuild(state, seen) is not None:
         return None
     if seen.notes.pledge >= election.number:
         return None
-    return Decision(f"writing the pledge for primary election {election.number}", (Pledge(election.number),))
+    streams = seen.instance is not None and seen.instance.in_recovery and bool(seen.instance.upstream)
+    detach = (Follow(""),) if streams and state.pause is None else ()
+    return Decision(f"writing the pledge for primary election {election.number}", (Pledge(election.number), *detach))
 
 
 def settle_incarnation(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -171,6 +175,8 @@ def checkpoint_after_promotion(state: ClusterState, seen: Observation, policy: P
         return None
     if instance.checkpoint_timeline >= held.timeline or wait_after_failed_checkpoint(seen):
         return None
+    if changes_role(seen) and state.synchronous:
+        return None  # the first commits wait for a standby to catch up, and the checkpoint would slow that
     return Decision(f"running the first checkpoint on timeline {held.timeline}", (Checkpoint(),))
 
 
@@ -233,6 +239,7 @@ RULES: tuple[Rule, ...] = (
     restore.restore_standby,
     startup.rebuild,
     slot_files.place_slots,
+    startup.start_last,
     startup.start_standby,
     operations.restart,
     startup.finish_stop,

@@ -26,6 +26,7 @@ from appliance.ha.model.observation import DirectoryKind, JobSeen, Observation
 from appliance.ha.model.predicates import (
     FAILOVER_S,
     appointed,
+    changes_role,
     foreign_directory,
     holds_lease,
     is_writable,
@@ -287,6 +288,14 @@ def finish_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     if seen.stopping_s is None or seen.postmaster is None or is_writable(seen):
         return None
     return stop_for(seen, "shutdown in progress", policy)
+
+
+def start_last(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Keep the old primary of a switchover stopped for a moment, if neither its vote nor its confirmation is needed."""
+    spare = state.synchronous and len(seen.successors) > state.sync_now.wanted.k
+    if not spare or not changes_role(seen) or clean_end(state, seen) is None or may_resume(state, seen) is not None:
+        return None
+    return Decision("delaying the start of PostgreSQL while another member is promoted")
 
 
 def start_standby(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

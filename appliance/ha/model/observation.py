@@ -405,6 +405,8 @@ class Observation:
     """since the control file showed all WAL as written, while the postmaster only waits for others to receive it"""
     promoting_s: float | None = None
     """since a promotion was signalled"""
+    role_changed_s: float | None = None
+    """since PostgreSQL started or stopped running as a primary; None: not while this node process was running"""
     wall_time: str = ""
     """RFC 3339; recorded in commands for display, and not read by any rule"""
     contact_s: float | None = None

@@ -17,6 +17,7 @@ CRASHED = "PostgreSQL ended on"
 """Starts the reason of a lease that was released after a crash; the history entry of the failover repeats it."""
 CRASH_LOOP = 3
 _CHECKPOINT_PAUSE_S = 1.0
+_ROLE_CHANGE_S = 0.8
 FAILOVER_S = 10.0
 """An election that stays open for longer is not an ordinary failover: there may be no member left to copy from."""
 
@@ -165,6 +166,11 @@ def strange(state: ClusterState, seen: Observation) -> str | None:
         f"the data directory is from another history (quorum recovery {directory.recovery}) than the cluster"
         f" (quorum recovery {state.recovery.number}): move it away or remove it so that this node is reinitialized"
     )
+
+
+def changes_role(seen: Observation) -> bool:
+    """Return whether PostgreSQL has only just started or stopped being a primary. Clients are then still waiting."""
+    return seen.role_changed_s is not None and seen.role_changed_s < _ROLE_CHANGE_S
 
 
 def wal_standing(state: ClusterState, seen: Observation) -> Standing:

@@ -19,6 +19,7 @@ from appliance.cluster.values import Appointment, Position
 from appliance.config.model import NodeConfig
 from appliance.guard.client import GuardClient
 from appliance.ha.agent.decide import IDLE_RULE_NAMES, decide
+from appliance.ha.agent.promotion import promote
 from appliance.ha.agent.startup import clean_end, standby_stop_s
 from appliance.ha.model.actions import Decision
 from appliance.ha.model.observation import Observation
@@ -176,6 +177,9 @@ class ControlLoop:
         seen = replace(seen, notes=self._notes.value, promised_left_s=left_s, vouched_by=self._keeper.vouched_by)
         decision = decide(view.state, seen, policy)
         self._log_decision(decision)
+        made = make_report(view.state, seen, policy, self._observer.answer, decision.because, self._certificate())
+        if decision.rule == promote.__name__:  # the first lease is requested while the actions run
+            self._tell(view, policy, seen, made)
         self._executor.lease, self._executor.index = self._keeper.lease, view.index
         if self._executor.run(decision, view.state, seen, policy) and decision.rule not in IDLE_RULE_NAMES:
             self._done_s = boottime_s()
@@ -183,18 +187,20 @@ class ControlLoop:
             self._local.keep_reserves(seen.storage)
         self._failsafe.tell(view.state, seen, policy)
         coordinating = self._coordinator.step(view, policy)
-        answer, certificate = self._observer.answer, self._certificate()
-        made = self._amend(make_report(view.state, seen, policy, answer, decision.because, certificate))
-        # A new process that has not replayed its log yet requests no lease, but still counts as restarting.
-        restarting = self.restarting or behind(view.state, seen) is not None
-        self._report = report = replace(
-            made, ending=self.ending, restarting=restarting, vitals=vitals(view.index, view.state, answer)
-        )
-        self._reporter.tell(report, policy.renew_interval_s)
+        report = self._tell(view, policy, seen, made)
         self._show(self._published(began_s, view, policy, seen, report, decision, coordinating))
         # Poll an unresponsive guard frequently: only repeated requests show that it is frozen.
         self._busy = self._keeper.guard_status is None or _in_progress(view.state, seen, decision)
         return self._pause_s(policy)
+
+    def _tell(self, view: View[ClusterState], policy: Policy, seen: Observation, made: Report) -> Report:
+        """Complete the report, and send it if it is due."""
+        # A new process that has not replayed its log yet requests no lease, but still counts as restarting.
+        restarting = self.restarting or behind(view.state, seen) is not None
+        measured = vitals(view.index, view.state, self._observer.answer)
+        self._report = replace(self._amend(made), ending=self.ending, restarting=restarting, vitals=measured)
+        self._reporter.tell(self._report, policy.renew_interval_s)
+        return self._report
 
     def _look(self, state: ClusterState, policy: Policy) -> Observation:
         return self._observer.look(

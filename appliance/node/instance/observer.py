@@ -200,6 +200,9 @@ class Observer:
             stopping_s=_age(self._pending_actions.stop_s, now_s),
             shut_down_s=_age(self._shut_down_s, now_s),
             promoting_s=_age(self._pending_actions.promote_s, now_s),
+            role_changed_s=self._pending_actions.role_changed_s(
+                now_s, primary=postmaster is not None and not directory.standby_signal
+            ),
             wall_time=wall_time(),
             contact_s=_age(contact_s, now_s),
             guarded=None if guard is None else guard.deadline_s is not None,

@@ -31,6 +31,13 @@ class PendingActions:
     slots_error: str = ""
     not_promoted: tuple[int, float, str] | None = None
     """The epoch, time and reason of a promotion that the operator's program rejected."""
+    _role: tuple[bool, float | None] | None = None
+
+    def role_changed_s(self, now_s: float, *, primary: bool) -> float | None:
+        """Track whether PostgreSQL runs as a primary, and return the time since that last changed."""
+        if self._role is None or self._role[0] != primary:
+            self._role = primary, None if self._role is None else now_s
+        return None if self._role[1] is None else now_s - self._role[1]
 
     def look_at_gate(self, instance: InstanceSeen | None, *, runs: bool) -> None:
         """Track this postmaster's connection gate (R5a). A restarted node process uses a later LSN, which is safe."""

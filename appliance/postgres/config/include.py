@@ -16,8 +16,8 @@ _REMARK = "# Settings of pg-appliance win over the lines above."
 
 
 def included_last(data_dir: Path) -> bool:
-    active = [line for line in _lines(data_dir) if line and not line.startswith("#")]
-    return active[-1:] == [_INCLUDE_LINE]
+    lines = map(str.strip, reversed((read_text(data_dir / MAIN_FILE) or "").split("\n")))
+    return next((line for line in lines if line and not line.startswith("#")), "") == _INCLUDE_LINE
 
 
 def include_last(data_dir: Path) -> bool:
@@ -29,7 +29,3 @@ def include_last(data_dir: Path) -> bool:
     present = "\n".join(users).rstrip("\n")
     write_atomically(path, f"{present}\n\n{_REMARK}\n{_INCLUDE_LINE}\n" if present else f"{_REMARK}\n{_INCLUDE_LINE}\n")
     return True
-
-
-def _lines(data_dir: Path) -> list[str]:
-    return [line.strip() for line in (read_text(data_dir / MAIN_FILE) or "").split("\n")]

@@ -136,8 +136,7 @@ def _lock_of(socket: Path | None, data_dir: Path) -> list[Path]:
 
 def beside(data_dir: Path, suffix: str) -> Path:
     """Return a sibling path on the data directory's own file system, even if `data_dir` is a symbolic link."""
-    real = data_dir.resolve()
-    return real.with_name(f"{real.name}.{suffix}")
+    return Path(f"{os.path.realpath(data_dir)}.{suffix}")
 
 
 def rewind_mark(data_dir: Path) -> Path:

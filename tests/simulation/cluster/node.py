@@ -447,6 +447,7 @@ class Observer:
             answer_age_s=now_s - self._answered_s,
             stopping_s=_age(pending_actions.stop_s, now_s),
             promoting_s=_age(pending_actions.promote_s, now_s),
+            role_changed_s=pending_actions.role_changed_s(now_s, primary=runs and not directory.standby_signal),
             contact_s=_age(contact_s, now_s),
             switch=self._switch(state),
             guarded=None if guard is None else guard.deadline_s is not None,
@@ -661,16 +662,16 @@ class Node:
         if view is None:
             answer(ReportAnswer(leader=False))
         elif message.report.renew_epoch is None:
-            answer(self.coordinator.answer(message.report, view, current=False))
+            answer(self.coordinator.answer(message, view, current=False))
         else:
             self.replica.barrier(BARRIER_LIMIT_S).add_done_callback(
-                lambda done: self._passed(message.report, view, done.result(), answer)
+                lambda done: self._passed(message, view, done.result(), answer)
             )
 
-    def _passed(self, report, view, outcome, answer):
+    def _passed(self, message, view, outcome, answer):
         if self.alive:
             self.world.clock.host = self.host
-            answer(self.coordinator.answer(report, view, current=is_applied(outcome)))
+            answer(self.coordinator.answer(message, view, current=is_applied(outcome)))
 
     def _log(self, _, rule, because):
         self.world.tell(self.host.name, f"coordinator: {rule}: {because}")

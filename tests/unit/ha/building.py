@@ -349,6 +349,7 @@ def some_observation(present, tape):
         seen = replace(seen, postmaster=replace(seen.postmaster, started=tape.pick("old", "new")))
     if seen.instance is not None:
         seen = replace(seen, instance=replace(seen.instance, conf_load_time=tape.pick("old", "new")))
+    seen = replace(seen, role_changed_s=tape.pick(None, 0.1, 9.0))
     seen = replace(seen, guarded=tape.pick(True, True, False, None))
     if on_disk.incarnation:
         return seen

@@ -153,6 +153,8 @@ FROM_BACKUP = backups.after(
     BeginStep("r1", "pg2", "inc-pg2", ""),
     Rebuild("pg2"),
 )
+HANDED_OVER = replace(synchronous(), lease=LeaseStatus.RELEASED)
+OLD_PRIMARY = stopped(primary(role_changed_s=0.1, successors=frozenset({"pg2", "pg3"})), shut_down=True)
 CASES = {
     "watch_server": (adoptions.begun(), standby(notes=Notes(), adoption=AdoptionSeen()), []),
     "take_over": (adoptions.prepared(), standby(notes=Notes(), adoption=AdoptionSeen()), []),
@@ -205,7 +207,7 @@ CASES = {
     "stop_superseded": (backups.restored(), standby("pg3"), [StopPostgres(StopMode.FAST)]),
     "restore_first": (replace(BOOTSTRAPPING, bootstrap_plan=PLAN), FRESH, [RestoreFirst(PLAN)]),
     "initialise": (BOOTSTRAPPING, FRESH, [Initialise()]),
-    "pledge": (vacant(), standby(), [Pledge(5)]),
+    "pledge": (vacant(), standby(), [Pledge(5), Follow("")]),
     "pass_on": (
         APPOINTED,
         replace(WINNER, storage=StorageSeen(PlaceSeen(stalled_s=2.1)), successors=frozenset({"pg1", "pg3"})),
@@ -248,6 +250,7 @@ CASES = {
     ),
     "rebuild": (REBUILDING, LOST, [Rewind("pg2", 3)]),
     "place_slots": (keeping(), stopped(standby(logical=LogicalSeen(fetch=Fetch.DUE))), [FetchSlots()]),
+    "start_last": (HANDED_OVER, OLD_PRIMARY, []),
     "start_standby": (state(), stopped(standby()), [StartStandby("pg1")]),
     "restart": (
         turn(OperationKind.RESTART),
@@ -620,7 +623,7 @@ def test_long_work_goes_on_alone_and_a_failure_is_shown_before_it_is_tried_again
 
 @pytest.mark.parametrize("discard", [job("discard"), job("discard", running=False, failed=True, seconds=1.0)])
 def test_r6_votes_and_promotions_do_not_wait_until_a_replaced_directory_is_removed(discard):
-    assert actions(vacant(), standby(job=discard)) == [Pledge(5)]
+    assert actions(vacant(), standby(job=discard)) == [Pledge(5), Follow("")]
     assert actions(OPENED, voter("pg3", job=discard)) == [Follow("pg2")]
     assert actions(APPOINTED, replace(WINNER, job=discard)) == [Promote(5, 3)]
     assert actions(state(), standby(job=discard, replaced_kept_s=4000.0)) == [], "it is being removed"
@@ -852,7 +855,7 @@ def test_r13_a_clone_that_was_only_noted_is_taken_back_when_there_is_nobody_to_c
     noted = standby(notes=Notes(4, 4, needs_clone=True))
 
     assert actions(COPIED_FROM, noted) == [NoteNeedsClone(needed=False)]
-    assert actions(COPIED_FROM, standby()) == [Pledge(5)]
+    assert actions(COPIED_FROM, standby()) == [Pledge(5), Follow("")]
     assert actions(state(), noted) == [ForgetIncarnation(), Propose(Rebuild("pg2"))]
 
 
@@ -1177,3 +1180,17 @@ def test_r6_a_part_of_a_record_is_no_wal_that_history_left_out():
         assert rule(OPENED, standby("pg3", instance=seen)) != "rebuild"
     ended = replace(begun, receiver_running=False)
     assert rule(OPENED, standby("pg3", instance=ended)) == "rebuild", "all that there is has been looked at"
+
+
+@pytest.mark.parametrize(
+    ("present", "seen"),
+    [
+        (HANDED_OVER, replace(OLD_PRIMARY, role_changed_s=1.0)),
+        (HANDED_OVER, replace(OLD_PRIMARY, successors=frozenset({"pg2"}))),
+        (HANDED_OVER, stopped(OLD_PRIMARY, shut_down=False)),
+        (state(lease=LeaseStatus.RELEASED), OLD_PRIMARY),
+    ],
+    ids=["after a moment", "it must confirm commits", "crashed", "asynchronous"],
+)
+def test_the_old_primary_is_not_kept_waiting(present, seen):
+    assert rule(present, seen) == "start_standby"
