@@ -35,6 +35,7 @@ SESSION_DEFAULTS = (
     "idle_in_transaction_session_timeout=0",
     "search_path=pg_catalog",
     "role=none",
+    "jit=off",  # the planner overestimates listings of files, and compiling one takes half a second
     "local_preload_libraries=",
     "client_encoding=UTF8",
     "standard_conforming_strings=on",

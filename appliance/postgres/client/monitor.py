@@ -38,7 +38,6 @@ _OPTIONS = (
     "statement_timeout=10s",
     "lock_timeout=5s",
     "plan_cache_mode=force_generic_plan",  # the status query is planned once
-    "jit=off",
     "session_preload_libraries=",
     "exit_on_error=off",
     _LOCAL_COMMIT,

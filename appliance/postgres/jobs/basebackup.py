@@ -23,6 +23,7 @@ from appliance.postgres.datadir.swap import (
     shares_disk,
     surplus_copy,
 )
+from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.placement import Placement, move_in, plan, tablespace_link
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.source import Source, read_source, unreadable
@@ -32,7 +33,7 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import stream
 
 _SILENCE_LIMIT_S = 600.0
-"""A checkpoint on a busy source, or the fsync of a large copy on a slow disk, can print nothing for this long."""
+"""A checkpoint on a busy source can print nothing for this long."""
 _SIZE = "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace WHERE oid <> ALL ('{{{outside}}}')"
 _SIZE_LIMIT_S = 60.0
 """PostgreSQL has to stat every file to compute the size."""
@@ -83,6 +84,7 @@ def _grow(spec: Clone, growing: Path, source: Source, placement: Placement, prog
     verify_links(growing, placement.written, spec.binaries.major)
     verify_files(spec.binaries, growing, copying.total_bytes, progress, _Watch(progress, "verifying").said)
     progress.phase("installing the copy")
+    flush(spec.binaries, growing)
 
 
 def _adapt(spec: Clone, growing: Path, source: Source, placement: Placement) -> None:
@@ -163,6 +165,7 @@ def _basebackup(spec: Clone, growing: Path, source: Source, placement: Placement
         *_arguments(spec),
         "--progress",
         "--no-password",
+        "--no-sync",
         # Report well within the source's wal_sender_timeout.
         "--status-interval=1",
         *manifest_options(spec.binaries),

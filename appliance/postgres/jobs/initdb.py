@@ -14,6 +14,7 @@ from appliance.postgres.config.trial_start import try_start
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.datadir.incarnation import write_incarnation
 from appliance.postgres.datadir.swap import begin_copy, discard_attempt, install_copy, own_name
+from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.restore import restore
 from appliance.postgres.jobs.specs import Initialise
@@ -24,7 +25,6 @@ from appliance.postgres.util.user_scripts import run_program
 _INITDB_LIMIT_S = 300.0
 _DIAGNOSTIC = re.compile(r"\b(error|hint|detail|FATAL|PANIC|HINT|DETAIL):")
 _SQL_LIMIT_S = 120.0
-_SYNC_LIMIT_S = 300.0
 _PROGRAM_LIMIT_S = 3600.0
 
 _SINGLE_USER = (
@@ -74,7 +74,7 @@ def _finish(spec: Initialise, growing: Path, progress: Progress) -> None:
         progress.phase("testing the settings")
         try_start(spec.binaries, growing, spec.settings, meanwhile=lambda: _post_bootstrap(spec, growing))
     progress.phase("syncing")
-    run([spec.binaries.tool("initdb"), "--sync-only", "-D", str(growing)], limit_s=_SYNC_LIMIT_S)
+    flush(spec.binaries, growing)
     read_control(spec.binaries, growing)  # never install a directory with an unreadable control file
     write_incarnation(growing, spec.incarnation)
 

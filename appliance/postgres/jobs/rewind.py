@@ -16,6 +16,7 @@ from appliance.postgres.datadir.layout import inside, storage_links
 from appliance.postgres.datadir.parking import check_parkable, park, unpark
 from appliance.postgres.datadir.swap import strangers
 from appliance.postgres.jobs import diverged
+from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.placement import tablespace_link
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.source import Source, check_readable, read_source
@@ -94,6 +95,7 @@ def _run(spec: Rewind, data_dir: Path, control: ControlData, source: Source, pro
             stream(_pg_rewind(spec, data_dir), watch.said, silence_limit_s=_SILENCE_LIMIT_S)
         finally:
             unpark(data_dir)
+        flush(spec.binaries, data_dir)
     except PostgresError as error:
         if not watch.writing:
             if was_standby:
@@ -200,6 +202,7 @@ def _pg_rewind(spec: Rewind, data_dir: Path) -> list[str]:
         f"--target-pgdata={data_dir}",
         f"--source-server={spec.source_database}",
         "--progress",
+        "--no-sync",
     ]
 
 
