@@ -69,6 +69,14 @@ def _seconds(value: object) -> float:
         raise ValueError(str(error).removeprefix(": ")) from None
 
 
+def _interval(value: object) -> float:
+    if value is False or value == "off":
+        return 0.0
+    if (seconds := _seconds(value)) < 1:
+        raise ValueError(f"{seconds:g}s is too short; use at least 1s, or off")
+    return seconds
+
+
 def _election_timeout(bounds: tuple[float, float]) -> tuple[float, float]:
     shortest, longest = bounds
     if not 0.1 <= shortest < longest:
@@ -157,6 +165,7 @@ AbsolutePath = Annotated[Path, AfterValidator(_absolute)]
 NodeName = Annotated[str, AfterValidator(node_name)]
 SqlName = Annotated[str, AfterValidator(_sql_name)]
 Seconds = Annotated[float, BeforeValidator(_seconds)]
+Interval = Annotated[float, BeforeValidator(_interval)]
 ElectionTimeout = Annotated[tuple[Seconds, Seconds], AfterValidator(_election_timeout)]
 SegmentMb = Annotated[int, BeforeValidator(_segment_mb)]
 Priority = Annotated[int, Field(strict=True, ge=0, le=1000)]

@@ -51,6 +51,7 @@ members:                           # Raft address of each member, the same on ev
 #   parameters:                    # only parameters that differ on this host
 #     effective_cache_size: 12GB
 #   basebackup: {}                 # options of pg_basebackup on this host, like {max-rate: 100M}
+#   prewarm_interval: 5min         # with the extension pg_prewarm: how often a standby loads the primary's cache
 #   pre_promote:                   # command to run before promotion; a non-zero exit code cancels the promotion
 #   before_stop:                   # command to run before PostgreSQL is stopped; the stop waits for it
 #   callbacks:                     # commands; each receives the event name, the role and the cluster name

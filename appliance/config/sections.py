@@ -12,6 +12,7 @@ from appliance.config.parsers import (
     AbsolutePath,
     Basebackup,
     ElectionTimeout,
+    Interval,
     Listen,
     ListenList,
     Program,
@@ -72,6 +73,8 @@ class PostgresqlSection(Section):
     socket_dir: AbsolutePath = Field(description="an absolute path")
     parameters: Mapping[str, str] = Field({}, description="PostgreSQL parameters that are local to this node")
     basebackup: Basebackup = Field((), description="options of pg_basebackup, like {max-rate: 100M}")
+    prewarm_interval: Interval = Field(300.0, description="a duration, like 5min, or off")
+    """seconds; 0: off"""
     pre_promote: Program | None = Field(None, description="a command line that starts with an absolute path")
     before_stop: Program | None = Field(None, description="a command line that starts with an absolute path")
     callbacks: CallbacksSection = Field(

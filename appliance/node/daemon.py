@@ -8,6 +8,7 @@ SIGINT stops the whole node: a primary switches over, PostgreSQL stops, the leas
 import gc
 import os
 import signal
+import sys
 import traceback
 from collections import deque
 from collections.abc import Callable
@@ -15,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 
+import appliance
 from appliance import __version__
 from appliance.cluster.addresses import split_address
 from appliance.cluster.adoption.values import AdoptionPhase
@@ -23,6 +25,7 @@ from appliance.cluster.values import Member, NodeRole
 from appliance.config.model import NodeConfig
 from appliance.features.adopt.runtime.survey import survey
 from appliance.features.backup.runtime.service import BackupService
+from appliance.features.prewarm.service import PrewarmService
 from appliance.features.slots.runtime.service import SlotService
 from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
@@ -55,6 +58,8 @@ from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.hooks import Hook
 from appliance.node.runtime.local_state import NotesError
 from appliance.node.runtime.log_writer import LogWriter
+from appliance.node.runtime.memory import release_free_memory, share_heap
+from appliance.node.runtime.pinned_sources import PinnedSources
 from appliance.node.runtime.privileges import PrivilegeError
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.node.runtime.systemd import notify
@@ -123,6 +128,7 @@ def timings(election_timeout: tuple[float, float]) -> Timings:
 def run(config: NodeConfig, path: Path) -> int:
     """Run a node. Return 0 after a requested stop, or 1 after a failure, with the reason on stderr."""
     hide_libpq_variables()
+    share_heap()
     try:
         vips = give_privileges_up(config)
         make_directories(config)
@@ -218,6 +224,7 @@ class _Node:
         self._slots = SlotService(
             config, self._binaries.major, self._replica, self._events, lambda: local.logical.fetch_errors
         )
+        self._prewarm = PrewarmService(config, self._events, local.database_of)
         self._peer_handler = PeerHandler(
             self._coordinator,
             handler,
@@ -347,8 +354,10 @@ class _Node:
         self._callbacks.see(shown)
         self._backups.see(shown)
         self._slots.see(shown)
+        self._prewarm.see(shown)
 
     def _make_api(self) -> "ApiServer":
+        sys.meta_path.insert(0, PinnedSources(Path(appliance.__file__).parent, skipped=("cli", "jobs", "managers")))
         from appliance.api.http.auth import Admission
         from appliance.api.http.tls import Encryption
         from appliance.api.server import ApiServer
@@ -370,6 +379,7 @@ class _Node:
         # Everything loaded so far is permanent. A full collection over it would stop all threads, including Raft's, for
         # 75 ms.
         gc.freeze()
+        release_free_memory()
         self._events.emit(
             "node.began", version=__version__, postgresql=self._binaries.version, uid=os.geteuid(), pid=os.getpid()
         )

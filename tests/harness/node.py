@@ -281,13 +281,13 @@ class Node:
             cursor = connection.execute(query, arguments or None)
             return cursor.fetchall() if cursor.description else []
 
-    def order(self, statement: str) -> list[tuple[Any, ...]]:
+    def order(self, statement: str, database: str = "postgres") -> list[tuple[Any, ...]]:
         """As the superuser, over the unix socket."""
         with psycopg.connect(
             host=str(self.directory / "run"),
             port=self.place.postgres_port,
             user="postgres",
-            dbname="postgres",
+            dbname=database,
             connect_timeout=5,
             autocommit=True,
         ) as connection:

@@ -37,6 +37,7 @@ NODE_TYPES = (
     (values.ApplyDelay, "duration"),
     (values.Basebackup, "options"),
     (values.ElectionTimeout, "two durations"),
+    (values.Interval, "duration or `off`"),
     (values.Listen, "address"),
     (values.ListenList, "addresses"),
     (values.NodeName, "name"),
@@ -146,7 +147,7 @@ def _default(value, kind: str) -> str:
     if value in (None, math.inf) or (not value and not isinstance(value, int | float)):
         return "not set"
     match kind:
-        case "duration":
+        case "duration" | "duration or `off`":
             return f"`{_duration(value)}`"
         case "days":
             return f"`{value}d`"

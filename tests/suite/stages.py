@@ -97,7 +97,7 @@ AREAS = {
         *("unit/node", "unit/guard", "unit/config", "unit/input", "unit/features"),
         *("postgres/test_guard_adversity.py", "postgres/test_guard_postgres.py", "nodes", "netns/test_vip.py"),
     ),
-    "postgres": ("unit/postgres", "postgres", "nodes/test_releases.py"),
+    "postgres": ("unit/postgres", "postgres", "nodes/test_releases.py", "nodes/test_prewarm.py"),
     "backup": (
         *("unit/features/backup", "unit/cluster/test_backups.py", "unit/cluster/test_restore.py"),
         *("model/test_restore.py", "nodes/backup"),

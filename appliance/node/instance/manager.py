@@ -261,6 +261,10 @@ class LocalPostgres:
             major=self.binaries.major,
         )
 
+    def database_of(self, state: ClusterState, member: str) -> str:
+        """Return the connection string for SQL on another member. Thread-safe."""
+        return self._conninfo(state, member, database=True)
+
     def settings_differ(self, state: ClusterState, policy: Policy, upstream: str) -> bool:
         """Return whether the files differ from the desired settings, or are not known to have been reloaded."""
         settings = self.settings(state, policy, upstream)
@@ -461,7 +465,7 @@ class LocalPostgres:
                 self.binaries,
                 self.data_dir,
                 self._conninfo(state, source),
-                self._conninfo(state, source, database=True),
+                self.database_of(state, source),
                 self.config.postgresql.wal_dir,
                 slot_name(self.config.name) if source == state.primary else "",
                 new_incarnation(state.recovery.number),
@@ -472,12 +476,12 @@ class LocalPostgres:
 
     def rewind(self, state: ClusterState, source: str, timeline: int) -> None:
         self.configuration.repair({})  # pg_rewind runs crash recovery with these files
-        database = self._conninfo(state, source, database=True)
+        database = self.database_of(state, source)
         self._begin(Rewind(self.binaries, self.data_dir, database, timeline, new_incarnation(state.recovery.number)))
 
     def fetch_slots(self, state: ClusterState) -> None:
         control = inspect(self.data_dir, self.binaries, afresh=True).control
-        self.logical.fetch(lambda member: self._conninfo(state, member, database=True), control)
+        self.logical.fetch(lambda member: self.database_of(state, member), control)
 
     def replaced_kept_s(self) -> float | None:
         """Return the age in seconds of a replaced directory that is kept or partly removed; None if none (R12)."""

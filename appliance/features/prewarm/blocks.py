@@ -1,0 +1,91 @@
+"""List the primary's cached blocks with pg_prewarm, and load them on a standby.
+
+The list is the file that autoprewarm writes: a count, then `database,tablespace,filenode,fork,block` in each line.
+https://www.postgresql.org/docs/current/pgprewarm.html
+"""
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, suppress
+from typing import NamedTuple
+
+from appliance.postgres.client.connection import Row, SqlConnection
+from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.util.errors import PostgresError
+
+LIMIT_S = 60.0
+PIECE_BYTES = 32_768
+"""About 1,400 blocks. The statements are short, because replay may have to wait for one."""
+_DATABASES = """
+SELECT oid, datname FROM pg_database
+WHERE datallowconn AND datconnlimit <> -2 AND (datname = 'postgres' OR NOT datistemplate) ORDER BY oid
+"""
+_SCHEMA = "SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'pg_prewarm'"
+_BUFFERS = "SELECT setting FROM pg_settings WHERE name = 'shared_buffers'"
+_READ = "SELECT encode(pg_read_binary_file('autoprewarm.blocks', $1::bigint, $2::bigint, true), 'escape')"
+_LOAD = r"""
+WITH listed AS MATERIALIZED (
+  SELECT pg_filenode_relation(part[1]::oid, part[2]::oid) AS relation,
+    (ARRAY['main', 'fsm', 'vm'])[part[3]::int + 1] AS fork, array_agg(part[4]::bigint) AS blocks
+  FROM regexp_matches($1, '^' || $2 || ',(\d+),(\d+),([012]),(\d+)$', 'gn') AS part
+  GROUP BY part[1], part[2], part[3]
+), sized AS MATERIALIZED (
+  SELECT *, pg_relation_size(relation, fork) / current_setting('block_size')::int AS size
+  FROM listed WHERE (SELECT relpersistence FROM pg_class WHERE oid = relation) = 'p'
+)
+SELECT coalesce(sum({schema}.pg_prewarm(relation, 'buffer'::text, fork, block, block)), 0)
+FROM sized, unnest(blocks) AS block WHERE block < size
+"""
+
+
+class Database(NamedTuple):
+    oid: str
+    name: str
+    schema: str
+    """of the extension, quoted"""
+
+
+def databases(monitor: Monitor) -> list[Database]:
+    """Return the databases that have the extension. One that cannot be reached is left out."""
+    found = []
+    for oid, name in _ask(monitor, monitor.database, _DATABASES):
+        with suppress(PostgresError):
+            found += [Database(oid or "", name or "", row[0] or "") for row in _ask(monitor, name or "", _SCHEMA)]
+    return found
+
+
+def dump(monitor: Monitor, database: Database) -> None:
+    """Write the list, which covers all databases."""
+    _ask(monitor, database.name, f"SELECT {database.schema}.autoprewarm_dump_now()")
+
+
+def load(monitor: Monitor, wanted: Sequence[Database], source: str, may_continue: Callable[[], bool]) -> int:
+    """Load the blocks in the list of `source`, at most as many as fit into shared_buffers. Return their number."""
+    room, loaded = int(_ask(monitor, monitor.database, _BUFFERS)[0][0] or 0), 0
+    with closing(SqlConnection.connect(source, time.monotonic() + LIMIT_S)) as remote:
+        for piece in _pieces(remote):
+            for database in (each for each in wanted if f"\n{each.oid}," in f"\n{piece}"):
+                if loaded >= room or not may_continue():
+                    return loaded
+                statement = _LOAD.format(schema=database.schema)
+                loaded += int(_ask(monitor, database.name, statement, (piece, database.oid))[0][0] or 0)
+    return loaded
+
+
+def _pieces(remote: SqlConnection) -> Iterator[str]:
+    """Yield whole lines. If the file is replaced meanwhile, one line may be cut, which `_LOAD` ignores."""
+    offset = 0
+    while True:
+        text = remote.ask(_READ, (str(offset), str(PIECE_BYTES)), time.monotonic() + LIMIT_S)[0][0] or ""
+        if not (end := text.rfind("\n") + 1):
+            return
+        offset += end
+        yield text[:end]
+
+
+def _ask(monitor: Monitor, database: str, sql: str, parameters: Sequence[str] = ()) -> list[Row]:
+    """Use a session for one statement only: an idle one would block DROP DATABASE."""
+    until_s = time.monotonic() + LIMIT_S
+    conninfo = monitor.conninfo(f"statement_timeout={LIMIT_S:g}s", dbname=database)
+    with closing(SqlConnection.connect(conninfo, until_s)) as session:
+        return session.ask(sql, parameters, until_s)
