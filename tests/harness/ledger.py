@@ -91,16 +91,23 @@ class Ledger:
     """A context in which clients write all the time, one row a commit, over the DSN that applications use.
 
     `enter` moves a writer to its host. With `sides`, each side has a writer of its own that knows only those nodes.
+    With `dsns`, each connection string has one.
     """
 
     def __init__(
-        self, cluster: Cluster, *, enter: Callable[[], None] = lambda: None, sides: Sequence[Sequence[Node]] = ()
+        self,
+        cluster: Cluster,
+        *,
+        enter: Callable[[], None] = lambda: None,
+        sides: Sequence[Sequence[Node]] = (),
+        dsns: Sequence[str] = (),
     ) -> None:
         self._cluster = cluster
         self._enter = enter
+        self._prepare_threshold = None if dsns else 5  # PgBouncer before 1.21 has no prepared statements
         self._rows: list[Row] = []
         self._over = threading.Event()
-        dsns = [cluster.dsn(side) for side in sides] or [cluster.dsn(cluster.data())] * WRITERS
+        dsns = dsns or [cluster.dsn(side) for side in sides] or [cluster.dsn(cluster.data())] * WRITERS
         self._threads = [threading.Thread(target=self._write, args=(dsn,), daemon=True) for dsn in dsns]
         self.errors: list[str] = []
 
@@ -125,7 +132,7 @@ class Ledger:
         start, names = len(self._rows), {node.name for node in on or self._cluster}
 
         def fresh() -> list[Row]:
-            rows = [row for row in self._rows[start:] if row.node in names]
+            rows = [row for row in self._rows[start:] if not on or row.node in names]
             return rows if len(rows) >= more else []
 
         return self._cluster.wait_until(fresh, limit_s, f"clients write to {' or '.join(sorted(names))}")[0]
@@ -145,7 +152,7 @@ class Ledger:
         self._enter()
         while not self._over.is_set():
             try:
-                with psycopg.connect(dsn, autocommit=True) as connection:
+                with psycopg.connect(dsn, autocommit=True, prepare_threshold=self._prepare_threshold) as connection:
                     for row in self._commits(connection):
                         self._rows.append(row)
             except psycopg.Error as error:

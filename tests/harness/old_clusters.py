@@ -461,9 +461,3 @@ class Writers(Ledger):
     def outages(self):
         """Return the errors that ended the first writer's sessions."""
         return [error for thread, error in self._ended if thread is self._threads[0]]
-
-    def wait_for_writes(self, limit_s, on=(), *, more=20):
-        """Rows carry `cluster_name`, which is a member's name only after the adoption."""
-        start = len(self._rows)
-        self._cluster.wait_until(lambda: len(self._rows) >= start + more, limit_s, "clients write")
-        return super().wait_for_writes(limit_s, on, more=more) if on else self._rows[start]

@@ -4,6 +4,7 @@ import re
 import shlex
 import sys
 from collections.abc import Iterator
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from appliance.cli.client.api import Client, Document
@@ -33,8 +34,8 @@ defaults
     timeout client 24h
     timeout server 24h
     timeout check 1s
-    # shutdown-sessions is not used: it would close sessions whenever a node process restarts. A demoted primary
-    # closes its own sessions, and connections to an unreachable one time out after 5 s.
+    # shutdown-sessions is not used: it would close sessions whenever a node process restarts. Instead, each backend
+    # primary-NAME closes its sessions when another member is up as the primary.
     srvtcpka-idle 2s
     srvtcpka-intvl 1s
     default-server inter 500ms fastinter 200ms fall 2 rise 1 tcp-ut 5s
@@ -81,16 +82,30 @@ def haproxy(primary_port: int, replica_port: int, ca: str) -> int:
     return Code.DONE
 
 
-def _haproxy(servers: list[str], primary_port: int, replica_port: int) -> Iterator[str]:
+class _Server(NamedTuple):
+    name: str
+    address: str
+    check: str
+
+
+def _haproxy(servers: list[_Server], primary_port: int, replica_port: int) -> Iterator[str]:
     yield from _HAPROXY.splitlines()
-    yield from ("", "frontend writes", f"    bind :{primary_port}", "    default_backend primary")
+    yield from ("", "frontend writes", f"    bind :{primary_port}")
+    yield from (f"    use_backend primary-{name} if {{ srv_is_up(primary/{name}) }}" for name, _, _ in servers)
+    yield "    default_backend primary"
     yield from ("", "frontend reads", f"    bind :{replica_port}", "    use_backend primary if { nbsrv(replica) eq 0 }")
     yield "    default_backend replica"
+    for primary in servers:
+        yield from ("", f"backend primary-{primary.name}")
+        for name, address, _ in servers:
+            role = "backup" if name == primary.name else "on-marked-up shutdown-backup-sessions"
+            yield f"    server {name} {address} track primary/{name} {role}"
     for role in ("primary", "replica"):
-        yield from ("", f"backend {role}", "    balance leastconn", f"    option httpchk OPTIONS /{role}", *servers)
+        yield from ("", f"backend {role}", "    balance leastconn", f"    option httpchk OPTIONS /{role}")
+        yield from (f"    server {name} {address} {check}" for name, address, check in servers)
 
 
-def _servers(view: Document, ca: str) -> Iterator[str]:
+def _servers(view: Document, ca: str) -> Iterator[_Server]:
     members = [member for member in view["members"] if member["port"]]
     if not members:
         raise CommandError(Code.FAILED, "no member has reported a PostgreSQL address yet; see `appliance status`")
@@ -105,7 +120,7 @@ def _servers(view: Document, ca: str) -> Iterator[str]:
                 raise CommandError(Code.FAILED, message)
         where = f" addr {api.hostname}" if api.hostname != member["host"] else ""
         tls = f" check-ssl verify required ca-file {shlex.quote(_path(ca))}" if api.scheme == "https" else ""
-        yield f"    server {member['name']} {member['host']}:{member['port']} check{where} port {api.port}{tls}"
+        yield _Server(member["name"], f"{member['host']}:{member['port']}", f"check{where} port {api.port}{tls}")
 
 
 def pgbouncer() -> int:

@@ -88,8 +88,15 @@ class Console:
 
     def server_states(self) -> set[str]:
         """Return the states of the server connections; "new" is that of a connection that is still logging in."""
+        return {state for _, state in self._servers()}
+
+    def databases_with_busy_servers(self) -> set[str]:
+        return {database for database, state in self._servers() if state in {"active", "new"}}
+
+    def _servers(self) -> list[tuple[str, str]]:
         # From PgBouncer 1.23 on, the column `replication` precedes `state`.
-        return {(row[4] if row[3] in _REPLICATION else row[3]) or "" for row in self.run("SHOW SERVERS")}
+        rows = self.run("SHOW SERVERS")
+        return [(row[2] or "", (row[4] if row[3] in _REPLICATION else row[3]) or "") for row in rows]
 
     def databases_with_waiting_clients(self) -> set[str]:
         return {name or "" for name, _, _, waiting, *_ in self.run("SHOW POOLS") if waiting != "0"}

@@ -165,8 +165,11 @@ class Pooler:
             return
         databases = self._console.databases()
         if files != self._loaded or not _pointing_elsewhere(databases, target) <= self._elsewhere:
+            busy = self._console.databases_with_busy_servers()
+            left = {one.name for one in databases if one.name in busy and one.target != target and not one.paused}
             databases = self._reload(target)
             self._loaded = files
+            self._disconnect([one.name for one in databases if one.name in left and one.target == target])
         self._discard_cache((wanted, settings_version, self._role_settings))
         if wanted.epoch > self._resumed_epoch or self._deadline is not None:  # also a pause of an earlier node process
             self._resume()
@@ -187,6 +190,18 @@ class Pooler:
         databases = self._console.databases()
         self._elsewhere = _pointing_elsewhere(databases, target)
         return databases
+
+    def _disconnect(self, names: list[str]) -> None:
+        """Close all connections of databases that still wait for the previous primary, which cannot answer them.
+
+        KILL also pauses the database. A separate process sends both commands, so that RESUME follows in any case.
+        """
+        commands = [f"-c{verb} {_quoted(name)}" for name in names for verb in ("KILL", "RESUME")]
+        if commands:
+            argv = [str(self._psql), "-Xq", self._console.conninfo, *commands]
+            psql = subprocess.Popen(argv, start_new_session=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            with suppress(subprocess.TimeoutExpired):
+                psql.wait(COMMAND_LIMIT_S)
 
     def _discard_cache(self, primary: object) -> None:
         """Make PgBouncer read the primary's startup parameters again if they may have changed.

@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Event, Thread
 
@@ -13,15 +14,17 @@ from tests.harness.places import give
 class Bouncer:
     """Restarts the process whenever it ends, as `Restart=always` does."""
 
-    def __init__(self, directory: Path, port: int, configuration: str) -> None:
+    def __init__(self, directory: Path, port: int, configuration: str, enter=lambda: None) -> None:
+        """`enter` moves the calling thread to the host's network."""
         self.directory, self.port = directory, port
         self.file = directory / "pgbouncer.ini"
         self.file.write_text(configuration)
         give(self.file)
         self.console = keywords({"host": str(directory), "port": str(port), "user": "pgbouncer", "dbname": "pgbouncer"})
         self._ended = Event()
-        self._process = self._start()
-        self._thread = Thread(target=self._supervise, daemon=True)
+        with ThreadPoolExecutor(1, initializer=enter) as there:
+            self._process = there.submit(self._start).result()
+        self._thread = Thread(target=self._supervise, args=(enter,), daemon=True)
         self._thread.start()
 
     def _start(self) -> subprocess.Popen[bytes]:
@@ -30,7 +33,8 @@ class Bouncer:
         with (self.directory / "log").open("ab") as log:
             return subprocess.Popen(["pgbouncer", self.file], cwd=self.directory, stderr=log, **user)
 
-    def _supervise(self) -> None:
+    def _supervise(self, enter) -> None:
+        enter()
         while not self._ended.wait(0.05):
             if self._process.poll() is not None:
                 self._process = self._start()
