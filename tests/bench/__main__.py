@@ -7,12 +7,15 @@ cuts are made between hosts of their own (network namespaces), which needs root.
 speed limit and fails if one is missed. `backup` compares backup and restore with plain pgBackRest, and fails above
 1.15 times its duration; it also measures failover with backups, and the listing of a large archive. `adopt`
 compares the write stop of an adoption with a switchover by the adopted Patroni. `slots` compares failover with and
-without 50 logical slots, and measures when a subscriber resumes.
+without 50 logical slots, and measures when a subscriber resumes. `routes` measures how long after a promotion the
+clients of each route write again. `prewarm` compares the throughput after a switchover with and without pg_prewarm.
+`growth` compares failover and rejoin with 750 MB, 7.5 GB and 1,000 connections; it needs 30 GB of disk space.
 """
 
 import argparse
 import json
 import os
+import shutil
 import statistics
 import subprocess
 import sys
@@ -22,17 +25,21 @@ from functools import partial
 from pathlib import Path
 
 from tests.bench.adopt import adopt
+from tests.bench.against import patroni
 from tests.bench.backup.failover import failover
 from tests.bench.backup.speed import speed
 from tests.bench.backup.window import window
 from tests.bench.compare import compare
 from tests.bench.events import EVENTS, PARTITIONS, Seen, form, host_lost
+from tests.bench.growth import growth
 from tests.bench.health import health
 from tests.bench.idle import idle
 from tests.bench.load import load
 from tests.bench.operating import commands, configuration, scale
 from tests.bench.page import page
+from tests.bench.prewarm import prewarm
 from tests.bench.result import Result
+from tests.bench.routes import routes
 from tests.bench.slots import slots
 from tests.harness.cluster import Cluster
 from tests.harness.network import Network
@@ -41,7 +48,7 @@ from tests.raft import measure as raft
 SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
 AT_REST = {"health": health, "cli": commands, "config": configuration, "page": page}
-ON_REQUEST = ("load", "scale", "backup", "adopt", "slots", "limits")
+ON_REQUEST = ("load", "scale", "backup", "adopt", "slots", "routes", "prewarm", "growth", "limits")
 NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, *ON_REQUEST)
 
 
@@ -77,7 +84,8 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         yield from failover(runs)
         yield from window(runs)
     yield from adopt(runs, options.megabytes, options.mode) if "adopt" in wanted else ()
-    yield from slots(runs) if "slots" in wanted else ()
+    for name, benchmark in {"slots": slots, "routes": routes, "prewarm": prewarm, "growth": growth}.items():
+        yield from benchmark(runs) if name in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:
         yield from _partitions(cuts, runs, settings, config)
 
@@ -126,10 +134,16 @@ def limits() -> int:
     return subprocess.run(command, check=False).returncode
 
 
+def _chosen(options: argparse.Namespace) -> Iterator[Result]:
+    if options.against:
+        return patroni.against_patroni(options.only or patroni.NAMES, options.runs)
+    return compare(options.compare, options.only, options.runs) if options.compare else measure(options)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__)
     parser.add_argument("--runs", type=int, help="default: 5, or 3 with `backup` or `adopt`")
-    parser.add_argument("--only", nargs="*", default=[], choices=NAMES)
+    parser.add_argument("--only", nargs="*", default=[], choices=[*NAMES, "loaded"])
     parser.add_argument("--mode", choices=["quorum", "on", "off"], default="quorum", help="synchronous_mode")
     parser.add_argument("--minutes", type=float, default=30.0, help="of `load`, which runs only when it is named")
     parser.add_argument("--megabytes", type=int, default=2048, help="of data for `backup` and `adopt` (default 2048)")
@@ -138,7 +152,16 @@ def main() -> int:
     parser.add_argument(
         "--compare", type=Path, metavar="PYTHON", help="alternate with the version that this interpreter has installed"
     )
+    parser.add_argument("--against", choices=["patroni"], help=f"alternate with Patroni: {', '.join(patroni.NAMES)}")
     options = parser.parse_args()
+    if options.against and not set(options.only) <= set(patroni.NAMES):
+        parser.error(f"--against patroni measures only {', '.join(patroni.NAMES)}")
+    if options.against and (options.compare or options.mode != "quorum" or options.clear):
+        parser.error("--against runs both clusters with fixed settings; remove --compare, --mode and --clear")
+    if options.against and not shutil.which("etcd"):
+        parser.error("--against patroni needs etcd in PATH; install the package etcd-server")
+    if "loaded" in options.only and not options.against:
+        parser.error("--only loaded needs --against patroni")
     options.runs = options.runs or (3 if {"backup", "adopt"} & set(options.only) else 5)
     if options.compare and not (options.only and set(options.only) <= EVENTS.keys()):
         parser.error(f"--compare needs --only with some of {', '.join(EVENTS)}")
@@ -147,12 +170,13 @@ def main() -> int:
     if options.compare and not options.compare.is_file():
         parser.error(f"--compare: {options.compare} is not a Python interpreter")
     missed = False
-    for result in compare(options.compare, options.only, options.runs) if options.compare else measure(options):
+    for result in _chosen(options):
         missed |= result.missed
         if options.output == "json":
             median = statistics.median(result.runs)
             fields = {"name": result.name, "unit": result.unit, "median": median, "runs": result.runs}
-            sys.stdout.write(json.dumps({**fields, "notes": result.notes, "limit": result.limit}) + "\n")
+            bounds = {"limit": result.limit, "goal": result.goal, "phases": result.phases}
+            sys.stdout.write(json.dumps({**fields, "notes": result.notes, **bounds}) + "\n")
         else:
             sys.stdout.write(result.line() + "\n")
         sys.stdout.flush()

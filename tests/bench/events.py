@@ -66,12 +66,16 @@ def switchover(cluster: Cluster) -> Seen:
     return Seen(audit, {"switchover": audit.longest_gap_s()})
 
 
-def postmaster_killed(cluster: Cluster) -> Seen:
+def space_crashes(cluster: Cluster) -> None:
     """Stay below the rate at which the cluster restarts a crashed primary in place instead of failing over (R11)."""
     crashes_s = _crashes_s.setdefault(cluster, [])
     if len(crashes_s) >= CRASH_LOOP - 1:
         time.sleep(max(0.0, crashes_s[1 - CRASH_LOOP] + CRASH_WINDOW_S + 5.0 - time.monotonic()))
     crashes_s.append(time.monotonic())
+
+
+def postmaster_killed(cluster: Cluster) -> Seen:
+    space_crashes(cluster)
     with writing(cluster) as ledger:
         pid = cluster.primary().postmaster
         assert pid is not None

@@ -13,16 +13,22 @@ class Result:
     runs: tuple[float, ...]
     notes: str = ""
     limit: float | None = None
-    """for the median"""
+    """the highest acceptable median"""
+    goal: float | None = None
+    """the lowest acceptable median"""
+    phases: str = ""
 
     @property
     def missed(self) -> bool:
-        return self.limit is not None and statistics.median(self.runs) > self.limit
+        middle = statistics.median(self.runs)
+        return (self.limit is not None and middle > self.limit) or (self.goal is not None and middle < self.goal)
 
     def line(self) -> str:
         middle = statistics.median(self.runs)
         spread = f"{min(self.runs):.2f} - {max(self.runs):.2f}"
-        limit = "" if self.limit is None else f"; limit {self.limit:g}: {'MISSED' if self.missed else 'met'}"
+        kind, bound = ("limit", self.limit) if self.goal is None else ("goal", self.goal)
+        limit = "" if bound is None else f"; {kind} {bound:g}: {'MISSED' if self.missed else 'met'}"
+        limit += f"\n    phases in seconds: {self.phases}" if self.phases else ""
         return f"{self.what:<66} {middle:8.2f} {self.unit:<10} ({spread}, {len(self.runs)} runs) {self.notes}{limit}"
 
 

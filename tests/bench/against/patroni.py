@@ -1,0 +1,100 @@
+"""The appliance against Patroni with etcd. Both clusters run side by side and take turns, under the same noise."""
+
+import statistics
+import time
+from collections import defaultdict
+from contextlib import nullcontext
+
+from tests.bench.against import events
+from tests.bench.against.phases import summary
+from tests.bench.against.systems import Appliance, Patroni
+from tests.bench.idle import cpu_s, pss_mib
+from tests.bench.result import Result
+
+EVENTS = {"switchover": events.switchover, "postmaster-killed": events.postmaster_killed, "host-lost": events.host_lost}
+NAMES = (*EVENTS, "loaded", "form", "idle")
+ROWS = {
+    "switchover": ("switchover, writes stop", 5.0),
+    "postmaster-killed": ("postmaster killed, writes stop", 8.0),
+    "host-lost": ("primary's host lost, writes stop", 12.0),
+    "host-returned": ("the lost host streams again", 2.0),
+    "switchover-loaded": ("switchover under pgbench, writes stop", 3.0),
+    "host-lost-loaded": ("primary's host lost under pgbench, writes stop", None),
+    "host-returned-loaded": ("the host that was lost under pgbench streams again", None),
+    "form": ("empty hosts to two synchronous standbys", 1.5),
+    "idle-cpu": ("idle CPU per standby host", 1.5),
+    "idle-memory": ("idle memory per host (PSS)", 1.0),
+    "idle-memory-used": ("the same after a first status request to each node", None),
+}
+"""By row: its description, and how many times better than Patroni the appliance should be."""
+SCALE = 50
+IDLE_S = 60.0
+
+
+def against_patroni(names, runs):
+    if wanted := [EVENTS[name] for name in names if name in EVENTS]:
+        yield from _results(_take_turns(wanted, runs))
+    if "loaded" in names:
+        yield from _results(_take_turns([events.switchover, events.host_lost], runs, load=True))
+    if "form" in names:
+        yield from _results(_formations(runs))
+    if "idle" in names:
+        yield from _idle()
+
+
+def _take_turns(wanted, runs, *, load=False):
+    parameters = {"shared_buffers": "1GB"} if load else {}
+    with Appliance(parameters) as ours, Patroni(parameters) as theirs:
+        systems = [ours, theirs]
+        for system in systems:
+            system.form()
+            system.settle()
+            if load:
+                events.fill(system, SCALE)
+        for _ in range(runs):
+            systems.reverse()
+            for event, system in ((event, system) for event in wanted for system in systems):
+                primary = {each: each.settle() for each in systems}[system]
+                with events.loaded(system) if load else nullcontext():
+                    yield from ((system.label, *row) for row in event(system, primary, "-loaded" * load))
+
+
+def _formations(runs):
+    for kind in [Appliance, Patroni] * runs:
+        with kind() as system:
+            yield from ((system.label, *row) for row in events.form(system))
+
+
+def _results(measured):
+    times, phases = defaultdict(lambda: defaultdict(list)), defaultdict(list)
+    for label, row, seconds, split in measured:
+        times[row][label].append(seconds)
+        phases[row] += [split] if label == Appliance.label else []
+    for row, by_system in times.items():
+        yield _result(row, by_system[Appliance.label], by_system[Patroni.label], "s", summary(phases[row]))
+
+
+def _result(row, ours, theirs, unit, phases=""):
+    what, goal = ROWS[row]
+    notes = f"{statistics.median(ours):.2f} {unit} against {statistics.median(theirs):.2f} {unit}"
+    ratios = tuple(b / a for a, b in zip(ours, theirs, strict=True))
+    return Result(row, what, "x better", ratios, notes, goal=goal, phases=phases)
+
+
+def _idle():
+    """Patroni has its default timings here, with which it uses the least. PostgreSQL's processes are not counted."""
+    with Appliance() as ours, Patroni(timings={}) as theirs:
+        for system in (ours, theirs):
+            system.form()
+        primaries = {system: system.settle() for system in (ours, theirs)}
+        standbys = [[node for node in system if node is not primary] for system, primary in primaries.items()]
+        ours.restart_nodes()
+        time.sleep(10.0)
+        before = {node: cpu_s(node) for nodes in standbys for node in nodes}
+        time.sleep(IDLE_S)
+        cpu = [sorted((cpu_s(node) - before[node]) * 60 / IDLE_S for node in nodes) for nodes in standbys]
+        yield _result("idle-cpu", *cpu, "s/min")
+        yield _result("idle-memory", *([pss_mib(node) for node in system] for system in (ours, theirs)), "MiB")
+        for node in ours:
+            assert node.command("status").returncode == 0
+        yield _result("idle-memory-used", *([pss_mib(node) for node in system] for system in (ours, theirs)), "MiB")

@@ -1,0 +1,118 @@
+"""The two systems under comparison, behind one interface.
+
+Both have three members on disk, quorum commit, data checksums, and TLS with SCRAM for clients.
+"""
+
+import signal
+import time
+from contextlib import suppress
+
+import psycopg
+import yaml
+
+from appliance.cluster.dsn import CLIENT_PATIENCE
+from appliance.postgres.client.conninfo import keywords
+from tests.harness.cluster import Cluster
+from tests.harness.old_clusters import HBA, PatroniCluster
+from tests.harness.places import free_ports
+
+FASTEST = {"ttl": 20, "loop_wait": 1, "retry_timeout": 3, "primary_start_timeout": 0}
+"""The lowest values that Patroni accepts. The last one makes it fail over at once after a crash."""
+LIMIT_S = 120.0
+_SYNCHRONOUS = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND sync_state = 'quorum'"
+
+
+class Appliance(Cluster):
+    label = "pg-appliance"
+
+    def __init__(self, parameters=None, **settings):
+        super().__init__(on_disk=True, settings={"postgresql": {"parameters": parameters or {}}, **settings})
+
+    def form(self):
+        self.start()
+        while not self._bootstrapped():
+            time.sleep(0.05)
+        wait_synchronous(self)
+
+    def _bootstrapped(self):
+        with suppress(OSError):
+            return len(self["n1"].view()["members"]) == len(self.nodes) and self["n1"].post("bootstrap").status < 300
+
+    def settle(self):
+        """Return the primary, once a failure of it would be an ordinary one."""
+        primary = self.wait_whole(LIMIT_S)
+        self.wait_until(lambda: self.raft_leader() not in {None, primary}, LIMIT_S, "the Raft leader is a standby")
+        return primary
+
+    def switch(self, old, target):
+        answer = old.post("switchovers", {"to": target.name}, wait="30s")
+        assert answer.status == 200, answer.body
+
+    def boot(self, node):
+        node.start()
+
+    def restart_nodes(self):
+        """Replace the node processes with ones that have served only health checks. PostgreSQL keeps running."""
+        for node in self:
+            node.end(signal.SIGTERM)
+            node.start()
+            self.wait_until(lambda node=node: node.health("/read-only") == 200, LIMIT_S, "the node is back")
+
+
+class Patroni(PatroniCluster):
+    """Each host runs Patroni and one member of etcd."""
+
+    label = "Patroni"
+
+    def __init__(self, parameters=None, timings=FASTEST):
+        super().__init__(on_disk=True)
+        ports = iter(free_ports(2 * len(self.nodes)))
+        self._etcd = {name: (f"127.0.0.1:{next(ports)}", f"127.0.0.1:{next(ports)}") for name in self.nodes}
+        postgresql = {"use_pg_rewind": True, "parameters": parameters or {}, "pg_hba": list(HBA)}
+        self.dynamic = {**timings, "synchronous_mode": "quorum", "postgresql": postgresql}
+        self.patroni, self._has_application = {}, False
+        for node in self:
+            settings, tls = self._settings(node, ""), node.config["tls"]
+            settings["etcd3"] = {"hosts": [client for client, _ in self._etcd.values()]}
+            settings["bootstrap"]["initdb"] = ["data-checksums", {"encoding": "UTF8"}, {"locale": "C.UTF-8"}]
+            own = {"ssl": "on", "ssl_cert_file": tls["cert"], "ssl_key_file": tls["key"]}
+            settings["postgresql"]["parameters"] = {"unix_socket_directories": str(node.socket_dir), **own}
+            self.file(node).write_text(yaml.safe_dump(settings))
+
+    def form(self):
+        for node in self:
+            self.boot(node)
+        wait_synchronous(self)
+
+    def settle(self):
+        primary = self.wait_healthy()
+        wait_synchronous(self)
+        if not self._has_application:
+            self.create_application(primary)
+            self._has_application = True
+        return primary
+
+    def switch(self, old, target):
+        self.ask(old, "/switchover", {"leader": old.name, "candidate": target.name})
+
+    def boot(self, node):
+        client, peer = (f"http://{address}" for address in self._etcd[node.name])
+        peers = ",".join(f"{name}=http://{address}" for name, (_, address) in self._etcd.items())
+        etcd = ["etcd", "--name", node.name, "--data-dir", str(node.directory / "etcd"), "--initial-cluster", peers]
+        etcd += ["--listen-client-urls", client, "--advertise-client-urls", client]
+        etcd += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
+        self.spawn(etcd, node.directory, "etcd.log")
+        self.start_patroni(node)
+
+    def dsn(self, nodes):
+        return f"{super().dsn(nodes)} {keywords(CLIENT_PATIENCE)}"
+
+
+def wait_synchronous(system):
+    """Wait until PostgreSQL itself counts both standbys toward its quorum."""
+
+    def counts(node):
+        with suppress(psycopg.Error):
+            return node.order(_SYNCHRONOUS)[0][0] == len(system.nodes) - 1
+
+    system.wait_until(lambda: any(map(counts, system)), LIMIT_S, "both standbys are synchronous")
