@@ -3,6 +3,7 @@
 import resource
 from collections import defaultdict
 from contextlib import ExitStack, contextmanager, nullcontext
+from dataclasses import replace
 
 import psycopg
 
@@ -38,7 +39,7 @@ def _compare(cluster, runs):
         found, phases = _measure(cluster, runs, meanwhile)
         for row, times in found.items():
             result = ratio(f"growth-{name}-{row}", f"{ROWS[row][0]}, {words} against {_BASE}", times, base[row])
-            yield Result(result.name, result.what, result.unit, result.runs, result.notes, phases=phases[row])
+            yield replace(result, phases=phases[row])
 
 
 def _measure(cluster, runs, meanwhile):

@@ -1,4 +1,4 @@
-"""The events that both systems undergo. Each yields (row, seconds, phases); Patroni has no phases."""
+"""The events that all systems undergo. Each yields (row, seconds, phases); only the appliance has phases."""
 
 import itertools
 import signal
@@ -7,6 +7,7 @@ import time
 from contextlib import contextmanager
 
 from appliance.postgres.util.binaries import find
+from tests.bench.against.by_hand import ByHand
 from tests.bench.against.phases import CHANGE, FORM, REJOIN, phases
 from tests.bench.against.systems import LIMIT_S, Appliance
 from tests.bench.events import space_crashes
@@ -19,12 +20,14 @@ LOAD_S = 8.0
 _STREAMING = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"
 
 
-def _outage(system, row, fault):
+def _outage(system, row, fault, lost=None):
     """Measure the longest time without a commit to any writer, and check that no acknowledged row is lost."""
     with Ledger(system, sides=[list(system)] * WRITERS) as ledger:
         time.sleep(1.0)
         timeline = ledger.last().timeline
         fault()
+        if lost is not None and isinstance(system, ByHand):
+            system.react(lost)
         system.wait_until(lambda: ledger.last().timeline > timeline, LIMIT_S, "a commit on a new timeline")
         time.sleep(0.5)
         audit = ledger.audit(system.primary())
@@ -42,11 +45,11 @@ def switchover(system, old, suffix=""):
 def postmaster_killed(system, old, suffix=""):
     if isinstance(system, Appliance):
         space_crashes(system)
-    yield _outage(system, f"postmaster-killed{suffix}", lambda: send(old.postmaster, signal.SIGKILL))
+    yield _outage(system, f"postmaster-killed{suffix}", lambda: send(old.postmaster, signal.SIGKILL), old)
 
 
 def host_lost(system, old, suffix=""):
-    yield _outage(system, f"host-lost{suffix}", old.lose_host)
+    yield _outage(system, f"host-lost{suffix}", old.lose_host, old)
     primary = system.primary()
     primary.order("CHECKPOINT")  # a host takes longer to boot than the new primary's first checkpoint
     began_s = time.monotonic()

@@ -1,11 +1,13 @@
-"""The appliance against Patroni with etcd. Both clusters run side by side and take turns, under the same noise."""
+"""The appliance against Patroni with etcd, and against PostgreSQL's tools. The clusters take turns."""
 
 import statistics
 import time
 from collections import defaultdict
 from contextlib import nullcontext
+from dataclasses import replace
 
 from tests.bench.against import events
+from tests.bench.against.by_hand import ByHand
 from tests.bench.against.phases import summary
 from tests.bench.against.systems import Appliance, Patroni
 from tests.bench.idle import cpu_s, pss_mib
@@ -44,8 +46,8 @@ def against_patroni(names, runs):
 
 def _take_turns(wanted, runs, *, load=False):
     parameters = {"shared_buffers": "1GB"} if load else {}
-    with Appliance(parameters) as ours, Patroni(parameters) as theirs:
-        systems = [ours, theirs]
+    with Appliance(parameters) as ours, Patroni(parameters) as theirs, ByHand(parameters) as bare:
+        systems = [ours, theirs, bare]
         for system in systems:
             system.form()
             system.settle()
@@ -60,7 +62,7 @@ def _take_turns(wanted, runs, *, load=False):
 
 
 def _formations(runs):
-    for kind in [Appliance, Patroni] * runs:
+    for kind in [Appliance, Patroni, ByHand] * runs:
         with kind() as system:
             yield from ((system.label, *row) for row in events.form(system))
 
@@ -71,7 +73,9 @@ def _results(measured):
         times[row][label].append(seconds)
         phases[row] += [split] if label == Appliance.label else []
     for row, by_system in times.items():
-        yield _result(row, by_system[Appliance.label], by_system[Patroni.label], "s", summary(phases[row]))
+        result = _result(row, by_system[Appliance.label], by_system[Patroni.label], "s", summary(phases[row]))
+        bare = f"; {ByHand.label} alone {statistics.median(by_system[ByHand.label]):.2f} s"
+        yield replace(result, notes=result.notes + bare)
 
 
 def _result(row, ours, theirs, unit, phases=""):

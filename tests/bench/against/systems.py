@@ -1,4 +1,4 @@
-"""The two systems under comparison, behind one interface.
+"""The two managed systems under comparison, behind one interface.
 
 Both have three members on disk, quorum commit, data checksums, and TLS with SCRAM for clients.
 """
