@@ -23,7 +23,7 @@ from appliance.ha.agent.promotion import promote
 from appliance.ha.agent.startup import clean_end, standby_stop_s
 from appliance.ha.model.actions import Decision
 from appliance.ha.model.observation import Observation
-from appliance.ha.model.predicates import behind
+from appliance.ha.model.predicates import behind, changes_role
 from appliance.ha.model.reports import CertificateSeen, Report
 from appliance.node.agent.executor import Executor
 from appliance.node.agent.failsafe import Failsafe
@@ -46,6 +46,7 @@ from raft import Replica, View
 
 BUSY_LOOK_S = 0.05
 """Poll interval while something is in progress."""
+PROMOTION_LOOK_S = 0.025
 SOON_LOOK_S = 0.01
 SOON_S = 0.1
 """For this long after an action, the loop polls every SOON_LOOK_S.
@@ -191,7 +192,7 @@ class ControlLoop:
         self._show(self._published(began_s, view, policy, seen, report, decision, coordinating))
         # Poll an unresponsive guard frequently: only repeated requests show that it is frozen.
         self._busy = self._keeper.guard_status is None or _in_progress(view.state, seen, decision)
-        return self._pause_s(policy)
+        return self._pause_s(policy, seen)
 
     def _tell(self, view: View[ClusterState], policy: Policy, seen: Observation, made: Report) -> Report:
         """Complete the report, and send it if it is due."""
@@ -299,10 +300,9 @@ class ControlLoop:
         self._show(renewed(self._shown, self._keeper.seen(self._shown.taken_s), self._heard(self._shown.taken_s)))
         return True
 
-    def _pause_s(self, policy: Policy) -> float:
+    def _pause_s(self, policy: Policy, seen: Observation) -> float:
         until_report_s = self._reporter.due_s() - boottime_s()
-        soon = boottime_s() - self._done_s < SOON_S
-        busy_s = SOON_LOOK_S if soon else BUSY_LOOK_S
+        busy_s = _poll_s(seen, boottime_s() - self._done_s)
         look_s = busy_s if self._busy else min(policy.loop_wait_s, policy.renew_interval_s)
         return min(look_s, max(0.0, until_report_s), self._coordinator.silence_left_s)
 
@@ -348,6 +348,16 @@ class ControlLoop:
     def _heard(self, at_s: float) -> Heard:
         reporter = self._reporter
         return Heard(reporter.reports(at_s), reporter.contact_s(), reporter.leader_says, reporter.problem)
+
+
+def _poll_s(seen: Observation, since_action_s: float) -> float:
+    """Poll fast only for a step that clients wait for. Otherwise the polls would take CPU time from such a step."""
+    if seen.promoting_s is not None:
+        return PROMOTION_LOOK_S
+    serves = seen.instance is None or seen.instance.admits
+    if seen.stopping_s is not None or (changes_role(seen) and serves):
+        return BUSY_LOOK_S
+    return SOON_LOOK_S if since_action_s < SOON_S else BUSY_LOOK_S
 
 
 def _in_progress(state: ClusterState, seen: Observation, decision: Decision) -> bool:
