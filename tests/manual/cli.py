@@ -137,7 +137,7 @@ def _sections(commands, shared):
     for word, top in commands.items():
         for name, command in walk(top, word):
             blocks.append(f"{'###' if command is top else '####'} {name}")
-            if not hasattr(command, "commands"):
+            if not hasattr(command, "commands") or command.invoke_without_command:
                 blocks.append(f"`{' '.join(['appliance', name, *_synopsis(command, shared)])}`")
             summary, *details = command.help.split("\n\n")
             blocks += [_fill(_marked(text)) for text in (" ".join([summary, *details[:1]]), *details[1:])]
