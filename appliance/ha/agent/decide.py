@@ -40,7 +40,6 @@ from appliance.ha.model.actions import (
     Decision,
     DiscardReplaced,
     FinishJob,
-    Follow,
     MendRoles,
     NoteNeedsClone,
     Pledge,
@@ -130,15 +129,13 @@ def announce(state: ClusterState, seen: Observation, policy: Policy) -> Decision
 
 
 def pledge(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Write the pledge to disk before any other step of an election (R6), and then stop streaming at once."""
+    """Write the pledge to disk before any other step of an election (R6). `upstream.follow` then stops streaming."""
     election = state.election
     if election is None or me(state, seen).role is NodeRole.WITNESS or needs_rebuild(state, seen) is not None:
         return None
     if seen.notes.pledge >= election.number:
         return None
-    streams = seen.instance is not None and seen.instance.in_recovery and bool(seen.instance.upstream)
-    detach = (Follow(""),) if streams and state.pause is None else ()
-    return Decision(f"writing the pledge for primary election {election.number}", (Pledge(election.number), *detach))
+    return Decision(f"writing the pledge for primary election {election.number}", (Pledge(election.number),))
 
 
 def settle_incarnation(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

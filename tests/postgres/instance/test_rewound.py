@@ -40,18 +40,21 @@ def detach(standby):
     standby.until(lambda seen: seen.receiver is None)
 
 
-def loses_its_source(rewound, second):
+def loses_its_source(rewound, second, follower=None):
     """A rewind copies the WAL first and then asks how far the source is: what came between is still to be streamed."""
     assert rewound.rewind(second, 3).ok
     newest = max(path for path in (rewound.data_dir / "pg_wal").glob("0*") if len(path.name) == 24)
     newest.unlink()
+    if follower is not None:  # the rewind's queries may have written WAL
+        second.sql("SELECT pg_logical_emit_message(true, 'flush', '')")
+        follower.caught_up(second)
     second.crash()
     rewound.follow(second)
 
 
 def test_it_follows_another_primary_by_reload_though_it_answers_nobody(rewound):
     primary, second, third = rewound
-    loses_its_source(primary, second)
+    loses_its_source(primary, second, third)
     primary.start(standby=True, wait=False)
     time.sleep(1)
     wait_for(lambda: primary.monitor.look(1) or "Consistent recovery state has not been yet reached" in primary.log())
@@ -70,7 +73,7 @@ def test_r15_where_nobody_has_the_wal_any_more_that_it_needs_its_own_files_say_s
     """PostgreSQL asks for it for ever."""
     primary, second, third = rewound
     second.sql("CHECKPOINT")
-    loses_its_source(primary, second)
+    loses_its_source(primary, second, third)
     third.promote(4)
     remove_old_wal(third)
     primary.follow(third)

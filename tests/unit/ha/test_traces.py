@@ -15,7 +15,6 @@ from appliance.ha.agent.decide import decide, wants_lease
 from appliance.ha.agent.votes import cast_vote
 from appliance.ha.leader.plan import plan
 from appliance.ha.model.actions import (
-    Follow,
     NoteFenced,
     Pledge,
     Promote,
@@ -76,7 +75,7 @@ def test_t2_a_laggard_is_not_appointed_while_a_node_that_lives_recovers():
 
 def test_t3_a_pledge_is_on_the_disk_before_there_is_a_vote_and_a_restart_does_not_lose_it():
     attached = standby(notes=Notes(epoch=4, pledge=4))
-    assert actions(vacant(), attached) == (Pledge(5), Follow(""))
+    assert actions(vacant(), attached) == (Pledge(5),)
     detached = voter(election=4)
     assert actions(vacant(), detached) == (Pledge(5),)
     assert cast_vote(vacant(), detached) is None

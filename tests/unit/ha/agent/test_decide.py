@@ -207,7 +207,7 @@ CASES = {
     "stop_superseded": (backups.restored(), standby("pg3"), [StopPostgres(StopMode.FAST)]),
     "restore_first": (replace(BOOTSTRAPPING, bootstrap_plan=PLAN), FRESH, [RestoreFirst(PLAN)]),
     "initialise": (BOOTSTRAPPING, FRESH, [Initialise()]),
-    "pledge": (vacant(), standby(), [Pledge(5), Follow("")]),
+    "pledge": (vacant(), standby(), [Pledge(5)]),
     "pass_on": (
         APPOINTED,
         replace(WINNER, storage=StorageSeen(PlaceSeen(stalled_s=2.1)), successors=frozenset({"pg1", "pg3"})),
@@ -623,7 +623,7 @@ def test_long_work_goes_on_alone_and_a_failure_is_shown_before_it_is_tried_again
 
 @pytest.mark.parametrize("discard", [job("discard"), job("discard", running=False, failed=True, seconds=1.0)])
 def test_r6_votes_and_promotions_do_not_wait_until_a_replaced_directory_is_removed(discard):
-    assert actions(vacant(), standby(job=discard)) == [Pledge(5), Follow("")]
+    assert actions(vacant(), standby(job=discard)) == [Pledge(5)]
     assert actions(OPENED, voter("pg3", job=discard)) == [Follow("pg2")]
     assert actions(APPOINTED, replace(WINNER, job=discard)) == [Promote(5, 3)]
     assert actions(state(), standby(job=discard, replaced_kept_s=4000.0)) == [], "it is being removed"
@@ -855,7 +855,7 @@ def test_r13_a_clone_that_was_only_noted_is_taken_back_when_there_is_nobody_to_c
     noted = standby(notes=Notes(4, 4, needs_clone=True))
 
     assert actions(COPIED_FROM, noted) == [NoteNeedsClone(needed=False)]
-    assert actions(COPIED_FROM, standby()) == [Pledge(5), Follow("")]
+    assert actions(COPIED_FROM, standby()) == [Pledge(5)]
     assert actions(state(), noted) == [ForgetIncarnation(), Propose(Rebuild("pg2"))]
 
 
