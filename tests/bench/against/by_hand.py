@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from appliance.cluster.dsn import CLIENT_PATIENCE
 from appliance.postgres.client.conninfo import keywords
-from tests.bench.against.systems import LIMIT_S, wait_synchronous
+from tests.bench.against.systems import LIMIT_S, wait_synchronous, with_application
 from tests.harness.old_clusters import HBA, OldCluster, append
 from tests.harness.processes import send
 
@@ -16,7 +16,7 @@ class ByHand(OldCluster):
 
     def __init__(self, parameters=None):
         super().__init__(on_disk=True)
-        self._parameters, self._has_application = parameters or {}, False
+        self._parameters = parameters or {}
 
     def form(self):
         first, *others = self
@@ -44,10 +44,7 @@ class ByHand(OldCluster):
                 primary.order("CHECKPOINT")
                 self.boot(node)
         wait_synchronous(self)
-        if not self._has_application:
-            self.create_application(primary)
-            self._has_application = True
-        return primary
+        return with_application(self, primary)
 
     def switch(self, old, target):
         old.order("CHECKPOINT")

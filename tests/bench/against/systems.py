@@ -13,6 +13,7 @@ import yaml
 from appliance.cluster.dsn import CLIENT_PATIENCE
 from appliance.postgres.client.conninfo import keywords
 from tests.harness.cluster import Cluster
+from tests.harness.node import APPLICATION
 from tests.harness.old_clusters import HBA, PatroniCluster
 from tests.harness.places import free_ports
 
@@ -70,7 +71,7 @@ class Patroni(PatroniCluster):
         self._etcd = {name: (f"127.0.0.1:{next(ports)}", f"127.0.0.1:{next(ports)}") for name in self.nodes}
         postgresql = {"use_pg_rewind": True, "parameters": parameters or {}, "pg_hba": list(HBA)}
         self.dynamic = {**timings, "synchronous_mode": "quorum", "postgresql": postgresql}
-        self.patroni, self._has_application = {}, False
+        self.patroni = {}
         for node in self:
             settings, tls = self._settings(node, ""), node.config["tls"]
             settings["etcd3"] = {"hosts": [client for client, _ in self._etcd.values()]}
@@ -87,10 +88,7 @@ class Patroni(PatroniCluster):
     def settle(self):
         primary = self.wait_healthy()
         wait_synchronous(self)
-        if not self._has_application:
-            self.create_application(primary)
-            self._has_application = True
-        return primary
+        return with_application(self, primary)
 
     def switch(self, old, target):
         self.ask(old, "/switchover", {"leader": old.name, "candidate": target.name})
@@ -106,6 +104,13 @@ class Patroni(PatroniCluster):
 
     def dsn(self, nodes):
         return f"{super().dsn(nodes)} {keywords(CLIENT_PATIENCE)}"
+
+
+def with_application(system, primary):
+    """Create the application's role and database unless they exist. Return the primary."""
+    if not primary.order(f"SELECT 1 FROM pg_database WHERE datname = '{APPLICATION}'"):
+        system.create_application(primary)
+    return primary
 
 
 def wait_synchronous(system):
