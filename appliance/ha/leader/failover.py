@@ -2,7 +2,7 @@
 
 from appliance.cluster import data_loss, elections, synchronous
 from appliance.cluster.commands import Appoint, Depose, OpenElection
-from appliance.cluster.records import OperationKind, Phase
+from appliance.cluster.records import Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, LeaseStatus, Vote
 from appliance.ha.election import outcome
@@ -151,20 +151,15 @@ def appoint(now: Situation) -> Plan | None:
         return Plan(f"election {election.number}: waiting for the votes of {', '.join(sorted(missing))}")
     notes = f"{for_want_of_room(now, choice)}{for_its_clock(now, choice)}{in_vain(now.leader)}"
     summary = outcome.summary(state, choice, votes)
+    previous = state.appointment.node if state.appointment is not None else ""
     # After an accepted loss, a member that is ahead of the winner must be rebuilt before it can be synchronous.
-    followers = {v.node for v in votes if v.position <= choice.position} | _late_followers(state, missing)
+    followers = {v.node for v in votes if v.position <= choice.position}
+    if needless and not _accepts_loss(state):
+        followers |= missing - {previous}  # their votes are not awaited, but the first commits must wait for them
     wanted = wanted_next(state, now.policy, choice.node, (name for name in followers if not ends(now, name)))
     timeline, reason = free_timeline(state, now.reports), f"{summary}{notes}"
     command = Appoint(election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
     return Plan(f"{summary}; election {election.number}: {outcome.tally(state, choice, votes)}{notes}", (command,))
-
-
-def _late_followers(state: ClusterState, missing: set[str]) -> set[str]:
-    """Return the standbys whose votes a switchover does not wait for. The first commits must still wait for them."""
-    operation = state.running_operation()
-    if operation is None or operation.kind is not OperationKind.SWITCHOVER:
-        return set()
-    return missing - {operation.source}
 
 
 def _votes_wait_s(state: ClusterState, missing: set[str]) -> float:

@@ -75,6 +75,17 @@ def test_the_first_commits_after_a_switchover_wait_for_a_standby_that_has_not_vo
     assert applied(present, command).sync_now.wanted == sync(1, "pg3").wanted
 
 
+def test_the_first_commits_after_a_manual_failover_wait_for_a_standby_that_has_not_voted_yet():
+    asked = operation(Phase.ELECTING, "pg2", kind=OperationKind.FAILOVER)
+    present = electing(replace(synchronous(sync(1, "pg2")), operations=(asked,)), CRASH)
+    reports = heard(
+        report("pg2", primary=False, streaming=False, vote=vote("pg2", LSN + 120)), report("pg3", primary=False)
+    )
+    (command,) = appoint(situation(present, reports, read_policy(present.config.document), election_s=0.1)).commands
+    assert [each.node for each in command.votes] == ["pg2"]
+    assert applied(present, command).sync_now.wanted.members == {"pg3"}
+
+
 def test_a_switchover_keeps_the_reason_that_the_operator_gave():
     present = electing(switching(synchronous(), why="patching"), STOPPED)
     assert reason(present) == "Planned switchover from pg1 to pg2 (patching); no data lost"
