@@ -17,6 +17,7 @@ from appliance.features.backup import routes as backup
 from appliance.features.reload import routes as reload
 from appliance.features.slots import routes as slots
 from appliance.features.upgrade import routes as upgrade
+from appliance.features.zones import routes as zones
 
 ROUTERS = (
     feed.router,
@@ -27,6 +28,7 @@ ROUTERS = (
     adopt.router,
     slots.router,
     upgrade.router,
+    zones.router,
     maintenance.router,
     tokens.router,
     cluster.router,

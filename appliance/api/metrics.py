@@ -12,6 +12,7 @@ from appliance.cluster.state import HISTORY_LIMIT, OPERATIONS_LIMIT, ClusterStat
 from appliance.cluster.values import NodeRole
 from appliance.features.backup.metrics import backup_metrics
 from appliance.features.slots.metrics import slot_metrics
+from appliance.features.zones.metrics import zone_metrics
 from appliance.status.cluster import members_view
 from appliance.status.current import CurrentStatus
 from appliance.status.findings import findings
@@ -45,6 +46,7 @@ def metrics(published: NodeSnapshot, now_s: float) -> str:
     _node(page, present)
     slot_metrics(page, present)
     backup_metrics(page, present)
+    zone_metrics(page, present)
     _cluster(page, present)
     _agreed(page, published.state)
     _raft(page, published.raft)

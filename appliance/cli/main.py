@@ -37,6 +37,7 @@ from appliance.features.adopt import commands as adopt
 from appliance.features.backup import commands as backup
 from appliance.features.slots import commands as slots
 from appliance.features.upgrade import commands as upgrade
+from appliance.features.zones import commands as zones
 
 app = typer.Typer(
     name="appliance",
@@ -59,6 +60,8 @@ app.add_typer(schedule.app, name="schedule")
 app.add_typer(backup.app, name="backup")
 app.add_typer(adopt.app, name="adopt")
 app.add_typer(slots.app, name="slots")
+app.add_typer(zones.zones, name="zones")
+app.add_typer(zones.lost, name="lost")
 app.add_typer(members.app, name="members")
 app.add_typer(configuration.app, name="config")
 app.add_typer(tokens.app, name="tokens")

@@ -105,7 +105,9 @@ from appliance.cluster.values import (
     Timeline,
     Vote,
 )
-from appliance.cluster.zones import not_among
+from appliance.cluster.zones import steps as zones
+from appliance.cluster.zones.commands import BeginZoneFailover, DropLost, SetZoneOut
+from appliance.cluster.zones.members import not_among, votes_in_raft
 
 REASON_LIMIT = 500
 """Maximum length, in characters, of a stored reason that a node supplies."""
@@ -218,6 +220,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return adoption.step(state, command)
         case AdoptSlots() | ForgetSlots() | CancelReset():
             return slots.step(state, command)
+        case SetZoneOut() | BeginZoneFailover() | DropLost():
+            return zones.step(state, command)
         case BeginUpgrade(plan=plan):
             unusable = plan.document != state.config.document and _unusable(state, plan.document)
             return unusable or upgrade.step(state, command)
@@ -261,7 +265,7 @@ def _remove_member(state: ClusterState, command: RemoveMember) -> ClusterState |
     if running is not None and name in {running.source, running.target}:
         return f"operation.running: {running.kind} {running.id} is in progress ({running.phase})"
     left = {member.name: member for member in state.members.values() if member.name != name}
-    if all(member.role is NodeRole.LEARNER for member in left.values()):
+    if not any(votes_in_raft(state, member) for member in left.values()):
         return f"member.last_voter: {name} is the last Raft voter"
     if name in synchronous.named(state.grounds):
         if state.members[name].leaving:

@@ -15,13 +15,14 @@ from appliance.cluster.commands import Command, RaiseFormat
 from appliance.cluster.slots.commands import SlotCommand
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.upgrade.commands import UpgradeCommand
+from appliance.cluster.zones.commands import ZoneCommand
 
 COMMANDS: Mapping[str, type] = {c.__name__: c for c in get_args(Command)}
 SINCE: Mapping[str, int] = dict.fromkeys(
     (
         "NoteProgress",
         "BootstrapFromBackup",
-        *(c.__name__ for c in get_args(BackupCommand | AdoptionCommand | SlotCommand | UpgradeCommand)),
+        *(c.__name__ for c in get_args(BackupCommand | AdoptionCommand | SlotCommand | UpgradeCommand | ZoneCommand)),
     ),
     2,
 )

@@ -25,6 +25,7 @@ from appliance.cluster.records import (
 from appliance.cluster.slots.commands import SlotCommand
 from appliance.cluster.upgrade.commands import UpgradeCommand
 from appliance.cluster.values import Member, Position, Reached, Rest, Scalar, SyncSet, Vote
+from appliance.cluster.zones.commands import ZoneCommand
 
 
 @dataclass(frozen=True, slots=True)
@@ -438,6 +439,7 @@ Command = (
     | AdoptionCommand
     | SlotCommand
     | UpgradeCommand
+    | ZoneCommand
 )
 
 

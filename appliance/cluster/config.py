@@ -17,6 +17,8 @@ from appliance.cluster.config_parsers import ConfigError, duration_s, size_bytes
 from appliance.cluster.slots import policy as slot_policy
 from appliance.cluster.slots.policy import LogicalPolicy
 from appliance.cluster.state import ClusterState
+from appliance.cluster.zones import policy as zone_policy
+from appliance.cluster.zones.policy import ZoneFailover
 
 RENEW_LIMIT_S = 1.0
 """Maximum renew_interval. A node that has not reported for twice as long counts as unreachable in any configuration."""
@@ -50,6 +52,8 @@ class Policy:
     fencing: str = "quorum"
     zones: tuple[str, ...] = ()
     """the zones that members may be tagged with"""
+    synchronous_cross_site: str = "any"
+    zone_failover: ZoneFailover | None = None
     failsafe_mode: bool = False
     slots: tuple[str, ...] = ()
     """permanent physical replication slots, kept across failovers"""
@@ -142,6 +146,7 @@ _TOP: Mapping[str, tuple[str, _Reader]] = {
     "synchronous_node_count": ("synchronous_node_count", read.count),
     "maximum_lag_on_syncnode": ("maximum_lag_on_syncnode_bytes", read.lag),
     "zones": ("zones", read.zones),
+    "synchronous_cross_site": ("synchronous_cross_site", read.choice("any", "prefer_remote", "prefer_local")),
     "failsafe_mode": ("failsafe_mode", read.flag),
     "slots": ("slots", read.slots),
     "ignore_slots": ("ignore_slots", read.ignored),
@@ -174,14 +179,11 @@ _SECTIONS = {
     "postgresql": _POSTGRESQL,
     "backup": backup_policy.SETTINGS,
     "logical_slots": slot_policy.SETTINGS,
+    zone_policy.SECTION: zone_policy.SETTINGS,
 }
-KNOWN_KEYS = (
-    *_TOP,
-    *(f"failover.{k}" for k in _FAILOVER),
-    *(f"postgresql.{k}" for k in _POSTGRESQL),
-    *(f"backup.{k}" for k in backup_policy.SETTINGS),
-    *(f"logical_slots.{k}" for k in slot_policy.SETTINGS),
-)
+SECTIONS = frozenset(_SECTIONS) - {""}
+KNOWN_KEYS = tuple(f"{section}.{key}".removeprefix(".") for section, keys in _SECTIONS.items() for key in keys)
+_TOP_SINCE_FORMAT_2 = frozenset({"backup", "logical_slots", "synchronous_cross_site", zone_policy.SECTION})
 
 
 def _settings(document: Mapping[str, object]) -> Iterator[tuple[str, object]]:
@@ -224,7 +226,7 @@ def unknown_setting(key: str) -> str:
 
 def needing_format_2(document: Mapping[str, object]) -> str | None:
     """Return the first key that a replica of format 1 would refuse, or None."""
-    if sections := sorted(document.keys() & {"backup", "logical_slots"}):
+    if sections := sorted(document.keys() & _TOP_SINCE_FORMAT_2):
         return sections[0]
     keys = flat(document)
     later = (f"postgresql.{name}" for name in _SINCE_FORMAT_2 if f"postgresql.{name}" in keys)
@@ -256,7 +258,7 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
             problems += error.problems
     if problems:
         raise ConfigError(*problems)
-    values = slot_policy.nested(values, document)
+    values = zone_policy.nested(slot_policy.nested(values, document))
     policy = replace(Policy(), **backup_policy.nested(values))  # type: ignore[arg-type]  # typed by the readers
     if "fencing" not in values and policy.synchronous_mode == "off":
         policy = replace(policy, fencing="lease")
@@ -268,7 +270,7 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
         policy = replace(policy, renew_interval_s=derived)
     longest_s = max(election_max_s, ELECTION_MAX_S)  # `apply` passes no timeout: all nodes must refuse alike
     times = _contradictory_times(policy, longest_s, derived="renew_interval_s" not in values)
-    if problems := [*_contradictory_modes(policy), *_second_archiver(policy), *times]:
+    if problems := [*_contradictory_modes(policy), *_contradictory_zones(policy), *_second_archiver(policy), *times]:
         raise ConfigError(*problems)
     return policy
 
@@ -364,6 +366,22 @@ def _contradictory_modes(policy: Policy) -> Iterator[str]:
         yield (
             f"postgresql.parameters.synchronous_commit: with {waits!r} commits do not wait for a standby's disk; use on"
             " or remote_apply, and lower it only in the sessions or roles that may lose commits"
+        )
+
+
+def _contradictory_zones(policy: Policy) -> Iterator[str]:
+    prefers, failover = policy.synchronous_cross_site != "any", policy.zone_failover
+    for key, is_set in (("synchronous_cross_site", prefers), ("zone_failover", failover is not None)):
+        if is_set and len(set(policy.zones)) < 2:
+            yield f"{key}: needs at least two zones; list them, for example zones: [east, west, third]"
+    if prefers and policy.synchronous_mode == "off":
+        yield "synchronous_cross_site: synchronous_mode is off; set it to quorum or on, or remove this setting"
+    if failover is not None and failover.after_s < policy.ttl_s:
+        yield f"zone_failover.after: {failover.after_s:g}s is less than ttl; use at least {policy.ttl_s:g}s"
+    if failover is not None and policy.failsafe_mode:
+        yield (
+            "zone_failover: conflicts with failsafe_mode, in which a partitioned zone keeps accepting writes; remove"
+            " one of them"
         )
 
 

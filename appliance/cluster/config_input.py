@@ -12,14 +12,14 @@ from dataclasses import dataclass
 
 from appliance.cluster import patroni_keys as patroni
 from appliance.cluster import spelling
-from appliance.cluster.config import KNOWN_KEYS, PARAMETER_SECTIONS, flat, merged, read_policy, read_setting
+from appliance.cluster.config import KNOWN_KEYS, PARAMETER_SECTIONS, SECTIONS, flat, merged, read_policy, read_setting
 from appliance.cluster.config_parsers import ConfigError, is_logical
 from appliance.cluster.slots.policy import RESERVED
 
 Document = Mapping[str, object]
 
 _PARAMETERS = frozenset(f"postgresql.{name}" for name in PARAMETER_SECTIONS)
-_SECTIONS = frozenset({"failover", "backup", "logical_slots", "postgresql", "postgresql.recovery_conf", *_PARAMETERS})
+_SECTIONS = frozenset({*SECTIONS, "postgresql.recovery_conf", *_PARAMETERS})
 _SLOT_KEYS = ("type", "database", "plugin", "two_phase", "cluster_type")
 _HOLD_BACK = "manage_synchronized_standby_slots"
 _GROUPED_DIGITS = re.compile(r"[0-9]{1,3}(_[0-9]{3})+")

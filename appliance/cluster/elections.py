@@ -333,6 +333,7 @@ def appoint(state: ClusterState, command: Appoint) -> ClusterState | str:
         timelines=trimmed(timelines, TIMELINES_KEPT) if state.format >= 2 else timelines,
         reached=progress.at_appointment(state, own),
         history=(*state.history, entry)[-HISTORY_LIMIT:],
+        zones=state.zones.after_loss(entry.lost.operation if entry.lost else "", own.position, command.timeline),
     )
 
 

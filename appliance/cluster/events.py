@@ -47,6 +47,8 @@ from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlot
 from appliance.cluster.state import EVENTS_KEPT, FORMAT, ClusterState
 from appliance.cluster.upgrade.commands import UpgradeCommand
 from appliance.cluster.values import Scalar, SyncSet
+from appliance.cluster.zones import steps as zones
+from appliance.cluster.zones.commands import BeginZoneFailover, DropLost, SetZoneOut
 
 _UTC = re.compile(r"(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d(?:\.\d+)?)(?:Z|\+00:00)", re.ASCII)
 _CHANGES_KEPT = 16
@@ -130,8 +132,10 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
             yield from _primary(before, command, after)
         case StartOperation() | AdvanceOperation() | BeginScheduled() | BeginStep() | EndStep() | CancelOperation():
             yield from _operation(command.id, after)
-        case BeginTask() | EndTask() | RestoreStaged() | Restored():
+        case BeginTask() | EndTask() | RestoreStaged() | Restored() | BeginZoneFailover():
             yield from _operation(command.id, after)
+        case SetZoneOut() | DropLost():
+            yield from zones.events_of(command)
         case AdoptSlots() | ForgetSlots() | CancelReset():
             yield from slots.events_of(before, command, after)
         case SetConfig():

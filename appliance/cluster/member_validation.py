@@ -7,7 +7,7 @@ from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import confirms, too_much
 from appliance.cluster.values import Member
-from appliance.cluster.zones import unknown_zone
+from appliance.cluster.zones.members import unknown_zone
 
 
 def as_known(announced: Member, known: Member | None) -> Member:

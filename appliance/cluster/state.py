@@ -38,6 +38,7 @@ from appliance.cluster.values import (
     SyncVersion,
     Timeline,
 )
+from appliance.cluster.zones.values import Zones
 
 FORMAT = 2
 """The highest log and state format that this release supports. `ClusterState.format` is the one in use
@@ -106,6 +107,7 @@ class ClusterState:
     """set from the start of a major upgrade until it is finished, has failed or is rolled back (R22)"""
     upgrades: int = 0
     """`Upgrade.number` of the last one"""
+    zones: Zones = field(default_factory=Zones)
 
     @property
     def primary(self) -> str | None:

@@ -304,6 +304,8 @@ class _Node:
 
     def _amend(self, report: Report) -> Report:
         report = replace(report, alerts=(*report.alerts, *self._notifier.alerts, *self._threads.alerts))
+        if self._config.role is NodeRole.WITNESS:
+            report = replace(report, peers=frozenset(p.name for p in self._replica.status().peers if p.connected))
         report = self._slots.amend(self._router.amend(report))
         return replace(self._backups.amend(report), passwords_at=self._passwords.rotated_at)
 

@@ -48,9 +48,9 @@ def _perform(spec: Spec, progress: Progress) -> None:
 
             recover(spec, progress)
         case Discard():
-            from appliance.postgres.datadir.swap import discard_replaced
+            from appliance.postgres.datadir.swap import discard_lost, discard_replaced
 
-            discard_replaced(spec.data_dir)
+            (discard_lost if spec.dropped else discard_replaced)(spec.data_dir)
         case _:
             assert_never(spec)
 

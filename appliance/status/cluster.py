@@ -16,6 +16,8 @@ from appliance.features.backup.status import BackupView, backup_view
 from appliance.features.slots.logical_status import LogicalSlotView, logical_views
 from appliance.features.slots.status import SlotView, slot_views
 from appliance.features.upgrade.status import UpgradeView, upgrade_view
+from appliance.features.zones.findings import zone_notices
+from appliance.features.zones.status import LostView, ZoneView, lost_views, zone_views
 from appliance.ha.model.observation import Drift, Pending, WatchdogSeen
 from appliance.ha.model.reports import CertificateSeen, Copying, ReportSeen
 from appliance.status import durability
@@ -185,6 +187,9 @@ class ClusterView:
     """set from `adopt release` until `adopt finish`"""
     notices: tuple[Finding, ...]
     """findings with the severity `advice`, which do not affect `verdict`"""
+    zones: tuple[ZoneView, ...]
+    lost: tuple[LostView, ...]
+    """the data directories that are kept after a zone failover"""
 
 
 def cluster_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False) -> ClusterView:
@@ -200,7 +205,9 @@ def cluster_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False
         summary=summary(present, judged, spare),
         can_lose=spare,
         problems=found,
-        notices=tuple(notices(present)),
+        notices=(*notices(present), *zone_notices(present)),
+        zones=tuple(zone_views(present)),
+        lost=tuple(lost_views(present)),
         system_identifier=state.system_identifier,
         primary=state.primary,
         epoch=held.epoch if held is not None else 0,

@@ -17,11 +17,11 @@ _DRY_RUNS = 100
 """The limit for each number of lost nodes. A tolerance that would need more dry runs is not claimed."""
 
 
-def votes(present: CurrentStatus) -> tuple[int, int]:
+def votes(present: CurrentStatus, without: frozenset[str] = frozenset()) -> tuple[int, int]:
     """Count the Raft voters that are connected and reporting, and all voters. A hung voter stays connected."""
     raft = present.published.raft
     voters = {name for name, replica in raft.members.items() if replica.role == "voter"}
-    return sum(raft.peers.get(name, True) for name in voters & present.heard().keys()), len(voters)
+    return sum(raft.peers.get(name, True) for name in voters & present.heard().keys() - without), len(voters)
 
 
 def can_lose(present: CurrentStatus) -> int:
@@ -36,17 +36,17 @@ def can_lose(present: CurrentStatus) -> int:
     if state.synchronous and durability.undermined(present):
         return 0
     there, voters = votes(present)
-    standbys = _standbys(present)
+    standbys = able_standbys(present)
     for count in range(1, there - voters // 2):
         # The worst case always includes the primary.
         losses = islice(combinations(sorted(standbys), min(count - 1, len(standbys))), _DRY_RUNS + 1)
         survivors = [{name: seen for name, seen in standbys.items() if name not in lost} for lost in losses]
-        if len(survivors) > _DRY_RUNS or not all(_takes_over(present, left) for left in survivors):
+        if len(survivors) > _DRY_RUNS or not all(takes_over(present, left) for left in survivors):
             return count - 1
     return max(0, there - voters // 2 - 1)
 
 
-def _standbys(present: CurrentStatus) -> dict[str, ReportSeen]:
+def able_standbys(present: CurrentStatus) -> dict[str, ReportSeen]:
     """Return the standbys that are known to be able to vote, with the latest position known of each."""
     state = present.state
     able = {name: seen for name, seen in present.heard().items() if is_able(state.members[name], seen, present.policy)}
@@ -56,7 +56,8 @@ def _standbys(present: CurrentStatus) -> dict[str, ReportSeen]:
     }
 
 
-def _takes_over(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> bool:
+def takes_over(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> bool:
+    """Return whether these standbys would elect a primary that accepts writes."""
     state, policy = present.state, present.policy
     if state.last_known is not None:  # R10 measures the lag against the primary's last report
         state = replace(state, last_known=replace(state.last_known, lsn=present.primary_lsn))

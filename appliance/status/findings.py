@@ -15,6 +15,7 @@ from appliance.features.backup.status import backup_findings
 from appliance.features.slots.logical_status import logical_findings
 from appliance.features.slots.status import slot_findings
 from appliance.features.upgrade.status import is_stopped_on_purpose, stop_finding, upgrade_findings
+from appliance.features.zones.findings import zone_findings
 from appliance.ha.election import clock_drift
 from appliance.ha.model import storage
 from appliance.ha.model.reports import NOT_ARCHIVED_BYTES, REPLAY_LIMIT_BYTES, Report
@@ -68,6 +69,7 @@ def _all(present: CurrentStatus) -> tuple[Finding, ...]:
         *_alerts(present),
         *backup_findings(present),
         *upgrade_findings(present),
+        *zone_findings(present),
     )
 
 

@@ -11,6 +11,7 @@ without 50 logical slots, and measures when a subscriber resumes. `routes` measu
 clients of each route write again. `prewarm` compares the throughput after a switchover with and without pg_prewarm.
 `growth` compares failover and rejoin with 750 MB, 7.5 GB and 1,000 connections; it needs 30 GB of disk space.
 `upgrade` compares the write stop of a major upgrade with a bare `pg_upgrade --link` of the same data.
+`zones` loses the primary's zone of a stretched cluster, with 80 ms between the zones; it needs root.
 """
 
 import argparse
@@ -43,6 +44,7 @@ from tests.bench.result import Result
 from tests.bench.routes import routes
 from tests.bench.slots import slots
 from tests.bench.upgrade import upgrade
+from tests.bench.zones import zones
 from tests.harness.cluster import Cluster
 from tests.harness.network import Network
 from tests.raft import measure as raft
@@ -50,7 +52,7 @@ from tests.raft import measure as raft
 SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
 AT_REST = {"health": health, "cli": commands, "config": configuration, "page": page}
-ON_REQUEST = ("load", "scale", "backup", "adopt", "slots", "routes", "prewarm", "growth", "upgrade", "limits")
+ON_REQUEST = ("load", "scale", "backup", "adopt", "slots", "routes", "prewarm", "growth", "upgrade", "zones", "limits")
 NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, *ON_REQUEST)
 
 
@@ -86,7 +88,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         yield from failover(runs)
         yield from window(runs)
     yield from adopt(runs, options.megabytes, options.mode) if "adopt" in wanted else ()
-    for benchmark in (slots, routes, prewarm, growth, upgrade):
+    for benchmark in (slots, routes, prewarm, growth, upgrade, zones):
         yield from benchmark(runs) if benchmark.__name__ in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:
         yield from _partitions(cuts, runs, settings, config)

@@ -137,6 +137,9 @@ class Ledger:
 
         return self._cluster.wait_until(fresh, limit_s, f"clients write to {' or '.join(sorted(names))}")[0]
 
+    def acknowledged(self) -> list[Row]:
+        return list(self._rows)
+
     def last(self) -> Row:
         return self._rows[-1]
 

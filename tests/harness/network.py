@@ -4,10 +4,14 @@ not touched. Cuts are made where packets arrive; nobody is told."""
 import ctypes
 import os
 import subprocess
-from collections.abc import Callable, Iterable
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 
+from tests.harness import latency
 from tests.harness.node import Place
+from tests.harness.sweeper import REPOSITORY
 
 SUBNET = "10.231.7"
 BRIDGE = "switch"
@@ -65,6 +69,20 @@ class Network:
         self._tables(host, "-A", "INPUT", "-i", "eth0", *large)
         for other in self._addresses.keys() - {host}:
             self._tables(other, "-A", "INPUT", "-s", self._addresses[host], *large)
+
+    @contextmanager
+    def apart(self, sites: Mapping[str, str], round_trip_s: float) -> Iterator[None]:
+        """Delay the packets between hosts of different sites. `sites` maps a host to its site."""
+        with ExitStack() as stack:
+            queues = [stack.enter_context(self.at(host, latency.open_queue)).fileno() for host in sites]
+            command = [sys.executable, "-m", latency.__name__, str(round_trip_s / 2), *map(str, queues)]
+            stack.enter_context(subprocess.Popen(command, cwd=REPOSITORY, stdin=subprocess.PIPE, pass_fds=queues))
+            for host, site in sites.items():
+                remote = ",".join(self._addresses[other] for other in sites if sites[other] != site)
+                queued = ("-j", "NFQUEUE", "--queue-num", str(latency.QUEUE), "--queue-bypass")
+                self._tables(host, "-t", "mangle", "-A", "INPUT", "-s", remote, *queued)
+                stack.callback(self._tables, host, "-t", "mangle", "-F", "INPUT")
+            yield
 
     def unplug(self, host: str) -> None:
         _ip("-n", self.namespace(BRIDGE), "link", "set", host, "down")

@@ -108,6 +108,7 @@ AREAS = {
         *("nodes/slots", "nodes/test_slots.py", "netns/test_consumers.py"),
     ),
     "upgrade": ("unit/features/upgrade", "model/test_upgrade.py", "nodes/upgrade"),
+    "zones": ("unit/features/zones", "model/test_zones.py", "netns/test_zones.py", "netns/test_zone_failover.py"),
     "api": (
         *("unit/api", "unit/status"),
         *("compatibility/test_stable_names.py", "nodes/test_check_patroni.py", "nodes/test_haproxy.py"),

@@ -19,7 +19,7 @@ from appliance.cluster.config_parsers import ConfigError, duration_s
 from appliance.ha.model import requests
 from appliance.status.cluster import ClusterView, cluster_view
 
-_ORDERED: dict[int | str, dict[str, Any]] = {
+ORDERED: dict[int | str, dict[str, Any]] = {
     200: {
         "model": ClusterView | DryRun,
         "description": "The updated cluster status, or a dry run that passed all checks.",
@@ -30,36 +30,36 @@ _ORDERED: dict[int | str, dict[str, Any]] = {
 router = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error=False))])
 
 
-@router.put("/pause", response_model=None, responses=_ORDERED)
+@router.put("/pause", response_model=None, responses=ORDERED)
 async def pause(asked: Submitted, body: RestBody = RestBody()) -> JSONResponse:
     """Disable automatic failover and restarts. A new pause replaces the current one."""
-    return await _order(asked, requests.Pause(_until(body)), body.reason)
+    return await submit_order(asked, requests.Pause(_until(body)), body.reason)
 
 
-@router.delete("/pause", response_model=None, responses=_ORDERED)
+@router.delete("/pause", response_model=None, responses=ORDERED)
 async def resume(asked: Submitted) -> JSONResponse:
     """Resume automatic failover and restarts."""
-    return await _order(asked, requests.Resume(), "")
+    return await submit_order(asked, requests.Resume(), "")
 
 
-@router.put("/members/{name}/maintenance", response_model=None, responses=_ORDERED)
+@router.put("/members/{name}/maintenance", response_model=None, responses=ORDERED)
 async def begin_maintenance(name: str, asked: Submitted, body: RestBody = RestBody()) -> JSONResponse:
     """Put a member into maintenance.
 
     If it is the primary, it switches over. It stops being a synchronous standby and raises no alerts.
     """
-    return await _order(asked, requests.Maintain(name, True, _until(body)), body.reason)
+    return await submit_order(asked, requests.Maintain(name, True, _until(body)), body.reason)
 
 
-@router.delete("/members/{name}/maintenance", response_model=None, responses=_ORDERED)
+@router.delete("/members/{name}/maintenance", response_model=None, responses=ORDERED)
 async def end_maintenance(name: str, asked: Submitted) -> JSONResponse:
-    return await _order(asked, requests.Maintain(name, False), "")
+    return await submit_order(asked, requests.Maintain(name, False), "")
 
 
-@router.patch("/members/{name}/tags", response_model=None, responses=_ORDERED)
+@router.patch("/members/{name}/tags", response_model=None, responses=ORDERED)
 async def tag(name: str, asked: Submitted, body: TagsBody) -> JSONResponse:
     """Set a member's tags. They override the tags in its node.yml."""
-    return await _order(asked, requests.Tag(name, body.tags), body.reason)
+    return await submit_order(asked, requests.Tag(name, body.tags), body.reason)
 
 
 def _until(body: RestBody) -> float | None:
@@ -72,7 +72,7 @@ def _until(body: RestBody) -> float | None:
         raise ProblemError(problem(422, "request.invalid", str(error))) from None
 
 
-async def _order(asked: Submission, wish: requests.Request, reason: str) -> JSONResponse:
+async def submit_order(asked: Submission, wish: requests.Request, reason: str) -> JSONResponse:
     """Submit the request, and wait briefly for this node to apply it before responding."""
     gateway = asked.dispatcher.gateway
     index = gateway.published().raft.index

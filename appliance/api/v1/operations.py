@@ -14,7 +14,7 @@ from appliance.api.http.dispatcher import SEEN_LIMIT_S
 from appliance.api.http.problem import ProblemError, problem
 from appliance.api.v1.dependencies import Submitted, answer
 from appliance.api.v1.schemas import DryRun, FailoverBody, ReinitBody, RestartBody, SwitchoverBody
-from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation, expect_backups
+from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation, expect_backups, expect_zones
 from appliance.cluster.records import Operation, RestartWish
 from appliance.ha.model import requests
 
@@ -35,7 +35,11 @@ async def switchover(asked: Submitted, body: SwitchoverBody = SwitchoverBody()) 
     """Switch over to another member without data loss, now or at the time given in `at`."""
     if body.allow_slot_loss and body.at is not None:
         raise ProblemError(problem(422, "request.invalid", "allow_slot_loss: a scheduled switchover cannot use it"))
-    request = requests.Switchover(body.to, body.source, _due(body.at), body.allow_slot_loss)
+    if body.zone and body.to:
+        raise ProblemError(problem(422, "request.invalid", "zone: cannot be combined with `to`"))
+    if body.zone:
+        expect_zones(asked)
+    request = requests.Switchover(body.to, body.source, _due(body.at), body.allow_slot_loss, body.zone)
     return await begin_operation(asked, request, body.reason)
 
 

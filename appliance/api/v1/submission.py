@@ -10,6 +10,7 @@ from appliance.api.v1.dependencies import Submission, answer
 from appliance.api.v1.schemas import DryRun
 from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.records import Operation, OperationKind, Phase
+from appliance.cluster.zones.values import SINCE_FORMAT as ZONES_SINCE_FORMAT
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model import requests
 from appliance.status.snapshot import InviteRequest, OperatorAnswer, OperatorRequest
@@ -105,14 +106,22 @@ def _same_request(known: Operation, wish: requests.Request) -> None:
 
 def _target(wish: requests.Request, otherwise: str) -> str:
     target = spec_of(wish.kind).target
-    return otherwise if target is None else target(wish)
+    named = None if target is None else target(wish)
+    return otherwise if named is None else named
+
+
+def expect_format(asked: Submission, number: int, code: str, detail: str) -> None:
+    """Refuse a request that the Raft leader might not understand, or might take for another."""
+    if asked.dispatcher.gateway.published().state.format < number:
+        raise ProblemError(problem(409, code, detail, hint="start and upgrade every member first"))
 
 
 def expect_backups(asked: Submission) -> None:
-    """Refuse a request that the Raft leader might not understand, or might take for one without a backup."""
-    if asked.dispatcher.gateway.published().state.format < BACKUPS_SINCE_FORMAT:
-        hint = "start and upgrade every member first"
-        raise ProblemError(problem(409, "backup.format", "backups need state format 2", hint=hint))
+    expect_format(asked, BACKUPS_SINCE_FORMAT, "backup.format", "backups need state format 2")
+
+
+def expect_zones(asked: Submission) -> None:
+    expect_format(asked, ZONES_SINCE_FORMAT, "zone.format", "operations on zones need state format 2")
 
 
 def _as_asked(epoch: int, request: OperatorRequest) -> Operation:

@@ -171,6 +171,9 @@ def switchover(
     to: Annotated[
         str | None, typer.Option(metavar="MEMBER", help="Promote this member. Default: the best candidate.")
     ] = None,
+    zone: Annotated[
+        str | None, typer.Option("--zone", metavar="ZONE", help="Promote the best candidate in this zone.")
+    ] = None,
     allow_slot_loss: Annotated[
         bool, typer.Option("--allow-slot-loss", help="Switch over even if logical slots are not ready on the target.")
     ] = False,
@@ -189,9 +192,12 @@ def switchover(
     from appliance.cli.handlers.operation import RunOptions, switchover
 
     manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
-    return switchover(
-        named("--to", to), named("--from", source), reason, moment("--at", at), manner, allow_slot_loss=allow_slot_loss
-    )
+    if to is not None and zone is not None:
+        raise CommandError(Code.USAGE, "--zone cannot be combined with --to")
+    if zone == "":
+        raise CommandError(Code.USAGE, "--zone needs a zone name; see `appliance zones`")
+    members, due = (named("--to", to), named("--from", source)), moment("--at", at)
+    return switchover(*members, reason, due, manner, allow_slot_loss=allow_slot_loss, zone=zone or "")
 
 
 @app.command()

@@ -48,12 +48,20 @@ class ChangeRequest:
 
 
 def switchover(
-    to: str, source: str, reason: str, at: str | None, manner: RunOptions, *, allow_slot_loss: bool = False
+    to: str,
+    source: str,
+    reason: str,
+    at: str | None,
+    manner: RunOptions,
+    *,
+    allow_slot_loss: bool = False,
+    zone: str = "",
 ) -> int:
-    loss = {"allow_slot_loss": True} if allow_slot_loss else {}  # 0.1.0 refuses the key
-    body = {"to": to, "from": source, "reason": reason, "at": at, **loss}
+    newer = {"allow_slot_loss": allow_slot_loss, "zone": zone}  # 0.1.0 refuses these keys
+    body = {"to": to, "from": source, "reason": reason, "at": at, **{k: v for k, v in newer.items() if v}}
+    target = to or f"the best candidate{zone and f' in zone {zone}'}"
     when = f"At {at}, stop" if at else "Stop"
-    question = f"{when} writes for about a second and make {to or 'the best candidate'} the primary?"
+    question = f"{when} writes for about a second and make {target} the primary?"
     return carry_out(ChangeRequest("switchover", "/api/v1/switchovers", body, question), manner)
 
 

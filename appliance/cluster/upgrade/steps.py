@@ -33,9 +33,20 @@ from appliance.cluster.upgrade.commands import (
 )
 from appliance.cluster.upgrade.values import SINCE_FORMAT, Stage, Upgrade
 from appliance.cluster.values import LeaseStatus
+from appliance.cluster.zones.commands import BeginZoneFailover, SetZoneOut
 
 _DETAIL_LIMIT = 1000
-_CHANGES = StartOperation | BeginScheduled | BeginTask | SetConfig | SetPause | RemoveMember | UseToken
+_CHANGES = (
+    StartOperation
+    | BeginScheduled
+    | BeginTask
+    | SetConfig
+    | SetPause
+    | RemoveMember
+    | UseToken
+    | SetZoneOut
+    | BeginZoneFailover
+)
 _FINISH_FIRST = "run `appliance upgrade postgres --finish` first"
 
 
@@ -49,7 +60,8 @@ def blocks(state: ClusterState, command: Command) -> str | None:
     if stage.frozen:
         return running if isinstance(command, _CHANGES | Rebuild | Rebuilt | ChangeSync) else None
     opens = not upgrade.opened and any(operation.id == upgrade.operation for operation in state.under_way)
-    if opens and isinstance(command, _CHANGES) and kind is not OperationKind.FAILOVER:
+    fails_over = kind is OperationKind.FAILOVER or isinstance(command, BeginZoneFailover)
+    if opens and isinstance(command, _CHANGES) and not fails_over:
         return running
     if kind is OperationKind.RESTORE and stage is not Stage.FINISH:
         return f"upgrade.unfinished: the upgrade to PostgreSQL {upgrade.plan.new_major} is unfinished; {_FINISH_FIRST}"

@@ -8,10 +8,9 @@ from fastapi.security import HTTPBearer
 from pydantic import Field
 from starlette.responses import JSONResponse
 
-from appliance.api.http.problem import ProblemError, problem
 from appliance.api.v1.dependencies import AtDesk, Submission, Submitted, answer, fresh_enough
 from appliance.api.v1.schemas import Body, DryRun, Text
-from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.api.v1.submission import REFUSALS, accepted, expect_format
 from appliance.cluster.records import Right
 from appliance.cluster.slots.values import SINCE_FORMAT
 from appliance.features.slots.logical_status import LogicalSlotView, logical_views
@@ -58,8 +57,6 @@ async def reset_slot(name: _Name, asked: Submitted, body: SlotBody = SlotBody())
 
 async def _submit(asked: Submission, request: DropSlot, reason: str) -> JSONResponse:
     asked.expect(Right.ADMIN)
-    if asked.dispatcher.gateway.published().state.format < SINCE_FORMAT:  # the Raft leader might not understand it
-        hint = "start and upgrade every member first"
-        raise ProblemError(problem(409, "slot.unknown", "logical slots are kept from state format 2 on", hint=hint))
+    expect_format(asked, SINCE_FORMAT, "slot.unknown", "logical slots are kept from state format 2 on")
     reply = await accepted(asked.dispatcher, asked.for_(request, reason), dry_run=asked.dry_run)
     return answer(DryRun(reply.message or "the request is recorded", reply.checks))

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from appliance.cluster.commands import StartOperation
 from appliance.cluster.records import OperationKind
+from appliance.cluster.zones.members import members_in
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import acceptance_checks, stopped_check, switchover_winner
 from appliance.ha.election.eligibility import confirmed_check, failover_checks, switchover_checks
@@ -14,20 +15,44 @@ from appliance.ha.model.checks import Check
 def check_switchover(request: requests.Switchover, context: RequestContext) -> tuple[Check, ...]:
     known = (context.state, context.reports, context.policy)
     checks = switchover_checks(*known, request.to, request.source, allow_slot_loss=request.allow_slot_loss)
+    if request.zone:
+        return _zone_checks(request.zone, context, checks)
     return checks if request.to else (*checks, *_expected_target(context, checks))
+
+
+def _zone_checks(zone: str, context: RequestContext, checks: tuple[Check, ...]) -> tuple[Check, ...]:
+    """Keep the checks of the cluster and of the zone's members."""
+    inside = members_in(context.state, zone)
+    if context.state.primary in inside:
+        return (Check("zone.primary", "", False, f"the primary {context.state.primary} is already in zone {zone}"),)
+    if not any(check.candidate in inside for check in checks):
+        return (Check("zone.unknown", "", False, f"no standby is in zone {zone!r}; see `appliance zones`"),)
+    own = tuple(check for check in checks if check.candidate in {"", *inside})
+    target = _best_of(context, own)
+    return (*own, Check("switchover.target", "", True, f"{target} will be promoted")) if target else own
+
+
+def _ready(checks: tuple[Check, ...]) -> set[str]:
+    return {check.candidate for check in checks if check.candidate} - {c.candidate for c in checks if not c.ok}
+
+
+def _best_of(context: RequestContext, checks: tuple[Check, ...]) -> str:
+    """Return the ready member with the highest failover_priority. Any of them receives all of the primary's WAL."""
+    priorities = {name: context.state.members[name].tags.get("failover_priority", 1) for name in sorted(_ready(checks))}
+    return max(priorities, key=lambda name: int(priorities[name]), default="")
 
 
 def _expected_target(context: RequestContext, checks: tuple[Check, ...]) -> tuple[Check, ...]:
     """Name the member that the election would choose. This is a forecast, and does not bind the election."""
-    ready = {check.candidate for check in checks if check.candidate} - {c.candidate for c in checks if not c.ok}
-    winner = switchover_winner(context.state, context.reports, context.policy, ready)
+    winner = switchover_winner(context.state, context.reports, context.policy, _ready(checks))
     if winner is None:
         return ()
     return (Check("switchover.target", "", True, f"{winner} would be promoted if positions stay as they are"),)
 
 
 def switchover_command(request: requests.Switchover, context: RequestContext) -> StartOperation:
-    return replace(context.start(OperationKind.SWITCHOVER, request.to), due_unix_s=request.due_unix_s)
+    target = _best_of(context, check_switchover(request, context)) if request.zone else request.to
+    return replace(context.start(OperationKind.SWITCHOVER, target), due_unix_s=request.due_unix_s)
 
 
 def check_failover(request: requests.Failover, context: RequestContext) -> tuple[Check, ...]:

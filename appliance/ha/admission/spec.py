@@ -62,7 +62,7 @@ class OperationSpec(Generic[R]):
     """Called once the checks have passed. None: the request concerns Raft only and is not logged."""
     advance: Callable[[Situation, Operation], Plan | None] | None = None
     """Plans the next step while the operation is in progress. None: the command completes the request."""
-    target: Callable[[R], str] | None = lambda _: ""
+    target: Callable[[R], str | None] | None = lambda _: ""
     """`Operation.target`, by which a repeated idempotency key is verified. None: the Raft leader chooses it."""
     refused_by: Callable[[tuple[Check, ...]], Check | None] = first_failed
     needs_reports: bool = True

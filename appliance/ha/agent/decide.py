@@ -15,6 +15,7 @@ from appliance.cluster.values import LeaseStatus, NodeRole
 from appliance.features.reload.rules import reload
 from appliance.features.slots.rules import agent as logical
 from appliance.features.slots.rules import physical as slots
+from appliance.features.zones.rules.agent import discard_lost
 from appliance.ha.agent import (
     adoption,
     connection_gate,
@@ -264,6 +265,7 @@ RULES: tuple[Rule, ...] = (
     slots.clear_slot_xmin,
     sync_apply.settle_sync,
     discard_replaced,
+    discard_lost,
     adoption.tidy_up,
     connection_gate.await_confirmation,
     slots.advance_slots,

@@ -5,6 +5,7 @@ from appliance.cluster.commands import AbandonBootstrap, FinishBootstrap, Rebuil
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, NodeRole, Position
+from appliance.cluster.zones.values import ZoneLoss
 from appliance.ha.agent.upstream import source
 from appliance.ha.model.actions import (
     Action,
@@ -199,7 +200,7 @@ def rebuild(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     if seen.postmaster is not None:
         return stop_for(seen, reason, policy)
     if was_given_up(state, seen):
-        reason = f"{reason}; an operator accepted the loss of that WAL, so the old directory is kept"
+        reason = f"{reason}; the loss of that WAL was accepted, so the old directory is kept"
     elif _rewindable(seen, policy) and not promoted_by_hand(state, seen):
         return Decision(f"{reason}: running pg_rewind against {held.node}", (Rewind(held.node, held.timeline),))
     donor = seen.donor or held.node
@@ -247,6 +248,13 @@ def was_given_up(state: ClusterState, seen: Observation) -> bool:
     left = switch_point(state.timelines, held.timeline, timeline)
     until = held.timeline if left is None else left.number
     return any(h.lost is not None and timeline < h.timeline <= until for h in state.timeline_history)
+
+
+def automatic_loss(state: ClusterState, seen: Observation) -> ZoneLoss | None:
+    """Return the automatic failover whose lost commits this directory may hold, until an operator drops them (R23)."""
+    loss = state.zones.unreviewed
+    holds = loss is not None and 0 < seen.directory.timeline < loss.timeline and was_given_up(state, seen)
+    return loss if holds and seen.directory.kind is DirectoryKind.CLUSTER else None
 
 
 def keeps_present(state: ClusterState, seen: Observation, replaced_s: float) -> bool:

@@ -31,6 +31,7 @@ _ORDER = (
     "has a clock within clock_drift",
     "is not about to leave the cluster",
     "has the higher failover_priority",
+    "is in the zone of the last primary",
 )
 """the criteria of `ranking.rank`, in the same order"""
 _FORCE = "only --allow-data-loss can promote it"

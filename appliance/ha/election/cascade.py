@@ -5,7 +5,10 @@ from collections.abc import Mapping
 from appliance.cluster.config import Policy
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import NodeRole
+from appliance.cluster.synchronous import confirms
+from appliance.cluster.values import Member, NodeRole
+from appliance.cluster.zones.members import members_in, primary_zone, zone_of
+from appliance.cluster.zones.values import SINCE_FORMAT
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.storage import stalled_s
 
@@ -25,14 +28,63 @@ def relay(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy
     return wanted if wanted != state.primary and _streams(state, reports, policy, wanted) else ""
 
 
+def zone_relay(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> str:
+    """Return the standby of this member's zone to stream from, so that WAL crosses between zones once.
+
+    A member that may be wanted as a synchronous standby stays with the primary. The relay streams from the primary
+    itself and comes first in one fixed order, so no cycle forms.
+    """
+    member = state.members.get(name)
+    if member is None or state.format < SINCE_FORMAT or _replicate_from(state, name) or member.nostream:
+        return ""
+    if confirms(member) and _wants_standbys(state, policy):
+        return ""
+    direct = (
+        state.members[other]
+        for other in _remote_neighbours(state, name)
+        if _streams(state, reports, policy, other) and reports[other].report.upstream == state.primary
+    )
+    # A nofailover standby keeps slots only for the members whose tag names it.
+    first = min((*(other for other in direct if not other.nofailover), member), key=lambda m: _relay_order(state, m))
+    return "" if first is member else first.name
+
+
+def _wants_standbys(state: ClusterState, policy: Policy) -> bool:
+    """Return whether a further standby outside the primary's zone would become synchronous."""
+    if policy.synchronous_mode == "off":
+        return False
+    listed, local = state.sync_now.wanted.members, members_in(state, primary_zone(state))
+    if policy.synchronous_mode == "quorum":
+        return policy.synchronous_cross_site != "prefer_local" or len(listed & local) < policy.synchronous_node_count
+    return len(listed - local if policy.synchronous_cross_site == "prefer_remote" else listed) < (
+        policy.synchronous_node_count
+    )
+
+
+def _relay_order(state: ClusterState, member: Member) -> tuple[bool, int, bool, str]:
+    """Put the member first that would be chosen as a synchronous standby."""
+    priority = member.tags.get("sync_priority", 1)
+    highest = -priority if isinstance(priority, int) else -1
+    return not confirms(member), highest, not state.may_wait_for(member.name), member.name
+
+
+def _remote_neighbours(state: ClusterState, name: str) -> list[str]:
+    """Return the other members of its zone, unless that is the primary's zone or either zone is unknown."""
+    zone = zone_of(state.members.get(name))
+    return [] if primary_zone(state) in {"", zone} else sorted(members_in(state, zone) - {name})
+
+
 def donor(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> str:
     """Return the standby to take a base backup from. An empty string means the primary.
 
-    This is the standby that the operator named, else one tagged `clonefrom`, provided that it can be copied now.
+    This is the standby that the operator named, provided that it can be copied now. Otherwise a standby in the
+    member's own zone is preferred to a copy between zones, and one tagged `clonefrom` to the others.
     """
     turn = state.turn(name, OperationKind.REINIT)
     tagged = sorted(m.name for m in state.members.values() if m.tags.get("clonefrom") is True and m.name != name)
-    wanted = [turn[0].source] if turn is not None and turn[0].source else tagged
+    near = _remote_neighbours(state, name)
+    ranked = sorted({*tagged, *near}, key=lambda other: (other not in near, other not in tagged, other))
+    wanted = [turn[0].source] if turn is not None and turn[0].source else ranked
     return next((member for member in wanted if can_be_copied(state, reports, policy, member)), "")
 
 

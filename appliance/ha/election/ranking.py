@@ -6,6 +6,7 @@
 from appliance.cluster import elections, progress, synchronous
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Vote
+from appliance.cluster.zones.members import members_in, primary_zone
 from appliance.ha.election import clock_drift
 from appliance.ha.election.eligibility import voters
 from appliance.ha.model.reports import ready_slots
@@ -123,6 +124,12 @@ def _may_win(now: Situation, node: str) -> bool:
     return _asked(now, node) or (elections.excluded(now.state, node) is None and not _would_not_open(now, node))
 
 
+def may_be_forced(now: Situation, vote: Vote) -> bool:
+    """Return whether only missing WAL keeps this member from an automatic election."""
+    able = _may_win(now, vote.node) and not ends(now, vote.node) and _room(now, vote.node) != NO_ROOM
+    return able and not elections.astray(now.state, vote)
+
+
 def _shows_commits(state: ClusterState, node: str) -> bool:
     """Return whether R7 may need this member's vote. It then wins if no other member has every commit."""
     member = state.members.get(node)
@@ -171,7 +178,7 @@ def ends(now: Situation, node: str) -> bool:
     return seen is not None and seen.report.ending
 
 
-def rank(now: Situation, vote: Vote) -> tuple[int, int, bool, int, int, bool, int, bool, bool, int]:
+def rank(now: Situation, vote: Vote) -> tuple[int, ...]:
     """Return a vote's sort key; the highest wins. Ties go to the first by name, the order of `counted_votes`.
 
     Failed promotions are counted, because a member with a full disk could otherwise win repeatedly against equal
@@ -191,6 +198,7 @@ def rank(now: Situation, vote: Vote) -> tuple[int, int, bool, int, int, bool, in
         not _clock_drifts(now, vote.node),
         not member.leaving,
         least,
+        vote.node in members_in(now.state, primary_zone(now.state)),
     )
 
 

@@ -7,7 +7,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import confirms
 from appliance.cluster.values import ASYNCHRONOUS, BLOCKED, Member, NodeRole, SyncSet
-from appliance.cluster.zones import zone_of
+from appliance.cluster.zones.members import zone_of
 from appliance.ha.election.cascade import relay
 from appliance.ha.model.reports import REPLAY_LIMIT_BYTES, LeaderSeen, Report, ReportSeen
 from appliance.ha.model.storage import lacks_room, stalled_s
@@ -64,9 +64,13 @@ def wanted_now(
     near = _near(there, policy.maximum_lag_on_syncnode_bytes)
     elsewhere = [s for s in near if relay(state, heard, policy, s.member.name)]
     stopping = [s for s in near if s.member.name in state.about_to_stop]
-    for unfit in (elsewhere, stopping, [s for s in near if s.full], [s for s in near if s.slow]):
-        near = _without(unfit, near, policy)
-    found = _chosen(policy, state.members.get(held.node), near)
+    near, own = _without(stopping, _without(elsewhere, near, policy), policy), state.members.get(held.node)
+    for unfit in ([s for s in near if s.full], [s for s in near if s.slow]):
+        fit = _without(unfit, near, policy)
+        # A poor candidate in another zone still keeps the commits if the primary's zone is lost.
+        needed = policy.synchronous_cross_site == "prefer_remote" and _remote(own, near) and not _remote(own, fit)
+        near = near if needed else fit
+    found = _chosen(policy, own, near)
     if not found.members and policy.synchronous_mode_strict:
         found = _strict_fallback(newest, able, reports)
     elif not found.members and primary.report.ending:
@@ -176,17 +180,30 @@ def standing(members: Collection[str], primary: Report) -> Mapping[str, int]:
     return {name: lsn for name, lsn in confirmed.items() if lsn < primary.lsn}
 
 
+def _remote(primary: Member | None, standbys: list[Standby]) -> list[Standby]:
+    return [s for s in standbys if s.stands_apart_from(primary)]
+
+
 def _chosen(policy: Policy, primary: Member | None, standbys: list[Standby]) -> SyncSet:
     """Build the set: every available standby in mode `quorum`, or the required number by priority in mode `on`.
 
     A listed standby wins ties. If no chosen standby is in a different zone from the primary, one that is takes the last
     place. Standbys of equal priority are listed by name, so that the set does not change with every poll.
+
+    With `prefer_remote`, the standbys of the primary's zone cannot confirm a commit by themselves. A standby without a
+    zone counts as one of them (R23).
     """
+    remote = _remote(primary, standbys)
+    local = [s for s in standbys if s not in remote]
+    if policy.synchronous_cross_site == "prefer_local" and len(local) >= policy.synchronous_node_count:
+        standbys = local
     k = min(policy.synchronous_node_count, len(standbys))
+    preferred = remote if policy.synchronous_cross_site == "prefer_remote" else []
     if policy.synchronous_mode == "quorum":
-        return SyncSet(k, frozenset(s.member.name for s in standbys))
+        return SyncSet(max(k, len(local) + 1) if preferred else k, frozenset(s.member.name for s in standbys))
     ranked = sorted(
-        standbys, key=lambda s: (-s.priority, not s.listed, 0 if s.listed else -s.flushed_lsn, s.member.name)
+        standbys,
+        key=lambda s: (s not in preferred, -s.priority, not s.listed, 0 if s.listed else -s.flushed_lsn, s.member.name),
     )
     first = ranked[:k]
     elsewhere = [s for s in ranked[k:] if s.stands_apart_from(primary)]

@@ -8,6 +8,7 @@ from appliance.features.backup.rules import admission as backup
 from appliance.features.reload import rules as reload
 from appliance.features.slots.rules import leader as slots
 from appliance.features.upgrade.rules import admission as upgrade
+from appliance.features.zones.rules import admission as zones
 from appliance.ha.admission import api_tokens, bootstrap, config, maintenance, members, primary_change, restart
 from appliance.ha.admission.spec import OperationSpec
 from appliance.ha.leader import rolling
@@ -22,7 +23,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         requests.Switchover,
         primary_change.check_switchover,
         primary_change.switchover_command,
-        target=lambda request: request.to,
+        target=lambda request: None if request.zone else request.to,
         refused_by=refusal,
     ),
     OperationSpec(
@@ -73,6 +74,8 @@ SPECS: tuple[OperationSpec[Any], ...] = (
     adopt.SPEC,
     slots.SPEC,
     upgrade.SPEC,
+    zones.ZONE,
+    zones.DROP_LOST,
 )
 _BY_KIND = {spec.kind: spec for spec in SPECS}
 

@@ -29,6 +29,7 @@ from appliance.features.backup.rules.restore import advance_restore
 from appliance.features.backup.rules.schedule import name_stanza, start_due
 from appliance.features.slots.rules.leader import restart_for_slots
 from appliance.features.upgrade.rules.leader import advance_upgrade
+from appliance.features.zones.rules.failover import fail_over_zone
 from appliance.ha.election.eligibility import switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.failover import appoint, depose_silent_primary, drop_target, open_election
@@ -196,6 +197,7 @@ RULES: tuple[Rule, ...] = (
     advance_operation,
     advance_restore,
     drop_target,
+    fail_over_zone,
     appoint,
     advance_adoption,
     change_sync,

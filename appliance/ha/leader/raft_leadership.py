@@ -1,16 +1,19 @@
 """Keep Raft leadership off the primary's host, so that losing that host costs one timeout instead of two.
 
 A Raft leader that is also the primary transfers leadership to another voter. Only an operator ever transfers it to a
-primary, so it cannot move back and forth. A wrong decision here only leaves the leadership where it is. No I/O.
+primary, so it cannot move back and forth. A witness that is alone in its zone is preferred to any other Raft leader.
+A wrong decision here only leaves the leadership where it is. No I/O.
 """
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, NodeRole
+from appliance.cluster.zones.members import members_in, votes_in_raft, zone_of
 from appliance.ha.model.replicas import Replicas
+from appliance.ha.model.reports import ReportSeen
 
 SUITED_S = 1.0
 """How long the same voter must be the better Raft leader without interruption."""
@@ -53,22 +56,38 @@ class LeadershipSeen:
     tries: int = 0
 
 
-def heir(state: ClusterState, replicas: Replicas, caught_up: Collection[str]) -> str | None:
-    """Return the voter that should replace a Raft leader that is the primary, or None if there is none now.
+def heir(
+    state: ClusterState, replicas: Replicas, caught_up: Collection[str], reports: Mapping[str, ReportSeen] = {}
+) -> str | None:
+    """Return the voter that should replace the Raft leader, or None if there is none now.
 
     `caught_up` lists the peers that have the leader's whole log on disk. A transfer to any other would block the log
     while that peer catches up.
     """
     held, others = state.appointment, replicas.voters & replicas.up - {replicas.leader}
-    if held is None or not held.opened or state.primary != replicas.leader:
+    if held is None or not held.opened or state.primary is None:
         return None
     if state.election is not None or state.running_operation() is not None or _joins(replicas):
         return None
-    if 2 * len(others) <= len(replicas.voters):
-        return None  # there is no quorum without this host, so a transfer would not help
-    known = (state.members.get(name) for name in others.intersection(caught_up))
-    able = [member for member in known if member is not None and member.role is not NodeRole.LEARNER]
+    known = (state.members.get(name) for name in sorted(others.intersection(caught_up)))
+    able = [member for member in known if member is not None and votes_in_raft(state, member)]
+    apart = [member for member in able if _is_witness_apart(state, member.name)]
+    connected = [m.name for m in apart if m.name in reports and replicas.up - {m.name} <= reports[m.name].report.peers]
+    if connected and not _is_witness_apart(state, replicas.leader):
+        return connected[0]
+    if state.primary != replicas.leader or 2 * len(others) <= len(replicas.voters):
+        return None  # without a quorum of the other hosts, a transfer would not help
     return max(able, key=_aptitude).name if able else None
+
+
+def _is_witness_apart(state: ClusterState, name: str) -> bool:
+    """Return whether it is a witness and alone in its zone.
+
+    With such a Raft leader, a partition between the other zones revokes no lease. It must reach every running member
+    first, or the transfer itself would cut a member off.
+    """
+    member = state.members.get(name)
+    return member is not None and member.role is NodeRole.WITNESS and members_in(state, zone_of(member)) == {name}
 
 
 def _joins(replicas: Replicas) -> bool:

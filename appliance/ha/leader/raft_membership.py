@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
+from appliance.cluster.zones.members import votes_in_raft, zone_of
 from appliance.ha.model.replicas import ReplicaRole, Replicas, without_a_majority
 from appliance.ha.model.reports import ReportSeen
 
@@ -64,9 +65,10 @@ def _wanted(
         return _guarded(state, replicas, name, MembershipChange(f"{name} was removed", DropReplica(name)))
     if member is None:  # it has not registered yet
         return None
-    if member.role is NodeRole.LEARNER and role != "learner":
-        return _guarded(state, replicas, name, MembershipChange(f"{name} is a learner", ChangeRole(name, "learner")))
-    if member.role is not NodeRole.LEARNER and role == "learner":
+    if not votes_in_raft(state, member) and role != "learner":
+        why = "is a learner" if member.role is NodeRole.LEARNER else f"is in zone {zone_of(member)}, which is out"
+        return _guarded(state, replicas, name, MembershipChange(f"{name} {why}", ChangeRole(name, "learner")))
+    if votes_in_raft(state, member) and role == "learner":
         return MembershipChange(f"{name} has role {member.role}", ChangeRole(name, "joining"))
     return None
 
@@ -86,5 +88,5 @@ def _guarded(state: ClusterState, replicas: Replicas, name: str, change: Members
 
 def _heir(state: ClusterState, names: Collection[str]) -> str:
     """Prefer a member that remains a voter, so that leadership does not move twice."""
-    learners = {m.name for m in state.members.values() if m.role is NodeRole.LEARNER}
+    learners = {m.name for m in state.members.values() if not votes_in_raft(state, m)}
     return min(names, key=lambda name: (name in state.removed or name in learners, name))

@@ -377,6 +377,18 @@ class LeaseSeen:
 
 
 @dataclass(frozen=True, slots=True)
+class LostSeen:
+    """A data directory with WAL that an automatic failover gave up. It is kept until `appliance lost drop` (R23)."""
+
+    operation: str
+    path: str
+    fork: Position
+    """the last position that the cluster kept"""
+    end: Position | None
+    """the end of its WAL; None: unreadable"""
+
+
+@dataclass(frozen=True, slots=True)
 class Observation:
     me: Member
     """this node as it announces itself"""
@@ -492,3 +504,4 @@ class Observation:
     logical: LogicalSeen = NO_LOGICAL
     upgrade: UpgradeSeen | None = None
     """None: this member has no files of a major upgrade"""
+    lost: LostSeen | None = None

@@ -19,6 +19,7 @@ from appliance.ha.model.observation import (
     Alert,
     Drift,
     Durability,
+    LostSeen,
     Notes,
     Pending,
     SenderSeen,
@@ -201,6 +202,9 @@ class Report:
     generation: int = 0
     """the generation in the sender's cluster state, to which all of its positions refer (R22)"""
     upgrade: UpgradeSeen | None = None
+    peers: frozenset[str] = frozenset()
+    """of a witness: the Raft peers that it is connected to"""
+    lost: LostSeen | None = None
 
     @property
     def replay_backlog_bytes(self) -> int:

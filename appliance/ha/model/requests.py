@@ -51,6 +51,8 @@ class Switchover:
     due_unix_s: float | None = None
     """when to start; None: immediately"""
     allow_slot_loss: bool = False
+    zone: str = ""
+    """instead of `to`: the best candidate in this zone"""
     kind: Literal["switchover"] = "switchover"
 
 

@@ -20,10 +20,11 @@ from appliance.features.backup.runtime import handlers as backup
 from appliance.features.reload import runtime as reload
 from appliance.features.slots.runtime import handlers as slots
 from appliance.features.upgrade.runtime import handlers as upgrade
+from appliance.features.zones import runtime as zones
 from appliance.guard.client import Deadline, GuardClient
 from appliance.guard.connection import GuardError
 from appliance.ha.agent import upstream
-from appliance.ha.agent.startup import keeps_present
+from appliance.ha.agent.startup import automatic_loss, keeps_present
 from appliance.ha.agent.sync_apply import to_load
 from appliance.ha.model.actions import (
     Action,
@@ -83,7 +84,11 @@ from raft import Applied, Outcome, Refused, Replica, ReplicaError
 CHECKPOINT_LIMIT_S = 600.0
 CREDENTIALS_LIMIT_S = 2.0
 REWINDS_BEFORE_CLONE = 3
-HANDLERS: Handlers = {**reload.HANDLERS, **slots.HANDLERS, **backup.HANDLERS, **adopt.HANDLERS, **upgrade.HANDLERS}
+HANDLERS: Handlers = {
+    kind: handler
+    for feature in (reload, slots, backup, adopt, upgrade, zones)
+    for kind, handler in feature.HANDLERS.items()
+}
 
 
 class Executor:
@@ -222,8 +227,9 @@ class Executor:
             case Clone(source):
                 # Use the age of the files only: a restart of this process must not reset it.
                 kept = keeps_present(state, seen, self._local.replaced_kept_s() or 0.0)
+                loss = automatic_loss(state, seen)
                 return self._with_credentials(
-                    source, lambda: self._local.clone(state, source, keep_present=kept), refresh=True
+                    source, lambda: self._local.clone(state, source, keep_present=kept, loss=loss), refresh=True
                 )
             case Rewind(source, timeline):
                 return self._with_credentials(source, lambda: self._local.rewind(state, source, timeline))

@@ -118,6 +118,7 @@ def make_report(
         adoption=seen.adoption,
         generation=state.generation.number,
         upgrade=reported_upgrade(seen),
+        lost=seen.lost,
     )
 
 

@@ -17,6 +17,7 @@ from appliance.cluster.config_parsers import duration_s
 from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, SyncSet
+from appliance.cluster.zones.values import ZoneLoss
 from appliance.config.model import NodeConfig
 from appliance.features.backup.host import archive_parameters
 from appliance.features.slots.runtime.watch import LogicalWatch
@@ -24,7 +25,7 @@ from appliance.guard.client import Deadline, GuardClient
 from appliance.guard.linux import look_at
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
 from appliance.ha.agent.upstream import restores
-from appliance.ha.model.observation import Alert, Pending, StorageSeen
+from appliance.ha.model.observation import Alert, LostSeen, Pending, StorageSeen
 from appliance.ha.model.storage import Room, is_full, may_hang
 from appliance.node.instance.archive_keeper import ArchiveKeeper
 from appliance.node.instance.configuration import Configuration
@@ -56,6 +57,7 @@ from appliance.postgres.datadir.control import ControlData
 from appliance.postgres.datadir.directory import inspect, postmaster_pid, remove_stale_lock
 from appliance.postgres.datadir.incarnation import read_incarnation
 from appliance.postgres.datadir.logical_slots import DECODES_ON_DEMAND, logical_slots
+from appliance.postgres.datadir.lost import LostRecord, is_claimed, lost, read_record
 from appliance.postgres.datadir.swap import discarded, replaced, settle
 from appliance.postgres.datadir.tablespaces import check_mounted, make_missing
 from appliance.postgres.jobs.runner import Job
@@ -468,7 +470,7 @@ class LocalPostgres:
             restore=self.config.bootstrap.restore or (),
         )
 
-    def clone(self, state: ClusterState, source: str, *, keep_present: bool) -> None:
+    def clone(self, state: ClusterState, source: str, *, keep_present: bool, loss: ZoneLoss | None = None) -> None:
         """Start a base backup. A standby source may have no slot for this member; the primary's retains later WAL."""
         self._begin(
             Clone(
@@ -481,6 +483,7 @@ class LocalPostgres:
                 new_incarnation(state.recovery.number),
                 keep_present,
                 (*read_policy(state.config.document).basebackup, *self.config.postgresql.basebackup),
+                LostRecord(loss.operation, loss.fork) if loss is not None and loss.fork is not None else None,
             )
         )
 
@@ -502,6 +505,16 @@ class LocalPostgres:
 
     def discard_replaced(self) -> None:
         self._begin(Discard(self.data_dir))
+
+    def lost(self) -> LostSeen | None:
+        record = read_record(self.data_dir)
+        if record is None:
+            return None
+        place = self.data_dir if is_claimed(self.data_dir) else lost(self.data_dir)
+        return LostSeen(record.operation, str(place), record.fork, record.end)
+
+    def discard_lost(self) -> None:
+        self._begin(Discard(self.data_dir, dropped=True))
 
     def _begin(self, spec: Spec) -> None:
         self._end_discard()

@@ -237,6 +237,7 @@ class Observer:
             successors=successors(state, reports, policy, self.me.name),
             adoption=self._adoption.seen(state, self.answer, reports),
             upgrade=upgrade,
+            lost=self._local.lost(),
         )
         return seen if adopting else self._as_managed(seen, state, policy, reports, found.control, now_s)
 

@@ -1,7 +1,8 @@
 """Replace a data directory with a new copy, without losing the old one before that is done (safety R12).
 
 Siblings of the data directory: `.new` is being written, `.complete` waits to be installed, `.replaced` is the one old
-directory that is kept, and `.discarded` is being removed. `.outside` lists the WAL and tablespace directories of the
+directory that is kept, `.lost` is described in lost.py, and `.discarded` is being removed.
+`.outside` lists the WAL and tablespace directories of the
 copy in progress. The process may be killed after any step.
 """
 
@@ -16,6 +17,7 @@ from secrets import token_hex
 
 from appliance.postgres.datadir.directory import beside, rewind_mark
 from appliance.postgres.datadir.layout import inside, make_links_absolute, make_links_relative, storage_links
+from appliance.postgres.datadir.lost import is_claimed, lost, record_file
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, remove_durably, sync_directory, write_atomically
 
@@ -112,7 +114,8 @@ def settle(data_dir: Path) -> bool:
         with suppress(OSError):  # An operator may have moved `.replaced` back.
             make_links_absolute(data_dir, data_dir)
         return False
-    make_links_relative(replaced(data_dir), data_dir)
+    for old in _kept(data_dir):
+        make_links_relative(old, data_dir)
     make_links_absolute(complete, data_dir)
     remove_durably(rewind_mark(data_dir))  # the marked directory has been moved away
     remove_durably(_outside(data_dir))  # before its entries are in use; the complete copy links to them
@@ -128,13 +131,13 @@ def keep_once(data_dir: Path, *, keep_present: bool = False) -> None:
     if (surplus := surplus_copy(data_dir, keep_present=keep_present)) is not None:
         surplus.rename(discarded(data_dir))
     if _filled(data_dir):
-        data_dir.resolve().rename(replaced(data_dir))
+        data_dir.resolve().rename(lost(data_dir) if is_claimed(data_dir) else replaced(data_dir))
     sync_directory(replaced(data_dir).parent)
 
 
 def surplus_copy(data_dir: Path, *, keep_present: bool) -> Path | None:
     """Return which of two old directories is removed when a new copy is installed; None if there are not two."""
-    if not _filled(data_dir) or not replaced(data_dir).exists():
+    if not _filled(data_dir) or not replaced(data_dir).exists() or is_claimed(data_dir):
         return None
     return replaced(data_dir) if keep_present else data_dir.resolve()
 
@@ -167,13 +170,24 @@ def discard_replaced(data_dir: Path) -> bool:
     return found
 
 
+def discard_lost(data_dir: Path) -> None:
+    """Remove the directory that was kept for an operator, and then its record."""
+    if lost(data_dir).exists():
+        discard(lost(data_dir), data_dir)
+    remove_durably(record_file(data_dir))
+
+
+def _kept(data_dir: Path) -> tuple[Path, Path]:
+    return replaced(data_dir), lost(data_dir)
+
+
 def discard_attempt(data_dir: Path) -> None:
-    """Remove all that an earlier attempt created, but nothing that the data directory or `.replaced` uses."""
+    """Remove all that an earlier attempt created, but nothing that the data directory or a kept one uses."""
     for link in storage_links(new_copy(data_dir)):  # A restored backup may link to files that are not this copy's.
         link.unlink()
     for suffix in ("new", "complete", "discarded"):
         _remove_copy(beside(data_dir, suffix), data_dir)
-    for path in _listed(_outside(data_dir)) - _parts(data_dir) - _parts(replaced(data_dir)):
+    for path in _listed(_outside(data_dir)).difference(*map(_parts, (data_dir, *_kept(data_dir)))):
         shutil.rmtree(path, ignore_errors=True)
 
 
@@ -184,16 +198,16 @@ def shares_disk(copy: Path, path: Path) -> bool:
 
 
 def _remove_copy(copy: Path, data_dir: Path) -> Path | None:
-    """Remove a copy with its WAL directory and tablespaces, except those that the data directory or `.replaced` uses.
+    """Remove a copy with its WAL directory and tablespaces, except those that the data directory or a kept one uses.
 
     If another user's files cannot be removed, rename what is left out of the way and return its path.
     """
     if not copy.exists():
         return None
-    others = [_parts(other) for other in (data_dir, replaced(data_dir)) if other != copy]
+    others = [_parts(other) for other in (data_dir, *_kept(data_dir)) if other != copy]
     for part in _parts(copy).difference(*others):
         # An inner tablespace goes with its directory. An absolute link to it now leads into another copy.
-        if all(inside(part, home) is None for home in (copy, data_dir, replaced(data_dir))):
+        if all(inside(part, home) is None for home in (copy, data_dir, *_kept(data_dir))):
             remove_part(part, copy)
     shutil.rmtree(copy, ignore_errors=True)
     return copy.rename(own_name(copy)) if copy.exists() else None

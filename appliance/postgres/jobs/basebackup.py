@@ -2,6 +2,8 @@
 
 import re
 import shutil
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from stat import S_ISDIR
 
@@ -13,6 +15,7 @@ from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.datadir.incarnation import write_incarnation
 from appliance.postgres.datadir.layout import check_replaceable, holds_data
+from appliance.postgres.datadir.lost import LostRecord, record_file, write_record
 from appliance.postgres.datadir.parking import unpark
 from appliance.postgres.datadir.swap import (
     begin_copy,
@@ -31,6 +34,7 @@ from appliance.postgres.jobs.specs import Clone
 from appliance.postgres.jobs.verify import manifest_options, verify_files, verify_links
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import stream
+from appliance.postgres.wal.wal_end import read_wal_end
 
 _SILENCE_LIMIT_S = 600.0
 """A checkpoint on a busy source can print nothing for this long."""
@@ -51,6 +55,8 @@ def clone(spec: Clone, progress: Progress) -> None:
     settle(spec.data_dir)
     unpark(data_dir)
     check_replaceable(data_dir)
+    if spec.lost is not None and not record_file(data_dir).exists():
+        _claim(spec, spec.lost, data_dir)
     if (old := host_files.predecessor(data_dir)) is not None:
         host_files.check_readable(old)
     progress.phase("estimating the size")
@@ -69,6 +75,13 @@ def clone(spec: Clone, progress: Progress) -> None:
         raise
     install_copy(spec.data_dir, keep_present=spec.keep_present)
     host_files.forget(data_dir)
+
+
+def _claim(spec: Clone, record: LostRecord, data_dir: Path) -> None:
+    """Mark the old directory as one to keep, also if the end of its WAL cannot be read."""
+    with suppress(PostgresError, OSError, ValueError):
+        record = replace(record, end=read_wal_end(spec.binaries, data_dir))
+    write_record(data_dir, record)
 
 
 def _grow(spec: Clone, growing: Path, source: Source, placement: Placement, progress: Progress) -> None:

@@ -12,6 +12,7 @@ from typing import Any, get_args
 from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.config.settings import Settings
 from appliance.postgres.datadir.incarnation import NONE, Incarnation
+from appliance.postgres.datadir.lost import LostRecord
 from appliance.postgres.util.binaries import Binaries
 
 
@@ -68,6 +69,8 @@ class Clone:
     """If an earlier clone left a replaced directory, keep the current directory instead of that one (R12)."""
     arguments: tuple[str, ...] = ()
     """Additional arguments of pg_basebackup. Of two with the same name, the later one counts."""
+    lost: LostRecord | None = None
+    """Keep the current directory until an operator drops it (R23)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +92,8 @@ class Discard:
     """Remove the replaced directory once its successor streams."""
 
     data_dir: Path
+    dropped: bool = False
+    """Remove the directory that an operator has dropped instead (R23)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +114,7 @@ _READERS: Mapping[str, Callable[[Any], Any]] = {
     "credentials": Credentials.from_json,
     "data_dir": Path,
     "incarnation": lambda value: Incarnation(**value),
+    "lost": lambda value: LostRecord.from_json(value) if value else None,
     "options": lambda value: InitdbOptions(**{**value, "arguments": tuple(value.get("arguments", ()))}),
     "settings": lambda value: Settings.from_json(value) if value else None,
     "post_bootstrap": tuple,

@@ -57,7 +57,9 @@ BACKUP_CHANGES = [
 ]
 SLOT_CHANGES = ["slots drop cdc", "slots reset cdc"]
 UPGRADES = ["upgrade postgres --to 17", "upgrade postgres --finish", "upgrade postgres --rollback"]
-CHANGES += BACKUP_CHANGES + SLOT_CHANGES + UPGRADES
+ZONE_CHANGES = ["zones out east", "zones in east", "lost drop", "switchover --zone west"]
+SINCE_FORMAT_2 = BACKUP_CHANGES + SLOT_CHANGES + UPGRADES + ZONE_CHANGES
+CHANGES += SINCE_FORMAT_2
 ON_THE_HOST = {"passwords rotate", "adopt release", "adopt undo", "adopt finish"}
 """They need a host's files and PostgreSQL: see tests/nodes/test_passwords.py and tests/nodes/adopt/."""
 OFFLINE = {"raft recover"}
@@ -123,7 +125,7 @@ def test_no_command_that_asks_first_is_left_out():
 
 @pytest.mark.parametrize("line", CHANGES)
 def test_every_change_ends_with_the_code_of_its_outcome(run, node, line):
-    if line in BACKUP_CHANGES + SLOT_CHANGES + UPGRADES:
+    if line in SINCE_FORMAT_2:
         node.value = replace(node.value, state=replace(node.value.state, format=2))
     unknown = "leadership transfer is unknown" if line == "raft transfer-leader" else "outcome unknown"
     for code, node.answer in ENDINGS.items():

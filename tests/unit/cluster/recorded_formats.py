@@ -21,7 +21,7 @@ from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import Appointment, Bootstrap, NodeRole, Position, Timeline
 from appliance.node.runtime.state_machine import ClusterMachine
 from tests.compatibility.releases import RELEASES
-from tests.unit.cluster import adoptions, backups, upgrades
+from tests.unit.cluster import adoptions, backups, upgrades, zones
 from tests.unit.cluster.building import (
     API_TOKEN,
     LSN,
@@ -111,7 +111,8 @@ def walks():
     ordinary = ((seed, STARTS[seed % len(STARTS)], next_command) for seed in range(SEEDS))
     adopting = ((seed, start, adoptions.next_step) for seed, start in enumerate(adoptions.phases() * 30))
     upgrading = ((seed, start, upgrades.next_step) for seed, start in enumerate(upgrades.phases() * 30))
-    for seed, start, choose in (*ordinary, *adopting, *upgrading):
+    zoned = ((seed, start, zones.next_step) for seed, start in enumerate(zones.phases() * 30))
+    for seed, start, choose in (*ordinary, *adopting, *upgrading, *zoned):
         walk, news = _walk(replace(start, format=FORMAT), Tape(Random(seed).randbytes(WALK_BYTES)), choose)
         if not news <= tried:
             tried |= news

@@ -52,7 +52,8 @@ from appliance.cluster.values import (
     Position,
     SyncSet,
 )
-from tests.unit.cluster import upgrades
+from appliance.cluster.zones.commands import ZoneCommand
+from tests.unit.cluster import upgrades, zones
 from tests.unit.cluster.building import REST
 
 from . import adoptions
@@ -225,7 +226,23 @@ def test_random_walks_get_everywhere_and_break_no_promise():
                 applied_kinds.add(type(command))
             present = applied.state
     bootstraps = {BeginBootstrap, BootstrapFromBackup, AbandonBootstrap, FinishBootstrap}
-    assert applied_kinds == set(get_args(Command)) - bootstraps - set(get_args(AdoptionCommand | UpgradeCommand))
+    assert applied_kinds == set(get_args(Command)) - bootstraps - set(
+        get_args(AdoptionCommand | UpgradeCommand | ZoneCommand)
+    )
+
+
+def test_random_walks_through_a_zone_failover_apply_every_command_and_keep_the_invariants():
+    applied_kinds = set()
+    for seed, start in enumerate(zones.phases() * 30):
+        present, tape = start, Tape(Random(seed).randbytes(100))
+        while tape.left > 0:
+            command = zones.next_step(present, tape)
+            applied = apply(present, command)
+            if applied.refused is None:
+                check_state(applied.state)
+                applied_kinds.add(type(command))
+            present = applied.state
+    assert applied_kinds >= set(get_args(ZoneCommand))
 
 
 def test_random_walks_through_an_upgrade_apply_every_command_and_keep_the_invariants():

@@ -49,7 +49,7 @@ def test_the_object_is_json_with_stable_names():
         "name", "node", "version", "verdict", "problems", "system_identifier", "primary", "epoch", "timeline", "lease",
         "sync", "members", "raft", "config_version", "operation", "last_change", "failed_bootstrap", "pause",
         "applied", "backup", "snapshot_age_s", "quorum", "waiting_for", "doing", "coordinating", "rule", "slots",
-        "summary", "can_lose", "format", "notices", "adoption", "logical_slots", "upgrade",
+        "summary", "can_lose", "format", "notices", "adoption", "logical_slots", "upgrade", "zones", "lost",
     }  # fmt: skip
     assert set(view["members"][0]) == {
         "name", "role", "state", "host", "port", "api_url", "timeline", "lsn", "lag_bytes", "replay_lag_bytes",

@@ -37,6 +37,7 @@ from appliance.postgres.config.settings import (
 )
 from appliance.postgres.config.unix_socket import socket_file
 from appliance.postgres.datadir.control import ControlState, read_control
+from appliance.postgres.datadir.lost import lost
 from appliance.postgres.datadir.swap import replaced
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
@@ -170,7 +171,7 @@ class Replay:
     def _used_locations(self) -> list[str]:
         """List this host's tablespaces that are newer than the backup. Replay would create them a second time."""
         data_dir = Path(self.site.data_dir)
-        links = (link for home in (data_dir, replaced(data_dir)) for link in home.glob("pg_tblspc/*"))
+        links = (link for home in (data_dir, replaced(data_dir), lost(data_dir)) for link in home.glob("pg_tblspc/*"))
         return [
             str(link.readlink()) for link in links if link.is_symlink() and link.name not in self.contents.tablespaces
         ]

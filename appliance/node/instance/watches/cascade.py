@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
-from appliance.ha.election.cascade import relay
+from appliance.ha.election.cascade import relay, zone_relay
 from appliance.ha.model.observation import InstanceSeen
 from appliance.ha.model.reports import ReportSeen
 
@@ -29,7 +29,7 @@ class CascadeWatch:
         now_s: float,
     ) -> str:
         """Return the standby to stream from; empty for the primary. Synchronous standbys always use the primary."""
-        wanted = relay(state, reports, policy, self._me)
+        wanted = relay(state, reports, policy, self._me) or zone_relay(state, reports, policy, self._me)
         if not wanted or state.may_wait_for(self._me):
             return ""
         follows = instance is not None and instance.upstream == state.members[wanted].postgres

@@ -432,9 +432,10 @@ def test_the_schema_is_complete(http):
     schema = http.get("/openapi.json").json()
     assert schema["openapi"].startswith("3.1")
     named = (
-        "adoption", "backups", "backups/check", "bootstrap", "drills", "failovers", "members", "raft/leader", "reinits",
+        "adoption", "backups", "backups/check", "bootstrap", "drills", "failovers", "lost/drop", "members",
+        "raft/leader", "reinits",
         "reloads", "removals", "restarts", "restores", "slots/{name}/drop", "slots/{name}/reset", "switchovers",
-        "tokens", "upgrades", "upgrades/finish", "upgrades/rollback",
+        "tokens", "upgrades", "upgrades/finish", "upgrades/rollback", "zones/{zone}/in", "zones/{zone}/out",
     )  # fmt: skip
     posts = [f"/api/v1/{name}" for name in named]
     assert [path for path, methods in sorted(schema["paths"].items()) if "post" in methods] == posts

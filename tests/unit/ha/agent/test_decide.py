@@ -23,6 +23,7 @@ from appliance.cluster.records import Change, Config, HistoryEntry, Lost, Operat
 from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.values import Stage
 from appliance.cluster.values import Bootstrap, LeaseStatus, NodeRole, Position, Timeline
+from appliance.cluster.zones.values import Zones
 from appliance.features.adopt.actions import RemoveOriginals, StreamWithoutSlot
 from appliance.features.backup.actions import InstallRestored, RestoreFirst, RestoreStandby
 from appliance.features.reload.rules import Reload
@@ -35,6 +36,7 @@ from appliance.features.slots.actions import (
     PrepareSlots,
 )
 from appliance.features.upgrade.actions import RunUpgradeStep
+from appliance.features.zones.rules.agent import DiscardLost
 from appliance.ha.agent import startup
 from appliance.ha.agent.decide import RULES, decide, wants_lease
 from appliance.ha.model.actions import (
@@ -75,6 +77,7 @@ from appliance.ha.model.observation import (
     FailedCheckpoint,
     ForeignSender,
     LeaseSeen,
+    LostSeen,
     Notes,
     NotPromoted,
     PlaceSeen,
@@ -348,6 +351,11 @@ CASES = {
     ),
     "settle_sync": (JOINT, primary(), [ShowSync(2)]),
     "discard_replaced": (state(), standby(replaced_kept_s=4000.0), [DiscardReplaced()]),
+    "discard_lost": (
+        state(zones=Zones(dropped=("z1",))),
+        standby(lost=LostSeen("z1", "/data.lost", Position(1, SWITCH), None)),
+        [DiscardLost()],
+    ),
     "tidy_up": (state(), standby(adoption=AdoptionSeen(converted=True, saved=True)), [RemoveOriginals()]),
     "await_confirmation": (
         synchronous(),
@@ -924,7 +932,7 @@ def test_r12_commits_that_a_person_gave_up_are_kept_beside_a_copy_and_not_rewoun
 
     decision = decide(replace(begun, history=(entry,)), there, POLICY)
     assert decision.actions == (Clone("pg2"),)
-    assert "an operator accepted the loss of that WAL, so the old directory is kept" in decision.because
+    assert "the loss of that WAL was accepted, so the old directory is kept" in decision.because
     for other in (replace(entry, lost=None), replace(entry, timeline=2)):
         assert actions(replace(begun, history=(other,)), there) == [Rewind("pg2", 3)]
 

@@ -60,6 +60,7 @@ from tests.unit.cluster.building import (
     with_members,
 )
 from tests.unit.features.slots.building import copy, having, keeping
+from tests.unit.features.zones.test_failover import lost_for
 from tests.unit.ha.building import (
     ALL,
     APPOINTED,
@@ -116,6 +117,7 @@ CASES = {
     "advance_operation": situation(replace(vacant(), operations=(operation(Phase.STOPPING),))),
     "advance_restore": situation(backups.stopping(vacant())),
     "drop_target": situation(targeted(), {}, election_s=TARGET_WAIT_S + 0.1),
+    "fail_over_zone": lost_for(),
     "appoint": situation(vacant(), voted(vote("pg2"), vote("pg3"))),
     "advance_adoption": situation(adoptions.appointed()),
     "change_sync": situation(synchronous(sync(0)), streaming("pg2", "pg3"), policy=WAITING),

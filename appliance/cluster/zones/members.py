@@ -4,12 +4,27 @@ import difflib
 from collections.abc import Sequence
 
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import Member
+from appliance.cluster.values import Member, NodeRole
 
 
 def zone_of(member: Member | None) -> str:
     """Return the member's zone, or an empty string if it is unknown."""
     return str(member.tags.get("zone", "")) if member is not None else ""
+
+
+def members_in(state: ClusterState, zone: str) -> frozenset[str]:
+    """Return the members of a zone. Members without the tag do not form one."""
+    return frozenset(member.name for member in state.members.values() if zone and zone_of(member) == zone)
+
+
+def primary_zone(state: ClusterState) -> str:
+    """Return the zone of the last elected primary, or an empty string if it is unknown."""
+    return zone_of(state.members.get(state.appointment.node)) if state.appointment is not None else ""
+
+
+def votes_in_raft(state: ClusterState, member: Member) -> bool:
+    """Return whether the member is meant to be a Raft voter."""
+    return member.role is not NodeRole.LEARNER and zone_of(member) not in state.zones.out
 
 
 def unknown_zone(state: ClusterState, member: Member) -> str | None:

@@ -1,0 +1,1 @@
+"""Zones in the cluster state and configuration (R23)."""

@@ -1,0 +1,41 @@
+"""What the cluster state records about zones."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+
+from appliance.cluster.values import Position
+
+SINCE_FORMAT = 2
+
+
+@dataclass(frozen=True, slots=True)
+class ZoneLoss:
+    """A failover that `zone_failover` has started (R23)."""
+
+    operation: str
+    zone: str
+    fork: Position | None = None
+    """the last position that the cluster kept; None until a member was elected with a loss"""
+    timeline: int = 0
+    """the timeline assigned to that member"""
+
+
+@dataclass(frozen=True, slots=True)
+class Zones:
+    out: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    """the zones without Raft votes, each with the members that `zones out` put into maintenance"""
+    loss: ZoneLoss | None = None
+    """the last automatic failover, until `lost drop`"""
+    dropped: tuple[str, ...] = ()
+    """the operations whose kept data directories the members may remove, newest last"""
+
+    @property
+    def unreviewed(self) -> ZoneLoss | None:
+        """The loss whose data directories are kept. It rules out another automatic loss."""
+        return self.loss if self.loss is not None and self.loss.fork is not None else None
+
+    def after_loss(self, operation: str, fork: Position, timeline: int) -> "Zones":
+        """Record the result of an operation that has lost WAL, if `zone_failover` started it."""
+        if self.loss is None or self.loss.operation != operation or self.loss.fork is not None:
+            return self
+        return replace(self, loss=replace(self.loss, fork=fork, timeline=timeline))

@@ -1,0 +1,106 @@
+"""Carry out the `appliance zones` and `appliance lost` commands."""
+
+import secrets
+import time
+from contextlib import suppress
+
+from appliance.cli.client.api import Document, connect
+from appliance.cli.handlers.history import read
+from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, RunOptions, request
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import Format, Table, emit
+from appliance.cli.term.progress import waiting
+from appliance.cluster.config_parsers import ZONE
+
+
+def list_zones(output: Format) -> int:
+    zones = read("/api/v1/cluster").get("zones", [])  # a node of 0.1.0 does not send the field
+    table = _zone_table(zones)
+    emit(zones, table, output, text=table.lines() if zones else ["no member has the tag zone"])
+    return Code.DONE
+
+
+def _zone_table(zones: list[Document]) -> Table:
+    rows = [
+        [
+            zone["name"],
+            ",".join(zone["members"]) or "-",
+            "out" if zone["out"] else "primary" if zone["primary"] else "in",
+            zone["if_lost"],
+            zone["detail"],
+        ]
+        for zone in zones
+    ]
+    return Table(["ZONE", "MEMBERS", "STATE", "IF_LOST", "DETAIL"], rows)
+
+
+def take_out(zone: str, reason: str, manner: RunOptions) -> int:
+    """Wait until the zone can be stopped. On timeout, fail with exit code 5; the Raft leader keeps trying."""
+    question = f"Take zone {zone} out of service? Its members enter maintenance and lose their Raft votes."
+    view = _submit(ChangeRequest("zones out", _path(zone, "out"), {"reason": reason}, question), manner)
+    if view is None:
+        return Code.DONE
+    client, until_s = connect(), time.monotonic() + manner.timeout_s
+    with waiting(f"waiting until zone {zone} can be stopped"):
+        while needed := _still_needed(view, zone):
+            if time.monotonic() > until_s:
+                message = f"zone {zone} is out, but the cluster still needs {', '.join(needed)}; see `appliance status`"
+                raise CommandError(Code.UNKNOWN, message)
+            time.sleep(LOOK_S)
+            with suppress(CommandError):
+                view = client.cluster()
+    line = f"✓ zone {zone} can be stopped; run `appliance zones in {zone}` when it is back"
+    emit(view["zones"], _zone_table(view["zones"]), manner.output, text=[line])
+    return Code.DONE
+
+
+def _still_needed(view: Document, zone: str) -> list[str]:
+    inside = (member for member in view["members"] if member["tags"].get("zone") == zone)
+    return [m["name"] for m in inside if m["raft"]["role"] == "voter" or not (m["may_stop"] and m["maintenance"])]
+
+
+def bring_in(zone: str, reason: str, manner: RunOptions) -> int:
+    question = f"Put zone {zone} back into service?"
+    view = _submit(ChangeRequest("zones in", _path(zone, "in"), {"reason": reason}, question), manner)
+    if view is not None:
+        line = f"✓ zone {zone} is in service; its members vote in Raft again once they have caught up"
+        emit(view["zones"], _zone_table(view["zones"]), manner.output, text=[line])
+    return Code.DONE
+
+
+def _path(zone: str, what: str) -> str:
+    if not ZONE.fullmatch(zone):
+        raise CommandError(Code.USAGE, f"{zone!r} is not a valid zone name; see `appliance zones`")
+    return f"/api/v1/zones/{zone}/{what}"
+
+
+def list_lost(output: Format) -> int:
+    view = read("/api/v1/cluster")
+    table = _lost_table(view)
+    absent = [each["member"] for each in view.get("lost", []) if each["path"] is None]
+    note = ["", f"{', '.join(absent)}: the directory is set aside when the member returns"] if absent else []
+    emit(view.get("lost", []), table, output, text=[*table.lines(), *note] if table.rows else ["no directory is kept"])
+    return Code.DONE
+
+
+def _lost_table(view: Document) -> Table:
+    hosts = {member["name"]: member["host"] for member in view["members"]}
+    rows = [
+        [k["member"], hosts[k["member"]], k["path"] or "-", str(k["timeline"]), k["from_lsn"], k["to_lsn"] or "?"]
+        for k in view.get("lost", [])
+    ]
+    return Table(["MEMBER", "HOST", "PATH", "TL", "FROM", "TO"], rows)
+
+
+def drop_lost(reason: str, manner: RunOptions) -> int:
+    question = "Remove the kept data directories? The commits that only they contain are permanently lost."
+    view = _submit(ChangeRequest("lost drop", "/api/v1/lost/drop", {"reason": reason}, question), manner)
+    if view is not None:
+        line = "✓ the members remove the kept directories; offline members do so when they return"
+        emit(view["lost"], _lost_table(view), manner.output, text=[line])
+    return Code.DONE
+
+
+def _submit(change: ChangeRequest, manner: RunOptions) -> Document | None:
+    answer = request(connect(), change, secrets.token_hex(8), manner)
+    return None if answer is None else answer.body

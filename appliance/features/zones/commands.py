@@ -1,0 +1,82 @@
+"""The `appliance zones` and `appliance lost` commands."""
+
+from typing import Annotated
+
+import typer
+
+from appliance.cli.options import DryRun, Output, Reason, Timeout, Yes, seconds
+from appliance.cli.term.output import Format
+
+zones, lost = typer.Typer(), typer.Typer()
+_Zone = Annotated[str, typer.Argument(metavar="ZONE", help="Name of the zone.")]
+
+
+@zones.callback(invoke_without_command=True)
+def list_zones(context: typer.Context, output: Output = Format.TABLE) -> int:
+    """Show the zones, or take one out of service.
+
+    For each zone, this shows its members and what its loss would mean now.
+    """
+    from appliance.features.zones import cli
+
+    return 0 if context.invoked_subcommand is not None else cli.list_zones(output)
+
+
+@zones.command()
+def out(
+    zone: _Zone,
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    timeout: Timeout = "60s",
+    output: Output = Format.TABLE,
+) -> int:
+    """Take a zone out of service.
+
+    Its members enter maintenance and lose their Raft votes, so that the other zones can lose a further member. If the
+    primary is in the zone, a switchover happens first. Use this before planned work, or while the zone is down.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.zones import cli
+
+    return cli.take_out(zone, reason, RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output))
+
+
+@zones.command("in")
+def bring_in(
+    zone: _Zone, reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE
+) -> int:
+    """Put a zone back into service.
+
+    Each member votes in Raft again once it has caught up.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.zones import cli
+
+    return cli.bring_in(zone, reason, RunOptions(yes, dry_run, True, 0.0, output))
+
+
+@lost.callback(invoke_without_command=True)
+def list_lost(context: typer.Context, output: Output = Format.TABLE) -> int:
+    """Show or drop the data that a zone failover gave up."""
+    return 0 if context.invoked_subcommand is not None else show(output)
+
+
+@lost.command()
+def show(output: Output = Format.TABLE) -> int:
+    """Show the kept data directories and their WAL ranges."""
+    from appliance.features.zones import cli
+
+    return cli.list_lost(output)
+
+
+@lost.command()
+def drop(reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE) -> int:
+    """Remove the kept data directories on all members.
+
+    The commits that only they contain are then permanently lost. This also allows the next zone failover.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.zones import cli
+
+    return cli.drop_lost(reason, RunOptions(yes, dry_run, True, 0.0, output))

@@ -1,0 +1,72 @@
+"""The requests `zones out`, `zones in` and `lost drop`."""
+
+from dataclasses import dataclass, replace
+from typing import Literal
+
+from appliance.cluster import synchronous
+from appliance.cluster.refusal import Refusal
+from appliance.cluster.zones.commands import DropLost, SetZoneOut
+from appliance.cluster.zones.members import members_in
+from appliance.cluster.zones.steps import out_refused
+from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.election.eligibility import describe, initialised_check, switchover_checks
+from appliance.ha.model.checks import Check, refusal
+
+
+@dataclass(frozen=True, slots=True)
+class ZoneRequest:
+    zone: str
+    out: bool
+    kind: Literal["zone"] = "zone"
+
+
+@dataclass(frozen=True, slots=True)
+class DropLostRequest:
+    kind: Literal["drop_lost"] = "drop_lost"
+
+
+def _zone_checks(request: ZoneRequest, context: RequestContext) -> tuple[Check, ...]:
+    state, zone = context.state, request.zone
+    if not request.out:
+        ok = zone in state.zones.out
+        detail = f"zone {zone} is out" if ok else f"zone {zone!r} is not out; see `appliance zones`"
+        return (Check("zone.not_out", "", ok, detail),)
+    if (refused := out_refused(state, zone)) is not None:
+        code, detail = Refusal.parse(refused)
+        return (Check(code, "", False, detail),)
+    inside = members_in(state, zone)
+    left = context.replicas.voters - inside
+    up = len(left & context.replicas.up)
+    checks = [
+        initialised_check(state),
+        Check("quorum.kept", "", 2 * up > len(left), f"{up} of the {len(left)} voters outside zone {zone} are up"),
+    ]
+    if context.policy.synchronous_mode_strict:
+        serving = {n: m for n, m in state.members.items() if n not in inside and m.maintenance is None}
+        problem = synchronous.too_much(
+            replace(state, members=serving), replace(context.policy, synchronous_node_count=1)
+        )
+        checks.append(Check("sync.strict", "", problem is None, problem or "commits will not block without this zone"))
+    if state.primary in inside:
+        found = switchover_checks(state, context.reports, context.policy, "")
+        failed = refusal(tuple(check for check in found if check.candidate not in inside))
+        detail = "will switch over first" if failed is None else f"cannot switch over: {describe(failed)}"
+        checks.append(Check("maintenance.hand_over", state.primary or "", failed is None, detail))
+    return tuple(checks)
+
+
+def _kept(context: RequestContext) -> tuple[str, ...]:
+    """Return the operations with kept directories. After a quorum recovery, only the members may know one."""
+    zones = context.state.zones
+    reported = {seen.report.lost.operation for seen in context.reports.values() if seen.report.lost is not None}
+    return tuple(sorted((reported | ({zones.unreviewed.operation} if zones.unreviewed else set())) - {*zones.dropped}))
+
+
+def _drop_checks(_request: DropLostRequest, context: RequestContext) -> tuple[Check, ...]:
+    kept = _kept(context)
+    detail = f"the data directories of {', '.join(kept)} will be removed" if kept else "no data directory is kept"
+    return (Check("lost.none", "", bool(kept), detail),)
+
+
+ZONE = OperationSpec(ZoneRequest, _zone_checks, lambda asked, context: SetZoneOut(asked.zone, asked.out, context.order))
+DROP_LOST = OperationSpec(DropLostRequest, _drop_checks, lambda _, context: DropLost(_kept(context), context.order))

@@ -1,0 +1,65 @@
+"""`zone_failover`: accept the loss that an operator would, once the primary's whole zone is unreachable (R23)."""
+
+from dataclasses import replace
+
+from appliance.cluster import data_loss, elections
+from appliance.cluster.refusal import Refusal
+from appliance.cluster.values import Vote
+from appliance.cluster.zones.commands import BeginZoneFailover
+from appliance.cluster.zones.members import members_in, primary_zone
+from appliance.cluster.zones.steps import failover_refused
+from appliance.ha.election.ranking import awaited, counted_votes, may_be_forced, rank
+from appliance.ha.leader.failover import VOTES_WAIT_S, appoint
+from appliance.ha.model.situation import Plan, Situation
+
+_ATTEMPTS = 3
+
+
+def fail_over_zone(now: Situation) -> Plan | None:
+    """Start a failover with an accepted loss, or add to the election's reason why none starts."""
+    state, accepts = now.state, now.policy.zone_failover
+    if accepts is None or state.election is None or state.appointment is None or state.running_operation() is not None:
+        return None
+    zone, votes = primary_zone(state), counted_votes(now)
+    if not zone or any(elections.winner_refused(state, vote, votes) is None for vote in votes):
+        return None
+    name = f"zone-{state.election.number}-"
+    tried = sum(operation.id.startswith(name) for operation in state.operations)
+    silent_s = min(_silence_s(now, member) for member in members_in(state, zone))
+    winner = max((vote for vote in votes if may_be_forced(now, vote)), key=lambda vote: rank(now, vote), default=None)
+    if silent_s < accepts.after_s:
+        return _waiting(now, f"zone {zone} has not been unreachable for {accepts.after_s:g} s")
+    if winner is None or _lacks_votes(now, votes) or tried >= _ATTEMPTS:
+        return _waiting(now, f"it has failed {tried} times" if tried >= _ATTEMPTS else "it is waiting for votes")
+    known = elections.latest(state.last_known, *(vote.position for vote in votes)) or winner.position
+    if (refused := failover_refused(state, winner.position, known)) is not None:
+        return _waiting(now, Refusal.parse(refused).message)
+    lacks = data_loss.lacking(state.timelines, known, winner.position)
+    reason = (
+        f"zone {zone} has been unreachable for {silent_s:.0f} s, and {winner.node} lacks {lacks} known bytes of WAL"
+    )
+    # The ID also names the kept directories, and election numbers repeat after a quorum recovery.
+    operation = f"{name}{state.recovery.number}-{tried + 1}"
+    epoch = state.appointment.epoch
+    return Plan(
+        reason, (BeginZoneFailover(operation, epoch, winner.node, winner.position, known, reason, now.wall_time),)
+    )
+
+
+def _silence_s(now: Situation, member: str) -> float:
+    """Count from this Raft leader's election at the earliest: the member may have reported to the previous one."""
+    seen = now.reports.get(member)
+    return now.leader.leading_s if seen is None else min(seen.age_s, now.leader.leading_s)
+
+
+def _lacks_votes(now: Situation, votes: tuple[Vote, ...]) -> bool:
+    """A member that is up may have more WAL, so it gets as long to vote as the zone got to return."""
+    patience_s = max(VOTES_WAIT_S, now.policy.zone_failover.after_s if now.policy.zone_failover else 0.0)
+    return bool(awaited(now) - {vote.node for vote in votes}) and now.leader.election_s <= patience_s
+
+
+def _waiting(now: Situation, why: str) -> Plan | None:
+    plan = appoint(now)
+    if plan is None or not plan.no_winner:
+        return None
+    return replace(plan, because=f"{plan.because}; no zone_failover: {why}")

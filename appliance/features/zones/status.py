@@ -1,0 +1,106 @@
+"""What the loss of each zone would mean now, and the data directories that a zone failover has left."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+from appliance.cluster.elections import excluded
+from appliance.cluster.lsn import format_lsn
+from appliance.cluster.refusal import Refusal
+from appliance.cluster.synchronous import confirms
+from appliance.cluster.values import Position
+from appliance.cluster.zones.members import members_in, zone_of
+from appliance.cluster.zones.steps import failover_refused
+from appliance.ha.model.reports import ReportSeen
+from appliance.status import durability
+from appliance.status.current import CurrentStatus
+from appliance.status.fault_tolerance import able_standbys, takes_over, votes
+
+Outcome = Literal["lossless", "lossy", "manual", "no_quorum", "unknown"]
+
+
+@dataclass(frozen=True, slots=True)
+class ZoneView:
+    name: str
+    members: tuple[str, ...]
+    primary: bool
+    """the primary is in this zone"""
+    out: bool
+    """`zones out` has taken it out of service"""
+    if_lost: Outcome
+    """lossless or lossy: writes continue without an operator"""
+    detail: str
+
+
+@dataclass(frozen=True, slots=True)
+class LostView:
+    """A data directory with WAL that a zone failover gave up."""
+
+    member: str
+    operation: str
+    path: str | None
+    """null until the member has returned and has set the directory aside"""
+    timeline: int
+    from_lsn: str
+    """the cluster kept the WAL up to here"""
+    to_lsn: str | None
+    """the end of the directory's WAL; null if unknown"""
+
+
+def zone_views(present: CurrentStatus) -> Iterator[ZoneView]:
+    state = present.state
+    for zone in sorted({*map(zone_of, state.members.values()), *state.zones.out} - {""}):
+        inside = members_in(state, zone)
+        outcome, detail = _if_lost(present, inside)
+        yield ZoneView(zone, tuple(sorted(inside)), state.primary in inside, zone in state.zones.out, outcome, detail)
+
+
+def _if_lost(present: CurrentStatus, inside: frozenset[str]) -> tuple[Outcome, str]:
+    state = present.state
+    if not (present.fresh and present.in_contact()) or state.primary not in present.heard():
+        return "unknown", "unknown without a quorum and a primary"
+    up, voters = votes(present, without=inside)
+    if 2 * up <= voters:
+        return "no_quorum", f"writes stop, because only {up} of {voters} Raft voters would be left"
+    left = {name: seen for name, seen in able_standbys(present).items() if name not in inside}
+    if state.primary in inside:
+        return _without_primary(present, left)
+    if present.policy.synchronous_mode_strict and not any(confirms(state.members[name]) for name in left):
+        return "manual", "commits block, because synchronous_mode_strict is on and no standby would be left"
+    return "lossless", "the primary continues"
+
+
+def _without_primary(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> tuple[Outcome, str]:
+    state, held = present.state, present.state.appointment
+    if state.pause is not None or held is None or held.unguarded:
+        return "manual", "no failover, because the cluster is paused"
+    if takes_over(present, left):
+        if state.synchronous and not durability.undermined(present):
+            return "lossless", "automatic failover without data loss"
+        return "lossy", "automatic failover, which loses the commits that no other zone has received"
+    positions = [Position(s.report.timeline, s.report.lsn) for n, s in left.items() if excluded(state, n) is None]
+    if not positions:
+        return "manual", "no standby in another zone can be elected"
+    if present.policy.synchronous_mode_strict and sum(confirms(state.members[name]) for name in left) < 2:
+        return "manual", "commits block, because synchronous_mode_strict is on and no standby would be left"
+    accepts = present.policy.zone_failover
+    refused = failover_refused(state, max(positions), Position(held.timeline, present.primary_lsn))
+    if accepts is not None and refused is None:
+        return "lossy", f"failover after {accepts.after_s:g} s, which loses the commits that no other zone has received"
+    why = "the other zones may lack commits" if accepts is None else Refusal.parse(refused).message
+    return "manual", f"an operator must accept data loss, because {why}"
+
+
+def lost_views(present: CurrentStatus) -> Iterator[LostView]:
+    """List the kept directories, and the members of the lost zone that have not returned."""
+    state, loss = present.state, present.state.zones.unreviewed
+    for name in sorted(state.members):
+        seen = present.report(name)
+        kept = None if seen is None else seen.report.lost
+        if kept is not None and kept.operation not in state.zones.dropped:
+            end = None if kept.end is None else format_lsn(kept.end.lsn)
+            yield LostView(name, kept.operation, kept.path, kept.fork.timeline, format_lsn(kept.fork.lsn), end)
+        elif loss is not None and loss.fork is not None and name in members_in(state, loss.zone):
+            settled = seen is not None and (seen.report.timeline >= loss.timeline or seen.report.status == "witness")
+            if not settled:
+                yield LostView(name, loss.operation, None, loss.fork.timeline, format_lsn(loss.fork.lsn), None)
