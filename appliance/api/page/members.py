@@ -14,6 +14,8 @@ from appliance.words import size, span
 class MemberShown:
     name: str
     url: str
+    zone: str
+    """empty without the tag"""
     role: str
     state: str
     well: bool
@@ -34,18 +36,22 @@ class MemberShown:
 
 
 def members_shown(present: CurrentStatus, members: Sequence[MemberView]) -> tuple[MemberShown, ...]:
-    """Return the members in tree order. During a primary election, the last primary remains the root."""
+    """Return the members in tree order, siblings by zone. During an election, the last primary remains the root."""
     held, by_name = present.state.appointment, {member.name: member for member in members}
     root = held.node if held is not None and held.node in by_name else ""
     sources = {m.name: "" if m.name == root or m.role == "witness" else _source(m, by_name, root) for m in members}
     heard = {name: seen.report for name, seen in present.heard().items()}
 
     def below(source: str, depth: int) -> Iterator[MemberShown]:
-        for name in sorted((n for n in sources if sources[n] == source), key=lambda name: name != root):
+        for name in sorted((n for n in sources if sources[n] == source), key=lambda n: (n != root, _zone(by_name[n]))):
             yield _shown(present, by_name[name], heard, source, depth)
             yield from below(name, depth + 1)
 
     return tuple(below("", 0))
+
+
+def _zone(member: MemberView) -> str:
+    return str(member.tags.get("zone", ""))
 
 
 def _source(member: MemberView, members: Mapping[str, MemberView], root: str) -> str:
@@ -70,6 +76,7 @@ def _shown(
     shown = MemberShown(
         name=member.name,
         url=member.api_url,
+        zone=_zone(member),
         role="last primary" if deposed else member.role.replace("_", " "),
         state="maintenance" if member.maintenance else state,
         well=member.maintenance is not None or (flowing if source else state == "running"),

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from appliance.api.page.members import MemberShown, members_shown
+from appliance.api.page.zones import ZonesShown, zones_shown
 from appliance.cluster.codec import to_json
 from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
 from appliance.cluster.records import Change, Event, HistoryEntry, Operation, OperationKind, Phase
@@ -98,6 +99,8 @@ class Overview:
     """null if backups are not enabled"""
     slots: tuple[Sequence[str], ...]
     """the table of logical slots with its header; empty without any"""
+    zones: ZonesShown | None
+    """null if there are no zones and no kept directories"""
 
 
 def overview(published: NodeSnapshot, now_s: float) -> Overview:
@@ -126,6 +129,7 @@ def overview(published: NodeSnapshot, now_s: float) -> Overview:
         events=tuple(map(hidden_event, state.events[: -EVENTS_SHOWN - 1 : -1])),
         backups=backups_shown(view.backup),
         slots=tuple(slot_table(to_json(view.logical_slots))) if view.logical_slots else (),
+        zones=zones_shown(view),
     )
 
 

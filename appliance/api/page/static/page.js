@@ -53,6 +53,7 @@ function fill(parent, ...children) {
 
 const classes = (flags) => Object.keys(flags).filter((name) => flags[name]).join(" ");
 const quiet = (words) => html("span", { class: "quiet" }, words);
+const signed = (tone, words) => html("b", { class: `toned ${tone}` }, `${SIGNS[tone]} ${words} `);
 const withCode = (words) => words.split("`").map((part, index) => (index % 2 ? html("code", {}, part) : part));
 const moment = (at) => html("time", {}, `${at.slice(0, 19).replace("T", " ")} `);
 const ageS = () => (Date.now() - link.heardMs) / 1000;
@@ -92,7 +93,15 @@ function drawOperations() {
         html("li", { "aria-current": index === Math.floor(done) && "step" }, index + 1 <= done && "✓ ", step))))));
 }
 
-const BOX = { width: 156, height: 62, across: 240, down: 72 };
+const zoned = () => view.members.some((m) => m.zone);
+const shortened = (words, end) => (words.length > 2 * end + 1 ? `${words.slice(0, end)}…${words.slice(-end)}` : words);
+
+const BOX = {
+  width: 156,
+  across: 240,
+  get height() { return zoned() ? 78 : 62; }, // one more line for the zone
+  get down() { return this.height + 10; },
+};
 
 /** A leaf takes the next row; an upstream is centred beside its standbys. */
 function layOut(members) {
@@ -116,17 +125,17 @@ function arrow({ synchronous, flowing, lag }, from, to) {
     svg("text", { x: to.x - 36, y: y - 8 }, lag));
 }
 
-function box({ name, role, state, raft, well }, { x, y }) {
+function box({ name, zone, role, state, raft, well }, { x, y }) {
   const primary = role === "primary";
   const ring = { r: 10, pathLength: 100, transform: `translate(${BOX.width - 20} 20) rotate(-90)` };
-  const short = name.length > 11 ? `${name.slice(0, 5)}…${name.slice(-5)}` : name;
   const doing = `${well ? "" : "! "}${state}`;
   return svg("g", { class: classes({ box: true, primary, unwell: !well }), transform: `translate(${x} ${y})` },
     svg("title", {}, name),
     svg("rect", { width: BOX.width, height: BOX.height, rx: 8 }),
-    svg("text", { x: 10, y: 20, class: "name" }, primary && "★ ", short),
+    svg("text", { x: 10, y: 20, class: "name" }, primary && "★ ", shortened(name, 5)),
     svg("text", { x: 10, y: 37 }, role),
     svg("text", { x: 10, y: 53, class: "quiet" }, doing, doing.length < 12 && ` · raft ${raft}`),
+    zoned() && svg("text", { x: 10, y: 69, class: "zone" }, zone ? `zone ${shortened(zone, 8)}` : "no zone"),
     primary && [svg("circle", ring), svg("circle", { ...ring, id: "ring" })]);
 }
 
@@ -134,7 +143,8 @@ function drawTopology() {
   const places = layOut(view.members);
   const width = Math.max(0, ...[...places.values()].map((p) => p.x)) + BOX.width + 2;
   const height = Math.max(0, ...[...places.values()].map((p) => p.y)) + BOX.height + 2;
-  const words = view.members.map((m) => `${m.name}: ${m.role}, ${m.state}${m.source && ` from ${m.source}, ${m.lag}`}`);
+  const named = (m) => (m.zone ? `${m.name} in zone ${m.zone}` : m.name);
+  const words = view.members.map((m) => `${named(m)}: ${m.role}, ${m.state}${m.source && ` from ${m.source}, ${m.lag}`}`);
   const picture = { width, height, viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": words.join("; ") };
   const fed = view.members.filter((m) => m.source).sort((a, b) => a.flowing - b.flowing || a.synchronous - b.synchronous);
   fill($("topology"), words.length > 0 && svg("svg", picture,
@@ -154,13 +164,29 @@ const COLUMNS = {
   certificate: "Certificate", watchdog: "Watchdog", disk: "Disk free",
 };
 
+function fillTable(table, [header, ...rows]) {
+  fill(table, header && [
+    html("thead", {}, html("tr", {}, header.map((title) => html("th", { scope: "col" }, title)))),
+    html("tbody", {}, rows.map(([name, ...cells]) =>
+      html("tr", {}, html("th", { scope: "row" }, name), cells.map((cell) => html("td", {}, cell))))),
+  ]);
+}
+
 function drawMembers() {
-  fill($("members"),
-    html("thead", {}, html("tr", {}, ["Member", ...Object.values(COLUMNS)].map((t) => html("th", { scope: "col" }, t)))),
-    html("tbody", {}, view.members.map((member) =>
-      html("tr", {},
-        html("th", { scope: "row" }, member.name),
-        Object.keys(COLUMNS).map((key) => html("td", {}, member[key] || "-"))))));
+  const columns = { name: "Member", ...(zoned() && { zone: "Zone" }), ...COLUMNS };
+  const rows = view.members.map((member) => Object.keys(columns).map((key) => member[key] || "-"));
+  fillTable($("members"), [Object.values(columns), ...rows]);
+}
+
+function drawZones() {
+  $("zones").hidden = !view.zones;
+  if (!view.zones) return;
+  const { zones, kept } = view.zones;
+  const rows = zones.map(({ name, members, state, tone, outcome, detail }) =>
+    [name, members, state, [signed(tone, outcome), quiet(detail)]]);
+  fillTable($("outcomes"), [["Zone", "Members", "State", "If it were lost now"], ...rows]);
+  $("lost").hidden = !kept.length;
+  fillTable($("kept"), kept);
 }
 
 function drawConnections() {
@@ -207,17 +233,12 @@ function drawLeadership() {
     html("li", {}, moment(at), `${MARKS[change]} ${title}`, html("p", { class: "quiet" }, reason))));
 }
 
-/** The timeline runs from the oldest entry to now. The list below it has the same entries as text. */
 function drawSlots() {
-  const [header, ...rows] = view.slots;
-  $("logical").hidden = !header;
-  if (!header) return;
-  fill($("slots"),
-    html("thead", {}, html("tr", {}, header.map((title) => html("th", { scope: "col" }, title)))),
-    html("tbody", {}, rows.map(([name, ...cells]) =>
-      html("tr", {}, html("th", { scope: "row" }, name), cells.map((cell) => html("td", {}, cell))))));
+  $("logical").hidden = !view.slots.length;
+  fillTable($("slots"), view.slots);
 }
 
+/** The timeline runs from the oldest entry to now. The list below it has the same entries as text. */
 function drawBackups() {
   $("backups").hidden = !view.backups;
   if (!view.backups) return;
@@ -279,6 +300,7 @@ const DRAWN = {
   leadership: [drawLeadership],
   backups: [drawBackups],
   slots: [drawSlots],
+  zones: [drawZones],
   events: [drawEvents],
   paused: [drawActions],
 };
@@ -429,7 +451,6 @@ async function send({ name, body }, dryRun) {
 }
 
 const OUTCOMES = { yes: ["healthy", "Checks passed"], no: ["critical", "Refused"], unknown: ["stale", "Outcome unknown"] };
-const signed = (tone, words) => html("b", { class: `toned ${tone}` }, `${SIGNS[tone]} ${words} `);
 
 function drawAnswer({ outcome, words, checks }) {
   fill($("answer"), signed(...OUTCOMES[outcome]), withCode(words));
