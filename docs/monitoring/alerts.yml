@@ -116,6 +116,31 @@ groups:
         annotations:
           summary: "{{ $labels.name }} has local settings that would not apply after a failover"
           description: "Run `appliance doctor` to list them."
+      # The zone rules are silent unless members have the tag zone. ApplianceDegraded covers commits that stay in one
+      # zone although prefer_remote is set.
+      - alert: ApplianceZoneFailoverLostWal
+        expr: max by (scope) (appliance_zone_lost_kept) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: a zone failover may have lost commits, and zone_failover is suspended"
+          description: "Recover what you need from the directories in `appliance lost`, then run `appliance lost drop`."
+      # No layout with fewer than three zones survives the loss of each. Other rules cover a pause and `zones out`.
+      - alert: ApplianceZoneLossStopsWrites
+        expr: max by (scope, zone) (appliance_zone_loss_outcome{outcome=~"manual|no_quorum"}) == 1
+          and on (scope) count by (scope) (max by (scope, zone) (appliance_zone_out)) >= 3
+          unless on (scope) (appliance_zone_out == 1 or patroni_is_paused == 1)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the loss of zone {{ $labels.zone }} would stop writes"
+          description: "Run `appliance zones` to see why. Silence this alert if you want to fail over by hand."
+      - alert: ApplianceZoneOutForLong
+        expr: max by (scope, zone) (appliance_zone_out) == 1
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: zone {{ $labels.zone }} has been out of service for a day"
+          description: "Run `appliance zones in {{ $labels.zone }}` when it is back, or its members are removed."
       # The logical slot rules are silent unless a logical slot is kept.
       - alert: ApplianceLogicalSlotNotReady
         expr: appliance_logical_slot_ready == 0 unless on (scope, slot) appliance_logical_slot_lost == 1
