@@ -183,10 +183,15 @@ class Cluster:
             return None
         primary = self[views[0]["primary"]]
         others = [m for m in views[0]["members"] if m["name"] != primary.name and m["role"] != "witness"]
-        streaming = all(m["state"] == "streaming" for m in others) and _waited_for(views[0]["sync"], others)
+        streaming = all(m["state"] == "streaming" for m in others) and self._waited_for(views[0]["sync"], others)
         writable = {node.name: node.writable() for node in self.data()}
         right = all(value is (name == primary.name) for name, value in writable.items())
         return primary if streaming and right else None
+
+    def _waited_for(self, sync: Document, others: Sequence[Document]) -> bool:
+        """By the defaults commits wait for any of all standbys, and no election asks for an older set (R8)."""
+        expected = {m["name"] for m in others} if sync["mode"] == "quorum" else set(sync["members"])
+        return sync["settled"] and set(sync["members"]) == expected
 
     def wait_until(self, predicate: Callable[[], T], limit_s: float, what: str) -> T:
         """Until the predicate answers something true; what it raises counts as no. With all states when it fails."""
@@ -230,12 +235,6 @@ def view_of(node: Node) -> Document:
         return node.view()
     except Exception:
         return {}
-
-
-def _waited_for(sync: Document, others: Sequence[Document]) -> bool:
-    """By the defaults commits wait for any of all standbys, and no election asks for an older set (R8)."""
-    expected = {m["name"] for m in others} if sync["mode"] == "quorum" else set(sync["members"])
-    return sync["settled"] and set(sync["members"]) == expected
 
 
 def _loopback(size: int) -> list[Place]:

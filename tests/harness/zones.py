@@ -19,6 +19,11 @@ class Stretched(Cluster):
         for node in self:
             node.config["tags"] = {"zone": ZONES[node.name]}
 
+    def _waited_for(self, sync, others):
+        if self["n1"].config["bootstrap"]["config"].get("synchronous_cross_site") == "prefer_local":
+            others = [member for member in others if ZONES[member["name"]] == ZONES[self.primary().name]]
+        return super()._waited_for(sync, others)
+
     def zone(self, name):
         return [node for node in self if ZONES[node.name] == name]
 

@@ -30,7 +30,9 @@ def stretched(**settings):
 
 
 def written(model, world, seed):
-    return list(walk(model, world, Random(seed), 40))[-1][1]
+    """Return the moment of a walk at which the west zone lacks the most acknowledged commits."""
+    worlds = [each for _, each in walk(model, world, Random(seed), 60)]
+    return max(worlds, key=lambda each: (len(each.acked) - max(len(n.wal) for n in each.nodes[2:]), len(each.acked)))
 
 
 def west_alone(model, world):
