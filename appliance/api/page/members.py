@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 
+from appliance.api.page.standby import StandbyShown
 from appliance.ha.model.reports import Report
 from appliance.status.cluster import MemberView
 from appliance.status.current import CurrentStatus
@@ -35,7 +36,9 @@ class MemberShown:
     disk: str = "?"
 
 
-def members_shown(present: CurrentStatus, members: Sequence[MemberView]) -> tuple[MemberShown, ...]:
+def members_shown(
+    present: CurrentStatus, members: Sequence[MemberView], standby: StandbyShown | None
+) -> tuple[MemberShown, ...]:
     """Return the members in tree order, siblings by zone. During an election, the last primary remains the root."""
     held, by_name = present.state.appointment, {member.name: member for member in members}
     root = held.node if held is not None and held.node in by_name else ""
@@ -44,7 +47,11 @@ def members_shown(present: CurrentStatus, members: Sequence[MemberView]) -> tupl
 
     def below(source: str, depth: int) -> Iterator[MemberShown]:
         for name in sorted((n for n in sources if sources[n] == source), key=lambda n: (n != root, _zone(by_name[n]))):
-            yield _shown(present, by_name[name], heard, source, depth)
+            shown = _shown(present, by_name[name], heard, source, depth)
+            if standby is not None and name == standby.leader:
+                well = standby.well or by_name[name].maintenance is not None
+                shown = replace(shown, well=well, flowing=standby.well, lag=standby.lag)
+            yield shown
             yield from below(name, depth + 1)
 
     return tuple(below("", 0))
@@ -72,12 +79,13 @@ def _shown(
     report, leader = heard.get(member.name), present.published.raft.leader or ""
     flowing = report is not None and (report.restoring or (report.streaming and source in heard))
     state = _state(present, member, report)
-    deposed = present.state.primary is None and present.state.initialised and not source and member.role != "witness"
+    deposed = present.state.leader is None and present.state.initialised and not source and member.role != "witness"
+    former = "last primary" if present.state.standby is None or present.state.last_primary else "last standby leader"
     shown = MemberShown(
         name=member.name,
         url=member.api_url,
         zone=_zone(member),
-        role="last primary" if deposed else member.role.replace("_", " "),
+        role=former if deposed else member.role.replace("_", " "),
         state="maintenance" if member.maintenance else state,
         well=member.maintenance is not None or (flowing if source else state == "running"),
         source=source,

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from appliance.api.page.members import MemberShown, members_shown
+from appliance.api.page.standby import StandbyShown, standby_shown
 from appliance.api.page.zones import ZonesShown, zones_shown
 from appliance.cluster.codec import to_json
 from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
@@ -101,11 +102,13 @@ class Overview:
     """the table of logical slots with its header; empty without any"""
     zones: ZonesShown | None
     """null if there are no zones and no kept directories"""
+    standby: StandbyShown | None
+    """null without a standby leader; with one, there is no primary and no lease"""
 
 
 def overview(published: NodeSnapshot, now_s: float) -> Overview:
     present, view, state = CurrentStatus.at(published, now_s), cluster_view(published, now_s), published.state
-    unix_s = published.wall_time + present.age_s
+    unix_s, standby = published.wall_time + present.age_s, standby_shown(view)
     return Overview(
         name=view.name,
         cluster_id=published.raft.cluster_id,
@@ -120,7 +123,7 @@ def overview(published: NodeSnapshot, now_s: float) -> Overview:
         problems=view.problems,
         primary=view.primary,
         lease=_lease(present),
-        members=members_shown(present, view.members),
+        members=members_shown(present, view.members, standby),
         raft=" · ".join(_raft(present, now_s)),
         connections=_connections(view),
         operations=tuple(_progress(present, o) for o in state.operations if not o.phase.ended),
@@ -130,6 +133,7 @@ def overview(published: NodeSnapshot, now_s: float) -> Overview:
         backups=backups_shown(view.backup),
         slots=tuple(slot_table(to_json(view.logical_slots))) if view.logical_slots else (),
         zones=zones_shown(view),
+        standby=standby,
     )
 
 
@@ -174,6 +178,8 @@ def _connections(view: ClusterView) -> Mapping[str, str]:
     """Return connection strings as `appliance dsn --api` does, without a role or password."""
     hosts = [(m.host, m.port) for m in sorted(view.members, key=lambda m: m.role != "primary") if m.port]
     wanted = {"Writes": "read-write", "Reads": "prefer-standby"} if hosts else {}
+    if view.standby is not None and view.standby.leader is not None:
+        wanted.pop("Writes", None)  # no member would accept that connection
     return {
         title: dsn(hosts, dbname="postgres", target_session_attrs=session, parameters=CLIENT_PATIENCE)
         for title, session in wanted.items()

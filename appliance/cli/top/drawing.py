@@ -20,6 +20,7 @@ _CHANGES = {
     "upgrade": "↑",
     "rollback": "↓",
 }
+_LEADERS = {"primary": "★", "standby leader": "☆"}
 _CHANGES_SHOWN = 2
 
 
@@ -49,8 +50,11 @@ def body(view: Document, width: int) -> Iterator[Text]:
         progress = f"{_bar(done / (len(steps) or 1))} {named} {operation['detail']}"
         yield joined(text(line, "cyan") for line in (operation["title"], progress))
     yield from _members(view["members"])
-    lease = view["lease"]
-    yield text(f"Lease {_bar(lease['left_s'] / lease['ttl_s'])} {lease['left_s']:.1f} s · seen from {view['node']}")
+    lease, seen = view["lease"], f"seen from {view['node']}"
+    if standby := view.get("standby"):  # a node of 0.1.0 does not send the field
+        yield text(f"WAL   {standby['source']} · {seen}", "" if standby["well"] else "yellow")
+    else:
+        yield text(f"Lease {_bar(lease['left_s'] / lease['ttl_s'])} {lease['left_s']:.1f} s · {seen}")
     yield text(f"Raft  {view['raft']}")
     for trend in view["trends"]:
         label, peak = escaped(f"{trend['title']:<12}{trend['now']:>10} "), escaped(f" peak {trend['peak']:<10}")
@@ -86,7 +90,7 @@ def _table(members: Sequence[Document], names: Sequence[str], *keys: str) -> lis
 
 def _branch(member: Document) -> str:
     if not member["source"]:
-        return f"{'★' if member['role'] == 'primary' else ' '} {member['name']}"
+        return f"{_LEADERS.get(member['role'], ' ')} {member['name']}"
     arrow = "└╌✗" if not member["flowing"] else "╚═>" if member["synchronous"] else "└─>"
     return f"  {'    ' * (member['depth'] - 1)}{arrow} {member['name']}"
 

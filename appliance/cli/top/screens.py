@@ -77,22 +77,24 @@ class Switchover(Sheet):
     def __init__(self, client: Client, view: Document) -> None:
         super().__init__(self._request)
         self._client = client
-        self._primary = view["primary"] or ""
+        standby = view.get("standby")
+        self._leader = standby["leader"] if standby else view["primary"] or ""
+        self._effect = "Only the standby leader changes." if standby else "Writes are interrupted briefly."
         self._targets = ["", *(member["name"] for member in view["members"] if member["source"])]
         self._dry_run = True
         self._passed: bool | None = None
         """None while waiting for a response."""
 
     def _request(self) -> list[str]:
-        change = {"from": self._primary, "to": self._targets[0]}
-        what = f"switchover from {self._primary} to {change['to'] or 'the best candidate'}"
+        change = {"from": self._leader, "to": self._targets[0]}
+        what = f"switchover from {self._leader} to {change['to'] or 'the best candidate'}"
         answer = self._client.change(
             "/api/v1/switchovers", change, operation=secrets.token_hex(8), dry_run=self._dry_run
         )
         if not answer.ok:
             raise refused(what, answer)
         checks = check_lines(answer.body.get("checks", []))
-        return [f"{what}? Writes are interrupted briefly.", answer.text("message"), "", *checks]
+        return [f"{what}? {self._effect}", answer.text("message"), "", *checks]
 
     def answered(self, *, ok: bool) -> None:
         self._passed = ok

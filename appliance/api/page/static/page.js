@@ -127,12 +127,13 @@ function arrow({ synchronous, flowing, lag }, from, to) {
 
 function box({ name, zone, role, state, raft, well }, { x, y }) {
   const primary = role === "primary";
+  const star = { "primary": "★ ", "standby leader": "☆ " }[role];
   const ring = { r: 10, pathLength: 100, transform: `translate(${BOX.width - 20} 20) rotate(-90)` };
   const doing = `${well ? "" : "! "}${state}`;
   return svg("g", { class: classes({ box: true, primary, unwell: !well }), transform: `translate(${x} ${y})` },
     svg("title", {}, name),
     svg("rect", { width: BOX.width, height: BOX.height, rx: 8 }),
-    svg("text", { x: 10, y: 20, class: "name" }, primary && "★ ", shortened(name, 5)),
+    svg("text", { x: 10, y: 20, class: "name" }, star, shortened(name, 5)),
     svg("text", { x: 10, y: 37 }, role),
     svg("text", { x: 10, y: 53, class: "quiet" }, doing, doing.length < 12 && ` · raft ${raft}`),
     zoned() && svg("text", { x: 10, y: 69, class: "zone" }, zone ? `zone ${shortened(zone, 8)}` : "no zone"),
@@ -151,6 +152,12 @@ function drawTopology() {
     fed.map((m) => arrow(m, places.get(m.source), places.get(m.name))),
     view.members.map((m) => box(m, places.get(m.name)))));
   $("topology").firstChild?.style.setProperty("min-width", `${0.75 * width}px`); // then it scrolls, and stays legible
+}
+
+function drawStandby() {
+  $("upstream").hidden = !view.standby;
+  $("leased").hidden = Boolean(view.standby);
+  fill($("upstream"), view.standby && [signed(view.standby.well ? "healthy" : "critical", "Source:"), view.standby.source]);
 }
 
 function drawLease() {
@@ -301,6 +308,7 @@ const DRAWN = {
   backups: [drawBackups],
   slots: [drawSlots],
   zones: [drawZones],
+  standby: [drawStandby],
   events: [drawEvents],
   paused: [drawActions],
 };
@@ -395,8 +403,9 @@ const ACTIONS = {
   "Switch over": {
     request: ["POST", "switchovers"],
     meaning: "Writes stop briefly, and connections to the primary are closed. No commit is lost.",
+    inStandbyCluster: "Makes another member the standby leader. The cluster stays read-only.",
     fields: () => [standby("To", "to", html("option", { value: "" }, "the best candidate")), reason()],
-    fixed: () => ({ from: view.primary ?? "" }),
+    fixed: () => ({ from: view.primary ?? view.standby?.leader ?? "" }),
   },
   "Pause": {
     request: ["PUT", "pause"],
@@ -411,6 +420,7 @@ const ACTIONS = {
   "Restart pending": {
     request: ["POST", "restarts"],
     meaning: "Restarts members with a pending restart, one at a time. The primary switches over before its restart.",
+    inStandbyCluster: "Restarts members with a pending restart, one at a time.",
     fields: () => [reason()],
     fixed: () => ({ pending: true, rolling: true }),
   },
@@ -424,10 +434,10 @@ const ACTIONS = {
 let order = null; // the dialog's request: { name, fixed, body }; replaced for each check
 
 function begin(name) {
-  const { meaning, fields, fixed } = ACTIONS[name];
+  const { meaning, inStandbyCluster, fields, fixed } = ACTIONS[name];
   order = { name, fixed: fixed?.() };
   fill($("question"), `${name}: ${view.name}`);
-  fill($("meaning"), meaning);
+  fill($("meaning"), (view.standby && inStandbyCluster) || meaning);
   fill($("confirm"), name);
   fill($("checks"));
   $("fields").replaceChildren(...fields());
