@@ -5,7 +5,7 @@ groups:
   - name: pg-appliance
     rules:
       - alert: ApplianceNoPrimary
-        expr: sum by (scope) (appliance_primary) == 0
+        expr: sum by (scope) (appliance_primary) == 0 unless on (scope) appliance_standby_cluster == 1
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -41,7 +41,7 @@ groups:
           description: "Run `appliance status` to see each problem and its suggested fix."
       - alert: ApplianceOneDiskOnly
         expr: max by (scope) (appliance_synchronous_members) == 0 and on (scope) sum by (scope)
-          (appliance_members{role="data"}) > 1
+          (appliance_members{role="data"}) > 1 unless on (scope) appliance_standby_cluster == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -58,8 +58,9 @@ groups:
         expr: changes(appliance_epoch[1h]) > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: the primary has changed more than three times in an hour"
-          description: "Run `appliance history` to see the reason for each change."
+          summary: "{{ $labels.scope }}: the primary or standby leader has changed more than three times in an hour"
+          description: "Run `appliance history` to see the reason for each change, or `appliance events` in a standby
+            cluster."
       - alert: ApplianceDiskFillsUp
         expr: appliance_storage_free_bytes / appliance_storage_size_bytes < 0.1
         for: 5m
@@ -116,6 +117,14 @@ groups:
         annotations:
           summary: "{{ $labels.name }} has local settings that would not apply after a failover"
           description: "Run `appliance doctor` to list them."
+      # This rule is silent unless the cluster is a standby cluster.
+      - alert: ApplianceSourceNotReceiving
+        expr: max by (scope) (appliance_source_receiving) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: the standby cluster is not receiving WAL from its source"
+          description: "Run `appliance status` to see why. If the source is lost, see `appliance promote-cluster`."
       # The zone rules are silent unless members have the tag zone. ApplianceDegraded covers commits that stay in one
       # zone although prefer_remote is set.
       - alert: ApplianceZoneFailoverLostWal

@@ -14,6 +14,7 @@ from appliance.cluster.config import Policy
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.reports import ReportSeen
 from tests.unit.api.building import LSN, published, report
+from tests.unit.api.page.test_standby import following
 from tests.unit.api.test_metrics import families
 
 MONITORING = Path(__file__).parents[3] / "docs" / "monitoring"
@@ -44,7 +45,7 @@ def with_backups():
 @pytest.mark.parametrize("name", ["alerts.yml", "grafana.json"])
 def test_every_metric_that_is_asked_for_exists(name):
     seen = with_backups()
-    kinds = families(replace(seen, raft=replace(seen.raft, certificate_expires_s=2e9)))[0]
+    kinds = families(replace(seen, raft=replace(seen.raft, certificate_expires_s=2e9)))[0] | families(following())[0]
     there = set(kinds) | {
         f"{one}_{part}" for one, kind in kinds.items() if kind == "summary" for part in ("sum", "count")
     }
@@ -61,3 +62,15 @@ def test_every_alert_says_how_bad_it_is_and_what_to_do():
     for rule in rules:
         assert rule["labels"]["severity"] in {"critical", "warning", "info"}
         assert rule["annotations"].keys() == {"summary", "description"}
+
+
+def test_a_standby_cluster_is_not_expected_to_have_a_primary_or_synchronous_standbys():
+    of_a_primary = re.compile(r"\((appliance_primary|appliance_synchronous_members)\) == 0")
+    found = list(filter(of_a_primary.search, expressions("alerts.yml")))
+    assert len(found) == 2
+    assert all(expression.endswith(" unless on (scope) appliance_standby_cluster == 1") for expression in found)
+
+
+def test_the_alert_on_the_source_has_no_metric_in_an_ordinary_cluster():
+    assert "max by (scope) (appliance_source_receiving) == 0" in expressions("alerts.yml")
+    assert "appliance_source_receiving" not in families(published())[0]
