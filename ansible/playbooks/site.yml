@@ -75,6 +75,10 @@
         - name: Show the cluster status
           ansible.builtin.debug:
             msg:
-              - "{{ found.view.name }}: {{ found.view.summary }}; the primary is {{ found.view.primary }}"
+              - "{{ found.view.name }}: {{ found.view.summary }}; the {{ leader }}"
               - "status page: {{ found.view.members[0].api_url }}/ui/"
               - "connection string: on a node, run sudo appliance dsn{{ ' --via vip' if appliance_vip else '' }}"
+          vars:
+            leader: >-
+              {{ 'standby leader is ' ~ found.view.standby.leader if found.view.standby.leader | d(none)
+                 else 'primary is ' ~ found.view.primary }}

@@ -13,4 +13,4 @@
         argv: "{{ ['switchover', '--reason=ansible', '--timeout=' ~ appliance_timeout ~ 's'] + target }}"
       vars:
         target: "{{ ['--to', appliance_to] if appliance_to else [] }}"
-      when: appliance_to != found.view.primary
+      when: appliance_to != (found.view.primary or found.view.standby.leader | d(none))

@@ -1,19 +1,31 @@
 """What can be said of playbooks and Vagrantfile without hosts."""
 
+import importlib
+import json
 import os
 import re
 import shutil
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import yaml
 
 from appliance import __version__
+from appliance.cluster.codec import to_json
+from appliance.cluster.standby.steps import configured
+from appliance.config.model import NodeConfig
+from appliance.features.standby.login import parse_passfile
+from appliance.status.cluster import cluster_view
 from tests.harness.sweeper import REPOSITORY
+from tests.unit.api.building import TAKEN_S, published
+from tests.unit.api.page.test_standby import following
 
 ANSIBLE = REPOSITORY / "ansible"
+SECTION = {"standby_cluster": {"host": "east1"}}
 
 
 def run(home, directory, command, **more):
@@ -73,3 +85,91 @@ def test_it_is_a_collection_of_this_version(tmp_path):
 def test_vagrant_takes_its_file(tmp_path, witness):
     env = {"APPLIANCE_WITNESS": witness, "VAGRANT_DOTFILE_PATH": tmp_path, "VAGRANT_CHECKPOINT_DISABLE": "1"}
     assert "successfully" in run(tmp_path, REPOSITORY / "vagrant", "vagrant validate --ignore-provider", **env)
+
+
+@pytest.fixture
+def load(monkeypatch):
+    monkeypatch.syspath_prepend(ANSIBLE / "playbooks/collections")
+    monkeypatch.setattr("sys.dont_write_bytecode", True)
+    return lambda name: importlib.import_module(f"ansible_collections.pg_appliance.cluster.plugins.modules.{name}")
+
+
+def view(seen):
+    return to_json(cluster_view(seen, TAKEN_S))
+
+
+@pytest.mark.parametrize(
+    ("stored", "wanted", "warns"),
+    [
+        ({}, SECTION, True),
+        ({}, {"standby_cluster.host": "east1"}, False),
+        (SECTION, {"standby_cluster": None}, True),
+        (SECTION, {"standby_cluster": {"host": None}}, False),
+        (SECTION, {"standby_cluster": {"host": "east2"}}, False),
+        (SECTION, {}, False),
+    ],
+)
+def test_the_config_module_never_sends_standby_cluster(load, monkeypatch, stored, wanted, warns):
+    config, module, change = load("config"), Mock(params={"settings": {**wanted, "ttl": "9s"}}), Mock()
+    monkeypatch.setattr(config, "Discreet", Mock(return_value=module))
+    monkeypatch.setattr(config.cli, "run", Mock(return_value=(0, {"document": stored}, "")))
+    monkeypatch.setattr(config.cli, "change", change)
+    config.main()
+    assert (json.loads(change.call_args.kwargs["data"]), module.warn.called) == ({"ttl": "9s"}, warns)
+
+
+def test_a_standby_cluster_is_ready_while_it_follows_its_source(load):
+    status, seen = load("status"), following()
+    assert list(status.missing(view(seen), "routed", "")) == []
+    assert list(status.missing(view(following(streaming=False)), "whole", "")) == ["pg1 is running (nothing to do)"]
+    (promoting,) = status.missing(view(replace(seen, state=configured(seen.state, None))), "whole", "")
+    assert "not stable yet" in promoting
+    assert [status.cli.running_major(each) for each in (view(seen), view(published()), {})] == [15, 15, 0]
+
+
+def test_backups_are_not_enabled_on_a_standby_cluster(load, monkeypatch):
+    backup, module, command = load("backup"), Mock(check_mode=False), Mock(return_value=(0, view(following()), ""))
+    module.exit_json.side_effect = SystemExit
+    monkeypatch.setattr(backup, "AnsibleModule", Mock(return_value=module))
+    monkeypatch.setattr(backup.cli, "run", command)
+    with pytest.raises(SystemExit):
+        backup.main()
+    command.assert_called_once_with(module, "status")
+    module.exit_json.assert_called_once_with(changed=False)
+
+
+def test_the_templates_write_what_a_node_of_a_standby_cluster_reads(tmp_path):
+    passwords = {"replicator": r"a:b\c", "rewinder": "1 2"}
+    variables = {
+        "common_host": {"has_data": False, "has_watchdog": False, "node_file": ""},
+        "node_adopted": {},
+        "_appliance_bin_dir": "/usr/bin",
+        "appliance_source_login_user": "replicator",
+        "appliance_source_login_password": passwords["replicator"],
+        "appliance_source_login_rewind_user": "rewinder",
+        "appliance_source_login_rewind_password": passwords["rewinder"],
+    }
+    renders = [("source.pgpass", "pgpass", {}), ("node.yml", "standby", SECTION), ("node.yml", "ordinary", {})]
+    play = {
+        "hosts": "nodes",
+        "gather_facts": False,
+        "vars_files": [str(ANSIBLE / f"roles/appliance/{part}/main.yml") for part in ("defaults", "vars")],
+        "tasks": [
+            {
+                "template": {"src": str(ANSIBLE / f"roles/node/templates/{name}.j2"), "dest": str(tmp_path / dest)},
+                "vars": {**variables, "appliance_config": config},
+            }
+            for name, dest, config in renders
+        ],
+    }
+    (tmp_path / "play.yml").write_text(yaml.safe_dump([play]))
+    (tmp_path / "hosts").write_text(
+        f"[nodes]\npg1 ansible_connection=local ansible_python_interpreter={sys.executable}\n"
+    )
+    run(tmp_path, tmp_path, "ansible-playbook -i hosts play.yml")
+
+    assert dict(parse_passfile((tmp_path / "pgpass").read_text())) == passwords
+    standby, ordinary = (yaml.safe_load((tmp_path / name).read_text()) for name in ("standby", "ordinary"))
+    assert standby["bootstrap"]["config"]["standby_cluster"] == SECTION["standby_cluster"]
+    assert ("application" in standby["bootstrap"], "application" in ordinary["bootstrap"]) == (False, True)
+    assert NodeConfig.read(standby).source_login.rewind_user == "rewinder"

@@ -3,6 +3,7 @@
   ansible.builtin.import_playbook: inventory.yml
 
 # Group the hosts by their current role: nodes_primary, nodes_standby and nodes_witness.
+# In a standby cluster, nodes_primary contains the standby leader.
 # The group nodes_asked contains one responding node, which runs the cluster-wide commands.
 - name: Find the current role of each member
   hosts: nodes
@@ -25,7 +26,8 @@
       ansible.builtin.add_host:
         name: "{{ item.name }}"
         groups: >-
-          {{ ['nodes_' ~ item.role.split('_')[-1]] + (['nodes_asked'] if item.name == answering[0].node else []) }}
+          {{ ['nodes_' ~ item.role.replace('standby_leader', 'primary').split('_')[-1]]
+             + (['nodes_asked'] if item.name == answering[0].node else []) }}
       loop: "{{ answering[0].members | d([]) | selectattr('name', 'in', groups.nodes) | list }}"
       loop_control:
         label: "{{ item.name }}: {{ item.role }}"

@@ -28,9 +28,9 @@ def change(module, *arguments, data=None):
 
 
 def running_major(view):
-    """Return the PostgreSQL major version of the primary, or 0 if it is unknown."""
-    primaries = (member for member in view.get("members", ()) if member["name"] == view["primary"])
-    return (next(primaries, {}).get("server_version") or 0) // 10000
+    """Return the PostgreSQL major version of the primary or the standby leader, or 0 if it is unknown."""
+    leaders = (member for member in view.get("members", ()) if member["role"] in {"primary", "standby_leader"})
+    return (next(leaders, {}).get("server_version") or 0) // 10000
 
 
 def wait_for_backup_format(module, limit_s=30):

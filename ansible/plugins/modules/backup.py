@@ -5,6 +5,7 @@ description:
   - Sets C(backup.enabled), runs the rolling restart that C(archive_mode) needs, and waits for the first backup.
   - Each step depends only on the cluster status, so a second run continues an interrupted one.
   - Ends with C(appliance backup check), which fails unless all members share the repository.
+  - Does nothing on a standby cluster, which takes no backups.
 author: The pg-appliance authors
 options:
   timeout:
@@ -66,6 +67,9 @@ def first_backup(module, limit_s):
 def main():
     module = AnsibleModule({"timeout": {"type": "int", "default": 3600}}, supports_check_mode=True)
     view = status(module)
+    if view.get("standby"):
+        module.warn("a standby cluster takes no backups; run site.yml again after its promotion")
+        module.exit_json(changed=False)
     if module.check_mode:
         module.exit_json(changed=not ready(view))
     if not view.get("backup"):

@@ -1,7 +1,9 @@
 DOCUMENTATION = """
 module: config
 short_description: Change settings in the cluster configuration
-description: Other settings stay unchanged, and null resets a setting. In check mode every member validates them.
+description:
+  - Other settings stay unchanged, and null resets a setting. In check mode every member validates them.
+  - The section C(standby_cluster) is never changed, because that could demote or promote the cluster.
 author: The pg-appliance authors
 options:
   settings:
@@ -15,6 +17,8 @@ import json
 from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
 from ansible_collections.pg_appliance.cluster.plugins.module_utils.discreet import Discreet, secrets
 
+SOURCE = "standby_cluster"
+
 
 def differences(document, patch, above=""):
     """Yield the dotted key, current value and requested value of each setting that differs."""
@@ -26,17 +30,28 @@ def differences(document, patch, above=""):
             yield f"{above}{key}", present, wanted
 
 
+def role_warning(document, settings):
+    """Return a warning if the settings ask for a demotion or a promotion, or else an empty string."""
+    if SOURCE not in settings or bool(settings[SOURCE]) == bool(document.get(SOURCE)):
+        return ""
+    role, command = ("not a standby cluster", "demote") if settings[SOURCE] else ("a standby cluster", "promote")
+    return f"{SOURCE} is ignored: this is {role}; remove the setting, or run `appliance {command}-cluster`"
+
+
 def main():
     module = Discreet({"settings": {"type": "dict", "required": True}}, supports_check_mode=True)
     code, held, stderr = cli.run(module, "config", "show")
     if code != 0:
         module.fail_json(msg=stderr, rc=code)
     module.no_log_values.update(secrets(held["document"]))
-    found = list(differences(held["document"], module.params["settings"]))
+    if warning := role_warning(held["document"], module.params["settings"]):
+        module.warn(warning)
+    settings = {key: value for key, value in module.params["settings"].items() if key.partition(".")[0] != SOURCE}
+    found = list(differences(held["document"], settings))
     if found:
-        if "backup" in module.params["settings"]:
+        if "backup" in settings:
             cli.wait_for_backup_format(module)
-        cli.change(module, "config", "apply", "-", "--reason", "ansible", data=json.dumps(module.params["settings"]))
+        cli.change(module, "config", "apply", "-", "--reason", "ansible", data=json.dumps(settings))
     diff = {"before": {key: old for key, old, _ in found}, "after": {key: new for key, _, new in found}}
     module.exit_json(changed=bool(found), diff=diff)
 

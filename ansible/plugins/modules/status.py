@@ -3,7 +3,7 @@ module: status
 short_description: Report the cluster status as this host's node sees it
 description:
   - Returns C(view), the output of C(appliance status -o json). It is empty if the node does not respond.
-  - Returns C(major), the PostgreSQL major version of the primary, or 0.
+  - Returns C(major), the PostgreSQL major version of the primary or the standby leader, or 0.
 author: The pg-appliance authors
 options:
   wait_for:
@@ -43,7 +43,10 @@ def missing(view, wait_for, without):
     )
     if wait_for == "members":
         return
-    if not view["primary"] or view["operation"] or not view["sync"]["settled"]:
+    if standby := view.get("standby"):
+        if standby["stage"] != "following" or view["operation"]:
+            yield f"the standby cluster is not stable yet: {view['summary']}"
+    elif not view["primary"] or view["operation"] or not view["sync"]["settled"]:
         yield f"the primary or its synchronous standbys are not stable yet: {view['summary']}"
     yield from (f"{name} {why}" for name in members if name != without and (why := _not_ready(members[name])))
     if (upgrade := view.get("upgrade")) and upgrade["phase"] == "unfinished" and upgrade["kept"] != without:

@@ -49,6 +49,13 @@ appliance_backup_s3_secret: ""
 appliance_backup_cipher_pass: ""
 appliance_backup_port: 8432
 
+# Standby cluster
+appliance_source_login_user: ""
+appliance_source_login_password: ""
+appliance_source_login_rewind_user: ""
+appliance_source_login_rewind_password: ""
+appliance_source_login_ca_file: ""
+
 # Firewall and monitoring
 appliance_firewall: false
 appliance_firewall_clients: [0.0.0.0/0, "::/0"]

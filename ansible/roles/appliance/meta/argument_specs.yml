@@ -14,7 +14,9 @@ argument_specs:
         type: str
         default: ""
       appliance_config:
-        description: Settings to merge into the cluster configuration. A null value resets a setting.
+        description: >-
+          Settings to merge into the cluster configuration. A null value resets a setting. The section standby_cluster
+          is used only at bootstrap.
         type: dict
         default: {}
       appliance_restart_pending:
@@ -179,6 +181,26 @@ argument_specs:
         description: Port on which the primary listens while a standby takes a backup.
         type: int
         default: 8432
+      appliance_source_login_user:
+        description: For a standby cluster, a role of the source with REPLICATION.
+        type: str
+        default: ""
+      appliance_source_login_password:
+        description: The password of appliance_source_login_user.
+        type: str
+        default: ""
+      appliance_source_login_rewind_user:
+        description: A role of the source that may run pg_rewind. Without one, diverged members are reinitialized.
+        type: str
+        default: ""
+      appliance_source_login_rewind_password:
+        description: The password of appliance_source_login_rewind_user.
+        type: str
+        default: ""
+      appliance_source_login_ca_file:
+        description: A file on the controller with the CA certificate that verifies the source.
+        type: str
+        default: ""
       appliance_firewall:
         description: Restrict the Raft and backup ports to members, and the other ports to members and clients.
         type: bool

@@ -31,6 +31,8 @@ _appliance_backup_repository: >-
      {'s3': appliance_backup_s3 | combine({'ca_file': _appliance_backup_ca} if appliance_backup_s3_ca_file else {})} }}
 # The section `backup` of the host's node.yml before this run.
 _appliance_backup_before: "{{ (common_host.node_file | from_yaml or {}).backup | d({}, true) }}"
+_appliance_source_passfile: /etc/appliance/source.pgpass
+_appliance_source_ca: /etc/appliance/source-ca.crt
 # The Python interpreter and the PostgreSQL major version that each distribution provides.
 _appliance_systems:
   Debian 12: {python: python3, postgres: 15}

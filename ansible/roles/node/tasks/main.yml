@@ -29,6 +29,10 @@
   ansible.builtin.import_tasks: certificate.yml
   when: not (ansible_check_mode and node_release is changed)
 
+- name: Set up the login to the source of a standby cluster
+  ansible.builtin.include_tasks: source_login.yml
+  when: _appliance_data and appliance_source_login_user != ''
+
 - name: Write node.yml
   ansible.builtin.copy:
     dest: /etc/appliance/node.yml
