@@ -345,6 +345,12 @@ def test_the_commented_part_of_the_sample_is_what_stands_without_it():
     assert (shown.tls.required, shown.tls.ca_key, shown.adopt.source) == (True, None, "patroni")
     shown = NodeConfig.read(MINIMAL | {"backup": document.pop("backup")})
     assert shown == NodeConfig.read(MINIMAL | {"backup": {"repository": {"path": "/mnt/backup"}}})
+    shown = NodeConfig.read(MINIMAL | {"source_login": document.pop("source_login")})
+    assert (shown.source_login.user, shown.source_login.rewind_user, shown.source_login.ca) == (
+        "replicator",
+        None,
+        None,
+    )
 
     assert NodeConfig.read(document) == NodeConfig.read({k: document[k] for k in ("name", "cluster", "members")})
 
