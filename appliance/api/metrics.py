@@ -12,6 +12,7 @@ from appliance.cluster.state import HISTORY_LIMIT, OPERATIONS_LIMIT, ClusterStat
 from appliance.cluster.values import NodeRole
 from appliance.features.backup.metrics import backup_metrics
 from appliance.features.slots.metrics import slot_metrics
+from appliance.features.standby.metrics import standby_metrics
 from appliance.features.zones.metrics import zone_metrics
 from appliance.status.cluster import members_view
 from appliance.status.current import CurrentStatus
@@ -47,6 +48,7 @@ def metrics(published: NodeSnapshot, now_s: float) -> str:
     slot_metrics(page, present)
     backup_metrics(page, present)
     zone_metrics(page, present)
+    standby_metrics(page, present)
     _cluster(page, present)
     _agreed(page, published.state)
     _raft(page, published.raft)
@@ -62,7 +64,7 @@ def _patroni(page: Page, shown: Mapping[str, Any], present: CurrentStatus) -> No
     started = _epoch_s(shown.get("postmaster_start_time"))
     page.gauge("patroni_postmaster_start_time", "Postmaster start time (Unix time), 0 if it does not respond.", started)
     page.gauge("patroni_primary", "1 if PostgreSQL is out of recovery.", shown["role"] == "primary")
-    page.gauge("patroni_standby_leader", "Always 0: standby clusters are not supported.", 0)
+    page.gauge("patroni_standby_leader", "1 if this node leads a standby cluster.", shown["role"] == "standby_leader")
     page.gauge("patroni_replica", "1 if PostgreSQL is a standby.", shown["role"] == "replica")
     page.gauge("patroni_sync_standby", "1 if this node is a synchronous standby.", "sync_standby" in shown)
     page.gauge("patroni_quorum_standby", "1 if this node is a quorum standby.", "quorum_standby" in shown)
@@ -72,7 +74,7 @@ def _patroni(page: Page, shown: Mapping[str, Any], present: CurrentStatus) -> No
     restoring = shown.get("replication_state") == "in archive recovery"
     page.gauge("patroni_postgres_in_archive_recovery", "1 if this node restores WAL from the archive.", restoring)
     page.gauge("patroni_postgres_server_version", "Version of the running PostgreSQL.", shown.get("server_version", 0))
-    page.gauge("patroni_cluster_unlocked", "1 if no member holds the lease.", "cluster_unlocked" in shown)
+    page.gauge("patroni_cluster_unlocked", "1 if the cluster has no leader.", "cluster_unlocked" in shown)
     active = "failsafe_mode_is_active" in shown
     page.gauge(
         "patroni_failsafe_mode_is_active",

@@ -36,6 +36,7 @@ from appliance.cli.term.output import OutputError, say
 from appliance.features.adopt import commands as adopt
 from appliance.features.backup import commands as backup
 from appliance.features.slots import commands as slots
+from appliance.features.standby import commands as standby
 from appliance.features.upgrade import commands as upgrade
 from appliance.features.zones import commands as zones
 
@@ -54,6 +55,7 @@ app = typer.Typer(
 app.add_typer(init.app)
 app.add_typer(cluster.app)
 app.add_typer(tools.app)
+app.add_typer(standby.app)
 app.add_typer(patronictl.app)
 app.add_typer(operations.app, name="operations")
 app.add_typer(schedule.app, name="schedule")

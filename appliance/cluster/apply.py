@@ -81,6 +81,8 @@ from appliance.cluster.events import chronicled
 from appliance.cluster.records import Change, Config, HistoryEntry, Phase
 from appliance.cluster.slots import steps as slots
 from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlots
+from appliance.cluster.standby import steps as standby
+from appliance.cluster.standby.commands import AdoptHistory, ElectAfterDrain, NameStandbyLeader
 from appliance.cluster.state import CONFIGS_KEPT, ClusterState
 from appliance.cluster.upgrade import steps as upgrade
 from appliance.cluster.upgrade.commands import (
@@ -222,6 +224,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return slots.step(state, command)
         case SetZoneOut() | BeginZoneFailover() | DropLost():
             return zones.step(state, command)
+        case NameStandbyLeader() | AdoptHistory() | ElectAfterDrain():
+            return standby.step(state, command)
         case BeginUpgrade(plan=plan):
             unusable = plan.document != state.config.document and _unusable(state, plan.document)
             return unusable or upgrade.step(state, command)
@@ -274,7 +278,14 @@ def _remove_member(state: ClusterState, command: RemoveMember) -> ClusterState |
     if held is not None:
         held = synchronous.without_holder(held, name)
     tokens = tuple(token for token in state.tokens if token.member != name)
-    return replace(state, members=left, removed=state.removed | {name}, appointment=held, tokens=tokens)
+    return replace(
+        state,
+        members=left,
+        removed=state.removed | {name},
+        appointment=held,
+        tokens=tokens,
+        reclone=state.reclone - {name},
+    )
 
 
 def _begin_bootstrap(state: ClusterState, command: BeginBootstrap) -> ClusterState | str:
@@ -317,7 +328,7 @@ def _finish_bootstrap(state: ClusterState, command: FinishBootstrap) -> ClusterS
         return "bootstrap.incomplete: a new cluster needs a system identifier, a data directory ID and a timeline"
     policy = read_policy(state.config.document)
     member = replace(state.members[command.node], incarnation=command.incarnation, rebuilding=False)
-    return replace(
+    finished = replace(
         state,
         system_identifier=command.system_identifier,
         bootstrap=None,
@@ -354,6 +365,7 @@ def _finish_bootstrap(state: ClusterState, command: FinishBootstrap) -> ClusterS
             ),
         ),
     )
+    return finished if policy.source is None else standby.bootstrapped(finished, policy.source)
 
 
 def _depose(state: ClusterState, command: Depose) -> ClusterState | str:
@@ -423,7 +435,7 @@ def _completed(timeline: Timeline, left: Position | None) -> Timeline:
 
 
 def _note_position(state: ClusterState, command: NotePosition) -> ClusterState | str:
-    if state.appointment is None or state.appointment.epoch != command.epoch:
+    if state.last_primary is None or state.last_primary.epoch != command.epoch:
         return f"epoch.moved: epoch {command.epoch} is not the current epoch"
     if state.last_known is not None and elections.order(command.position) < elections.order(state.last_known):
         return "position.old: a later WAL position is already recorded"
@@ -431,7 +443,7 @@ def _note_position(state: ClusterState, command: NotePosition) -> ClusterState |
 
 
 def _note_progress(state: ClusterState, command: NoteProgress) -> ClusterState | str:
-    if state.appointment is None or state.appointment.epoch != command.epoch:
+    if state.last_primary is None or state.last_primary.epoch != command.epoch:
         return f"epoch.moved: epoch {command.epoch} is not the current epoch"
     return replace(elections.known(state, command.position, command.at), reached=progress.noted(state, command))
 
@@ -448,7 +460,7 @@ def _rebuild(state: ClusterState, command: Rebuild) -> ClusterState | str:
     if member is None:
         return f"member.unknown: {command.node} is not a cluster member"
     held = state.appointment
-    if held is not None and held.node == command.node:
+    if held is not None and held.node == command.node and state.last_primary is not None:
         return f"rebuild.last_primary: {command.node} is the primary of epoch {held.epoch}"
     if command.node in synchronous.named(state.grounds):
         return f"rebuild.synchronous: {command.node} is a synchronous standby"
@@ -465,7 +477,11 @@ def _rebuilt(state: ClusterState, command: Rebuilt) -> ClusterState | str:
     if not member.rebuilding:
         return f"rebuild.not_begun: no rewind or reinitialization of {command.node} is in progress"
     member = replace(member, rebuilding=False, incarnation=command.incarnation)
-    return replace(state, members={**state.members, member.name: member})
+    held = state.appointment
+    if held is not None and held.node == member.name and state.last_primary is None:  # the standby leader
+        held = replace(held, incarnation=member.incarnation)
+    members = {**state.members, member.name: member}
+    return replace(state, members=members, appointment=held, reclone=state.reclone - {member.name})
 
 
 def _recovered(state: ClusterState, command: Recovered) -> ClusterState | str:
@@ -503,8 +519,10 @@ def _set_config(state: ClusterState, command: SetConfig) -> ClusterState | str:
         return problem
     changed = Config(state.config.version + 1, command.document, command.at, command.requester, command.reason)
     configured = replace(state, config=changed, configs=(*state.configs, state.config)[-CONFIGS_KEPT:])
-    disables = state.backups.stanza and not read_policy(command.document).backup.enabled
-    return tasks.disabled(configured, command.at) if disables else configured
+    policy = read_policy(command.document)
+    disables = state.backups.stanza and not policy.backup.enabled
+    settled = tasks.disabled(configured, command.at) if disables else configured
+    return settled if isinstance(settled, str) else standby.configured(settled, policy.source)
 
 
 def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None:

@@ -13,6 +13,7 @@ from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.commands import Command, RaiseFormat
 from appliance.cluster.slots.commands import SlotCommand
+from appliance.cluster.standby.commands import StandbyCommand
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.upgrade.commands import UpgradeCommand
 from appliance.cluster.zones.commands import ZoneCommand
@@ -22,7 +23,8 @@ SINCE: Mapping[str, int] = dict.fromkeys(
     (
         "NoteProgress",
         "BootstrapFromBackup",
-        *(c.__name__ for c in get_args(BackupCommand | AdoptionCommand | SlotCommand | UpgradeCommand | ZoneCommand)),
+        *(c.__name__ for c in get_args(BackupCommand | AdoptionCommand | SlotCommand | UpgradeCommand)),
+        *(c.__name__ for c in get_args(ZoneCommand | StandbyCommand)),
     ),
     2,
 )

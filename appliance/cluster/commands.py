@@ -23,6 +23,7 @@ from appliance.cluster.records import (
     Standstill,
 )
 from appliance.cluster.slots.commands import SlotCommand
+from appliance.cluster.standby.commands import StandbyCommand
 from appliance.cluster.upgrade.commands import UpgradeCommand
 from appliance.cluster.values import Member, Position, Reached, Rest, Scalar, SyncSet, Vote
 from appliance.cluster.zones.commands import ZoneCommand
@@ -440,6 +441,7 @@ Command = (
     | SlotCommand
     | UpgradeCommand
     | ZoneCommand
+    | StandbyCommand
 )
 
 

@@ -16,6 +16,8 @@ from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.config_parsers import ConfigError, duration_s, size_bytes
 from appliance.cluster.slots import policy as slot_policy
 from appliance.cluster.slots.policy import LogicalPolicy
+from appliance.cluster.standby import policy as standby_policy
+from appliance.cluster.standby.values import Source
 from appliance.cluster.state import ClusterState
 from appliance.cluster.zones import policy as zone_policy
 from appliance.cluster.zones.policy import ZoneFailover
@@ -24,7 +26,13 @@ RENEW_LIMIT_S = 1.0
 """Maximum renew_interval. A node that has not reported for twice as long counts as unreachable in any configuration."""
 ELECTION_MAX_S = 1.0
 """Lower bound assumed for the longest Raft election timeout. A node may configure a longer one in node.yml."""
-PARAMETER_SECTIONS = ("parameters", "parameters_primary", "parameters_standby", "parameters_replica")
+PARAMETER_SECTIONS = (
+    "parameters",
+    "parameters_primary",
+    "parameters_standby",
+    "parameters_replica",
+    "parameters_standby_leader",
+)
 _PATIENT_STOP_S = 60.0
 WAITS_FOR_THE_DISK = frozenset({"on", "true", "yes", "1", "remote_apply"})
 """https://www.postgresql.org/docs/current/runtime-config-wal.html#GUC-SYNCHRONOUS-COMMIT: `remote_write` only reaches
@@ -79,6 +87,20 @@ class Policy:
     """additional arguments of pg_basebackup"""
     backup: BackupPolicy = field(default_factory=BackupPolicy)
     logical: LogicalPolicy = field(default_factory=LogicalPolicy)
+    source: Source | None = None
+    """what a standby cluster follows"""
+    parameters_standby_leader: Mapping[str, str] = field(default_factory=dict)
+    pg_hba_standby_leader: tuple[str, ...] = ()
+    pg_ident_standby_leader: tuple[str, ...] = ()
+
+    def of_standby_leader(self) -> "Policy":
+        """Return the policy with the standby leader's own settings in place of those of other standbys."""
+        return replace(
+            self,
+            parameters_standby={**self.parameters_standby, **self.parameters_standby_leader},
+            pg_hba_standby=self.pg_hba_standby_leader or self.pg_hba_standby,
+            pg_ident_standby=self.pg_ident_standby_leader or self.pg_ident_standby,
+        )
 
     def parameters_of(self, *, in_recovery: bool) -> Mapping[str, str]:
         """Return the PostgreSQL parameters for a standby or a primary, with lower-case names."""
@@ -161,6 +183,9 @@ _SINCE_FORMAT_2: Mapping[str, tuple[str, _Reader]] = {
     "pg_ident_standby": ("pg_ident_standby", read.lines),
     "pg_ident_replica": ("pg_ident_standby", read.lines),
     "basebackup": ("basebackup", read.basebackup),
+    "parameters_standby_leader": ("parameters_standby_leader", read.parameters),
+    "pg_hba_standby_leader": ("pg_hba_standby_leader", read.lines),
+    "pg_ident_standby_leader": ("pg_ident_standby_leader", read.lines),
 }
 _POSTGRESQL: Mapping[str, tuple[str, _Reader]] = {
     "parameters": ("parameters", read.parameters),
@@ -180,10 +205,13 @@ _SECTIONS = {
     "backup": backup_policy.SETTINGS,
     "logical_slots": slot_policy.SETTINGS,
     zone_policy.SECTION: zone_policy.SETTINGS,
+    standby_policy.SECTION: standby_policy.SETTINGS,
 }
 SECTIONS = frozenset(_SECTIONS) - {""}
 KNOWN_KEYS = tuple(f"{section}.{key}".removeprefix(".") for section, keys in _SECTIONS.items() for key in keys)
-_TOP_SINCE_FORMAT_2 = frozenset({"backup", "logical_slots", "synchronous_cross_site", zone_policy.SECTION})
+_TOP_SINCE_FORMAT_2 = frozenset(
+    {"backup", "logical_slots", "synchronous_cross_site", zone_policy.SECTION, standby_policy.SECTION}
+)
 
 
 def _settings(document: Mapping[str, object]) -> Iterator[tuple[str, object]]:
@@ -239,6 +267,11 @@ def _slots(document: Mapping[str, object]) -> Mapping[str, object]:
     return named if isinstance(named, Mapping) else {}
 
 
+def _cluster_type(document: Mapping[str, object], name: str) -> object:
+    slot = _slots(document).get(name)
+    return slot.get("cluster_type") if isinstance(slot, Mapping) else None
+
+
 def _has_type_logical(slot: object) -> bool:
     return isinstance(slot, Mapping) and slot.get("type") == "logical"
 
@@ -258,8 +291,10 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
             problems += error.problems
     if problems:
         raise ConfigError(*problems)
-    values = zone_policy.nested(slot_policy.nested(values, document))
+    values = standby_policy.nested(zone_policy.nested(slot_policy.nested(values, document)))
     policy = replace(Policy(), **backup_policy.nested(values))  # type: ignore[arg-type]  # typed by the readers
+    other = "primary" if policy.source is not None else "standby"
+    policy = replace(policy, slots=tuple(name for name in policy.slots if _cluster_type(document, name) != other))
     if "fencing" not in values and policy.synchronous_mode == "off":
         policy = replace(policy, fencing="lease")
     if "primary_stop_timeout_s" not in values and policy.synchronous_mode == "off":
@@ -341,6 +376,8 @@ def _least_ttl_s(policy: Policy, elections_s: float, *, derived: bool) -> float:
 
 
 def _second_archiver(policy: Policy) -> Iterator[str]:
+    if policy.backup.enabled and policy.source is not None:
+        yield "backup.enabled: a standby cluster takes no backups; set it to false until the cluster is promoted"
     for name in ("parameters", "parameters_primary", "parameters_standby") if policy.backup.enabled else ():
         yield from backup_policy.second_archiver(f"postgresql.{name}", getattr(policy, name))
 

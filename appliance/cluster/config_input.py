@@ -83,7 +83,7 @@ def _section(path: str, given: Document, found: list[str]) -> dict[str, object]:
         key = f"{path}.{name}" if path else name
         if reason := _not_needed(key, value, given):
             found += [patroni.note(key, reason)] if value is not None else []
-            kept |= {name: None} if value is None else {}
+            kept |= {name: None} if value is None or key == "standby_cluster" else {}
         elif key in patroni.RENAMED:
             kept[patroni.RENAMED[key]] = _spelled(patroni.RENAMED[key], value)
             found.append(f"{key}: stored under its current name, {patroni.RENAMED[key]}")
@@ -109,7 +109,7 @@ def _not_needed(key: str, value: object, siblings: Document) -> str:
         return "wal_keep_size is set"
     if section == "postgresql" and key not in KNOWN_KEYS and _is_replica_method(name, value, siblings):
         return patroni.NOT_NEEDED["postgresql.create_replica_methods"]
-    is_off = not any(value.values()) if isinstance(value, Mapping) else spelling.truth(value) is False
+    is_off = not value if isinstance(value, Mapping) else spelling.truth(value) is False
     return patroni.NOT_NEEDED_WHEN_OFF.get(patroni.RENAMED.get(key, key), "") if is_off else ""
 
 
@@ -140,8 +140,8 @@ def _slots(given: Document, found: list[str]) -> Iterator[tuple[str, object]]:
             yield name, slot
             continue
         kept = {key: spelling.word(v) if key == "type" else spelling.text(v) for key, v in slot.items()}
-        if kept.get("cluster_type") == "standby":
-            found.append(patroni.note(f"slots.{name}", "it is only for a standby cluster"))
+        if kept.get("cluster_type") == "standby" and is_logical(kept):
+            found.append(patroni.note(f"slots.{name}", "a standby cluster keeps no logical slots"))
         elif is_logical(kept):
             kept |= {"two_phase": spelling.truth(slot["two_phase"])} if "two_phase" in slot else {}
             yield name, {"type": "logical", **kept}  # release 0.1.0 would read it as physical without the type
@@ -151,6 +151,8 @@ def _slots(given: Document, found: list[str]) -> Iterator[tuple[str, object]]:
 
 def _spelled(key: str, value: object) -> object:
     """Return the first reading of a value that its setting accepts, or else the value."""
+    if value == "" and key.startswith("standby_cluster."):
+        return None  # Patroni treats an empty value as unset
     if value is None or key not in KNOWN_KEYS:
         return value
     texts = [spelling.text(item) for item in value] if isinstance(value, list) else value
@@ -195,7 +197,7 @@ def ambiguities(document: Document) -> Iterator[str]:
 def _slot_problems(key: str, slot: Document) -> Iterator[str]:
     for name in sorted(slot.keys() - set(_SLOT_KEYS)):
         yield f"{key}.{name}: unknown setting; use {', '.join(_SLOT_KEYS)}"
-    if slot.get("cluster_type", "primary") != "primary":
+    if slot.get("cluster_type", "primary") not in ("primary", "standby"):
         yield f"{key}.cluster_type: {slot['cluster_type']!r} is neither primary nor standby"
     if not is_logical(slot) and slot.keys() & {"database", "plugin", "two_phase"}:
         yield f"{key}: a physical slot has no database, plugin or two_phase; remove them, or set type: logical"

@@ -7,6 +7,7 @@ from appliance.cluster import data_loss, progress, synchronous
 from appliance.cluster.commands import Appoint, OpenElection
 from appliance.cluster.config import policy_in_force, read_policy
 from appliance.cluster.records import AcceptedLoss, Change, HistoryEntry, OperationKind, Phase
+from appliance.cluster.standby import steps as standby
 from appliance.cluster.state import HISTORY_LIMIT, TIMELINES_KEPT, ClusterState
 from appliance.cluster.timelines import descent, trimmed
 from appliance.cluster.values import (
@@ -16,7 +17,6 @@ from appliance.cluster.values import (
     LeaseStatus,
     NodeRole,
     Position,
-    SyncSet,
     SyncVersion,
     Timeline,
     Vote,
@@ -124,7 +124,7 @@ def eligible(state: ClusterState, vote: Vote) -> str | None:
         return f"member.unknown: {vote.node} is not a cluster member"
     if state.election is None or vote.election != state.election.number:
         return f"election.other: {vote.node} voted in primary election {vote.election}, which is not open"
-    if member.role is NodeRole.WITNESS or member.rebuilding:
+    if member.role is NodeRole.WITNESS or member.rebuilding or member.name in state.reclone:
         return f"candidate.no_data: {vote.node} has no complete data directory"
     if not vote.incarnation or vote.incarnation != member.incarnation:
         return f"candidate.incarnation: {vote.node} voted with a data directory that has since been replaced"
@@ -153,6 +153,8 @@ def may_open(state: ClusterState) -> str | None:
         return f"lease.held: {state.appointment.node} holds the lease of epoch {state.appointment.epoch}"
     if (restore := state.restore_in(Phase.STOPPING)) is not None:
         return f"operation.running: restore {restore.id} is stopping the cluster"
+    if (refused := standby.election_refused(state)) is not None:
+        return refused
     if state.frozen:
         return "upgrade.running: an upgrade of PostgreSQL has stopped the cluster"
     if state.pause is not None and state.running_operation() is None:
@@ -285,7 +287,7 @@ def appoint(state: ClusterState, command: Appoint) -> ClusterState | str:
     if refused is not None:
         return refused
     own = next(v for v in command.votes if v.node == command.node)
-    previous = state.appointment.node if state.appointment is not None else ""
+    previous = state.last_primary.node if state.last_primary is not None else ""
     ended = state.appointment.ended if state.appointment is not None else None
     level = frozenset(v.node for v in command.votes if v.position == own.position)
     given_up = winner_refused(state, own, command.votes)
@@ -309,8 +311,12 @@ def appoint(state: ClusterState, command: Appoint) -> ClusterState | str:
         recovery=state.recovery.number,
     )
     # R7a: after an accepted loss the previous primary is not a holder; only the new primary's data counts.
-    holders = level if given_up is not None else (level | {previous}) - {""}
-    before = _before(state, command.wanted, None if given_up is None else own)
+    # The same applies to the first primary after a standby cluster, whose commits are synchronous at once (R24).
+    ends_standby = state.last_primary is None
+    alone = given_up is not None or ends_standby
+    holders = level if alone else (level | {previous}) - {""}
+    synchronous_now = state.synchronous or ends_standby
+    before = _before(state, own if alone else None) if synchronous_now and not command.wanted.asynchronous else ()
     return replace(
         state,
         appointment=Appointment(
@@ -325,11 +331,13 @@ def appoint(state: ClusterState, command: Appoint) -> ClusterState | str:
             guard_margin_s=policy.guard_margin_s,
             before=before,
             has_all_wal=state.format >= 2 and ended is not None and ended < own.position,
+            ends_standby=ends_standby,
         ),
         lease=LeaseStatus.HELD,
         lease_over="",
         election=None,
-        sync=(newest,) if state.synchronous else synchronous.appended(state.sync, newest),
+        standby=None if ends_standby else state.standby,
+        sync=(newest,) if synchronous_now else synchronous.appended(state.sync, newest),
         timelines=trimmed(timelines, TIMELINES_KEPT) if state.format >= 2 else timelines,
         reached=progress.at_appointment(state, own),
         history=(*state.history, entry)[-HISTORY_LIMIT:],
@@ -337,18 +345,18 @@ def appoint(state: ClusterState, command: Appoint) -> ClusterState | str:
     )
 
 
-def _before(state: ClusterState, wanted: SyncSet, alone: Vote | None) -> tuple[Grounds, ...]:
+def _before(state: ClusterState, alone: Vote | None) -> tuple[Grounds, ...]:
     """Return the earlier grounds that stay valid until the new synchronous set is finalized (R7a).
 
     `alone` is the winner's vote if an operator accepted a data loss. Then only the winner's own data counts.
     """
-    if not state.synchronous or wanted.asynchronous:
-        return ()
     return synchronous.kept(state.grounds) if alone is None else (Grounds(alone.node, alone.incarnation),)
 
 
 def _change(state: ClusterState, node: str, previous: str) -> Change:
     operation = state.running_operation()
+    if state.last_primary is None:
+        return Change.FAILOVER
     if operation is not None and operation.kind is OperationKind.SWITCHOVER and node != previous:
         return Change.SWITCHOVER
     return Change.REAPPOINTED if node == previous else Change.FAILOVER

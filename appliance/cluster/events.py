@@ -44,6 +44,8 @@ from appliance.cluster.records import Event, Order, Phase
 from appliance.cluster.redaction import redacted_setting
 from appliance.cluster.slots import steps as slots
 from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlots
+from appliance.cluster.standby import steps as standby
+from appliance.cluster.standby.commands import NameStandbyLeader
 from appliance.cluster.state import EVENTS_KEPT, FORMAT, ClusterState
 from appliance.cluster.upgrade.commands import UpgradeCommand
 from appliance.cluster.values import Scalar, SyncSet
@@ -59,7 +61,9 @@ _VALUE_CHARACTERS = 120
 def chronicled(before: ClusterState, command: Command, after: ClusterState) -> ClusterState:
     """Return `after` with this command's events appended."""
     number = before.events[-1].number if before.events else 0
-    events = (_with_changes(event, before, after) for event in _events_of(before, command, after))
+    at = command.order.at if isinstance(command, NameStandbyLeader) else getattr(command, "at", "")
+    found = (*_events_of(before, command, after), *standby.events_of(before, after, at))
+    events = (_with_changes(event, before, after) for event in found)
     added = tuple(replace(event, number=number + n) for n, event in enumerate(events, 1))
     return replace(after, events=(*before.events, *added)[-EVENTS_KEPT:]) if added else after
 
@@ -134,6 +138,8 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
             yield from _operation(command.id, after)
         case BeginTask() | EndTask() | RestoreStaged() | Restored() | BeginZoneFailover():
             yield from _operation(command.id, after)
+        case NameStandbyLeader(operation=name):
+            yield from _operation(name, after)
         case SetZoneOut() | DropLost():
             yield from zones.events_of(command)
         case AdoptSlots() | ForgetSlots() | CancelReset():

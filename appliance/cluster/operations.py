@@ -56,10 +56,15 @@ def start(state: ClusterState, command: StartOperation, task: Task | None = None
 
 
 def start_upgrade(state: ClusterState, name: str, order: Order, detail: str) -> ClusterState | str:
-    if any(o.id == name for o in state.operations):
-        return f"operation.known: operation {name} already exists"
     kind, marks = OperationKind.UPGRADE, (PhaseMark(Phase.REQUESTED, order.at, detail),)
     operation = Operation(name, kind, order.requester, order.reason, "", "", state.epoch, Phase.REQUESTED, marks)
+    return recorded(state, operation)
+
+
+def recorded(state: ClusterState, operation: Operation) -> ClusterState | str:
+    """Add an operation that its own command has checked."""
+    if any(o.id == operation.id for o in state.operations):
+        return f"operation.known: operation {operation.id} already exists"
     return replace(state, operations=_kept((*state.operations, operation)))
 
 
@@ -109,6 +114,8 @@ def restore_refuses(state: ClusterState, kind: OperationKind) -> str | None:
 def _move_refused(state: ClusterState, operation: Operation) -> str | None:
     """Check a switchover or failover. Only one runs at a time; a switchover needs a primary, a failover a target."""
     running, held = state.running_operation(), state.appointment
+    if state.standby_leader is not None:
+        return "cluster.standby: a standby cluster has no primary; see `appliance promote-cluster`"
     if running is not None:
         return f"operation.running: {running.kind} {running.id} is in progress ({running.phase})"
     if held is None or operation.epoch != held.epoch:
@@ -170,8 +177,8 @@ def _steps_refused(state: ClusterState, operation: Operation) -> str | None:
             return f"member.unknown: {name} is not a cluster member"
         if member.role is NodeRole.WITNESS:
             return f"member.witness: {name} is a witness and has no PostgreSQL"
-        if operation.kind is OperationKind.REINIT and state.appointment is not None and state.appointment.node == name:
-            return f"rebuild.last_primary: {name} is the primary of epoch {state.appointment.epoch}: switch over first"
+        if operation.kind is OperationKind.REINIT and (held := state.last_primary) is not None and held.node == name:
+            return f"rebuild.last_primary: {name} is the primary of epoch {held.epoch}: switch over first"
     for other in state.under_way:
         shared = names & ({other.source, other.target} if other.kind.moves_primary else _named(other))
         if shared:

@@ -9,7 +9,6 @@ from collections.abc import Mapping
 _RAFT = "the members agree through their embedded Raft"
 _TO_LOG = "the node logs to standard error, which systemd collects"
 _THREADS = "the node sizes its own threads and queues"
-_NO_STANDBY_CLUSTER = "a cluster that follows another cluster is not supported"
 _HOST = "each member takes it from its node.yml"
 
 RENAMED: Mapping[str, str] = {
@@ -31,10 +30,6 @@ _NOT_NEEDED_ANYWHERE = {
     "postgresql.database": "the node connects to the database postgres",
     "postgresql.create_replica_methods": "standbys are always created with pg_basebackup",
     "postgresql.create_replica_method": "standbys are always created with pg_basebackup",
-    **{
-        f"postgresql.{name}_standby_leader": "there is no standby leader"
-        for name in ("parameters", "pg_hba", "pg_ident")
-    },
 }
 
 NOT_NEEDED: Mapping[str, str] = {
@@ -59,7 +54,7 @@ NOT_NEEDED: Mapping[str, str] = {
 
 NOT_NEEDED_WHEN_OFF: Mapping[str, str] = {
     "pause": "the cluster is paused with `appliance pause`",
-    "standby_cluster": _NO_STANDBY_CLUSTER,
+    "standby_cluster": "it names no source",
     "primary_start_timeout": "by default a crash already causes an immediate failover",
     "primary_stop_timeout": "this timeout cannot be disabled, so its default applies",
 }
@@ -73,7 +68,6 @@ _REFUSED_ANYWHERE = {
 REFUSED: Mapping[str, str] = {
     **_REFUSED_ANYWHERE,
     "pause": "remove it, and run `appliance pause`",
-    "standby_cluster": f"{_NO_STANDBY_CLUSTER}; promote it first",
     **{
         f"postgresql.{name}": f"set postgresql.{name} in each member's node.yml"
         for name in ("bin_dir", "callbacks", "pre_promote", "before_stop")
@@ -140,6 +134,7 @@ LOCAL_REFUSED: Mapping[str, str] = {
         f"postgresql.{name}": f"set postgresql.{name} in the cluster configuration"
         for name in (
             *("pg_hba", "pg_hba_primary", "pg_hba_replica", "pg_ident", "pg_ident_primary", "pg_ident_replica"),
+            *("parameters_standby_leader", "pg_hba_standby_leader", "pg_ident_standby_leader"),
             *("parameters_primary", "parameters_replica", "recovery_conf", "use_pg_rewind"),
         )
     },

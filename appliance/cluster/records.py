@@ -77,7 +77,7 @@ class RestartWish:
 
     members: tuple[str, ...] = ()
     role: str = ""
-    """primary or standby"""
+    """primary, standby or standby_leader"""
     pending: bool = False
     """only members with a pending restart"""
     below_version: int = 0

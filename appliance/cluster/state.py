@@ -21,6 +21,7 @@ from appliance.cluster.records import (
     Step,
 )
 from appliance.cluster.slots.values import LogicalSlots
+from appliance.cluster.standby.values import StandbyCluster, StandbyStage
 from appliance.cluster.upgrade.values import Generation, Upgrade
 from appliance.cluster.values import (
     ASYNCHRONOUS,
@@ -108,6 +109,10 @@ class ClusterState:
     upgrades: int = 0
     """`Upgrade.number` of the last one"""
     zones: Zones = field(default_factory=Zones)
+    standby: StandbyCluster | None = None
+    """set from the start of a demotion until a primary is elected again (R24)"""
+    reclone: frozenset[str] = frozenset()
+    """the members that may have other WAL than the source under the same timeline number, so that a rewind is unsafe"""
 
     @property
     def primary(self) -> str | None:
@@ -115,6 +120,23 @@ class ClusterState:
         if self.appointment is None or self.lease is not LeaseStatus.HELD:
             return None
         return self.appointment.node
+
+    @property
+    def standby_leader(self) -> str | None:
+        """The member of a standby cluster that receives WAL from the source."""
+        follows = self.standby is not None and self.standby.stage in {StandbyStage.FOLLOWING, StandbyStage.DRAINING}
+        return self.appointment.node if follows and self.appointment is not None and self.election is None else None
+
+    @property
+    def leader(self) -> str | None:
+        """The primary or the standby leader, which the other members stream from."""
+        return self.primary or self.standby_leader
+
+    @property
+    def last_primary(self) -> Appointment | None:
+        """The last appointment, unless it is that of a standby leader. An election may need its data (R7)."""
+        demoted = self.standby is not None and self.standby.stage is not StandbyStage.DEMOTING
+        return None if demoted else self.appointment
 
     @property
     def initialised(self) -> bool:
@@ -175,7 +197,7 @@ class ClusterState:
         """
         held = self.appointment
         member = self.members.get(held.node) if held is not None else None
-        return held is not None and held.opened and member is not None and member.incarnation == held.incarnation
+        return held is not None and held.opened and member is not None and member.incarnation == held.incarnation != ""
 
     def running_operation(self) -> Operation | None:
         """Return the running switchover or failover; there is at most one."""

@@ -209,6 +209,8 @@ class Appointment:
     primary's own set is finalized (R7a)"""
     has_all_wal: bool = False
     """it has the previous primary's shutdown checkpoint, so no consumer of a logical slot is ahead of it (R21)"""
+    ends_standby: bool = False
+    """it ends a standby cluster, whose data may lack the appliance's roles (R24)"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,6 +36,7 @@ from appliance.config.sections import (
     WatchdogSection,
     WebhooksSection,
 )
+from appliance.config.source_login import SourceLoginSection
 from appliance.config.tags import TagsSection, contradictions
 from appliance.config.tls import TlsSection
 from appliance.input import InputError, read_file, read_yaml
@@ -68,6 +69,7 @@ class NodeConfig(Section):
     vip: VipSection | None = Field(None, description="a section with primary, replica, interface")
     pgbouncer: PgbouncerSection | None = Field(None, description="a section with port, drain_timeout, pause_timeout")
     backup: BackupSection | None = Field(None, description="a section with repository, secrets_file")
+    source_login: SourceLoginSection | None = Field(None, description="a section with user, rewind_user, passfile, ca")
     adopt: AdoptSection | None = Field(None, description="a section with from, written by `appliance adopt plan`")
     log: LogSection = Field(description="a section with level, format")
     watchdog: WatchdogSection = Field(description="off, automatic or required, or a section with mode, device")

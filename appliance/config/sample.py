@@ -137,6 +137,12 @@ members:                           # Raft address of each member, the same on ev
 #   port: 8432                     # the primary listens there while a standby takes a backup
 #   program:                       # default: pgbackrest in PATH
 
+# source_login:                    # how a standby cluster logs in to its source; the same on every node
+#   user: replicator               # a role of the source with REPLICATION
+#   rewind_user:                   # a role that may run pg_rewind; without one, diverged members are reinitialized
+#   passfile: /etc/appliance/source.pgpass  # their passwords in the format of .pgpass, with mode 0600
+#   ca:                            # verify the source's certificate with this CA certificate
+
 # webhooks:                        # receivers of cluster events; the same on every node
 #   urls: []                       # like [https://hooks.example.com/shop]
 #   secret_file:                   # file with the secret that signs request bodies

@@ -97,8 +97,8 @@ def explain(
     return Explanation(
         primary=_primary(state),
         failover=_failover(state, reports, policy, found, contact_s),
-        next=winner,
-        votes=found.votes if state.initialised else None,
+        next="" if state.standby_leader else winner,
+        votes=found.votes if state.initialised and not state.standby_leader else None,
         members=tuple(_member(state, reports, found, state.members[name]) for name in sorted(state.members)),
         changes=tuple(_change(*step, between) for step in reversed(steps[-CHANGES_SHOWN:])),
         standstills=state.standstills[: -CHANGES_SHOWN - 1 : -1],
@@ -109,7 +109,7 @@ def explain(
 
 
 def _primary(state: ClusterState) -> PrimaryExplained | None:
-    held = state.appointment
+    held = state.last_primary
     if held is None:
         return None
     entry = _entry(state, held.epoch)
@@ -154,6 +154,9 @@ def _failover(
     if contact_s is None or contact_s > policy.failure_timeout_s:
         since = "since this node started" if contact_s is None else f"for {contact_s:.1f} s"
         return Reason("quorum.none", f"this node has had no contact with a quorum {since}, so it cannot fail over")
+    if state.standby_leader is not None:
+        text = f"a standby cluster has no primary; {held.node} is the standby leader, and is replaced if it fails"
+        return Reason("cluster.standby", text)
     if state.frozen:
         return Reason("upgrade.running", "an upgrade of PostgreSQL has stopped the cluster; no primary is elected now")
     if state.lease is not LeaseStatus.HELD:
@@ -261,6 +264,9 @@ def _why_member(state: ClusterState, found: Field, member: Member, candidate: Ca
         return _why_primary(state, held)
     if member.role is NodeRole.WITNESS:
         return Reason("candidate.data", "a witness has no PostgreSQL and never becomes primary")
+    if state.standby_leader is not None:
+        role = "is the standby leader" if member.name == state.standby_leader else f"follows {state.standby_leader}"
+        return Reason("cluster.standby", f"this member {role}; `appliance promote-cluster` elects a primary")
     instead, now = _instead(state)
     failed = {check.code: check for check in candidate.checks if not check.ok}
     behind = failed.pop("candidate.behind", None)

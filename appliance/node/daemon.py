@@ -22,6 +22,7 @@ from appliance.cluster.addresses import split_address
 from appliance.cluster.adoption.values import AdoptionPhase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, NodeRole
+from appliance.cluster.zones.members import zone_of
 from appliance.config.model import NodeConfig
 from appliance.features.adopt.runtime.survey import survey
 from appliance.features.backup.runtime.service import BackupService
@@ -304,7 +305,7 @@ class _Node:
 
     def _amend(self, report: Report) -> Report:
         report = replace(report, alerts=(*report.alerts, *self._notifier.alerts, *self._threads.alerts))
-        if self._config.role is NodeRole.WITNESS:
+        if any(map(zone_of, self._replica.view().state.members.values())):
             report = replace(report, peers=frozenset(p.name for p in self._replica.status().peers if p.connected))
         report = self._slots.amend(self._router.amend(report))
         return replace(self._backups.amend(report), passwords_at=self._passwords.rotated_at)

@@ -12,6 +12,7 @@ from appliance.config.model import NodeConfig
 from appliance.config.pg_parameters import refused_at_bootstrap
 from appliance.features.adopt.rules.survey import AskSurvey, Survey
 from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestion
+from appliance.features.standby.login import refresh_passwords
 from appliance.features.upgrade.rules.messages import AskBundle, CheckUpgrade
 from appliance.ha.model.requests import Bootstrap, extra_wait_s
 from appliance.node.agent.failsafe import Failsafe
@@ -267,6 +268,10 @@ class NodeGateway:
         """Return why the local PostgreSQL rejects the initial configuration, which could not be changed later."""
         if self._replica.view().state.initialised or self._config.role is NodeRole.WITNESS:
             return ""
+        try:
+            refresh_passwords(self._config)
+        except PostgresError as error:
+            return str(error)
         try:
             return "; ".join(refused_at_bootstrap(self.binaries, self._config))
         except PostgresError as error:

@@ -1,22 +1,29 @@
 """The child process of a job: `python -m appliance.postgres.task DIRECTORY`. It imports only what the job needs."""
 
 import sys
+from collections.abc import Callable
 from pathlib import Path
-from typing import assert_never
+from typing import TypeVar, assert_never
 
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.runner import SPEC_FILE, TOLD_FILE
 from appliance.postgres.jobs.specs import Clone, Discard, Initialise, Recover, Rewind, Spec, decode
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable, RewindError
 
+S = TypeVar("S")
+
 
 def main(directory: Path) -> int:
+    return run_job(directory, decode, _perform)
+
+
+def run_job(directory: Path, read: Callable[[str], S], perform: Callable[[S, Progress], None]) -> int:
     spec_file = directory / SPEC_FILE
-    spec = decode(spec_file.read_text())
+    spec = read(spec_file.read_text())
     spec_file.unlink()  # it may hold passwords
     progress = Progress(directory / TOLD_FILE)
     try:
-        _perform(spec, progress)
+        perform(spec, progress)
     except RewindError as error:
         progress.failed(str(error), needs_clone=error.needs_clone, source_away=not error.needs_clone)
     except PostgresUnreachable as error:

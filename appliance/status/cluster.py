@@ -15,6 +15,7 @@ from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Sc
 from appliance.features.backup.status import BackupView, backup_view
 from appliance.features.slots.logical_status import LogicalSlotView, logical_views
 from appliance.features.slots.status import SlotView, slot_views
+from appliance.features.standby.status import StandbyView, standby_view
 from appliance.features.upgrade.status import UpgradeView, upgrade_view
 from appliance.features.zones.findings import zone_notices
 from appliance.features.zones.status import LostView, ZoneView, lost_views, zone_views
@@ -68,7 +69,7 @@ class MemberReplica:
 class MemberView:
     name: str
     role: str
-    """primary, standby, sync_standby, quorum_standby or witness; from the cluster state, not from PostgreSQL"""
+    """primary, standby_leader, standby, sync_standby, quorum_standby or witness; from the cluster state"""
     state: str
     """running, streaming, starting, stopped …; unknown if the last report is older than `failure_timeout`"""
     host: str
@@ -190,6 +191,8 @@ class ClusterView:
     zones: tuple[ZoneView, ...]
     lost: tuple[LostView, ...]
     """the data directories that are kept after a zone failover"""
+    standby: StandbyView | None
+    """set on a standby cluster, from the start of a demotion to the end of a promotion"""
 
 
 def cluster_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False) -> ClusterView:
@@ -208,6 +211,7 @@ def cluster_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False
         notices=(*notices(present), *zone_notices(present)),
         zones=tuple(zone_views(present)),
         lost=tuple(lost_views(present)),
+        standby=standby_view(present),
         system_identifier=state.system_identifier,
         primary=state.primary,
         epoch=held.epoch if held is not None else 0,
@@ -341,6 +345,8 @@ def _role(present: CurrentStatus, member: Member) -> str:
     state = present.state
     if member.name == (state.adoption.primary if state.adoption and not state.initialised else state.primary):
         return "primary"
+    if member.name == state.standby_leader:
+        return "standby_leader"
     return present.synchronous_role(member.name) or "standby"
 
 

@@ -6,6 +6,7 @@ from itertools import combinations, islice
 
 from appliance.cluster.elections import excluded
 from appliance.cluster.synchronous import confirms
+from appliance.features.standby.status import spare_leaders
 from appliance.ha.election.candidates import successor
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.storage import is_able
@@ -31,11 +32,13 @@ def can_lose(present: CurrentStatus) -> int:
     be lost, because the synchronous set and the primary move in between.
     """
     state = present.state
-    if state.primary is None or state.pause is not None:  # R17
+    if state.leader is None or state.pause is not None:  # R17
         return 0
     if state.synchronous and durability.undermined(present):
         return 0
     there, voters = votes(present)
+    if state.primary is None:
+        return max(0, min(there - voters // 2 - 1, spare_leaders(present)))
     standbys = able_standbys(present)
     for count in range(1, there - voters // 2):
         # The worst case always includes the primary.
@@ -73,7 +76,8 @@ def summary(present: CurrentStatus, verdict: Verdict, spare: int) -> str:
     if verdict == "stale":
         stuck = present.age_s > present.policy.ttl_s
         return f"stale · the control loop of {present.me} is stuck" if stuck else f"stale · {present.me} has no quorum"
-    if state.primary is None:
+    if state.leader is None:
         return f"{verdict} · no primary{' · election in progress' if state.election else ''}"
     margin = "paused, no failover" if state.pause else f"can lose {spare} node{'s' * (spare != 1)}"
-    return f"{verdict} · {margin} · commits {durability.claim(present)}"
+    commits = f"commits {durability.claim(present)}" if state.primary else "standby cluster, read-only"
+    return f"{verdict} · {margin} · {commits}"

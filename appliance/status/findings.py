@@ -14,6 +14,7 @@ from appliance.features.adopt.status import adoption_finding
 from appliance.features.backup.status import backup_findings
 from appliance.features.slots.logical_status import logical_findings
 from appliance.features.slots.status import slot_findings
+from appliance.features.standby.status import replaces_primary_findings, standby_findings
 from appliance.features.upgrade.status import is_stopped_on_purpose, stop_finding, upgrade_findings
 from appliance.features.zones.findings import zone_findings
 from appliance.ha.election import clock_drift
@@ -112,6 +113,8 @@ def _primary(present: CurrentStatus) -> Iterator[Finding]:
     state, held, name = present.state, present.state.appointment, present.state.primary
     if (instead := adoption_finding(present) or stop_finding(present)) is not None:
         yield instead
+    elif replaces_primary_findings(present):
+        yield from standby_findings(present)
     elif not state.initialised:
         running = state.bootstrap
         message = (
@@ -346,8 +349,9 @@ def _postgres(present: CurrentStatus, name: str, report: Report) -> Iterator[Fin
                 f"{name} is restoring from the archive and is {behind} bytes behind the primary",
                 hint,
             )
-    elif present.state.primary is not None and not report.streaming:
-        yield Finding("member.not_streaming", "degraded", name, f"{name} is not streaming from the primary", doing)
+    elif present.state.leader not in {None, name} and not report.streaming:
+        upstream = "the primary" if present.state.primary else "the standby leader"
+        yield Finding("member.not_streaming", "degraded", name, f"{name} is not streaming from {upstream}", doing)
     elif behind > limit:
         message = f"replication lag of {name} is {behind} bytes, above maximum_lag_on_failover ({limit})"
         yield Finding(

@@ -54,7 +54,7 @@ class Stretched(Cluster):
         for node in self:
             if not node.running:
                 node.start()
-        return self.wait_whole()
+        return self.wait_whole(180)  # pg_rewind makes many round trips
 
     def wait_ready(self):
         """Wait until any zone may be lost, and the witness is the Raft leader."""

@@ -8,7 +8,7 @@ import inspect
 import math
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from operator import attrgetter
 from pathlib import Path
@@ -21,6 +21,8 @@ from appliance.cluster import config as cluster
 from appliance.cluster import config_parsers as readers
 from appliance.cluster import patroni_keys as patroni
 from appliance.cluster.backup import policy as backup
+from appliance.cluster.standby import policy as standby
+from appliance.cluster.zones.policy import ZoneFailover
 from appliance.config import parsers as values
 from appliance.config.model import NodeConfig
 
@@ -67,7 +69,15 @@ CLUSTER_TYPES = {
     readers.size_bytes: "size",
     readers.slots: "mapping",
     readers.zones: "list",
+    standby._command: "command",
+    standby._delay_s: "duration",
+    standby._hosts: "hosts",
+    standby._methods: "list",
+    standby._ports: "ports",
+    standby._restore_command: "command",
+    standby._slot: "name",
 }
+STANDBY_DEFAULTS = {"port": 5432}
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,13 +136,14 @@ def _node_type(key: str, hint: object) -> str:
 
 def cluster_keys() -> list[Key]:
     """List the keys of the cluster configuration, with the defaults of an empty one."""
-    policy, keys = cluster.read_policy({}), []
+    policy, keys = replace(cluster.read_policy({}), zone_failover=ZoneFailover()), []
     for key in cluster.KNOWN_KEYS:
         section, _, name = key.rpartition(".")
         field, reader = cluster._SECTIONS[section][name]
         allowed = inspect.getclosurevars(reader).nonlocals.get("allowed")
         kind = _choices(allowed) if allowed else CLUSTER_TYPES[reader]
-        keys.append(Key(key, kind, _default(attrgetter(field)(policy), kind)))
+        value = STANDBY_DEFAULTS.get(name) if section == standby.SECTION else attrgetter(field)(policy)
+        keys.append(Key(key, kind, _default(value, kind)))
     return keys
 
 

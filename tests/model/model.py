@@ -17,10 +17,10 @@ from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import UNENDED, LeaseStatus, Position
+from appliance.ha.agent import upstream as upstream_rules
 from appliance.ha.agent.connection_gate import admits
 from appliance.ha.agent.decide import decide, wants_lease
 from appliance.ha.agent.sync_apply import to_load
-from appliance.ha.agent.upstream import upstream
 from appliance.ha.leader.plan import note_position, plan
 from appliance.ha.model.actions import (
     Action,
@@ -114,7 +114,7 @@ class Model:
         state = replace(state, history=(), last_known=None, election=election)
         key = repr((state.epoch, state.appointment, state.lease, state.election, state.sync, state.timelines,
                     state.operations, sorted(state.members.items()), state.config.version,
-                    sorted(state.reached.items()), state.upgrade))  # fmt: skip
+                    sorted(state.reached.items()), state.upgrade, state.standby))  # fmt: skip
         if key not in self._numbers:
             self._numbers[key] = len(self._states)
             self._states.append(state)
@@ -646,6 +646,12 @@ class Model:
 
 
 # On values
+
+
+def upstream(state: ClusterState, name: str, pledge: int) -> str:
+    """The source of a standby cluster is not modelled, so its standby leader has no upstream."""
+    found = upstream_rules.upstream(state, name, pledge)
+    return found if found in state.members else ""
 
 
 def is_reverted(state: ClusterState, name: str, node: Node) -> bool:

@@ -57,6 +57,19 @@ def test_the_lost_rows_are_kept_until_an_operator_drops_them():
         assert witness.command("lost", "drop", "--yes").returncode == 4
 
 
+@pytest.mark.timeout(300)
+def test_a_cut_between_the_primarys_zone_and_the_witness_loses_nothing():
+    with stretched(synchronous_cross_site="prefer_local", zone_failover={"after": f"{TTL_S:g}s"}) as cluster:
+        cluster.lead(cluster[WITNESS])
+        with cluster.ledger() as ledger:
+            cluster.cut("east", "third")
+            cluster.wait_until(lambda: cluster["n3"].view()["epoch"] > 1, 60, "a primary is elected again")
+            ledger.wait_for_writes(30)
+            audit = ledger.audit(cluster.bring_back())
+        audit.expect_no_loss()
+        assert not any(entry["lost"] for entry in cluster["n3"].get("history")["history"])
+
+
 def _upstreams(node):
     return {member["name"]: member["upstream"] for member in node.view()["members"] if member["upstream"]}
 

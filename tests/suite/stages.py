@@ -109,6 +109,7 @@ AREAS = {
     ),
     "upgrade": ("unit/features/upgrade", "model/test_upgrade.py", "nodes/upgrade"),
     "zones": ("unit/features/zones", "model/test_zones.py", "netns/test_zones.py", "netns/test_zone_failover.py"),
+    "standby": ("unit/features/standby", "model/test_standby.py", "nodes/standby"),
     "api": (
         *("unit/api", "unit/status"),
         *("compatibility/test_stable_names.py", "nodes/test_check_patroni.py", "nodes/test_haproxy.py"),

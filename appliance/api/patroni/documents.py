@@ -91,7 +91,7 @@ def patroni_document(published: NodeSnapshot, now_s: float, *, tags_limit_bytes:
     synchronous = present.synchronous_role(present.me)
     optional = {
         synchronous or "sync_standby": synchronous is not None,
-        "cluster_unlocked": state.primary is None or not present.in_contact(present.policy.ttl_s),
+        "cluster_unlocked": state.leader is None or not present.in_contact(present.policy.ttl_s),
         "pending_restart": bool(report.pending),
         "pause": state.pause is not None,
         "watchdog_failed": seen.watchdog is not None and seen.watchdog.keeps_from_promotion,
@@ -129,13 +129,14 @@ def _smallest(tags: Mapping[str, Scalar], limit_bytes: int) -> Document:
 
 def _role(present: CurrentStatus) -> str:
     """Return the local PostgreSQL's actual role. While it does not respond, infer the role from the lease."""
+    standby = "standby_leader" if present.state.standby_leader == present.me else "replica"
     if present.instance is not None:
-        return "replica" if present.instance.in_recovery else "primary"
+        return standby if present.instance.in_recovery else "primary"
     if present.member.role is NodeRole.WITNESS:
         return "witness"
     if present.published.seen.directory.kind is not DirectoryKind.CLUSTER:
         return "uninitialized"
-    return "primary" if present.state.primary == present.me else "replica"
+    return "primary" if present.state.primary == present.me else standby
 
 
 def _instance(present: CurrentStatus) -> Document:
@@ -205,20 +206,21 @@ def _scheduled_restart(state: ClusterState, member: str) -> Document:
         wish = operation.wish
         if wish is not None and member in (wish.members or state.members):
             version = wish.below_version and "{}.{}".format(*divmod(wish.below_version, 10000))
-            role = wish.role.replace("standby", "replica")
+            role = "replica" if wish.role == "standby" else wish.role
             shown = {"schedule": at, "role": role, "restart_pending": wish.pending, "postgres_version": version}
             return {"scheduled_restart": {key: value for key, value in shown.items() if value}}
     return {}
 
 
 def _member(present: CurrentStatus, member: Member) -> Document:
-    leader = present.state.primary == member.name
+    leader = present.state.leader == member.name
+    leads_as = "leader" if present.state.primary else "standby_leader"
     seen = present.report(member.name)
     heard = seen if seen is not None and seen.age_s <= present.policy.ttl_s else None
     document: Document = {
         "name": member.name,
-        "role": "leader" if leader else present.synchronous_role(member.name) or "replica",
-        "state": member_state(heard, leader=leader),
+        "role": leads_as if leader else present.synchronous_role(member.name) or "replica",
+        "state": member_state(heard, leader=present.state.primary == member.name),
         "api_url": f"{member.api_url.rstrip('/')}/patroni",
     }
     address = parse_address(member.postgres)

@@ -40,7 +40,7 @@ def health(published: NodeSnapshot, path: str, query: Mapping[str, str], now_s: 
         return UNAVAILABLE
     if "slot" in query and query["slot"] not in ready_slots(present.state, present.report(present.me)):
         return UNAVAILABLE
-    ignores_tags = name in {"primary", "liveness", "readiness"}
+    ignores_tags = name in {"primary", "leader", "standby-leader", "liveness", "readiness"}
     return OK if ignores_tags or _tags_match(present, query) else UNAVAILABLE
 
 
@@ -51,7 +51,9 @@ def _route(path: str) -> str:
         return first
     if "standby_leader" in path or "standby-leader" in path:
         return "standby-leader"
-    if path == "/" or any(word in path for word in ("leader", "master", "primary", "read-write")):
+    if "leader" in path:
+        return "leader"
+    if path == "/" or any(word in path for word in ("master", "primary", "read-write")):
         return "primary"
     if "replica" in path:
         return "replica"
@@ -64,10 +66,12 @@ def _answer(present: CurrentStatus, name: str, query: Mapping[str, str]) -> bool
     match name:
         case "primary":
             return present.writable
+        case "leader" | "standby-leader":
+            return _standby_leader(present) or (name == "leader" and present.writable)
         case "replica":
             return _replica(present, query)
         case "read-only":
-            return present.writable or _replica(present, query)
+            return present.writable or _standby_leader(present) or _replica(present, query)
         case "sync" | "quorum" | "async":
             return _replica(present, query) and _has_sync_role(present, name)
         case "read-only-sync" | "read-only-quorum":
@@ -78,14 +82,20 @@ def _answer(present: CurrentStatus, name: str, query: Mapping[str, str]) -> bool
         case "liveness":
             return _alive(present)
         case "readiness":
-            return present.writable or _ready(present, query)
+            return present.writable or _standby_leader(present) or _ready(present, query)
         case _:
-            # Standby clusters are not supported, so `standby-leader` always fails.
             return False
+
+
+def _standby_leader(present: CurrentStatus) -> bool:
+    """Without a quorum it keeps streaming, but another member may have been named."""
+    return present.state.standby_leader == present.me and present.standby and present.in_contact(present.policy.ttl_s)
 
 
 def _replica(present: CurrentStatus, query: Mapping[str, str]) -> bool:
     member = present.member
+    if _standby_leader(present):
+        return False
     if not present.standby or member.tags.get("noloadbalance") is True or member.maintenance is not None:
         return False
     wanted = query.get("replication_state")

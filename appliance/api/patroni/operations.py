@@ -40,7 +40,7 @@ _PHRASES = {
     "member.unknown": "candidate does not exists",
 }
 """Patroni's exact phrases, including its spelling, because clients match them."""
-_ROLES = {"primary": "primary", "master": "primary", "replica": "standby", "standby_leader": "standby"}
+_ROLES = {"primary": "primary", "master": "primary", "replica": "standby", "standby_leader": "standby_leader"}
 _RESTART_KEYS = frozenset({"role", "postgres_version", "timeout", "restart_pending", "schedule"})
 _GIVE_WAY = frozenset({OperationKind.RESTART, OperationKind.RELOAD})
 _VERSION = re.compile(r"([1-9][0-9]?)(?:\.([0-9]{1,2}))?(?:\.([0-9]{1,2}))?")
@@ -107,7 +107,7 @@ async def _move(caller: Caller, leader: str, candidate: str, due_unix_s: float |
         return Text(503, f"{kind.capitalize()} status unknown")
     if ended.phase is not Phase.DONE:
         return Text(503, f"{kind.capitalize()} failed: {ended.message}")
-    primary = caller.dispatcher.gateway.published().state.primary or ended.target
+    primary = caller.dispatcher.gateway.published().state.leader or ended.target
     if candidate and primary != candidate:
         return Text(200, f'{verb.capitalize()} over to "{primary}" instead of "{candidate}"')
     return Text(200, f'Successfully {verb} over to "{primary}"')
@@ -147,7 +147,7 @@ async def _reload(caller: Caller, _body: Body) -> Text:
 
 async def _reinitialize(caller: Caller, body: Body) -> Text:
     published = caller.dispatcher.gateway.published()
-    source = published.state.primary if body.get("from_leader") or body.get("from-leader") else None
+    source = published.state.leader if body.get("from_leader") or body.get("from-leader") else None
     if body.get("force") and published.state.primary not in {None, published.node}:
         await _cancel_own_operations(caller)
     _, reply = await caller.ask(Reinit(published.node, source or ""))

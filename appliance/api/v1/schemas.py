@@ -99,7 +99,9 @@ class RestartBody(Body):
     members: Annotated[
         tuple[Name, ...], Field(max_length=100, description="Empty means all members that run PostgreSQL.")
     ] = ()
-    role: Annotated[Literal["", "primary", "standby"], Field(description="Restart only members with this role.")] = ""
+    role: Annotated[
+        Literal["", "primary", "standby", "standby_leader"], Field(description="Restart only members with this role.")
+    ] = ""
     pending: Annotated[bool, Field(description="Restart only members with a pending restart.")] = False
     below_version: Annotated[
         int, Field(ge=0, description="Restart only members older than this PostgreSQL version, such as 160004.")

@@ -263,10 +263,12 @@ def reinit(
             "--from",
             metavar="MEMBER",
             help="Take the base backup from this member, or from the repository with `backup`. Default: a standby "
-            "tagged clonefrom, otherwise the primary.",
+            "tagged clonefrom, otherwise the primary; a member of the same zone is preferred.",
         ),
     ] = None,
-    from_leader: Annotated[bool, typer.Option("--from-leader", help="Take the base backup from the primary.")] = False,
+    from_leader: Annotated[
+        bool, typer.Option("--from-leader", help="Take the base backup from the primary or standby leader.")
+    ] = False,
     delta: Annotated[
         bool, typer.Option("--delta", help="With --from backup: reuse the old files. The old directory is not kept.")
     ] = False,
@@ -284,6 +286,7 @@ def reinit(
     from appliance.cli.client.api import connect
     from appliance.cli.handlers.operation import RunOptions
     from appliance.cli.handlers.restart import reinit, without_cluster
+    from appliance.features.standby.lines import leader_of
 
     names = without_cluster([named("MEMBER", name) for name in members])
     if len(names) != 1:
@@ -291,7 +294,7 @@ def reinit(
     if from_leader and source is not None:
         raise CommandError(Code.USAGE, "--from-leader cannot be combined with --from")
     if from_leader:
-        source = connect().cluster()["primary"]  # without a primary, the Raft leader refuses the request
+        source = leader_of(connect().cluster())  # without one, the Raft leader refuses the request
     if delta and source != "backup":
         raise CommandError(Code.USAGE, "--delta needs --from backup")
     manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)

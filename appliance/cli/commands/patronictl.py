@@ -24,18 +24,17 @@ _OPTIONS = {
     "reload": {**_FORCE, **_ROLE},
     "dsn": {**_ROLE, "-m": "--member"},
     "reinit": _FORCE,
+    "promote-cluster": _FORCE,
+    "demote-cluster": _FORCE,
     "pause": {"--wait": "--yes"},
     "resume": {"--wait": "--yes"},
     "history": _FORMAT,
     "list": _FORMAT,
 }
 _COMMANDS = {*_OPTIONS, "topology", "show-config", "edit-config", "flush", "query", "version"}
-_NO_STANDBY_CLUSTERS = "standby clusters are not supported; to move the primary within a cluster, use `switchover`"
 _UNSUPPORTED_COMMANDS = {
     "remove": "there is no DCS to remove a cluster from; stop its nodes and delete their state directories, or use"
     " `appliance members remove` for one member",
-    "demote-cluster": _NO_STANDBY_CLUSTERS,
-    "promote-cluster": _NO_STANDBY_CLUSTERS,
 }
 _UNSUPPORTED_OPTIONS = {
     "--group": "Citus groups are not supported; omit the option, and select the cluster with --config or --api",

@@ -22,6 +22,7 @@ from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cluster import config_input
 from appliance.cluster.config import KNOWN_KEYS, OF_A_LEASE, PARAMETER_SECTIONS, flat, unknown_setting
 from appliance.cluster.redaction import is_redacted
+from appliance.cluster.standby.policy import SECTION
 from appliance.input import InputError, read_file, read_single, read_stream, read_value, read_yaml
 from appliance.words import escaped
 
@@ -176,6 +177,9 @@ def _propose(
     if not manner.quiet:
         say(sys.stderr, *(escaped(f"  {key}: {old} -> {new}") for key, old, new in changed))
     question = f"Apply these changes to version {held['version']} of the cluster configuration?"
+    if (SECTION in document) != (SECTION in held["document"]):
+        demotes = "This makes the cluster read-only, and discards the commits that the source lacks."
+        question = f"{demotes if SECTION in document else 'This promotes the standby cluster.'} {question}"
     path = f"{_PATH}?{urlencode({'reason': reason})}" if reason else _PATH
     wanted = ChangeRequest(what, path, document, question, _etag(held), "PUT")
     answer = request(connect(), wanted, secrets.token_hex(8), manner)

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from appliance.cli.client.api import connect
 from appliance.cli.term.exits import CommandError
 from appliance.cli.term.output import say
+from appliance.features.standby.lines import leader_of
 from appliance.words import counted, escaped
 
 _CODES = {"OK": 0, "WARNING": 1, "CRITICAL": 2, "UNKNOWN": 3}
@@ -29,7 +30,8 @@ def check(member: str, warning_lag_bytes: int, critical_lag_bytes: int) -> int:
     found += ["CRITICAL"] if 0 < critical_lag_bytes <= lag_bytes else []
     worst = max(found, key=_CODES.__getitem__, default="OK")
     message = (
-        "; ".join(p["message"] for p in problems) or f"primary {view['primary']}, {counted(len(members), 'member')}"
+        "; ".join(p["message"] for p in problems)
+        or f"{'primary' if view['primary'] else 'standby leader'} {leader_of(view)}, {counted(len(members), 'member')}"
     )
     limits = f";{warning_lag_bytes or ''};{critical_lag_bytes or ''};0"
     return _report(worst, f"{view['name']}: {message}", {"lag": f"{lag_bytes}B{limits}", "members": str(len(members))})

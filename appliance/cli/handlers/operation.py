@@ -16,6 +16,7 @@ from appliance.cli.handlers.check_table import check_lines, refused
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cli.term.progress import Bar, waiting
+from appliance.features.standby.lines import leader_of
 from appliance.words import escaped
 
 LOOK_S = 0.1
@@ -268,8 +269,11 @@ def bootstrap(timeout_s: float, wait: bool, output: Format, dry_run: bool = Fals
     if view is None:
         message = f"no primary accepts writes after {timeout_s:g} s; see `appliance status`"
         raise CommandError(Code.UNKNOWN, message, [f"operation {operation}"])
-    row = [view["name"], view["primary"], view["system_identifier"]]
-    text = [f"✓ cluster {row[0]} is initialized: primary {row[1]}, system identifier {row[2]}"]
+    row, role = (
+        [view["name"], leader_of(view) or "", view["system_identifier"]],
+        "primary" if view["primary"] else "standby leader",
+    )
+    text = [f"✓ cluster {row[0]} is initialized: {role} {row[1]}, system identifier {row[2]}"]
     emit(view, Table(["CLUSTER", "PRIMARY", "SYSTEM"], [row]), output, text=text)
     return Code.DONE
 
@@ -284,7 +288,7 @@ def expect_bootstrap(view: Document, operation: str) -> None:
 
 
 def wait_for_primary(client: Client, timeout_s: float, operation: str) -> Document | None:
-    """Wait until a primary accepts writes, reporting progress on stderr.
+    """Wait until a primary accepts writes or a standby leader receives WAL, reporting progress on stderr.
 
     Return the cluster status, or None on timeout. Raise CommandError if this bootstrap has failed.
     """
@@ -295,7 +299,7 @@ def wait_for_primary(client: Client, timeout_s: float, operation: str) -> Docume
             view = client.cluster()
         except CommandError:
             view = {}
-        if view and not [p for p in view["problems"] if p["severity"] == "critical"] and view["primary"]:
+        if view and not [p for p in view["problems"] if p["severity"] == "critical"] and leader_of(view):
             return view
         expect_bootstrap(view, operation)
         doing = "; ".join(f"{m['name']}: {m['doing']}" for m in view.get("members", []) if m["doing"])

@@ -91,7 +91,7 @@ def _conninfo(login: Login, configs: Sequence[Path], ca: str) -> str:
 def _run(client: Client, asked: Query, conninfo: str) -> None:
     member = find_member(client.cluster(), asked.member, asked.role)
     wanted = "" if asked.member else role_of("primary" if asked.role is None else asked.role)
-    session = {"primary": "primary", "standby": "standby", "": "any"}[wanted]  # libpq verifies the role
+    session = {"primary": "primary", "": "any"}.get(wanted, "standby")  # libpq verifies the role
     try:
         place = {"host": member["host"], "port": member["port"], "target_session_attrs": session}
         with closing(psycopg.connect(conninfo, autocommit=True, **place)) as connection:

@@ -12,7 +12,9 @@ from appliance.cli.term.output import Table, emit
 
 _VERSION = re.compile(r"([1-9][0-9])(?:\.([0-9]{1,2}))?")
 _ROLES = {"": "", "any": "", "primary": "primary", "leader": "primary", "master": "primary"}
-_ROLES |= {"standby": "standby", "replica": "standby"}
+_ROLES |= {"standby": "standby", "replica": "standby"} | dict.fromkeys(
+    ("standby-leader", "standby_leader"), "standby_leader"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,11 +31,9 @@ class Selection:
 
 
 def role_of(text: str) -> str:
-    """Convert a role, also in patronictl's spelling, to `primary`, `standby`, or an empty string for any."""
-    if text.replace("_", "-") == "standby-leader":
-        raise CommandError(Code.USAGE, "--role: standby clusters are not supported, so no member is a standby leader")
+    """Convert a role, also in patronictl's spelling, to `primary`, `standby`, `standby_leader`, or "" for any."""
     if text not in _ROLES:
-        raise CommandError(Code.USAGE, f"--role: {text!r} is not one of primary, standby, any")
+        raise CommandError(Code.USAGE, f"--role: {text!r} is not one of primary, standby, standby-leader, any")
     return _ROLES[text]
 
 
@@ -43,7 +43,9 @@ def with_role(view: Document, role: str, names: Sequence[str] = ()) -> list[Docu
     if unknown := [name for name in names if name not in known]:
         raise CommandError(Code.USAGE, f"{unknown[0]!r} is not a member; the members are {', '.join(known)}")
     found = [m for m in view["members"] if m["role"] != "witness" and (not names or m["name"] in names)]
-    return [m for m in found if not role or (role == "primary") is (m["role"] == "primary")]
+    return [
+        m for m in found if not role or role == (m["role"] if m["role"] in {"primary", "standby_leader"} else "standby")
+    ]
 
 
 def _one_of(chosen: Selection, *, now: bool) -> Selection:

@@ -11,6 +11,7 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, redraw, rendered, say
 from appliance.features.backup.cli import status_lines as backup_lines
 from appliance.features.slots.text import logical_lines
+from appliance.features.standby.lines import leader_of, standby_lines
 from appliance.features.zones.text import zone_lines
 from appliance.words import size
 
@@ -95,7 +96,7 @@ def topology(view: Document) -> list[str]:
         return above
 
     table = members_table(view)
-    rows = sorted(table.rows, key=lambda row: (path(row[0])[0] != view["primary"], path(row[0])))
+    rows = sorted(table.rows, key=lambda row: (path(row[0])[0] != leader_of(view), path(row[0])))
     depths = (len(path(row[0])) - 1 for row in rows)
     drawn = [["  " * (n - 1) + "+ " * bool(n) + row[0], *row[1:]] for n, row in zip(depths, rows, strict=True)]
     return [_headline(view), "", *Table(table.header, drawn).lines()]
@@ -240,13 +241,16 @@ def _facts(view: Document) -> Iterator[str]:
         yield f"Paused      {_pause(view['pause'])}"
     lease = view["lease"]
     left = "" if lease["left_s"] is None else f", {lease['left_s']:.1f} s left"
-    yield f"Primary     {view['primary'] or 'none'} · epoch {view['epoch']} · lease {lease['status']}{left}"
-    yield f"Durability  {_durability(view['sync'])}{_vouching(view)}"
+    if leader_of(view) != view["primary"]:
+        yield from standby_lines(view)
+    else:
+        yield f"Primary     {view['primary'] or 'none'} · epoch {view['epoch']} · lease {lease['status']}{left}"
+        yield f"Durability  {_durability(view['sync'])}{_vouching(view)}"
     yield f"Health      {view['summary']}"
     change = view["last_change"]
     if change is not None:
         # Release 0.1.0 wrote reasons that name neither the kind of change nor the new primary.
-        complete = change["reason"].startswith(("Planned switchover", "Failover", "Re-election"))
+        complete = change["reason"].startswith(("Planned switchover", "Failover", "Re-election", "Promotion"))
         prefix = "" if complete else f"{change['change']} to {change['primary']}: "
         yield f"Last change {change['at']} {prefix}{change['reason']}"
     operation = view["operation"]

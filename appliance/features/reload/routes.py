@@ -19,7 +19,9 @@ router = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error
 
 class ReloadBody(Body):
     members: Annotated[tuple[Name, ...], Field(max_length=100, description="Empty means all data members.")] = ()
-    role: Annotated[Literal["", "primary", "standby"], Field(description="Reload only members with this role.")] = ""
+    role: Annotated[
+        Literal["", "primary", "standby", "standby_leader"], Field(description="Reload only members with this role.")
+    ] = ""
     reason: Text = ""
 
 

@@ -57,6 +57,8 @@ def zone_views(present: CurrentStatus) -> Iterator[ZoneView]:
 
 def _if_lost(present: CurrentStatus, inside: frozenset[str]) -> tuple[Outcome, str]:
     state = present.state
+    if state.standby_leader is not None:
+        return "unknown", "a standby cluster has no writes to protect"
     if not (present.fresh and present.in_contact()) or state.primary not in present.heard():
         return "unknown", "unknown without a quorum and a primary"
     up, voters = votes(present, without=inside)

@@ -59,7 +59,10 @@ def config_checks(
     same = version is None or version == current
     moved = f"the configuration is now at version {current}, not {version}: review it and retry"
     refused = apply(state, SetConfig(current, document)).refused or ""
-    problem = Refusal.parse(refused).message or _unreadable(document, election_max_s) or _new_problems(state, document)
+    code, message = Refusal.parse(refused)
+    if code not in {"", "config.invalid"}:  # a demotion or promotion that is not possible now
+        return (Check(code, "", False, message),)
+    problem = message or _unreadable(document, election_max_s) or _new_problems(state, document)
     checks = (
         initialised_check(state),
         Check("config.version", "", same, f"version {current} is current" if same else moved),
@@ -113,6 +116,8 @@ def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, 
             f"disabling backups or shortening backup.keep gives up recovery points, so it needs the scope {Right.ADMIN}"
         )
         return (Check("access.right", "", False, detail),)
+    if before.source != policy.source:
+        return (Check("access.right", "", False, f"a change of standby_cluster needs the scope {Right.ADMIN}"),)
     changed = sorted({name for name, *_ in set(_privileged(before)) ^ set(_privileged(policy))})
     detail = f"{', '.join(changed)}: can run programs on the hosts, so a change needs the scope {Right.ADMIN}"
     return (Check("access.right", "", not changed, detail if changed else "no privileged setting is changed"),)
@@ -121,11 +126,11 @@ def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, 
 def _privileged(policy: Policy) -> Iterator[tuple[str, object]]:
     """Yield the privileged settings in effect for each role. A pg_hba line can grant superuser access."""
     yield "restore_command", policy.restore_command
-    for in_recovery in (False, True):
-        yield "pg_hba", (in_recovery, policy.hba_of(in_recovery=in_recovery))
-        yield "pg_ident", (in_recovery, policy.ident_of(in_recovery=in_recovery))
-        given = policy.parameters_of(in_recovery=in_recovery)
-        yield from ((name, (in_recovery, given[name])) for name in _RUNS_PROGRAMS & given.keys())
+    for role, (own, in_recovery) in enumerate(((policy, False), (policy, True), (policy.of_standby_leader(), True))):
+        yield "pg_hba", (role, own.hba_of(in_recovery=in_recovery))
+        yield "pg_ident", (role, own.ident_of(in_recovery=in_recovery))
+        given = own.parameters_of(in_recovery=in_recovery)
+        yield from ((name, (role, given[name])) for name in _RUNS_PROGRAMS & given.keys())
 
 
 def minimums_check(state: ClusterState, policy: Policy, before: Policy | None = None) -> Check:

@@ -11,7 +11,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.config import Policy, policy_in_force
 from appliance.cluster.records import Phase
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import LeaseStatus, Rest
+from appliance.cluster.values import Rest
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.eligibility import describe, idle_check, initialised_check, switchover_checks, unknown
 from appliance.ha.model import requests
@@ -29,7 +29,7 @@ def removal_checks(
         return (unknown(state, name),)
     held, seen = state.appointment, reports.get(name)
     primary = held is not None and held.node == name
-    opened = held is not None and held.opened and state.lease is LeaseStatus.HELD
+    opened = held is not None and held.opened and state.leader is not None
     alone = "no primary is running, and the next one may need this member's WAL: wait for a primary, or use --force"
     fresh = seen is not None and seen.age_s <= FRESH_S
     lives = fresh and seen is not None and seen.report.running
@@ -38,7 +38,7 @@ def removal_checks(
         age = f"its PostgreSQL is running and it reported {seen.age_s:.1f} s ago"
     stop = ": stop its node (SIGINT) first, or use --force" if lives and not force else ""
     role = "is the primary: switch over first" if primary else "is not the primary"
-    current = f"the primary is {state.primary}" if state.primary else alone
+    current = f"the {'standby leader' if state.standby else 'primary'} is {state.leader}" if state.leader else alone
     return (
         Check("member.known", name, True, f"is a member, at {member.raft}"),
         Check("member.last_primary", name, not primary, role),

@@ -2,9 +2,10 @@
 
 from dataclasses import replace
 
-from appliance.cluster.commands import StartOperation
+from appliance.cluster.commands import Command
 from appliance.cluster.records import OperationKind
 from appliance.cluster.zones.members import members_in
+from appliance.ha.admission import standby_leader
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import acceptance_checks, stopped_check, switchover_winner
 from appliance.ha.election.eligibility import confirmed_check, failover_checks, switchover_checks
@@ -13,6 +14,8 @@ from appliance.ha.model.checks import Check
 
 
 def check_switchover(request: requests.Switchover, context: RequestContext) -> tuple[Check, ...]:
+    if context.state.standby_leader is not None:
+        return standby_leader.checks(request, context)
     known = (context.state, context.reports, context.policy)
     checks = switchover_checks(*known, request.to, request.source, allow_slot_loss=request.allow_slot_loss)
     if request.zone:
@@ -50,13 +53,17 @@ def _expected_target(context: RequestContext, checks: tuple[Check, ...]) -> tupl
     return (Check("switchover.target", "", True, f"{winner} would be promoted if positions stay as they are"),)
 
 
-def switchover_command(request: requests.Switchover, context: RequestContext) -> StartOperation:
+def switchover_command(request: requests.Switchover, context: RequestContext) -> Command:
+    if context.state.standby_leader is not None:
+        return standby_leader.command(request, context)
     target = _best_of(context, check_switchover(request, context)) if request.zone else request.to
     return replace(context.start(OperationKind.SWITCHOVER, target), due_unix_s=request.due_unix_s)
 
 
 def check_failover(request: requests.Failover, context: RequestContext) -> tuple[Check, ...]:
     state, loss = context.state, request.allow_data_loss
+    if state.standby_leader is not None:
+        return standby_leader.checks(request, context)
     checks = failover_checks(state, context.reports, context.policy, request.to, request.source, allow_data_loss=loss)
     return (*checks, *_data_loss_checks(request, context))
 
@@ -72,7 +79,9 @@ def _data_loss_checks(request: requests.Failover, context: RequestContext) -> tu
     return (*accepts, *stopped) if dry_run else (confirmed_check(state, request.cluster), *accepts, *stopped)
 
 
-def failover_command(request: requests.Failover, context: RequestContext) -> StartOperation:
+def failover_command(request: requests.Failover, context: RequestContext) -> Command:
+    if context.state.standby_leader is not None:
+        return standby_leader.command(request, context)
     accepted = None if context.prospect is None else request.accepts or context.prospect.accepts
     start = context.start(OperationKind.FAILOVER, request.to)
     return replace(start, allow_data_loss=request.allow_data_loss, accepted=accepted)

@@ -44,7 +44,7 @@ def chosen(state: ClusterState, reports: Mapping[str, ReportSeen], wish: Restart
 
 
 def _matches(state: ClusterState, seen: ReportSeen | None, name: str, wish: RestartWish) -> bool:
-    if wish.role and (wish.role == "primary") is not (name == state.primary):
+    if wish.role not in {"", {state.primary: "primary", state.standby_leader: "standby_leader"}.get(name, "standby")}:
         return False
     if wish.pending and (seen is None or not seen.report.pending):
         return False
@@ -143,15 +143,19 @@ def reinit_checks(state: ClusterState, reports: Mapping[str, ReportSeen], name: 
         return (Check("member.unknown", name, False, f"no such member; the members are {_names(state.members)}"),)
     if member.role is NodeRole.WITNESS:
         return (Check("member.witness", name, False, "is a witness and has no data"),)
-    source = state.primary if state.has_source and state.primary is not None else ""
+    source = state.standby_leader or (state.primary if state.has_source and state.primary is not None else "")
     heard = seen is not None and seen.age_s <= FRESH_S
     age = "has not reported" if seen is None else f"reported {seen.age_s:.1f} s ago"
-    primary = f"{source} is the running primary" if source else "there is no running primary: wait for one"
+    primary = (
+        f"{source} is the {'standby leader' if state.standby else 'running primary'}"
+        if source
+        else "there is no running primary: wait for one"
+    )
     rebuilding = "is already being reinitialized" if member.rebuilding else "is not being reinitialized"
-    role = "is a standby" if name != source else "is the primary: switch over first"
+    role = "is a standby" if name != state.primary else "is the primary: switch over first"
     return (
         Check("cluster.primary", "", bool(source), primary),
-        Check("member.primary", name, name != source, role),
+        Check("member.primary", name, name != state.primary, role),
         Check("member.unreachable", name, heard, age if heard else f"{age}: check that its node process is running"),
         Check("member.rebuilding", name, not member.rebuilding, rebuilding),
     )
@@ -161,7 +165,7 @@ def source_check(
     state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str, source: str
 ) -> Check:
     others = state.members.keys() - {name}
-    able = {other for other in others if other == state.primary or can_be_copied(state, reports, policy, other)}
+    able = {other for other in others if other == state.leader or can_be_copied(state, reports, policy, other)}
     unable = f"cannot be the source of a base backup now; possible sources: {_names(able) or 'none'}"
     detail = "will be the source of the base backup" if source in able else unable
     return Check("member.source", source, source in able, detail)

@@ -27,6 +27,7 @@ from appliance.ha.agent import (
     quorum_recovery,
     restore,
     slot_files,
+    standby_cluster,
     startup,
     storage,
     sync_apply,
@@ -212,6 +213,7 @@ RULES: tuple[Rule, ...] = (
     fencing.give_back_after_fence,
     restore.stop_for_restore,
     upgrade.change_generation,
+    standby_cluster.demote,
     fencing.crashed,
     fencing.without_watchdog,
     fencing.hand_over,
@@ -235,6 +237,8 @@ RULES: tuple[Rule, ...] = (
     startup.restart_in_place,
     startup.await_lease,
     settle_incarnation,
+    standby_cluster.adopt_history,
+    standby_cluster.leave_stray_timeline,
     operations.rebuild_on_request,
     restore.yield_directory,
     restore.restore_standby,
@@ -260,6 +264,7 @@ RULES: tuple[Rule, ...] = (
     slots.keep_slots,
     upgrade.tend_upgrade,
     checkpoint_after_promotion,
+    standby_cluster.restartpoint,
     mend_roles,
     upkeep.synchronize_subscriptions,
     slots.clear_slot_xmin,
@@ -317,6 +322,8 @@ def _at_rest(state: ClusterState, seen: Observation) -> str:
             f"primary of epoch {state.appointment.epoch}{failsafe.in_words(seen)}" if state.appointment else "primary"
         )
     source = seen.instance.upstream if seen.instance.restoring else upstream.source(state, seen)
+    if state.standby_leader == seen.me.name:
+        return f"standby leader, following {seen.instance.upstream}" if seen.instance.upstream else "standby leader"
     return f"standby of {source}" if seen.instance.upstream else "standby without an upstream"
 
 

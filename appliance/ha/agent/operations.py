@@ -3,9 +3,8 @@
 from appliance.cluster.config import Policy
 from appliance.cluster.records import NOTHING, OperationKind
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import LeaseStatus
 from appliance.ha.agent.fencing import stop_primary
-from appliance.ha.agent.startup import stop_for
+from appliance.ha.agent.startup import origin, stop_for
 from appliance.ha.model.actions import Checkpoint, Decision, NoteNeedsClone
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume
@@ -37,6 +36,6 @@ def rebuild_on_request(state: ClusterState, seen: Observation, policy: Policy) -
     found = state.turn(seen.me.name, OperationKind.REINIT)
     if found is None or seen.notes.needs_clone or (seen.directory.incarnation or NOTHING) != found[1].replaces:
         return None
-    if state.lease is not LeaseStatus.HELD or not state.has_source:
+    if not origin(state, seen):
         return None
     return Decision(f"reinit {found[0].id}: marking the data directory for reinitialization", (NoteNeedsClone(),))

@@ -13,6 +13,7 @@ from appliance.ha.model.actions import (
     Decision,
     ForgetIncarnation,
     FreeReplay,
+    MendRoles,
     Promote,
     Propose,
     SettleHistory,
@@ -118,4 +119,6 @@ def record_promotion(state: ClusterState, seen: Observation, policy: Policy) -> 
     before = tuple(ended for heir, ended in sorted(seen.switch.items()) if heir < held.timeline)
     command = Promoted(held.epoch, seen.me.name, held.timeline, left.timeline, left.lsn, seen.wall_time, before)
     created = slots.before_opening(state, seen, policy)
-    return Decision(f"promoted to timeline {held.timeline}", (SettleHistory(held.timeline), *created, Propose(command)))
+    roles = (MendRoles(),) if held.ends_standby else ()  # the standbys log in with them from now on
+    actions = (SettleHistory(held.timeline), *roles, *created, Propose(command))
+    return Decision(f"promoted to timeline {held.timeline}", actions)

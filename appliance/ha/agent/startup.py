@@ -3,8 +3,9 @@
 from appliance.cluster import synchronous
 from appliance.cluster.commands import AbandonBootstrap, FinishBootstrap, Rebuild
 from appliance.cluster.config import Policy
+from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import LeaseStatus, NodeRole, Position
+from appliance.cluster.values import NodeRole, Position
 from appliance.cluster.zones.values import ZoneLoss
 from appliance.ha.agent.upstream import source
 from appliance.ha.model.actions import (
@@ -185,14 +186,16 @@ def rebuild(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
         return None
     if foreign_directory(state, seen):
         return Decision("data_dir holds a server that this node has never managed; waiting for an operator")
-    if held.node == seen.me.name:  # no primary to copy from; as a standby it would soon look like a valid one
+    # The last primary has no member to copy from. As a standby, it would soon look like a valid one.
+    if held.node == seen.me.name and state.last_primary is not None:
         return (
             Decision(f"{reason}; waiting for another member to become primary")
             if promoted_by_hand(state, seen)
             else None
         )
-    if state.lease is not LeaseStatus.HELD or not state.has_source or seen.contact_s is None:
-        return _keep_old(state, seen) or Decision(f"{reason}; waiting for a running primary to copy from")
+    if not (there := origin(state, seen)) or seen.contact_s is None:
+        awaited = {None: "a running primary", seen.me.name: "a host of the source"}.get(state.standby_leader, held.node)
+        return _keep_old(state, seen) or Decision(f"{reason}; waiting for {awaited} to copy from")
     if not seen.notes.needs_clone and (orphaned := orphaned_wal(state, seen)) is not None:
         return Decision(orphaned) if seen.postmaster is None else stop_for(seen, orphaned, policy)
     if not me(state, seen).rebuilding or seen.directory.incarnation:
@@ -201,10 +204,22 @@ def rebuild(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
         return stop_for(seen, reason, policy)
     if was_given_up(state, seen):
         reason = f"{reason}; the loss of that WAL was accepted, so the old directory is kept"
-    elif _rewindable(seen, policy) and not promoted_by_hand(state, seen):
-        return Decision(f"{reason}: running pg_rewind against {held.node}", (Rewind(held.node, held.timeline),))
-    donor = seen.donor or held.node
+    elif _rewindable(state, seen, policy) and not promoted_by_hand(state, seen):
+        return Decision(f"{reason}: running pg_rewind against {there}", (Rewind(there, held.timeline),))
+    donor = there if there == SOURCE else seen.donor or there
     return Decision(f"{reason}: taking a base backup from {donor}", (Clone(donor),))
+
+
+def origin(state: ClusterState, seen: Observation) -> str:
+    """Return the server that this member would be rewound or cloned from now, or an empty string.
+
+    In a standby cluster the standby leader goes first, so that the others keep a complete copy meanwhile (R24).
+    """
+    if state.standby is not None and state.standby_leader is not None and not seen.source.may_copy:
+        return ""
+    if state.standby_leader == seen.me.name:
+        return SOURCE
+    return state.leader or "" if state.has_source else ""
 
 
 def _keep_old(state: ClusterState, seen: Observation) -> Decision | None:
@@ -218,7 +233,7 @@ def _keep_old(state: ClusterState, seen: Observation) -> Decision | None:
     member, directory = me(state, seen), seen.directory
     if state.election is None or seen.contact_s is None or directory.half_rewound or directory.problem:
         return None
-    if directory.kind is not DirectoryKind.CLUSTER or promoted_by_hand(state, seen):
+    if directory.kind is not DirectoryKind.CLUSTER or promoted_by_hand(state, seen) or member.name in state.reclone:
         return None
     diverged = wal_standing(state, seen) is Standing.DIVERGED
     if directory.incarnation and directory.incarnation == member.incarnation and not diverged:
@@ -265,15 +280,18 @@ def keeps_present(state: ClusterState, seen: Observation, replaced_s: float) -> 
     if seen.directory.kind is not DirectoryKind.CLUSTER:
         return False
     had_its_hour = replaced_s >= REPLACED_KEPT_S
-    return was_given_up(state, seen) or (had_its_hour and wal_standing(state, seen) is Standing.DIVERGED)
+    unique = was_given_up(state, seen) or seen.me.name in state.reclone
+    return unique or (had_its_hour and wal_standing(state, seen) is Standing.DIVERGED)
 
 
-def _rewindable(seen: Observation, policy: Policy) -> bool:
+def _rewindable(state: ClusterState, seen: Observation, policy: Policy) -> bool:
     """Check whether pg_rewind can be used. It needs a primary's directory, or a cleanly shut down standby's (R15)."""
     directory = seen.directory
     if directory.kind is not DirectoryKind.CLUSTER or seen.notes.needs_clone or not policy.use_pg_rewind:
         return False
-    return directory.was_primary or directory.shut_down
+    return (
+        (directory.was_primary or directory.shut_down) and seen.source.may_rewind and seen.me.name not in state.reclone
+    )
 
 
 def standby_stop_s(policy: Policy) -> float:

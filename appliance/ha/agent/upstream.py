@@ -2,9 +2,10 @@
 
 from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
+from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent
-from appliance.cluster.values import LeaseStatus, NodeRole
+from appliance.cluster.values import NodeRole
 from appliance.ha.agent.votes import NO_SQL_S, REPLAY_GRACE_S
 from appliance.ha.model.actions import (
     Action,
@@ -35,6 +36,8 @@ def upstream(state: ClusterState, node: str, pledge: int, relay: str = "") -> st
     held = state.appointment
     if held is None or state.election is not None or pledge > held.epoch:
         return ""
+    if state.standby_leader == node:
+        return SOURCE
     if held.node == node or not state.has_source:
         return ""
     return relay or held.node
@@ -66,7 +69,11 @@ def follow(state: ClusterState, seen: Observation, policy: Policy) -> Decision |
         return None
     instance, wanted = seen.instance, source(state, seen)
     address = state.members[wanted].postgres if wanted in state.members else ""
-    if address and state.appointment is not None and restores(state, policy, seen.me.name):
+    from_archive = bool(address) and restores(state, policy, seen.me.name)
+    if wanted == SOURCE and state.standby is not None:
+        address = seen.source.report.address if seen.source.report is not None else ""
+        from_archive = not address and state.standby.adopted and bool(state.standby.source.restore_command)
+    if from_archive and state.appointment is not None:
         address = f"{ARCHIVE}{state.appointment.timeline}"
     configured = instance.upstream if instance is not None else seen.told_upstream
     receives = instance is not None and instance.receiver_running
@@ -77,7 +84,7 @@ def follow(state: ClusterState, seen: Observation, policy: Policy) -> Decision |
         actions: list[Action] = [Follow(""), FreeReplay()] if replays else [Follow("")]
         if instance is not None and instance.receiver_pid and not configured and seen.electing_s >= REPLAY_GRACE_S:
             actions.insert(0, EndReceiver(instance.receiver_pid, resume=seen.electing_s >= NO_SQL_S))
-        return Decision("stopping replication until a primary is available", tuple(actions))
+        return Decision(f"stopping replication until {wanted or 'a primary'} is available", tuple(actions))
     return Decision(f"following {wanted} at {address}", (Follow(wanted),))
 
 
@@ -109,7 +116,10 @@ def left_behind(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     if seen.relay or restores(state, policy, seen.me.name):
         return None
     there, ends_lsn = source(state, seen), _waits_at(seen)
-    if not there or state.lease is not LeaseStatus.HELD or ends_lsn is None or ends_lsn >= seen.source_oldest_lsn:
+    if there == SOURCE:
+        reason = "the source has removed the WAL that this member needs next"
+        return Decision(reason, (NoteNeedsClone(),)) if seen.source.wal_removed and ends_lsn is not None else None
+    if not there or state.leader is None or ends_lsn is None or ends_lsn >= seen.source_oldest_lsn:
         return None
     ends, begins = format_lsn(ends_lsn), format_lsn(seen.source_oldest_lsn)
     return Decision(
@@ -140,7 +150,7 @@ def leave_dead_timeline(state: ClusterState, seen: Observation, policy: Policy) 
     restart it uses the newest history file: the current primary's, which the receiver has fetched.
     """
     instance, there, held = seen.instance, source(state, seen), state.appointment
-    if instance is None or not instance.in_recovery or not there or state.lease is not LeaseStatus.HELD:
+    if instance is None or not instance.in_recovery or not there or state.leader is None:
         return None
     if held is None or instance.streaming or not instance.replay_waits or instance.silent_s < SILENT_LIMIT_S:
         return None

@@ -20,12 +20,12 @@ def relay(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy
     """
     wanted = _replicate_from(state, name)
     seen, at = {name}, wanted
-    while at and at != state.primary:
+    while at and at != state.leader:
         if at in seen:
             return ""
         seen.add(at)
         at = _replicate_from(state, at)
-    return wanted if wanted != state.primary and _streams(state, reports, policy, wanted) else ""
+    return wanted if wanted != state.leader and _streams(state, reports, policy, wanted) else ""
 
 
 def zone_relay(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> str:
@@ -42,7 +42,7 @@ def zone_relay(state: ClusterState, reports: Mapping[str, ReportSeen], policy: P
     direct = (
         state.members[other]
         for other in _remote_neighbours(state, name)
-        if _streams(state, reports, policy, other) and reports[other].report.upstream == state.primary
+        if _streams(state, reports, policy, other) and reports[other].report.upstream == state.leader
     )
     # A nofailover standby keeps slots only for the members whose tag names it.
     first = min((*(other for other in direct if not other.nofailover), member), key=lambda m: _relay_order(state, m))

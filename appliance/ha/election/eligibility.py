@@ -39,6 +39,7 @@ def cluster_checks(state: ClusterState, expected_primary: str, *, needs_primary:
     if needs_primary:
         ok = state.primary is not None and held is not None and held.opened
         missing = "there is no running primary: use `appliance failover`"
+        missing = missing if state.standby is None else "a standby cluster has no primary"
         detail = f"{state.primary} is the primary of epoch {held.epoch}" if ok and held else missing
         checks.append(Check("cluster.primary", "", ok, detail))
     if expected_primary:
@@ -97,8 +98,9 @@ def has_data(member: Member) -> Check:
 
 
 def _not_primary(state: ClusterState, name: str) -> Check:
-    ok = state.primary != name
-    detail = "is a standby" if ok else "is already the primary: choose another member"
+    ok = state.leader != name
+    role = "primary" if state.standby is None else "standby leader"
+    detail = "is a standby" if ok else f"is already the {role}: choose another member"
     return Check("candidate.not_primary", name, ok, detail)
 
 
@@ -127,7 +129,7 @@ def _streaming(state: ClusterState, seen: ReportSeen | None, name: str) -> Check
 
 
 def lag(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> Check:
-    seen, primary = reports.get(name), reports.get(state.primary or "")
+    seen, primary = reports.get(name), reports.get(state.leader or "")
     source = primary.report if primary is not None else None
     known = state.last_known.lsn if state.last_known is not None else 0
     ahead = max(known, source.lsn if source is not None else 0)
@@ -315,6 +317,14 @@ def confirmed_check(state: ClusterState, named: str) -> Check:
 def voters(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Mapping[str, str]:
     """Return the members that are known to be able to vote now (R6), each with its data directory ID."""
     return {name: member.incarnation for name, member in state.members.items() if can_vote(member, reports.get(name))}
+
+
+def leader_candidates(state: ClusterState, reports: Mapping[str, ReportSeen]) -> list[str]:
+    """Return the members that could be the standby leader, the one with the most WAL first (R24)."""
+    able = {name: reports[name].report for name in sorted(voters(state, reports)) if tags(state.members[name]).ok}
+    running = {name: report for name, report in able.items() if report.in_recovery and not report.ending}
+    priority = {name: int(state.members[name].tags.get("failover_priority", 1)) for name in running}
+    return sorted(running, key=lambda name: (-running[name].timeline, -running[name].lsn, -priority[name]))
 
 
 def can_vote(member: Member, seen: ReportSeen | None) -> bool:

@@ -7,7 +7,9 @@ from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, Position, Vote
 
-_SWITCHOVER, _FAILOVER, _REELECTION = _HEADLINES = ("Planned switchover from", "Failover from", "Re-election of")
+_SWITCHOVER, _FAILOVER, _REELECTION = "Planned switchover from", "Failover from", "Re-election of"
+_PROMOTION = "Promotion of the standby cluster to"
+_HEADLINES = (_SWITCHOVER, _FAILOVER, _REELECTION, _PROMOTION)
 
 
 def summary(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:
@@ -19,6 +21,8 @@ def summary(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:
     held, election, operation = state.appointment, state.election, state.running_operation()
     assert held is not None
     assert election is not None
+    if state.last_primary is None:
+        return f"{_PROMOTION} {winner.node}, with the source's WAL up to {data_loss.shown(winner.position)}"
     loss = _loss(state, held, winner, votes)
     if winner.node == held.node:
         return f"{_REELECTION} {held.node}: {election.reason}; {loss}"

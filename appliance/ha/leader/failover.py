@@ -164,8 +164,10 @@ def appoint(now: Situation) -> Plan | None:
 
 def _votes_wait_s(state: ClusterState, missing: set[str]) -> float:
     """Do not wait if only the old primary's vote is missing: it may have crashed, and R7 is met without it."""
-    held = state.appointment
-    crashed_only = held is not None and missing <= {held.node}
+    held = state.last_primary
+    if held is None:
+        return TARGET_WAIT_S  # no rule proves that the votes so far include the standby cluster's latest WAL
+    crashed_only = missing <= {held.node}
     return 0.0 if state.synchronous and crashed_only else VOTES_WAIT_S
 
 

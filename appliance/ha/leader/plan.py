@@ -28,6 +28,7 @@ from appliance.features.adopt.rules.leader import advance_adoption
 from appliance.features.backup.rules.restore import advance_restore
 from appliance.features.backup.rules.schedule import name_stanza, start_due
 from appliance.features.slots.rules.leader import restart_for_slots
+from appliance.features.standby.rules.leader import lead_standby_cluster
 from appliance.features.upgrade.rules.leader import advance_upgrade
 from appliance.features.zones.rules.failover import fail_over_zone
 from appliance.ha.election.eligibility import switchover_checks
@@ -193,6 +194,7 @@ RULES: tuple[Rule, ...] = (
     abandon_bootstrap,
     depose_silent_primary,
     advance_upgrade,
+    lead_standby_cluster,
     open_election,
     advance_operation,
     advance_restore,

@@ -2,11 +2,12 @@
 
 A Raft leader that is also the primary transfers leadership to another voter. Only an operator ever transfers it to a
 primary, so it cannot move back and forth. A witness that is alone in its zone is preferred to any other Raft leader.
+An election that cannot end without the old primary goes to a voter that still reaches it.
 A wrong decision here only leaves the leadership where it is. No I/O.
 """
 
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Set
 from dataclasses import dataclass
 
 from appliance.cluster.state import ClusterState
@@ -17,6 +18,8 @@ from appliance.ha.model.reports import ReportSeen
 
 SUITED_S = 1.0
 """How long the same voter must be the better Raft leader without interruption."""
+BRIDGE_S = 4.0
+"""The same during an election. It exceeds the time after which a voter drops its connection to a dead host."""
 KEEP_S = 60.0
 """How long a primary keeps Raft leadership that it gained after its promotion, and the delay after a failed transfer.
 
@@ -54,6 +57,7 @@ class LeadershipSeen:
     tried_s: float = math.inf
     """since its last transfer attempt in this epoch; infinite if there was none"""
     tries: int = 0
+    electing: bool = False
 
 
 def heir(
@@ -65,6 +69,10 @@ def heir(
     while that peer catches up.
     """
     held, others = state.appointment, replicas.voters & replicas.up - {replicas.leader}
+    if held is not None and state.election is not None and held.node not in replicas.up:
+        everyone = replicas.up | {held.node}
+        bridges = (n for n in sorted(others.intersection(caught_up)) if _reaches(reports, n, everyone))
+        return next(bridges, None)
     if held is None or not held.opened or state.primary is None:
         return None
     if state.election is not None or state.running_operation() is not None or _joins(replicas):
@@ -72,12 +80,16 @@ def heir(
     known = (state.members.get(name) for name in sorted(others.intersection(caught_up)))
     able = [member for member in known if member is not None and votes_in_raft(state, member)]
     apart = [member for member in able if _is_witness_apart(state, member.name)]
-    connected = [m.name for m in apart if m.name in reports and replicas.up - {m.name} <= reports[m.name].report.peers]
+    connected = [m.name for m in apart if _reaches(reports, m.name, replicas.up)]
     if connected and not _is_witness_apart(state, replicas.leader):
         return connected[0]
     if state.primary != replicas.leader or 2 * len(others) <= len(replicas.voters):
         return None  # without a quorum of the other hosts, a transfer would not help
     return max(able, key=_aptitude).name if able else None
+
+
+def _reaches(reports: Mapping[str, ReportSeen], name: str, members: Set[str]) -> bool:
+    return name in reports and members - {name} <= reports[name].report.peers
 
 
 def _is_witness_apart(state: ClusterState, name: str) -> bool:
@@ -102,6 +114,8 @@ def _aptitude(member: Member) -> tuple[bool, str]:
 
 def may_hand_over(seen: LeadershipSeen) -> bool:
     """Allow a transfer once the choice is stable, but not soon after leadership returned or a transfer failed."""
+    if seen.electing:
+        return min(seen.suited_s, seen.tried_s) >= BRIDGE_S
     came_later = seen.opened_s >= seen.leading_s
     undisturbed_s = min(seen.tried_s, seen.leading_s if came_later else math.inf)
     return seen.suited_s >= SUITED_S and undisturbed_s >= keep_s(seen.tries)

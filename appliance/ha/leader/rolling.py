@@ -163,7 +163,7 @@ def _back(now: Situation, report: Report) -> bool:
     if not report.running or report.in_recovery is None:
         return False
     if report.in_recovery:
-        return report.streaming or report.restoring or now.state.primary is None
+        return report.streaming or report.restoring or now.state.leader in {None, report.node}
     return report.gate == ""
 
 

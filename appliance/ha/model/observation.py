@@ -11,6 +11,7 @@ from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.logical_slots import NO_LOGICAL, LogicalSeen
+from appliance.ha.model.source import NO_SOURCE, SourceSeen
 from appliance.ha.model.upgrade import UpgradeSeen
 
 ARCHIVE = "the archive of timeline "
@@ -505,3 +506,4 @@ class Observation:
     upgrade: UpgradeSeen | None = None
     """None: this member has no files of a major upgrade"""
     lost: LostSeen | None = None
+    source: SourceSeen = NO_SOURCE

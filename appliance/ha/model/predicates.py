@@ -177,6 +177,8 @@ def changes_role(seen: Observation) -> bool:
 def wal_standing(state: ClusterState, seen: Observation) -> Standing:
     """Locate this node's WAL in the cluster's timeline history (R14)."""
     directory, instance, held = seen.directory, seen.instance, state.appointment
+    if state.standby is not None and held and instance and instance.streaming and instance.timeline > held.timeline:
+        return Standing.UNKNOWN  # the source may have taken the number of an abandoned timeline (R24)
     if instance is not None:
         # Received WAL may end inside a record that was never completed, and so was never part of the WAL (R6).
         whole = not instance.in_recovery or (instance.replay_waits and not instance.receiver_running)
@@ -241,9 +243,17 @@ def needs_rebuild(state: ClusterState, seen: Observation) -> str | None:
         return "a rewind or reinitialization has been started"
     if directory.incarnation != member.incarnation or not member.incarnation:
         return "the data directory is not the one that is registered in the cluster"
-    if directory.reverted and state.election is None and appointed(state, seen) is None:
+    if member.name in state.reclone:
+        return "the source has other WAL under the same timeline number"
+    return _unusable_wal(state, seen)
+
+
+def _unusable_wal(state: ClusterState, seen: Observation) -> str | None:
+    member, directory = me(state, seen), seen.directory
+    is_last_primary = state.last_primary is not None and state.last_primary.node == member.name
+    if directory.reverted and state.election is None and not is_last_primary:
         return "the data directory has less WAL than it had before"
-    if wal_standing(state, seen) is Standing.DIVERGED and appointed(state, seen) is None:
+    if wal_standing(state, seen) is Standing.DIVERGED and not is_last_primary:
         return None if is_last_resort(state, seen) else diverged(state, seen)
     return None
 
@@ -300,16 +310,21 @@ def orphaned_wal(state: ClusterState, seen: Observation) -> str | None:
 
 
 def primary_report(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Report | None:
-    """Return the primary's report for the current epoch; None if there is none yet."""
+    """Return the report of the primary or standby leader on the current timeline; None if there is none yet."""
     held = state.appointment
     reported = reports.get(held.node) if held is not None and held.opened else None
-    if held is None or reported is None or reported.report.in_recovery is not False:
+    if held is None or reported is None or reported.report.in_recovery is not (state.standby_leader is not None):
         return None
     return reported.report if reported.report.timeline == held.timeline else None
 
 
 def free_timeline(state: ClusterState, reports: Mapping[str, ReportSeen]) -> int:
-    """Return the next timeline, skipping any that a standby took when it was promoted by hand (R14)."""
+    """Return the next timeline, skipping any that a standby took when it was promoted by hand (R14).
+
+    A standby cluster skips as many as it may, because its source assigns numbers too (R24).
+    """
     highest = state.highest_timeline
+    if state.standby is not None and state.last_primary is None:
+        return highest + elections.TIMELINE_LEAP + 1
     taken = max((seen.report.timeline for seen in reports.values()), default=0)
     return max(highest, min(taken, highest + elections.TIMELINE_LEAP)) + 1

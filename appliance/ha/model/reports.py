@@ -26,6 +26,7 @@ from appliance.ha.model.observation import (
     StorageSeen,
     WatchdogSeen,
 )
+from appliance.ha.model.source import SourceReport
 from appliance.ha.model.upgrade import UpgradeSeen
 
 REPLAY_LIMIT_BYTES = 64 << 20
@@ -49,6 +50,7 @@ _MOVING = {
     "archived",
     "vitals",
     "logical",
+    "source_lag_bytes",
 }
 
 
@@ -203,8 +205,11 @@ class Report:
     """the generation in the sender's cluster state, to which all of its positions refer (R22)"""
     upgrade: UpgradeSeen | None = None
     peers: frozenset[str] = frozenset()
-    """of a witness: the Raft peers that it is connected to"""
+    """in a cluster with zones: the Raft peers that it is connected to"""
     lost: LostSeen | None = None
+    source: SourceReport | None = None
+    """of a standby leader"""
+    source_lag_bytes: int | None = None
 
     @property
     def replay_backlog_bytes(self) -> int:

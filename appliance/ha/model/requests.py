@@ -173,5 +173,7 @@ class Configure:
 def extra_wait_s(request: Request) -> float:
     """Return the additional time that the Raft leader may need for tests on the members."""
     if isinstance(request, Configure):
-        return 15.0 if request.whole or not {"postgresql", "backup"}.isdisjoint(request.patch) else 0.0
+        return (
+            15.0 if request.whole or not {"postgresql", "backup", "standby_cluster"}.isdisjoint(request.patch) else 0.0
+        )
     return REPOSITORY_WAIT_S if getattr(request, "reads_repository", False) else getattr(request, "tests_s", 0.0)

@@ -25,6 +25,8 @@ def standing(state: ClusterState, timeline: int, lsn: int) -> Standing:
         return Standing.UNKNOWN
     if timeline == held.timeline:
         return Standing.SAME
+    if state.standby is not None and timeline > held.timeline and all(t.number != timeline for t in state.timelines):
+        return Standing.UNKNOWN  # PostgreSQL follows a new timeline of the source before the log has it (R24)
     steps = descent(state.timelines, held.timeline, timeline)
     if not steps:
         return Standing.DIVERGED

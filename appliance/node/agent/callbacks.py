@@ -27,7 +27,7 @@ class Stand:
 
     running: bool
     role: str
-    """`primary` or `replica`; the last known role while PostgreSQL is stopped"""
+    """`primary`, `standby_leader` or `replica`; the last known role while PostgreSQL is stopped"""
     started: str = ""
     loaded: str = ""
     """when PostgreSQL last loaded its configuration files"""
@@ -42,7 +42,8 @@ def stand(shown: NodeSnapshot, before: Stand | None) -> Stand | None:
         return Stand(running=False, role="" if before is None else before.role)
     if instance is None:
         return None
-    role = "replica" if instance.in_recovery else "primary"
+    standby = "standby_leader" if shown.state.standby_leader == shown.node else "replica"
+    role = standby if instance.in_recovery else "primary"
     asked = shown.state.config.version, _reload_of(shown.state, shown.node)
     return Stand(True, role, postmaster.started, instance.conf_load_time, asked)
 

@@ -13,6 +13,7 @@ from typing import assert_never
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command, stamped
 from appliance.cluster.config import Policy
+from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import standby_names
 from appliance.features.adopt.runtime import handlers as adopt
@@ -408,7 +409,7 @@ class Executor:
 
         A base backup always requests them (`refresh`), because the local ones may be from an abandoned bootstrap.
         """
-        if self._local.credentials is not None and not refresh:
+        if source == SOURCE or (self._local.credentials is not None and not refresh):
             begin()
             return True
         if self._asked is None:

@@ -14,6 +14,7 @@ from appliance.cluster.adoption.values import AdoptionPhase
 from appliance.cluster.config import Policy, policy_in_force
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.records import Config
+from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, Position
 from appliance.config.model import NodeConfig
@@ -376,6 +377,7 @@ def _in_progress(state: ClusterState, seen: Observation, decision: Decision) -> 
     return (
         decision.rule not in IDLE_RULE_NAMES
         or state.election is not None
+        or (state.standby is not None and state.standby.stage is not StandbyStage.FOLLOWING)
         or (state.upgrade is not None and state.upgrade.gated)
         or state.running_operation() is not None
         or (seen.postmaster is not None and seen.instance is None)

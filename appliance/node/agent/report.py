@@ -119,6 +119,8 @@ def make_report(
         generation=state.generation.number,
         upgrade=reported_upgrade(seen),
         lost=seen.lost,
+        source=seen.source.report,
+        source_lag_bytes=seen.source.lag_bytes,
     )
 
 

@@ -10,6 +10,7 @@ from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.config.model import NodeConfig
 from appliance.config.pg_parameters import basebackup_problems
+from appliance.features.standby.examine import source_problems
 from appliance.node.runtime.rpc import Examine, Examined
 from appliance.postgres.config.check_settings import needing_restart, objections
 from appliance.postgres.config.settings import DEFAULTS, Settings, same_value
@@ -34,6 +35,8 @@ class ConfigValidator:
                 (*self._role_parameter_problems(policy), *self._objections(policy, read_policy(question.before)))
             )
             found |= dict.fromkeys(basebackup_problems(self.binaries, policy.basebackup))
+            if policy.source is not None and policy.source != read_policy(question.before).source:
+                found |= dict.fromkeys(source_problems(self._config, self.binaries, policy.source))
             return Examined(self.binaries.version, tuple(found), restart=self._restart(question, policy))
         except ConfigError as error:
             return Examined(self.binaries.version, error.problems)
@@ -50,13 +53,16 @@ class ConfigValidator:
         for in_recovery in (False,) if alike else (False, True):
             new, old = (self._settings(each, in_recovery=in_recovery) for each in (policy, before))
             yield from objections(self.binaries, place, new, old, segment_mb)
+        if (leader := policy.of_standby_leader()) != policy:
+            new, old = (self._settings(each, in_recovery=True) for each in (leader, before.of_standby_leader()))
+            yield from objections(self.binaries, place, new, old, segment_mb)
 
     def _settings(self, policy: Policy, *, in_recovery: bool) -> Settings:
         return trial_settings(self._config, policy, self._own(), in_recovery=in_recovery)
 
     def _role_parameter_problems(self, policy: Policy) -> Iterator[str]:
         """Reject role-specific parameters that need a restart, because a promotion does not restart PostgreSQL."""
-        for role in ("primary", "standby"):
+        for role in ("primary", "standby", "standby_leader"):
             given: Mapping[str, str] = getattr(policy, f"parameters_{role}")
             for name in sorted({name.lower() for name in given} & needing_restart(self.binaries)):
                 yield (

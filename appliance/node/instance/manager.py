@@ -15,17 +15,23 @@ from appliance.cluster.addresses import split_address
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import duration_s
 from appliance.cluster.names import slot_name
+from appliance.cluster.standby.values import SOURCE, StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, SyncSet
 from appliance.cluster.zones.values import ZoneLoss
 from appliance.config.model import NodeConfig
 from appliance.features.backup.host import archive_parameters
 from appliance.features.slots.runtime.watch import LogicalWatch
+from appliance.features.standby import jobs as source_jobs
+from appliance.features.standby.login import first_credentials
+from appliance.features.standby.watch import SourceWatch
 from appliance.guard.client import Deadline, GuardClient
 from appliance.guard.linux import look_at
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
 from appliance.ha.agent.upstream import restores
-from appliance.ha.model.observation import Alert, LostSeen, Pending, StorageSeen
+from appliance.ha.model.observation import Alert, LostSeen, Observation, Pending, StorageSeen
+from appliance.ha.model.reports import ReportSeen
+from appliance.ha.model.source import SourceSeen
 from appliance.ha.model.storage import Room, is_full, may_hang
 from appliance.node.instance.archive_keeper import ArchiveKeeper
 from appliance.node.instance.configuration import Configuration
@@ -61,7 +67,7 @@ from appliance.postgres.datadir.lost import LostRecord, is_claimed, lost, read_r
 from appliance.postgres.datadir.swap import discarded, replaced, settle
 from appliance.postgres.datadir.tablespaces import check_mounted, make_missing
 from appliance.postgres.jobs.runner import Job
-from appliance.postgres.jobs.specs import Clone, Discard, InitdbOptions, Initialise, Rewind, Spec
+from appliance.postgres.jobs.specs import Clone, Discard, InitdbOptions, Initialise, Rewind, Spec, kind_of
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.files import keep_reserve, remove_durably, write_if_changed
 from appliance.postgres.util.log_errors import last_words
@@ -119,6 +125,7 @@ class LocalPostgres:
         """The size of the log before the last start by this process; 0 if unknown."""
         self.configuration = Configuration(binaries, self.data_dir, config.state_dir)
         self.logical = LogicalWatch(config.name, self.data_dir, binaries, monitor)
+        self.source = SourceWatch(config, binaries.major)
         self.started_detached = False
         """The standby was started without an upstream, and has been given none since (R6)."""
         self._started_s: float | None = None
@@ -146,6 +153,7 @@ class LocalPostgres:
         self.binaries, self._loaded = binaries, None
         self.configuration = Configuration(binaries, self.data_dir, self.config.state_dir)
         self.logical = LogicalWatch(self.config.name, self.data_dir, binaries, self.monitor)
+        self.source = SourceWatch(self.config, binaries.major)
 
     def keep_credentials(self, credentials: Credentials) -> None:
         """Store the credentials for later starts, and write the files that libpq and `appliance dsn` read (0600)."""
@@ -173,13 +181,24 @@ class LocalPostgres:
             keep_reserve(self.data_dir)
 
     def settings(self, state: ClusterState, policy: Policy, upstream: str) -> Settings:
-        """Return the desired settings. `upstream` is a member's name, or empty for none."""
+        """Return the desired settings. `upstream` is a member's name, SOURCE, or empty for none."""
+        if upstream == SOURCE:
+            return self._of_standby_leader(state, policy)
         section, sync = self.config.postgresql, to_load(state, self.config.name)
         in_recovery = (self.data_dir / STANDBY_SIGNAL).exists()
         kept = {"wal_level": "logical"} if self._needs_logical(policy) else {}
         member = state.members.get(self.config.name)
         late = member.tags.get("apply_delay") if member is not None else None
         delay = {"recovery_min_apply_delay": _milliseconds(late)} if late else {}
+        standby = state.standby
+        if (
+            not late
+            and standby is not None
+            and standby.stage is StandbyStage.FOLLOWING
+            and standby.source.apply_delay_s
+        ):
+            # A cascading standby is not delayed by its upstream, so every member gets the setting.
+            delay = {"recovery_min_apply_delay": _milliseconds(standby.source.apply_delay_s)}
         archiving = archive_parameters(self.config, state, policy, self._configured(policy))
         parameters = {**self.configuration.usable(policy, self._configured(policy)), **kept, **delay, **archiving}
         parameters |= self.logical.parameters(state, policy, parameters, in_recovery=in_recovery)
@@ -201,12 +220,34 @@ class LocalPostgres:
             restore_command=restore,
             synchronous_standby_names=_names(waits_for(state, self.config.name, in_recovery=in_recovery), state),
             sync_version=sync.version if sync is not None else NOT_APPOINTED,
-            votes=self._may_win(state),
+            votes=self._may_win(state) and state.standby_leader is None,
             certificate=self.certificate(),
             slot_wal_mb=self.room.slot_wal_mb,
             refuses_writes=self.room.refuses_writes,
             admits=self.admits,
+            source_roles=self._source_roles(state),
         )
+
+    def _of_standby_leader(self, state: ClusterState, policy: Policy) -> Settings:
+        standby, held, address = state.standby, state.appointment, self.source.address
+        assert standby is not None
+        assert held is not None
+        settings, source = self.settings(state, policy.of_standby_leader(), ""), standby.source
+        restore = source.restore_command if standby.adopted else ""
+        cleanup = {"archive_cleanup_command": source.archive_cleanup_command} if source.archive_cleanup_command else {}
+        hurry = {"wal_retrieve_retry_interval": "200ms"} if standby.stage is StandbyStage.DRAINING else {}
+        return replace(
+            settings,
+            parameters={**settings.parameters, **cleanup, **hurry},
+            primary_conninfo=self.source.login.conninfo(address) if address else "",
+            primary_slot_name=source.slot if address else "",
+            restore_command=restore and archive.filtered(restore, held.timeline),
+        )
+
+    def _source_roles(self, state: ClusterState) -> tuple[str, ...]:
+        login = self.source.login
+        uses = state.standby is not None and self.config.source_login is not None
+        return tuple(filter(None, (login.user, login.rewind_user))) if uses else ()
 
     def _configured(self, policy: Policy) -> Mapping[str, str]:
         in_recovery = (self.data_dir / STANDBY_SIGNAL).exists()
@@ -258,15 +299,20 @@ class LocalPostgres:
         return Certificate.found(tls.ca, tls.cert, tls.key, required=tls.required) if tls is not None else None
 
     def _conninfo(self, state: ClusterState, member: str, *, database: bool = False) -> str:
+        login = self.source.login
+        if member == SOURCE:
+            return login.conninfo(self.source.address, database=database)
         host, port = split_address(state.members[member].postgres)
-        name = self.config.name
+        name, roles, passfile = self.config.name, (REPLICATION_ROLE, REWIND_ROLE), self._passfile
+        if state.standby_leader is not None:
+            roles, passfile = (login.user, login.rewind_user), login.passfile
         if not database:
             name = synchronous.own_standby_name(state, name, read_incarnation(self.data_dir).id)
         return conninfo(
             host=host,
             port=port,
-            user=REWIND_ROLE if database else REPLICATION_ROLE,
-            passfile=self._passfile,
+            user=roles[database],
+            passfile=passfile,
             dbname="postgres" if database else "",
             application_name=name,
             ca=self.config.tls.ca if self.config.tls is not None and self.config.tls.required else None,
@@ -445,8 +491,15 @@ class LocalPostgres:
         return settle_history(self.data_dir / "pg_wal", timeline)
 
     def initialise(self, state: ClusterState, policy: Policy) -> None:
-        """Start the job for initdb, the roles and a trial start."""
-        self._begin(self.first_directory(state, policy))
+        """Start the job for initdb, the roles and a trial start, or for the first copy of a source."""
+        if policy.source is None:
+            self._begin(self.first_directory(state, policy))
+            return
+        self.keep_credentials(first_credentials(self.config))
+        first = self._clone(state, "", "", keep_present=False)
+        settings, restore = self.settings(state, policy, ""), self.config.bootstrap.restore or ()
+        job = source_jobs.SourceJob(first, policy.source, self.source.login, settings, restore)
+        self.launch("initialise", source_jobs.MODULE, source_jobs.encode(job))
 
     def first_directory(self, state: ClusterState, policy: Policy) -> Initialise:
         """Generate and store the passwords, and describe the first data directory."""
@@ -472,25 +525,49 @@ class LocalPostgres:
 
     def clone(self, state: ClusterState, source: str, *, keep_present: bool, loss: ZoneLoss | None = None) -> None:
         """Start a base backup. A standby source may have no slot for this member; the primary's retains later WAL."""
-        self._begin(
-            Clone(
-                self.binaries,
-                self.data_dir,
-                self._conninfo(state, source),
-                self.database_of(state, source),
-                self.config.postgresql.wal_dir,
-                slot_name(self.config.name) if source == state.primary else "",
-                new_incarnation(state.recovery.number),
-                keep_present,
-                (*read_policy(state.config.document).basebackup, *self.config.postgresql.basebackup),
-                LostRecord(loss.operation, loss.fork) if loss is not None and loss.fork is not None else None,
-            )
+        if source == SOURCE and self.credentials is None:
+            self.keep_credentials(first_credentials(self.config))
+        database = self.database_of(state, source) if state.standby_leader is None else ""
+        spec = self._clone(state, self._conninfo(state, source), database, keep_present=keep_present)
+        record = LostRecord(loss.operation, loss.fork) if loss is not None and loss.fork is not None else None
+        slot = slot_name(self.config.name) if source == state.leader else ""
+        self._begin_copy(state, source, replace(spec, slot=slot, lost=record))
+
+    def _clone(self, state: ClusterState, conninfo: str, database: str, *, keep_present: bool) -> Clone:
+        return Clone(
+            self.binaries,
+            self.data_dir,
+            conninfo,
+            database,
+            self.config.postgresql.wal_dir,
+            incarnation=new_incarnation(state.recovery.number),
+            keep_present=keep_present,
+            arguments=(*read_policy(state.config.document).basebackup, *self.config.postgresql.basebackup),
         )
 
     def rewind(self, state: ClusterState, source: str, timeline: int) -> None:
         self.configuration.repair({})  # pg_rewind runs crash recovery with these files
-        database = self.database_of(state, source)
-        self._begin(Rewind(self.binaries, self.data_dir, database, timeline, new_incarnation(state.recovery.number)))
+        database, incarnation = self.database_of(state, source), new_incarnation(state.recovery.number)
+        self._begin_copy(state, source, Rewind(self.binaries, self.data_dir, database, timeline, incarnation))
+
+    def _begin_copy(self, state: ClusterState, source: str, spec: Clone | Rewind) -> None:
+        if source != SOURCE or state.standby is None:
+            self._begin(spec)
+            return
+        job = source_jobs.SourceJob(spec, state.standby.source, self.source.login)
+        self.launch(kind_of(spec), source_jobs.MODULE, source_jobs.encode(job))
+
+    def observe_source(
+        self,
+        state: ClusterState,
+        policy: Policy,
+        seen: Observation,
+        reports: Mapping[str, ReportSeen],
+        segment_bytes: int,
+    ) -> SourceSeen:
+        own = {name.lower(): value for name, value in self.parameters.items()} if state.standby is not None else {}
+        command = {**policy.parameters_of(in_recovery=False), **own}.get("archive_command", "")
+        return self.source.observe(state, policy, seen, reports, segment_bytes, command)
 
     def fetch_slots(self, state: ClusterState) -> None:
         control = inspect(self.data_dir, self.binaries, afresh=True).control

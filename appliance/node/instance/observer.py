@@ -253,11 +253,13 @@ class Observer:
         """Add the observations that concern only a server which runs with the appliance's settings."""
         seen = self._with_wal_end(self._with_upkeep(seen, state, policy, reports, now_s), state, now_s)
         seen = replace(seen, logical=self._local.logical.observe(state, policy, seen, self.answer, reports))
+        segment_bytes = control.wal_segment_bytes if control is not None else 0
+        seen = replace(seen, source=self._local.observe_source(state, policy, seen, reports, segment_bytes))
         self._local.admits, self._local.configuration.failed_start = admits(state, seen), seen.failed_start
         seen = self._with_settings(seen, state, policy)
         if control is not None:
             self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))
-        sources = (self._settings, self._faults, self._archive, self._readiness)
+        sources = (self._settings, self._faults, self._archive, self._readiness, self._local.source)
         alerts = (alert for source in sources for alert in source.alerts)
         return replace(seen, alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)))
 
@@ -414,6 +416,8 @@ class Observer:
             return replace(seen, oldest_lsn=self._oldest_lsn(seen, control))
         if not seen.in_recovery or control is None:
             return seen
+        if state.standby_leader == self.me.name and seen.idle_slots:
+            seen = replace(seen, oldest_lsn=self._oldest_lsn(seen, control))
         if answer.paused_with:
             seen = replace(seen, too_small=self._too_small(answer.paused_with))
         if not seen.receiver_running:

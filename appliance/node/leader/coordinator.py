@@ -286,11 +286,13 @@ class Coordinator:
         to = heir(view.state, replicas_of(consensus, reports), caught_up(consensus), reports)
         suited_s = self._heir.age_s((view.term, epoch, to), now_s)
         self._tries = self._tries.of(epoch)
-        seen = LeadershipSeen(leading_s, opened_s, suited_s, now_s - self._tries.last_s, self._tries.count)
+        electing = view.state.election is not None
+        seen = LeadershipSeen(leading_s, opened_s, suited_s, now_s - self._tries.last_s, self._tries.count, electing)
         if to is None or not idle or not may_hand_over(seen):
             return
         self._tries = self._tries.again(now_s)
         why = f"{consensus.name} is the primary" if view.state.primary == consensus.name else "it is alone in its zone"
+        why = "it is connected to the last primary" if electing else why
         self._said = self._change_reason = f"transferring Raft leadership to {to} because {why}"
         self._log("coordinator.proposed", "leadership", self._change_reason)
         self._changing = self._begin_change(MembershipChange(self._change_reason, HandOver(to)))

@@ -121,10 +121,12 @@ class RequestHandler:
     def _examined(self, wish: requests.Request, present: ClusterState) -> tuple[Check, ...]:
         """Test changed settings with the PostgreSQL of every reachable data node that is not in maintenance."""
         before = present.config.document
-        if not isinstance(wish, requests.Configure) or before.get(_SECTION) == wish.document(before).get(_SECTION):
+        after = wish.document(before) if isinstance(wish, requests.Configure) else before
+        new_source = read_policy(after).source not in {None, read_policy(before).source}
+        if before.get(_SECTION) == after.get(_SECTION) and not new_source:
             return ()
         self._hear(wish)
-        question, reports = encode(Examine(wish.document(before), before)), self._reports()
+        question, reports = encode(Examine(after, before)), self._reports()
         names = [m.name for m in present.members.values() if m.role is not NodeRole.WITNESS and m.maintenance is None]
         names = [name for name in names if present.upgrade is None or name != present.upgrade.kept]
         reachable = [name for name in names if name in reports and reports[name].age_s <= FRESH_S]

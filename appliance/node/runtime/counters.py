@@ -21,6 +21,8 @@ def counted(meter: Meter, began_s: float, now_s: float, *, writable_s: float | N
 
 def writable_age_s(state: ClusterState, policy: Policy, reports: Mapping[str, ReportSeen]) -> float | None:
     """Return the seconds since the primary reported that it accepts writes, or None if no such primary is known."""
+    if state.standby_leader is not None:
+        return 0.0  # a standby cluster has no writes to block
     report = primary_report(state, reports)
     if report is None or state.primary is None or report.status != "running" or report.gate or report.refuses_writes:
         return None

@@ -8,10 +8,13 @@ from typing import Self
 
 from psycopg import pq
 
+from appliance.cluster.lsn import format_lsn
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 
 Row = list[str | None]
 _PLACE = re.compile(r"\$([1-9])")
+_WAL_HEADER_BYTES = 25
+"""https://www.postgresql.org/docs/current/protocol-replication.html#PROTOCOL-REPLICATION-XLOGDATA"""
 
 
 def ask(conninfo: str, sql: str, *, limit_s: float) -> list[Row]:
@@ -134,6 +137,35 @@ class SqlConnection:
                     self._wait(select.POLLIN, until_s)
                     self._connection.consume_input()
         self.answer(until_s)
+
+    def read_wal(self, timeline: int, begin_lsn: int, size_bytes: int, until_s: float) -> bytes:
+        """Stream this much WAL on a replication connection, which can only be closed afterwards."""
+        self.send(f"START_REPLICATION PHYSICAL {format_lsn(begin_lsn)} TIMELINE {timeline}", (), until_s)
+        result, wal = self._result(until_s), bytearray()
+        while result is not None and result.status == pq.ExecStatus.COPY_BOTH and len(wal) < size_bytes:
+            with _Broken(self):
+                size, message = self._connection.get_copy_data(1)
+                if size == 0:
+                    self._wait(select.POLLIN, until_s)
+                    self._connection.consume_input()
+            if size < 0:
+                result = self._result(until_s)
+            elif bytes(message[:1]) == b"w":
+                wal += message[_WAL_HEADER_BYTES:]
+        if len(wal) < size_bytes:
+            raise PostgresError("replication", None, result.get_error_message().splitlines() if result else [])
+        return bytes(wal[:size_bytes])
+
+    def leading_results(self, command: str, count: int, until_s: float) -> list[list[Row]]:
+        """Return the first result sets of a replication command. The connection can only be closed afterwards."""
+        self.send(command, (), until_s)
+        results = []
+        for _ in range(count):
+            result = self._result(until_s)
+            if result is None or result.status != pq.ExecStatus.TUPLES_OK:
+                raise PostgresError("statement", None, result.get_error_message().splitlines() if result else [])
+            results.append(_rows(result))
+        return results
 
     def close(self) -> None:
         self._connection.finish()

@@ -1,6 +1,7 @@
 """The generated passwords of the appliance's own roles: one file of mode 0600, and a passfile for libpq."""
 
 import json
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from secrets import token_urlsafe
@@ -66,8 +67,11 @@ class Credentials:
 
 
 def write_passfile(path: Path, credentials: Credentials) -> bool:
+    return write_passwords(path, {REPLICATION_ROLE: credentials.replication, REWIND_ROLE: credentials.rewind})
+
+
+def write_passwords(path: Path, roles: Mapping[str, str]) -> bool:
     """Write the file for `passfile=` and return whether it changed. libpq ignores it unless its mode is 0600."""
-    roles = {REPLICATION_ROLE: credentials.replication, REWIND_ROLE: credentials.rewind}
     return write_if_changed(path, "".join(f"*:*:*:{role}:{_escaped(secret)}\n" for role, secret in roles.items()))
 
 

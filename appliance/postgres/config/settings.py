@@ -172,13 +172,16 @@ class Settings:
     certificate: Certificate | None = None
     """If set, members must connect with TLS. So must applications, unless `hba` allows otherwise."""
 
+    source_roles: tuple[str, ...] = ()
+    """In a standby cluster: the source's replication role and rewind role, with which the members log in too."""
+
     @property
     def socket(self) -> Path:
         return socket_file(self.unix_socket_dir, self.port)
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> Self:
-        lists = {name: tuple(document[name]) for name in ("hba", "ident")}
+        lists = {name: tuple(document.get(name, ())) for name in ("hba", "ident", "source_roles")}
         socket_dir, certificate = Path(document["unix_socket_dir"]), document["certificate"]
         found = Certificate.from_json(certificate) if certificate else None
         return cls(**{**document, **lists, "unix_socket_dir": socket_dir, "certificate": found})
@@ -368,7 +371,7 @@ def _rendered(data_dir: Path, settings: Settings, floor: ControlData | None) -> 
     network = "hostssl" if settings.certificate and settings.certificate.required else "host"
     return {
         # Written first, so that the hba file is already closed whenever `appliance.admits` shows off.
-        HBA_FILE: _file([*_own_hba(network), *_applications_hba(settings, network)]),
+        HBA_FILE: _file([*_own_hba(network), *_source_hba(settings, network), *_applications_hba(settings, network)]),
         IDENT_FILE: _file([*_own_ident(), *settings.ident]),
         REPLICATION_FILE: _file(private),
         INCLUDE_FILE: _file(lines),
@@ -391,6 +394,12 @@ def _own_hba(network: str) -> list[str]:
         f"local all {REPLICATION_ROLE},{REWIND_ROLE} reject",
         f"host all {REPLICATION_ROLE},{REWIND_ROLE} all reject",
     ]
+
+
+def _source_hba(settings: Settings, network: str) -> list[str]:
+    """The method md5 uses SCRAM if the source has stored the password that way."""
+    roles = zip(("replication", "postgres"), settings.source_roles, strict=False)
+    return [f'{network} {database} "{role}" all md5' for database, role in roles]
 
 
 def _applications_hba(settings: Settings, network: str) -> Iterable[str]:

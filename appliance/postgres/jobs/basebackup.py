@@ -2,6 +2,7 @@
 
 import re
 import shutil
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -29,7 +30,7 @@ from appliance.postgres.datadir.swap import (
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.placement import Placement, move_in, plan, tablespace_link
 from appliance.postgres.jobs.progress import Progress
-from appliance.postgres.jobs.source import Source, read_source, unreadable
+from appliance.postgres.jobs.source import Source, read_replication_source, read_source, unreadable
 from appliance.postgres.jobs.specs import Clone
 from appliance.postgres.jobs.verify import manifest_options, verify_files, verify_links
 from appliance.postgres.util.errors import PostgresError
@@ -42,6 +43,7 @@ _SIZE = "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace WHERE oid <> ALL
 _SIZE_LIMIT_S = 60.0
 """PostgreSQL has to stat every file to compute the size."""
 _CHECKPOINT_S = "SELECT setting FROM pg_settings WHERE name = 'checkpoint_timeout'"
+_LONGEST_CHECKPOINT_S = 86400
 _NO_SPACE = "No space left on device"
 _FILE = re.compile(r'"(/[^"]+)"')
 _PROGRESS = re.compile(r"(\d+)/(\d+) kB")
@@ -49,8 +51,8 @@ _SKIPPED = re.compile(r'skipping special file "([^"]+)"')
 _UNREADABLE = re.compile(r"ERROR: .*Permission denied")
 
 
-def clone(spec: Clone, progress: Progress) -> None:
-    """Leave the old directory untouched until the new one is complete, verified and on disk."""
+def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] = lambda _: None) -> None:
+    """Leave the old directory untouched until the new one is complete, verified and on disk. `finish` may change it."""
     data_dir = spec.data_dir.resolve()
     settle(spec.data_dir)
     unpark(data_dir)
@@ -60,13 +62,16 @@ def clone(spec: Clone, progress: Progress) -> None:
     if (old := host_files.predecessor(data_dir)) is not None:
         host_files.check_readable(old)
     progress.phase("estimating the size")
-    source = read_source(spec.source_database)
+    spread = "--checkpoint=spread" in _arguments(spec)
+    by_sql = spec.source_database
+    source = read_source(by_sql) if by_sql else read_replication_source(spec.source, spread=spread)
     placement = plan(data_dir, old, source, spec.wal_dir)
     growing = begin_copy(data_dir, placement.written.values())
     try:
         _make_room(spec, data_dir, _needed_bytes(spec, source, placement))
         _grow(spec, growing, source, placement, progress)
         _adapt(spec, growing, source, placement)
+        finish(growing)
     except (PostgresError, OSError, ValueError) as error:
         discard_attempt(data_dir)  # pg_basebackup does not clean up the tablespace directories
         surplus = surplus_copy(data_dir, keep_present=spec.keep_present)
@@ -120,6 +125,8 @@ def _adapt(spec: Clone, growing: Path, source: Source, placement: Placement) -> 
 
 def _needed_bytes(spec: Clone, source: Source, placement: Placement) -> int:
     """Return the size of what will be stored inside the data directory."""
+    if source.size_bytes is not None:
+        return source.size_bytes
     outside = ",".join(oid for oid in source.tablespaces if tablespace_link(oid) not in placement.inner)
     return int(ask(spec.source_database, _SIZE.format(outside=outside), limit_s=_SIZE_LIMIT_S)[0][0] or 0)
 
@@ -196,6 +203,8 @@ def _silence_limit_s(spec: Clone) -> float:
     """A spread checkpoint may first wait for one that is in progress, and each takes up to checkpoint_timeout."""
     if "--checkpoint=spread" not in _arguments(spec):
         return _SILENCE_LIMIT_S
+    if not spec.source_database:
+        return _SILENCE_LIMIT_S + 2 * _LONGEST_CHECKPOINT_S
     return _SILENCE_LIMIT_S + 2 * int(ask(spec.source_database, _CHECKPOINT_S, limit_s=_SIZE_LIMIT_S)[0][0] or 0)
 
 

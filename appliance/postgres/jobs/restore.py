@@ -29,18 +29,22 @@ _ARCHIVING = {"archive_mode", "archive_command", "archive_library"}
 def restore(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Progress) -> None:
     """Restore and recover the backup, and leave it shut down as initdb does. Raises PostgresError."""
     progress.phase("restoring")
+    run_restore_program(spec.restore, growing, wal_dir)
+    progress.phase("recovering")
+    _recover(spec, growing)
+    clean_auto_conf(growing, CONTROLLED | _ARCHIVING)
+
+
+def run_restore_program(program: tuple[str, ...], growing: Path, wal_dir: Path | None) -> None:
     growing.mkdir(mode=0o700, parents=True, exist_ok=True)
-    run([*spec.restore, str(growing)], limit_s=_LIMIT_S)
+    run([*program, str(growing)], limit_s=_LIMIT_S)
     if not (growing / "PG_VERSION").exists():
         raise PostgresError(
-            f"bootstrap.restore: {spec.restore[0]} did not create a data directory in {growing}, its last argument"
+            f"bootstrap.restore: {program[0]} did not create a data directory in {growing}, its last argument"
         )
     if wal_dir is not None:
         shutil.move(growing / "pg_wal", wal_dir)
         (growing / "pg_wal").symlink_to(wal_dir)
-    progress.phase("recovering")
-    _recover(spec, growing)
-    clean_auto_conf(growing, CONTROLLED | _ARCHIVING)
 
 
 def _recover(spec: Initialise, growing: Path) -> None:

@@ -3,6 +3,7 @@
 import re
 import shutil
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn, parse_lsn
@@ -55,8 +56,8 @@ _SOURCE_TROUBLE = (
 )
 
 
-def rewind(spec: Rewind, progress: Progress) -> None:
-    """Rewind the data directory, after crash recovery if it needs that."""
+def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = lambda _: None) -> None:
+    """Rewind the data directory, after crash recovery if it needs that. `finish` may change the result."""
     data_dir = spec.data_dir.resolve()
     control = _check_target(spec, data_dir)
     check_parkable(data_dir)
@@ -69,6 +70,7 @@ def rewind(spec: Rewind, progress: Progress) -> None:
     else:
         _discard_diverged(spec, control, source, timeline, progress)
     progress.phase("configuring the standby")
+    finish(data_dir)
     _become_standby(data_dir)
     write_incarnation(data_dir, spec.incarnation)
     remove_durably(rewind_mark(data_dir))  # last, because the mark prevents any start

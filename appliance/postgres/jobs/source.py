@@ -2,11 +2,12 @@
 
 import os
 import re
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from appliance.postgres.client.connection import ask
+from appliance.postgres.client.connection import SqlConnection, ask
 from appliance.postgres.datadir.layout import CLUSTER_DIRECTORIES, CURRENT_LOGFILES, is_cluster_name
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 
@@ -32,6 +33,9 @@ WITH RECURSIVE files (path, isdir, size) AS (
 SELECT count(pg_read_binary_file(path, 0, 1, true)) FROM files WHERE NOT isdir AND size > 0
 """  # noqa: S608
 _USUAL_LOG_DIRECTORIES = ("log", "pg_log")
+_HIDDEN = {"data_directory": "/unknown", "log_directory": "log", "log_filename": "postgresql-%Y-%m-%d_%H%M%S.log"}
+"""Assumed for the source of a standby cluster, whose roles may not read these settings."""
+_CHECKPOINT_LIMIT_S = 3600.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +46,8 @@ class Source:
     has_in_place_tablespace: bool
     logs: tuple[str, ...]
     """Glob patterns, relative to the data directory, that match the logging collector's files."""
+    size_bytes: int | None = None
+    """The size of the data directory, if the server cannot be asked for it by SQL."""
 
 
 def read_source(conninfo: str) -> Source:
@@ -49,10 +55,28 @@ def read_source(conninfo: str) -> Source:
     for (name,) in ask(conninfo, _EMPTY_TABLESPACES, limit_s=_ASK_LIMIT_S):
         raise PostgresUnreachable(f"tablespace {name} has no data on the source; mount its volume there")
     values = {str(name): str(value) for name, value in ask(conninfo, _LAYOUT, limit_s=_ASK_LIMIT_S)}
+    values = _HIDDEN | values
     data_dir = Path(values["data_directory"])
     spaces = {oid: Path(place) for oid, place in values.items() if oid.isdecimal() and place != f"pg_tblspc/{oid}"}
     in_place = any(oid.isdecimal() and oid not in spaces for oid in values)
     return Source(data_dir, spaces, in_place, log_patterns(data_dir, values["log_directory"], values["log_filename"]))
+
+
+def read_replication_source(conninfo: str, *, spread: bool) -> Source:
+    """Read the layout with nothing but a replication role: start a base backup, and abandon it after its header."""
+    until_s = time.monotonic() + _CHECKPOINT_LIMIT_S
+    connection = SqlConnection.connect(f"{conninfo} replication=true", time.monotonic() + _ASK_LIMIT_S, plain=True)
+    try:
+        modern = f"(PROGRESS, CHECKPOINT '{'spread' if spread else 'fast'}')"
+        options = modern if connection.server_version >= 150000 else f"PROGRESS{'' if spread else ' FAST'}"
+        _, spaces = connection.leading_results(f"BASE_BACKUP {options}", 2, until_s)
+    finally:
+        connection.close()
+    data_dir = Path(_HIDDEN["data_directory"])
+    places = {oid: Path(place) for oid, place, _ in spaces if oid and place and Path(place).is_absolute()}
+    size_bytes = sum(1024 * int(size_kb or 0) for oid, _, size_kb in spaces if oid not in places)
+    logs = log_patterns(data_dir, _HIDDEN["log_directory"], _HIDDEN["log_filename"])
+    return Source(data_dir, places, len(spaces) > len(places) + 1, logs, size_bytes)
 
 
 def log_patterns(data_dir: Path, log_directory: str, log_filename: str) -> tuple[str, ...]:

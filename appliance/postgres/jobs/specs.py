@@ -59,7 +59,10 @@ class Clone:
     source: str
     """Connection string of the replication role."""
     source_database: str
-    """Connection string of the rewind role for database postgres, used to look up the tablespace locations."""
+    """Connection string of the rewind role for database postgres, used to look up the tablespace locations.
+
+    Empty in a standby cluster, which has only the source's roles.
+    """
     wal_dir: Path | None = None
     slot: str = ""
     """An existing slot on the source that retains WAL from the start of the backup; empty for none."""

@@ -37,6 +37,7 @@ from appliance.cluster.commands import (
 )
 from appliance.cluster.config import read_policy
 from appliance.cluster.records import Change, Config, OperationKind
+from appliance.cluster.standby.commands import StandbyCommand
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import DEPTH, suffice
 from appliance.cluster.timelines import descent, parted_at
@@ -227,7 +228,7 @@ def test_random_walks_get_everywhere_and_break_no_promise():
             present = applied.state
     bootstraps = {BeginBootstrap, BootstrapFromBackup, AbandonBootstrap, FinishBootstrap}
     assert applied_kinds == set(get_args(Command)) - bootstraps - set(
-        get_args(AdoptionCommand | UpgradeCommand | ZoneCommand)
+        get_args(AdoptionCommand | UpgradeCommand | ZoneCommand | StandbyCommand)
     )
 
 

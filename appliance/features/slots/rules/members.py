@@ -14,8 +14,8 @@ STANDBY_DECODING = 16
 
 
 def is_enabled(state: ClusterState) -> bool:
-    """An adoption that can still be undone must leave no copies to the old manager."""
-    return state.initialised and state.format >= SINCE_FORMAT and state.adoption is None
+    """An adoption that can still be undone must leave no copies to the old manager. Slots stay at their source."""
+    return state.initialised and state.format >= SINCE_FORMAT and state.adoption is None and state.standby is None
 
 
 def keeps_copies(state: ClusterState, name: str, major: int) -> bool:

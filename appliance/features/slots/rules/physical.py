@@ -35,7 +35,7 @@ def keep_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
     re-created. A standby does this while it streams, because it may become the next primary.
     """
     instance = seen.instance
-    if instance is None or not instance.gets_wal:
+    if instance is None or not (instance.gets_wal or state.standby_leader == seen.me.name):
         return None
     wanted = _wanted(state, seen, policy)
     if lost := _some(instance.lost_slots & wanted):
@@ -131,7 +131,7 @@ def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset
     assert seen.instance is not None
     others = (m for m in state.members.values() if m.name != seen.me.name and m.role is not NodeRole.WITNESS)
     here = [m for m in others if seen.away.get(m.name, 0.0) <= policy.member_slots_ttl_s]
-    if seen.instance.in_recovery and me(state, seen).nofailover:
+    if seen.instance.in_recovery and me(state, seen).nofailover and state.standby_leader != seen.me.name:
         return frozenset(slot_name(m.name) for m in here if m.tags.get("replicatefrom") == seen.me.name)
     # A node that only knows format 1 would never drop this slot.
     archive = (ARCHIVE_SLOT,) if seen.keeps_unarchived and state.format >= 2 else ()
@@ -153,7 +153,7 @@ def _behind(state: ClusterState, seen: Observation, wanted: frozenset[str]) -> t
     """
     instance = seen.instance
     assert instance is not None
-    needed = {**seen.slots_there, slot_name(state.primary or ""): instance.redo_lsn}
+    needed = {**seen.slots_there, slot_name(state.leader or ""): instance.redo_lsn}
     if seen.archived is not None:
         needed[ARCHIVE_SLOT] = seen.archived.lsn
     end_lsn = instance.replayed_lsn if instance.in_recovery else instance.lsn

@@ -29,6 +29,8 @@ def fail_over_zone(now: Situation) -> Plan | None:
     winner = max((vote for vote in votes if may_be_forced(now, vote)), key=lambda vote: rank(now, vote), default=None)
     if silent_s < accepts.after_s:
         return _waiting(now, f"zone {zone} has not been unreachable for {accepts.after_s:g} s")
+    if bridge := _still_connected(now, members_in(state, zone)):
+        return _waiting(now, f"{bridge} is still connected to zone {zone}")
     if winner is None or _lacks_votes(now, votes) or tried >= _ATTEMPTS:
         return _waiting(now, f"it has failed {tried} times" if tried >= _ATTEMPTS else "it is waiting for votes")
     known = elections.latest(state.last_known, *(vote.position for vote in votes)) or winner.position
@@ -50,6 +52,12 @@ def _silence_s(now: Situation, member: str) -> float:
     """Count from this Raft leader's election at the earliest: the member may have reported to the previous one."""
     seen = now.reports.get(member)
     return now.leader.leading_s if seen is None else min(seen.age_s, now.leader.leading_s)
+
+
+def _still_connected(now: Situation, inside: frozenset[str]) -> str:
+    """Return a member that reaches the zone, although the Raft leader does not."""
+    heard = (seen.report for seen in now.reports.values() if seen.age_s <= now.policy.failure_timeout_s)
+    return min((report.node for report in heard if report.peers & inside), default="")
 
 
 def _lacks_votes(now: Situation, votes: tuple[Vote, ...]) -> bool:

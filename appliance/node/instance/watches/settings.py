@@ -52,6 +52,7 @@ class SettingsWatch:
             self._local.logical.inputs,
             state.logical_slots,
             state.adoption,
+            state.standby and (state.standby, state.appointment, self._local.source.address),
             self._local.configuration.last_good.parameters,
         )
         if self._local.refuses_reload(answer):

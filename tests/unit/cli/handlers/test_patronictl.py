@@ -73,11 +73,9 @@ def test_list_with_a_timestamp_and_the_versions_of_members(appliance, config):
     ("words", "cause"),
     [
         ("remove shop", "no DCS"),
-        ("demote-cluster shop", "standby clusters are not supported"),
-        ("promote-cluster shop", "standby clusters are not supported"),
+        ("demote-cluster shop --force", "name the source with --host"),
         ("list --group 1", "Citus"),
         ("switchover --site=a", "sites are not supported"),
-        ("reload -r standby-leader", "standby clusters are not supported"),
         ("dsn -m pg1 -r replica", "cannot be combined"),
         ("query", "either --command or --file"),
         ("list -w 0", "too short"),

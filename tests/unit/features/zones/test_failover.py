@@ -56,6 +56,7 @@ BROKEN = {
     "the lease is held": lost_for(stretched(settings=ACCEPTED), confirmed_s=1.0),
     "a member has every commit": lost_for(east_lost(sync=(sync(1, "pg3"),))),
     "one member of the zone reported": lost_for(more={"pg2": ReportSeen(report("pg2"), 29.0)}),
+    "a member is still connected to the zone": lost_for(more=heard(report("pg5", peers=frozenset({"pg2"})))),
     "a new Raft leader": lost_for(leading_s=29.0),
     "too much would be lost": lost_for(lsn=LSN - 1032),
     "paused": lost_for(east_lost(pause=REST)),

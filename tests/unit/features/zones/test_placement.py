@@ -15,12 +15,12 @@ from appliance.cluster.zones.commands import SetZoneOut
 from appliance.ha.election.candidates import successor
 from appliance.ha.election.cascade import donor, zone_relay
 from appliance.ha.election.sync_selection import wanted_next, wanted_now
-from appliance.ha.leader.raft_leadership import heir
+from appliance.ha.leader.raft_leadership import BRIDGE_S, LeadershipSeen, heir, may_hand_over
 from appliance.ha.leader.raft_membership import ChangeRole, next_change
 from appliance.ha.model.replicas import Replicas
 from tests.unit.cluster.building import LSN, REST, member, sync, with_members
 from tests.unit.cluster.building import synchronous as plain
-from tests.unit.cluster.zones import ZONES, after, stretched
+from tests.unit.cluster.zones import ZONES, after, east_lost, stretched
 from tests.unit.ha.building import heard, report, senders, situation
 
 STANDBYS = ("pg2", "pg3", "pg4")
@@ -130,6 +130,17 @@ def test_a_witness_that_is_alone_in_its_zone_becomes_the_raft_leader_once_it_rea
     assert heir(stretched(), replicas("pg3"), ZONES, heard(report("pg5", peers=frozenset({"pg3", "pg4"})))) is None
     shared = with_members(stretched(), member("pg4", tags={"zone": "third"}))
     assert heir(shared, replicas("pg3"), ZONES, connected) is None
+
+
+def test_an_election_moves_raft_leadership_to_a_voter_that_still_reaches_the_last_primary():
+    cut = replicas("pg5", ("pg3", "pg4", "pg5"))
+    west = heard(report("pg3", peers=frozenset({"pg4", "pg5"})), report("pg4", peers=frozenset(ZONES) - {"pg4"}))
+    assert heir(east_lost(), cut, ZONES, west) == "pg4"
+    assert heir(east_lost(), cut, ZONES, {"pg3": west["pg3"]}) is None
+    assert heir(east_lost(), replicas("pg5"), ZONES, west) is None
+    seen = LeadershipSeen(leading_s=9.0, opened_s=90.0, suited_s=BRIDGE_S, electing=True)
+    assert may_hand_over(seen)
+    assert not may_hand_over(replace(seen, suited_s=BRIDGE_S - 0.1))
 
 
 def test_a_zone_that_is_out_loses_its_votes_one_at_a_time_and_gets_them_back():

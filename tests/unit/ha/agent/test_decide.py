@@ -20,6 +20,7 @@ from appliance.cluster.commands import (
     SetGuarded,
 )
 from appliance.cluster.records import Change, Config, HistoryEntry, Lost, OperationKind, Phase
+from appliance.cluster.standby.commands import AdoptHistory
 from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.values import Stage
 from appliance.cluster.values import Bootstrap, LeaseStatus, NodeRole, Position, Timeline
@@ -85,9 +86,10 @@ from appliance.ha.model.observation import (
     StorageSeen,
     WatchdogSeen,
 )
+from appliance.ha.model.source import SourceSeen
 from appliance.ha.model.upgrade import UpgradeStep
 from appliance.node.agent.report import make_report
-from tests.unit.cluster import adoptions, backups, upgrades
+from tests.unit.cluster import adoptions, backups, standbys, upgrades
 from tests.unit.cluster.building import (
     AT,
     LSN,
@@ -189,6 +191,7 @@ CASES = {
         standby(instance=instance(replayed_lsn=LSN + 120)),
         [StopPostgres(StopMode.FAST)],
     ),
+    "demote": (standbys.demoting(), primary(), [Checkpoint("demotion in epoch 4")]),
     "crashed": (
         synchronous(),
         stopped(primary()),
@@ -248,6 +251,12 @@ CASES = {
         replace(LOST, directory=directory(incarnation="inc-new")),
         [Propose(Rebuilt("pg1", "inc-new"))],
     ),
+    "adopt_history": (
+        standbys.following(),
+        standby("pg1", source=SourceSeen(adopt=AdoptHistory(5, 2, 3, standbys.ANCESTORS))),
+        [Propose(AdoptHistory(5, 2, 3, standbys.ANCESTORS))],
+    ),
+    "leave_stray_timeline": (standbys.following(), standby(source=SourceSeen(astray=True)), [NoteNeedsClone()]),
     "rebuild_on_request": (
         turn(OperationKind.REINIT, replaces="inc-pg3"),
         standby("pg3"),
@@ -338,6 +347,15 @@ CASES = {
         [RunUpgradeStep(UpgradeStep.PREPARE)],
     ),
     "checkpoint_after_promotion": (OPENED, NEW_PRIMARY, [Checkpoint()]),
+    "restartpoint": (
+        with_members(standbys.following(), member("pg3", rebuilding=True)),
+        standby(
+            "pg1",
+            postmaster=PostmasterSeen(10.0),
+            instance=instance(checkpoint_timeline=1, upstream="", streaming=False, receiver_running=False),
+        ),
+        [Checkpoint("restartpoint 5")],
+    ),
     "mend_roles": (state(), primary(wrong_roles=("appliance_rewind",)), [MendRoles()]),
     "synchronize_subscriptions": (
         synchronous(),

@@ -43,7 +43,7 @@ from appliance.ha.model.logical_slots import Readiness
 from appliance.ha.model.observation import Notes, WatchdogSeen
 from appliance.ha.model.reports import FRESH_S, LeaderSeen
 from appliance.ha.model.situation import Plan
-from tests.unit.cluster import adoptions, backups, upgrades
+from tests.unit.cluster import adoptions, backups, standbys, upgrades
 from tests.unit.cluster.building import (
     LSN,
     NAMES,
@@ -113,6 +113,7 @@ CASES = {
     "abandon_bootstrap": situation(ClusterState(members=state().members, bootstrap=Bootstrap("pg9")), leading_s=11.0),
     "depose_silent_primary": situation(confirmed_s=DEPOSE_S + 0.01),
     "advance_upgrade": situation(replace(upgrades.in_stage(Stage.STOP), lease=LeaseStatus.EXPIRED)),
+    "lead_standby_cluster": situation(standbys.stopped()),
     "open_election": situation(EXPIRED),
     "advance_operation": situation(replace(vacant(), operations=(operation(Phase.STOPPING),))),
     "advance_restore": situation(backups.stopping(vacant())),

@@ -1,0 +1,1 @@
+"""A standby cluster in the cluster state and configuration (R24)."""

@@ -1,0 +1,45 @@
+"""The log commands of a standby cluster. They are part of the union in appliance.cluster.commands."""
+
+from dataclasses import dataclass
+
+from appliance.cluster.records import BY_ITSELF, OperationKind, Order
+from appliance.cluster.values import Position
+
+
+@dataclass(frozen=True, slots=True)
+class NameStandbyLeader:
+    """Choose the member that receives WAL from the source. It gets no lease."""
+
+    epoch: int
+    """the highest epoch that the proposer has read"""
+    node: str
+    order: Order = BY_ITSELF
+    operation: str = ""
+    """the ID under which an operator's request is recorded"""
+    kind: OperationKind = OperationKind.SWITCHOVER
+
+
+@dataclass(frozen=True, slots=True)
+class AdoptHistory:
+    """Make the source's timeline history the cluster's."""
+
+    epoch: int
+    config_version: int
+    """the version whose source was asked"""
+    timeline: int
+    ancestors: tuple[Position, ...]
+    """where each ancestor ended, oldest first"""
+    reclone: frozenset[str] = frozenset()
+    """the members that may have other WAL under one of these timeline numbers"""
+    at: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ElectAfterDrain:
+    """Open the election that ends a standby cluster."""
+
+    epoch: int
+    at: str = ""
+
+
+StandbyCommand = NameStandbyLeader | AdoptHistory | ElectAfterDrain

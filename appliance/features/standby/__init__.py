@@ -1,0 +1,1 @@
+"""Standby clusters, which follow another PostgreSQL server or its WAL archive."""

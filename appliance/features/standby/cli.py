@@ -1,0 +1,101 @@
+"""Promote and demote a cluster by changing `standby_cluster` in its configuration, and wait for the result."""
+
+import secrets
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from urllib.parse import urlencode
+
+from appliance.cli.client.api import Document, connect
+from appliance.cli.handlers.history import read
+from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, RunOptions, request
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import Table, emit
+from appliance.cli.term.progress import waiting
+from appliance.cluster.standby.policy import SECTION
+from appliance.features.standby.lines import source_words
+
+_PATH = "/api/v1/config"
+
+
+def promote(reason: str, manner: RunOptions) -> int:
+    view, held = connect().cluster(), read(_PATH)
+    standby, section = view.get("standby"), held["document"].get(SECTION)
+    if standby is None and not view["epoch"]:
+        raise CommandError(Code.REFUSED, "promote-cluster refused: the cluster is not initialized")
+    if standby is not None and section:
+        question = " ".join((*_warnings(standby, section), f"Make cluster {view['name']} writable?"))
+        if not _change("promote-cluster", held, None, question, reason, manner):
+            return Code.DONE
+    view = _wait("the promotion", _is_writable, manner)
+    state = "accepts writes" if standby is not None else "is not a standby cluster, so nothing was changed"
+    line = f"✓ cluster {view['name']} {state}: primary {view['primary']}, timeline {view['timeline']}"
+    emit(view, Table(["CLUSTER", "PRIMARY"], [[view["name"], view["primary"]]]), manner.output, text=[line])
+    return Code.DONE
+
+
+def _warnings(standby: Document, section: Document) -> list[str]:
+    writable = f"The source {standby['source']} still accepts writes, which this cluster will not receive."
+    unknown = "The source cannot be checked: make sure that it accepts no writes. WAL that has not arrived is lost."
+    delayed = "All WAL that has arrived is replayed, despite recovery_min_apply_delay."
+    warnings = {True: [writable], None: [unknown], False: []}[standby["source_writable"]]
+    return warnings + ([delayed] if section.get("recovery_min_apply_delay") else [])
+
+
+def _is_writable(view: Document) -> bool:
+    opening = {"cluster.no_primary", "primary.opening", "primary.not_writable", "primary.gated", "primary.silent"}
+    return view["primary"] and not view.get("standby") and opening.isdisjoint(p["code"] for p in view["problems"])
+
+
+def demote(section: Mapping[str, str], reason: str, manner: RunOptions) -> int:
+    if not section.keys() & {"host", "restore_command"}:
+        raise CommandError(Code.USAGE, "name the source with --host, --restore-command or both")
+    view, held = connect().cluster(), read(_PATH)
+    source = section.get("host", "the archive")
+    question = (
+        f"Make cluster {view['name']} read-only and follow {source}? Commits that the source lacks are discarded."
+    )
+    port = section.get("port", "")
+    wanted = {**section, "port": int(port)} if port.isascii() and port.isdecimal() and len(port) < 6 else section
+    before = held["document"].get(SECTION) or {}
+    if dropped := sorted(before.keys() - wanted.keys()):
+        question = f"This removes {', '.join(dropped)} from {SECTION}. {question}"
+    if before != wanted and not _change("demote-cluster", held, wanted, question, reason, manner):
+        return Code.DONE
+    view = _wait("the demotion", _is_following, manner)
+    standby = view["standby"]
+    line = f"✓ cluster {view['name']} is a standby cluster: leader {standby['leader']}, {source_words(standby)}"
+    emit(view, Table(["CLUSTER", "LEADER"], [[view["name"], standby["leader"]]]), manner.output, text=[line])
+    return Code.DONE
+
+
+def _is_following(view: Document) -> bool:
+    standby = view.get("standby")
+    return standby is not None and standby["stage"] == "following" and standby["receiving"] in {"stream", "archive"}
+
+
+def _change(
+    what: str, held: Document, section: Mapping[str, object] | None, question: str, reason: str, manner: RunOptions
+) -> bool:
+    """Replace or remove the section. Return False after a dry run."""
+    document = {key: value for key, value in held["document"].items() if key != SECTION}
+    document |= {} if section is None else {SECTION: dict(section)}
+    path = f"{_PATH}?{urlencode({'reason': reason or what})}"
+    change = ChangeRequest(what, path, document, question, f'"{held["version"]}"', "PUT")
+    return request(connect(), change, secrets.token_hex(8), manner) is not None
+
+
+def _wait(what: str, is_done: Callable[[Document], bool], manner: RunOptions) -> Document:
+    """On timeout, fail with exit code 5. The cluster keeps trying."""
+    client, until_s, problems = connect(), time.monotonic() + manner.timeout_s, []
+    with waiting(f"waiting for {what}"):
+        while True:
+            with suppress(CommandError):
+                view = client.cluster()
+                if view["quorum"] and is_done(view):
+                    return view
+                problems = [problem["message"] for problem in view["problems"]]
+            if time.monotonic() > until_s:
+                message = f"{what} has not finished after {manner.timeout_s:g} s; see `appliance status`"
+                raise CommandError(Code.UNKNOWN, message, problems)
+            time.sleep(LOOK_S)

@@ -1,0 +1,63 @@
+"""The `appliance promote-cluster` and `appliance demote-cluster` commands, with patronictl's options."""
+
+from typing import Annotated
+
+import typer
+
+from appliance.cli.options import Cluster, DryRun, Output, Reason, Timeout, Yes, seconds
+from appliance.cli.term.output import Format
+
+app = typer.Typer()
+
+
+@app.command("promote-cluster")
+def promote_cluster(
+    _cluster: Cluster = "",
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    timeout: Timeout = "300s",
+    output: Output = Format.TABLE,
+) -> int:
+    """Make a standby cluster writable.
+
+    The standby leader fetches the WAL that is still available, and the member with the most WAL becomes the primary.
+    This does not stop the source: stop or demote it first.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.standby import cli
+
+    return cli.promote(reason, RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output))
+
+
+@app.command("demote-cluster")
+def demote_cluster(
+    _cluster: Cluster = "",
+    host: Annotated[
+        str | None, typer.Option("--host", metavar="HOSTS", help="Follow this host, or one of several: pg1,pg2.")
+    ] = None,
+    port: Annotated[
+        str | None, typer.Option("--port", metavar="PORTS", help="One port, or one for each host. Default: 5432.")
+    ] = None,
+    restore_command: Annotated[
+        str | None, typer.Option(metavar="COMMAND", help="Fetch WAL from an archive with this command.")
+    ] = None,
+    primary_slot_name: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Use this replication slot on the source.")
+    ] = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    timeout: Timeout = "300s",
+    output: Output = Format.TABLE,
+) -> int:
+    """Make the cluster a read-only standby cluster.
+
+    The primary stops cleanly, and the cluster then follows the source. Commits that the source lacks are discarded.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.standby import cli
+
+    given = {"host": host, "port": port, "restore_command": restore_command, "primary_slot_name": primary_slot_name}
+    section = {key: value for key, value in given.items() if value is not None}
+    return cli.demote(section, reason, RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output))

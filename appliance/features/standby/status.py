@@ -1,0 +1,77 @@
+"""A standby cluster in the status: its source, its findings and its fault tolerance."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Literal
+
+from appliance.cluster.standby.values import StandbyStage
+from appliance.ha.election.eligibility import leader_candidates
+from appliance.status.current import CurrentStatus
+from appliance.status.snapshot import Finding
+
+
+@dataclass(frozen=True, slots=True)
+class StandbyView:
+    stage: str
+    """demoting, following, draining or electing"""
+    leader: str | None
+    """the standby leader"""
+    sources: tuple[str, ...]
+    """the configured host:port addresses; empty if an archive is the only source"""
+    receiving: Literal["stream", "archive", "nothing", "unknown"]
+    """how the standby leader gets WAL"""
+    source: str | None
+    """the address that the standby leader has chosen"""
+    source_writable: bool | None
+    """that server is a primary; null if unknown"""
+    lag_bytes: int | None
+    """the WAL that the source had and the standby leader lacked, measured every few seconds; null if unknown"""
+
+
+def standby_view(present: CurrentStatus) -> StandbyView | None:
+    standby, leader = present.state.standby, present.state.standby_leader
+    if standby is None:
+        return None
+    seen = present.heard().get(leader or "")
+    if seen is None or seen.report.source is None:
+        return StandbyView(standby.stage.value, leader, standby.source.addresses, "unknown", None, None, None)
+    report, source = seen.report, seen.report.source
+    return StandbyView(
+        stage=standby.stage.value,
+        leader=leader,
+        sources=standby.source.addresses,
+        receiving="stream" if report.streaming else "archive" if report.restoring else "nothing",
+        source=source.address or None,
+        source_writable=source.writable,
+        lag_bytes=report.source_lag_bytes,
+    )
+
+
+def replaces_primary_findings(present: CurrentStatus) -> bool:
+    """The election that ends a standby cluster is reported like any other."""
+    return present.state.standby is not None and present.state.standby.stage is not StandbyStage.ELECTING
+
+
+def standby_findings(present: CurrentStatus) -> Iterator[Finding]:
+    view = standby_view(present)
+    assert view is not None
+    name, seen = view.leader or "", present.heard().get(view.leader or "")
+    doing = "check its node process" if seen is None else seen.report.progress or seen.report.doing
+    if view.stage == StandbyStage.DEMOTING:
+        hint = "this is usually brief; `appliance promote-cluster` cancels it"
+        yield Finding("standby.demoting", "critical", "", "the primary is stopping for a demotion", hint)
+    elif view.stage == StandbyStage.DRAINING:
+        message = f"the cluster is being promoted: {name} is fetching the source's remaining WAL"
+        yield Finding("standby.promoting", "critical", name, message, doing or "wait for the election")
+    elif seen is not None and seen.report.wants_rebuild and not view.sources:
+        message = f"the standby leader {name} cannot follow the archive, and has no server to copy from"
+        hint = "add standby_cluster.host to the configuration, or bootstrap the cluster again from a newer backup"
+        yield Finding("source.diverged", "critical", name, message, hint)
+    elif view.receiving not in {"stream", "archive"}:
+        message = f"the standby leader {name} is not receiving WAL from the source"
+        yield Finding("standby.not_following", "critical", name, message, doing or "check the node's log")
+
+
+def spare_leaders(present: CurrentStatus) -> int:
+    """Count the members that could replace the standby leader."""
+    return len(set(leader_candidates(present.state, present.heard())) - {present.state.standby_leader})

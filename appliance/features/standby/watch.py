@@ -1,0 +1,274 @@
+"""The control loop's part of a standby cluster: survey the source in a thread, and derive the upstream (R24)."""
+
+import math
+import threading
+from collections.abc import Mapping
+from concurrent.futures import Future
+from dataclasses import replace
+
+from appliance.cluster.config import Policy
+from appliance.cluster.standby.commands import AdoptHistory
+from appliance.cluster.standby.values import StandbyCluster, StandbyStage
+from appliance.cluster.state import ClusterState
+from appliance.cluster.timelines import descent
+from appliance.cluster.values import NodeRole, Position
+from appliance.config.model import NodeConfig
+from appliance.features.standby.archive import archive_last_segment
+from appliance.features.standby.hosts import Server
+from appliance.features.standby.login import Login, login_of, refresh_passwords
+from appliance.features.standby.survey import Question, Survey, survey
+from appliance.ha.model.observation import Alert, Observation
+from appliance.ha.model.predicates import needs_rebuild, primary_report, promoted_by_hand, same_cluster
+from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.ha.model.source import NO_SOURCE, SourceReport, SourceSeen
+from appliance.ha.model.storage import may_hang
+from appliance.node.runtime.clock import boottime_s
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.wal.timeline_history import TimelineSwitch, read_history, real_histories, without_empty
+
+_EVERY_S = 3.0
+_WAITING_EVERY_S = 0.5
+"""Between surveys while the source's hosts deliver no WAL."""
+_THOROUGH_EVERY_S = 60.0
+_ASTRAY_S = 10.0
+_ARCHIVE_GIVE_UP_S = 60.0
+"""A promotion waits this long for replay to advance while the archive has more WAL, which may be damaged."""
+_GIVE_UP_S = 5.0
+"""A promotion waits this long for a stream that does not start."""
+
+
+class SourceWatch:
+    """Used by the control loop only."""
+
+    def __init__(self, config: NodeConfig, major: int) -> None:
+        self._config = config
+        self.login: Login = login_of(config, major)
+        self.address = ""
+        """The server that the standby leader is to stream from."""
+        self.alerts: tuple[Alert, ...] = ()
+        self._key: object = None
+        """What the next result must have been asked under. An earlier one says nothing about the present."""
+        self._running: tuple[object, Future[Survey]] | None = None
+        self._result: Survey | None = None
+        self._lag_bytes: int | None = None
+        self._due_s = self._thorough_s = self._passwords_s = 0.0
+        self._problem = self._login_problem = ""
+        self._drain_lsn: int | None = None
+        self._still = (0, 0.0)
+        self._astray_since_s = math.inf
+        self._archive_delivers = True
+
+    def observe(
+        self,
+        state: ClusterState,
+        policy: Policy,
+        seen: Observation,
+        reports: Mapping[str, ReportSeen],
+        segment_bytes: int,
+        archive_command: str,
+    ) -> SourceSeen:
+        standby, leads = state.standby, state.standby_leader == seen.me.name
+        if not leads:
+            self.address, self.alerts, self._key, self._result, self._problem = "", (), None, None, ""
+            self._archive_delivers = True
+        if standby is None or seen.me.role is NodeRole.WITNESS:
+            return NO_SOURCE
+        self._refresh_passwords(seen)
+        may_rewind = bool(self.login.rewind_user) or state.last_primary is not None
+        if not leads:
+            self.alerts = self._alerts()
+            leader = primary_report(state, reports)
+            ready = standby.adopted and leader is not None and not leader.wants_rebuild
+            astray = self._is_astray(state, seen, leader.source if leader is not None else None)
+            return SourceSeen(may_copy=ready, may_rewind=may_rewind, astray=astray)
+        asked = self._question(state, standby, seen, segment_bytes)
+        own_timeline = asked.own.timeline if asked.own is not None else 0
+        self._collect((state.config.version, state.epoch, standby, asked.known, own_timeline, asked.streaming), seen)
+        if self._running is None and boottime_s() >= self._due_s:
+            end = standby.end if standby.last_primary == seen.me.name and policy.archives and archive_command else None
+            self._start(asked, archive_command, end)
+        found = self._derive(state, standby, seen, reports, asked)
+        self.alerts = self._alerts()
+        return replace(found, may_rewind=may_rewind, astray=self._is_astray(state, seen, found.report))
+
+    def _is_astray(self, state: ClusterState, seen: Observation, source: SourceReport | None) -> bool:
+        """Only a primary proves that no higher timeline exists. Wait until its answer is newer than the file."""
+        held, instance, now_s = state.appointment, seen.instance, boottime_s()
+        waits = instance is not None and not instance.streaming and not may_hang(seen.storage)
+        proven = source is not None and source.current and source.writable
+        try:
+            wal_dir = self._config.postgresql.data_dir / "pg_wal"
+            astray = bool(held and waits and proven and real_histories(wal_dir, held.timeline))
+        except OSError:
+            astray = False
+        self._astray_since_s = min(self._astray_since_s, now_s) if astray else math.inf
+        return now_s - self._astray_since_s >= _ASTRAY_S
+
+    def _refresh_passwords(self, seen: Observation) -> None:
+        if boottime_s() < self._passwords_s or may_hang(seen.storage):
+            return
+        self._passwords_s, self._login_problem = boottime_s() + _EVERY_S, ""
+        try:
+            refresh_passwords(self._config)
+        except PostgresError as error:
+            self._login_problem = str(error)
+
+    def _question(
+        self, state: ClusterState, standby: StandbyCluster, seen: Observation, segment_bytes: int
+    ) -> Question:
+        held, instance, directory = state.appointment, seen.instance, seen.directory
+        assert held is not None
+        steps = descent(state.timelines, held.timeline, state.timelines[0].number)[::-1]
+        history = tuple(TimelineSwitch(step.parent, step.switch_lsn or 0) for step in steps)
+        own = (
+            Position(instance.timeline, instance.replayed_lsn)
+            if instance is not None and instance.in_recovery
+            else None
+        )
+        if own is None and same_cluster(state, seen) and directory.incarnation and not promoted_by_hand(state, seen):
+            own = Position(directory.timeline, max(directory.checkpoint_lsn, directory.min_recovery_lsn))
+        return Question(
+            source=standby.source,
+            login=self.login,
+            system_identifier=state.system_identifier,
+            data_dir=self._config.postgresql.data_dir,
+            segment_bytes=segment_bytes,
+            known=Server("", held.timeline, history),
+            adopted=standby.adopted,
+            own=None if seen.me.name in state.reclone or not directory.incarnation else own,
+            written_here=frozenset(timeline.number for timeline in state.timelines if timeline.node),
+            current=self.address,
+            streaming=instance is not None and instance.streaming,
+            thorough=boottime_s() >= self._thorough_s
+            or not (standby.adopted and self._archive_delivers)
+            or standby.stage is StandbyStage.DRAINING,
+            draining=standby.stage is StandbyStage.DRAINING,
+        )
+
+    def _collect(self, key: object, seen: Observation) -> None:
+        if key != self._key:
+            self._key, self._result, self._due_s = key, None, 0.0
+        if self._running is None or not self._running[1].done():
+            return
+        (asked_under, future), self._running = self._running, None
+        if asked_under != key:
+            return
+        self._result = result = future.result()
+        self._problem, instance, server = result.problem, seen.instance, result.server
+        self._archive_delivers = self._archive_delivers if result.delivers is None else result.delivers
+        self._lag_bytes = max(0, server.lsn - instance.lsn) if server and server.lsn and instance else None
+        receives = instance is not None and (instance.streaming or (instance.restoring and not result.problem))
+        self._due_s = boottime_s() + (_EVERY_S if receives and self._drain_lsn is None else _WAITING_EVERY_S)
+
+    def _start(self, asked: Question, archive_command: str, end: Position | None) -> None:
+        future = Future[Survey]()
+
+        def work() -> None:
+            try:
+                if end is not None:
+                    archive_last_segment(archive_command, asked.data_dir, end, asked.segment_bytes)
+                future.set_result(survey(asked))
+            except (PostgresError, OSError, ValueError) as error:
+                future.set_result(Survey(problem=str(error)))
+            finally:
+                if not future.done():
+                    future.set_result(Survey(problem="the survey of the source failed; see the node's log"))
+
+        self._thorough_s = boottime_s() + _THOROUGH_EVERY_S if asked.thorough else self._thorough_s
+        self._running = (self._key, future)
+        threading.Thread(target=work, name="source", daemon=True).start()
+
+    def _derive(
+        self,
+        state: ClusterState,
+        standby: StandbyCluster,
+        seen: Observation,
+        reports: Mapping[str, ReportSeen],
+        asked: Question,
+    ) -> SourceSeen:
+        result = self._result
+        server = result.server if result is not None else None
+        adopt = _adoption(state, reports, asked, server, foreign=result is not None and result.foreign)
+        current = server is not None and adopt is None
+        if not standby.adopted or self.address not in standby.source.addresses:
+            self.address = ""
+        if result is not None and adopt is None and ((server is not None and server.address) or not asked.streaming):
+            self.address = server.address if server is not None else ""
+        draining = standby.stage is StandbyStage.DRAINING
+        if draining and adopt is None and result is not None:
+            adopt = _own_history(state, asked)
+        drained = self._drained(standby, seen, result) if draining and result is not None else False
+        self._drain_lsn = self._drain_lsn if draining else None
+        usable = needs_rebuild(state, seen) is None
+        report = SourceReport(
+            self.address, server.writable if server else None, current, drained and usable and adopt is None
+        )
+        removed = result is not None and result.wal_removed and current
+        return SourceSeen(report, self._lag_bytes, adopt, removed, may_copy=current and bool(self.address))
+
+    def _drained(self, standby: StandbyCluster, seen: Observation, result: Survey) -> bool:
+        """Require the WAL that a reachable source had when the promotion began, or else all that the archive has."""
+        instance, server, now_s = seen.instance, result.server, boottime_s()
+        if self._drain_lsn is None:
+            self._drain_lsn, self._still = (server.lsn or 0) if server is not None else 0, (0, now_s)
+        if instance is None:
+            return False
+        if instance.lsn != self._still[0]:
+            self._still = (instance.lsn, now_s)
+        still_s = now_s - self._still[1]
+        if instance.streaming:
+            return instance.lsn >= self._drain_lsn or still_s >= _GIVE_UP_S
+        if standby.source.restore_command and not result.exhausted:
+            return still_s >= _ARCHIVE_GIVE_UP_S
+        return instance.lsn >= self._drain_lsn or still_s >= _GIVE_UP_S
+
+    def _alerts(self) -> tuple[Alert, ...]:
+        if self._login_problem:
+            return (Alert("source.login", self._login_problem, "correct source_login in this member's node.yml"),)
+        if not (self._archive_delivers or self._problem or self.address):
+            message = (
+                "restore_command does not deliver the last replayed WAL segment, so the archive may be unavailable"
+            )
+            return (Alert("source.unusable", message, "run the command as the user postgres on this member"),)
+        hint = "check the source, and standby_cluster in the configuration; the standby leader keeps trying"
+        return (Alert("source.unusable", f"cannot follow the source: {self._problem}", hint),) if self._problem else ()
+
+
+def _adoption(
+    state: ClusterState, reports: Mapping[str, ReportSeen], asked: Question, server: Server | None, *, foreign: bool
+) -> AdoptHistory | None:
+    """Return the command that records the server's history, unless the state has it."""
+    if server is None:
+        return None
+    ancestors = tuple(Position(switch.timeline, switch.switch_lsn) for switch in server.history)
+    known = asked.known.history
+    same = server.timeline == asked.known.timeline and server.history[len(server.history) - len(known) :] == known
+    if asked.adopted and same and not foreign:
+        return None
+    data = {member.name for member in state.members.values() if member.role is not NodeRole.WITNESS}
+    ours = {asked.known.timeline, *(switch.timeline for switch in known)}
+    theirs = {server.timeline, *(ended.timeline for ended in ancestors)}
+    if foreign:
+        reclone = data
+    elif (theirs - ours) & {timeline.number for timeline in state.timelines if timeline.node}:
+        # The source has taken the number of a timeline that this cluster abandoned. An offline member may be on it.
+        heard = {name: seen.report for name, seen in reports.items() if seen.age_s <= FRESH_S}
+        reclone = {
+            name for name in data if name not in heard or not (heard[name].streaming or heard[name].timeline in ours)
+        }
+    else:
+        reclone = set()
+    return AdoptHistory(state.epoch, state.config.version, server.timeline, ancestors, frozenset(reclone))
+
+
+def _own_history(state: ClusterState, asked: Question) -> AdoptHistory | None:
+    """Record a timeline that PostgreSQL has followed just before the source was lost. No vote on it would count."""
+    own = asked.own
+    if own is None or own.timeline <= asked.known.timeline or own.timeline in asked.written_here:
+        return None
+    try:
+        history = without_empty(read_history(asked.data_dir / "pg_wal", own.timeline))
+    except (OSError, ValueError):
+        return None
+    ancestors = tuple(Position(switch.timeline, switch.switch_lsn) for switch in history)
+    return AdoptHistory(state.epoch, state.config.version, own.timeline, ancestors)

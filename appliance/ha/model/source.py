@@ -1,0 +1,38 @@
+"""What a member of a standby cluster knows about the source (R24)."""
+
+from dataclasses import dataclass
+
+from appliance.cluster.standby.commands import AdoptHistory
+
+
+@dataclass(frozen=True, slots=True)
+class SourceReport:
+    """The standby leader's part of its report."""
+
+    address: str = ""
+    """the host:port that it streams from, or is about to; empty if there is none"""
+    writable: bool | None = None
+    """that server is a primary; None: unknown"""
+    current: bool = False
+    """the source has just shown the timeline history that the cluster has"""
+    drained: bool = False
+    """in a promotion: no more WAL is to be had"""
+
+
+@dataclass(frozen=True, slots=True)
+class SourceSeen:
+    report: SourceReport | None = None
+    """None: this member is not the standby leader"""
+    lag_bytes: int | None = None
+    adopt: AdoptHistory | None = None
+    """the source's history, if the cluster state lacks it"""
+    wal_removed: bool = False
+    """the source no longer has the WAL that this member needs next"""
+    may_copy: bool = False
+    """this member's upstream, the source or the standby leader, is known to be on the cluster's timeline"""
+    may_rewind: bool = True
+    astray: bool = False
+    """PostgreSQL waits for a timeline that the source does not have, as after a manual promotion of its upstream"""
+
+
+NO_SOURCE = SourceSeen()
