@@ -59,6 +59,7 @@ class RequestHandler:
 
     def handle(self, request: OperatorRequest) -> OperatorAnswer:
         """Answer accepted, refused (with all checks), unknown or no_quorum. Read the state after a barrier (R2)."""
+        term = self._replica.view().term
         barrier = self._replica.barrier(BARRIER_LIMIT_S).result()
         if not isinstance(barrier, Applied):
             return OperatorAnswer(
@@ -82,7 +83,10 @@ class RequestHandler:
         failed = spec.refused_by(checks)
         if failed is not None:
             what = f"{failed.candidate}: {failed.detail}" if failed.candidate else failed.detail
-            return OperatorAnswer("refused", request.id, failed.code, what, checks=checks, prospect=shown)
+            refused = OperatorAnswer("refused", request.id, failed.code, what, checks=checks, prospect=shown)
+            # After a change of the Raft leader, the members report elsewhere and appear dead. The sender asks again.
+            again = OperatorAnswer("no_quorum", request.id, "quorum.none", "the Raft leader changed during the checks")
+            return refused if self._replica.view().term == term else again
         if request.dry_run:
             message = "all checks passed; nothing was changed"
             return OperatorAnswer("accepted", "", message=message, checks=checks, prospect=shown)

@@ -75,6 +75,17 @@ def test_a_member_that_runs_does_not_pass_for_dead_after_a_change_of_the_raft_le
     assert consensus.commands == []
 
 
+def test_a_node_that_has_lost_raft_leadership_during_the_checks_refuses_nothing():
+    consensus = Deciding(state())
+
+    def reports():
+        consensus.term += 1
+        return {}
+
+    answer = RequestHandler(consensus, reports).handle(OperatorRequest("f1", "anna", Failover("pg2")))
+    assert (answer.outcome, consensus.commands) == ("no_quorum", [])
+
+
 def test_a_bootstrap_waits_for_the_word_of_its_node(heard):
     told = {name: ReportSeen(report(name, directory=DirectoryKind.MISSING, running=False), 0.1) for name in NAMES}
     consensus = Deciding(ClusterState(members=state().members))
