@@ -7,7 +7,7 @@ import typer
 from appliance.cli.options import Output
 from appliance.cli.term.output import Format
 
-app = typer.Typer(help="Manage TLS certificates and the certificate authority (CA).", no_args_is_help=True)
+app = typer.Typer(help="Manage TLS certificates and their authority (CA).", no_args_is_help=True)
 rotate_ca_app = typer.Typer(help="Replace the CA without downtime.", no_args_is_help=True)
 app.add_typer(rotate_ca_app, name="rotate-ca")
 

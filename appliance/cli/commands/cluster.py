@@ -420,7 +420,7 @@ def explain(
     ] = "",
     output: Output = Format.TABLE,
 ) -> int:
-    """Explain failover decisions and which standbys are eligible.
+    """Explain failover decisions and standby eligibility.
 
     Shows why the current primary was elected, which standbys can be promoted and why the others cannot, and why a
     failover did or did not happen. Without a quorum, the command prints the last known state and returns exit code 3.

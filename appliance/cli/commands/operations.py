@@ -7,7 +7,7 @@ import typer
 from appliance.cli.options import DryRun, Output, Timeout, Yes, seconds
 from appliance.cli.term.output import Format
 
-app = typer.Typer(help="Track or cancel operations such as switchovers and restarts.", no_args_is_help=True)
+app = typer.Typer(help="Track or cancel operations, such as switchovers.", no_args_is_help=True)
 
 
 @app.command("list")

@@ -8,7 +8,7 @@ from appliance.cli.options import DryRun, Output, Timeout, Yes, seconds
 from appliance.cli.term.output import Format
 
 upgrade = typer.Typer(help="Upgrade PostgreSQL, or check an upgrade of pg-appliance.", no_args_is_help=True)
-passwords = typer.Typer(help="Rotate the PostgreSQL passwords that pg-appliance manages.", no_args_is_help=True)
+passwords = typer.Typer(help="Rotate the passwords that pg-appliance manages.", no_args_is_help=True)
 
 
 @upgrade.command()

@@ -23,7 +23,7 @@ def adopt(
     timeout: Timeout = "10min",
     output: Output = Format.TABLE,
 ) -> int:
-    """Take over a running server, or a Patroni or repmgr cluster.
+    """Take over a server, or a Patroni or repmgr cluster.
 
     Run `adopt plan` on each host and start the nodes. `adopt --dry-run` then shows the checks and every setting. Run
     `adopt release` on each host, and `adopt` once to restart the servers. No data is copied, and writes stop once.

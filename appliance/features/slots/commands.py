@@ -14,7 +14,7 @@ _Force = Annotated[bool, typer.Option("--force", help="Disconnect a consumer tha
 
 @app.callback(invoke_without_command=True)
 def listed(context: typer.Context, output: Output = Format.TABLE) -> int:
-    """Show the logical replication slots, or drop or reset one.
+    """Show, drop or reset logical replication slots.
 
     For each slot this shows where it is read, its lag, and whether a consumer could continue on each member.
     """

@@ -20,6 +20,7 @@ from appliance.cluster.records import OperationKind
 from appliance.ha.model.observation import Drift
 from appliance.ha.model.reports import SlotSeen
 from appliance.status.snapshot import OperatorAnswer
+from tests.unit.cluster import standbys
 
 CHANGES = [
     "bootstrap",
@@ -58,7 +59,8 @@ BACKUP_CHANGES = [
 SLOT_CHANGES = ["slots drop cdc", "slots reset cdc"]
 UPGRADES = ["upgrade postgres --to 17", "upgrade postgres --finish", "upgrade postgres --rollback"]
 ZONE_CHANGES = ["zones out east", "zones in east", "lost drop", "switchover --zone west"]
-SINCE_FORMAT_2 = BACKUP_CHANGES + SLOT_CHANGES + UPGRADES + ZONE_CHANGES
+STANDBY_CHANGES = ["demote-cluster --host far1", "promote-cluster"]
+SINCE_FORMAT_2 = BACKUP_CHANGES + SLOT_CHANGES + UPGRADES + ZONE_CHANGES + STANDBY_CHANGES
 CHANGES += SINCE_FORMAT_2
 ON_THE_HOST = {"passwords rotate", "adopt release", "adopt undo", "adopt finish"}
 """They need a host's files and PostgreSQL: see tests/nodes/test_passwords.py and tests/nodes/adopt/."""
@@ -127,6 +129,8 @@ def test_no_command_that_asks_first_is_left_out():
 def test_every_change_ends_with_the_code_of_its_outcome(run, node, line):
     if line in SINCE_FORMAT_2:
         node.value = replace(node.value, state=replace(node.value.state, format=2))
+    if line == "promote-cluster":
+        node.value = replace(node.value, state=standbys.following())
     unknown = "leadership transfer is unknown" if line == "raft transfer-leader" else "outcome unknown"
     for code, node.answer in ENDINGS.items():
         ran = run(f"{line} --yes" if line.startswith(ASKING) else line)

@@ -15,6 +15,7 @@ from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.logical_slots import NO_LOGICAL
 from appliance.ha.model.observation import Notes
 from appliance.ha.model.predicates import strange
+from appliance.ha.model.source import NO_SOURCE
 from appliance.ha.model.storage import Room
 from appliance.node.instance import observer as module
 from appliance.node.instance.archive_keeper import ArchiveKeeper
@@ -173,6 +174,8 @@ def nothing_there(directory):
             execute=lambda *_, **__: [],
             ask_with_defaults=lambda _: [],
         ),
+        lost=lambda: None,
+        source=SimpleNamespace(observe=lambda *_: NO_SOURCE, alerts=()),
         credentials=None,
         job=None,
         told=None,
