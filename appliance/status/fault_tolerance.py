@@ -6,8 +6,8 @@ from itertools import combinations, islice
 
 from appliance.cluster.elections import excluded
 from appliance.cluster.synchronous import confirms
-from appliance.features.standby.status import spare_leaders
 from appliance.ha.election.candidates import successor
+from appliance.ha.election.eligibility import leader_candidates
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.storage import is_able
 from appliance.status import durability
@@ -38,7 +38,8 @@ def can_lose(present: CurrentStatus) -> int:
         return 0
     there, voters = votes(present)
     if state.primary is None:
-        return max(0, min(there - voters // 2 - 1, spare_leaders(present)))
+        spare = set(leader_candidates(state, present.heard())) - {state.standby_leader}
+        return max(0, min(there - voters // 2 - 1, len(spare)))
     standbys = able_standbys(present)
     for count in range(1, there - voters // 2):
         # The worst case always includes the primary.

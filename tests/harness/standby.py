@@ -76,9 +76,10 @@ class PlainSource(PlainCluster):
 
 
 class StandbyCluster(Cluster):
-    def __init__(self, section, *, password="old", rewind=True, size=3):
-        super().__init__(size, settings={"standby_cluster": section})
+    def __init__(self, section, *, password="old", rewind=True, binaries=None):
+        super().__init__(settings={"standby_cluster": section})
         for node in self:
+            node.config["postgresql"] |= {"bin_dir": str(binaries.directory)} if binaries else {}
             passfile = node.directory / "source.passwords"
             passfile.write_text(f"*:*:*:replicator:{password}\n*:*:*:rewinder:a\\:b\n")
             passfile.chmod(0o600)

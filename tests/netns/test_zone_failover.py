@@ -27,6 +27,7 @@ def test_the_lost_rows_are_kept_until_an_operator_drops_them():
         assert cluster.outcomes() == {"east": "lossy", "west": "lossless", "third": "lossless"}
         programs = Path(f"/proc/{old.postmaster}/exe").resolve().parent
         with cluster.ledger() as ledger:
+            cluster.wait_until(lambda: cluster["n4"].sql("SELECT 1 FROM ledger"), 10, "the west zone has the table")
             cluster.cut("east", "west")
             ledger.wait_for_writes(10, more=50)
             cluster.lose("east")

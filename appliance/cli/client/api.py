@@ -193,3 +193,9 @@ def _passed(answer: Answer, operation: str) -> Answer:
             raise unknown(answer.text("operation") or operation, detail)
         case _:
             raise CommandError(Code.FAILED, f"{answer.endpoint.shown}: HTTP {answer.status}: {detail}{hint}")
+
+
+def leader_of(view: Document) -> str | None:
+    """Return the primary or the standby leader. A node of 0.1.0 does not send `standby`."""
+    leader: str | None = view["primary"] or (view.get("standby") or {}).get("leader")
+    return leader

@@ -283,10 +283,9 @@ def reinit(
 
     The old data directory is kept until the standby is streaming again.
     """
-    from appliance.cli.client.api import connect
+    from appliance.cli.client.api import connect, leader_of
     from appliance.cli.handlers.operation import RunOptions
     from appliance.cli.handlers.restart import reinit, without_cluster
-    from appliance.features.standby.lines import leader_of
 
     names = without_cluster([named("MEMBER", name) for name in members])
     if len(names) != 1:

@@ -3,10 +3,9 @@
 import sys
 from collections.abc import Mapping
 
-from appliance.cli.client.api import connect
+from appliance.cli.client.api import connect, leader_of
 from appliance.cli.term.exits import CommandError
 from appliance.cli.term.output import say
-from appliance.features.standby.lines import leader_of
 from appliance.words import counted, escaped
 
 _CODES = {"OK": 0, "WARNING": 1, "CRITICAL": 2, "UNKNOWN": 3}

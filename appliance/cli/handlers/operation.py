@@ -10,13 +10,21 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from appliance.cli.client.api import CHANGE_LIMIT_S, REPOSITORY_LIMIT_S, Client, Document, Method, connect, unknown
+from appliance.cli.client.api import (
+    CHANGE_LIMIT_S,
+    REPOSITORY_LIMIT_S,
+    Client,
+    Document,
+    Method,
+    connect,
+    leader_of,
+    unknown,
+)
 from appliance.cli.client.http import Answer
 from appliance.cli.handlers.check_table import check_lines, refused
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cli.term.progress import Bar, waiting
-from appliance.features.standby.lines import leader_of
 from appliance.words import escaped
 
 LOOK_S = 0.1

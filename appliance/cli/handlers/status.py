@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
-from appliance.cli.client.api import Client, Document, connect
+from appliance.cli.client.api import Client, Document, connect, leader_of
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, redraw, rendered, say
 from appliance.features.backup.cli import status_lines as backup_lines
 from appliance.features.slots.text import logical_lines
-from appliance.features.standby.lines import leader_of, standby_lines
+from appliance.features.standby.lines import standby_lines
 from appliance.features.zones.text import zone_lines
 from appliance.words import size
 

@@ -22,9 +22,3 @@ def standby_lines(view: Document) -> Iterator[str]:
     standby = view["standby"]
     yield f"Leader      {standby['leader']} · epoch {view['epoch']} · standby cluster, read-only"
     yield f"Source      {source_words(standby)}"
-
-
-def leader_of(view: Document) -> str | None:
-    """Return the primary or the standby leader. A node of 0.1.0 does not send `standby`."""
-    leader: str | None = view["primary"] or (view.get("standby") or {}).get("leader")
-    return leader

@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from typing import Literal
 
 from appliance.cluster.standby.values import StandbyStage
-from appliance.ha.election.eligibility import leader_candidates
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 
@@ -70,8 +69,3 @@ def standby_findings(present: CurrentStatus) -> Iterator[Finding]:
     elif view.receiving not in {"stream", "archive"}:
         message = f"the standby leader {name} is not receiving WAL from the source"
         yield Finding("standby.not_following", "critical", name, message, doing or "check the node's log")
-
-
-def spare_leaders(present: CurrentStatus) -> int:
-    """Count the members that could replace the standby leader."""
-    return len(set(leader_candidates(present.state, present.heard())) - {present.state.standby_leader})

@@ -90,11 +90,7 @@ def test_two_appliances_exchange_their_roles_without_a_copy():
                 write(old.primary())
                 expected, there = rows(old.primary()), address(new)
                 ports = ",".join(map(str, there["port"]))
-                demoted = old["n1"].command(
-                    "demote-cluster", "--host", there["host"], "--port", ports, "--yes", "--timeout", "5s"
-                )
-                assert demoted.returncode in {0, 5}, demoted
-                old.wait_until(lambda old=old: leader(old), 30, "the primary has stopped")
+                do(old["n1"], "demote-cluster", "--host", there["host"], "--port", ports)
                 do(new["n1"], "promote-cluster")
                 primary = new.wait_whole()
                 assert rows(primary) == expected

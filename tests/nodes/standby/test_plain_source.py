@@ -4,16 +4,19 @@ import signal
 
 import pytest
 
+from tests.harness.consumers import release
 from tests.harness.old_clusters import expect
 from tests.harness.operating import do
 from tests.harness.standby import PlainSource, StandbyCluster, address, jobs, leader, rows, wait_following, write
 
 pytestmark = pytest.mark.timeout(400)
+oldest_and_newest = pytest.mark.parametrize("source", [14, 18], indirect=True)
 
 
 @pytest.fixture
-def source():
+def source(request):
     with PlainSource(2) as servers:
+        servers.binaries = release(request.param) if hasattr(request, "param") else servers.binaries
         yield servers.build()
 
 
@@ -49,9 +52,10 @@ def test_it_follows_survives_its_leader_and_is_promoted(source):
         assert "standby_cluster" not in primary.get("config")["document"]
 
 
+@oldest_and_newest
 def test_it_follows_a_switchover_and_then_a_failover_behind_it(source):
     one, two = source["n1"], source["n2"]
-    with StandbyCluster(address([one, two])) as cluster:
+    with StandbyCluster({**address([one, two]), "primary_slot_name": "site_b"}, binaries=source.binaries) as cluster:
         wait_following(cluster.up(), one)
         cluster.mark_logs()
         source.stop(one)
@@ -92,9 +96,10 @@ def test_it_is_demoted_again_and_gives_up_its_own_rows(source):
         assert jobs(cluster) == ["clone"] * 3
 
 
+@oldest_and_newest
 def test_equal_timeline_numbers_with_other_wal_mean_a_clone(source):
     one, two = source["n1"], source["n2"]
-    with StandbyCluster(address([one])) as cluster:
+    with StandbyCluster(address([one]), binaries=source.binaries) as cluster:
         node = wait_following(cluster.up(), one)
         source.stop(one)
         do(node, "promote-cluster")
@@ -180,6 +185,11 @@ def test_a_wrong_source_is_refused_with_the_cause(source):
         foreign = str(stranger.build()["n1"].place.postgres_port)
         refused = node.command("demote-cluster", "--host", "127.0.0.1", "--port", foreign, "--yes")
         assert "system identifier" in expect(refused, 4).stderr
+        with PlainSource(1) as newer:
+            newer.binaries = release(18)
+            port = str(newer.build()["n1"].place.postgres_port)
+            refused = node.command("demote-cluster", "--host", "127.0.0.1", "--port", port, "--yes")
+        assert "runs PostgreSQL 18" in expect(refused, 4).stderr
         assert "--host" in expect(node.command("demote-cluster", "--yes"), 2).stderr
         assert "port" in expect(node.command("demote-cluster", "--host", "a:5432", "--yes"), 4).stderr
         write(origin)
