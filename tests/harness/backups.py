@@ -79,7 +79,7 @@ def switch_wal(primary: Node) -> str:
 
 
 def stored(repository: Path, segment: str) -> list[Path]:
-    return list(repository.glob(f"archive/*/*/*/{segment}-*"))
+    return [file for file in repository.glob(f"archive/*/*/*/{segment}-*") if file.suffix != ".tmp"]
 
 
 def pgbackrest(node: Node, *words: str) -> str:
