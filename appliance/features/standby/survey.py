@@ -63,7 +63,8 @@ def _follow(asked: Question) -> Survey:
     source, found = asked.source, Survey()
     try:
         if source.addresses:
-            found = Survey(hosts.choose(asked.login, source.addresses, asked.system_identifier, asked.current))
+            current = "" if asked.draining else asked.current  # a promotion needs the standby with the most WAL
+            found = Survey(hosts.choose(asked.login, source.addresses, asked.system_identifier, current))
     except PostgresError as error:
         found = Survey(problem=str(error))
     # A first history is taken from the archive only if there are no hosts, because it may be incomplete.

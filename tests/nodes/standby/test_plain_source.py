@@ -96,6 +96,26 @@ def test_it_is_demoted_again_and_gives_up_its_own_rows(source):
         assert jobs(cluster) == ["clone"] * 3
 
 
+def test_a_promotion_and_a_demotion_survive_the_loss_of_the_leader(source):
+    origin = source["n1"]
+    with StandbyCluster(address([origin])) as cluster:
+        lost = wait_following(cluster.up(), origin)
+        assert lost.configure({"standby_cluster": None}).status == 200
+        lost.lose_host()
+        primary = cluster.primary()
+        assert rows(primary) == rows(origin)
+        lost.start()
+        write(cluster.wait_whole())
+        write(origin)
+        cluster.mark_logs()
+        assert primary.configure({"standby_cluster": address([origin])}).status == 200
+        primary.lose_host()
+        others = [node for node in cluster if node is not primary]
+        cluster.wait_until(lambda: all(rows(node) == rows(origin) for node in others), 90, "the others follow")
+        primary.start()
+        wait_following(cluster, origin)
+
+
 @oldest_and_newest
 def test_equal_timeline_numbers_with_other_wal_mean_a_clone(source):
     one, two = source["n1"], source["n2"]
