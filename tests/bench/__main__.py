@@ -11,7 +11,8 @@ without 50 logical slots, and measures when a subscriber resumes. `routes` measu
 clients of each route write again. `prewarm` compares the throughput after a switchover with and without pg_prewarm.
 `growth` compares failover and rejoin with 750 MB, 7.5 GB and 1,000 connections; it needs 30 GB of disk space.
 `upgrade` compares the write stop of a major upgrade with a bare `pg_upgrade --link` of the same data.
-`zones` loses the primary's zone of a stretched cluster, with 80 ms between the zones; it needs root.
+`zones` loses the primary's zone of a stretched cluster, with 80 ms between the zones, and `zones-load` is
+`load` on that cluster; both need root.
 """
 
 import argparse
@@ -44,7 +45,7 @@ from tests.bench.result import Result
 from tests.bench.routes import routes
 from tests.bench.slots import slots
 from tests.bench.upgrade import upgrade
-from tests.bench.zones import zones
+from tests.bench.zones import zones, zones_load
 from tests.harness.cluster import Cluster
 from tests.harness.network import Network
 from tests.raft import measure as raft
@@ -52,7 +53,20 @@ from tests.raft import measure as raft
 SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
 AT_REST = {"health": health, "cli": commands, "config": configuration, "page": page}
-ON_REQUEST = ("load", "scale", "backup", "adopt", "slots", "routes", "prewarm", "growth", "upgrade", "zones", "limits")
+ON_REQUEST = (
+    "load",
+    "scale",
+    "backup",
+    "adopt",
+    "slots",
+    "routes",
+    "prewarm",
+    "growth",
+    "upgrade",
+    "zones",
+    "zones-load",
+    "limits",
+)
 NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, *ON_REQUEST)
 
 
@@ -88,6 +102,8 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         yield from failover(runs)
         yield from window(runs)
     yield from adopt(runs, options.megabytes, options.mode) if "adopt" in wanted else ()
+    if "zones-load" in wanted:
+        yield zones_load(options.minutes)
     for benchmark in (slots, routes, prewarm, growth, upgrade, zones):
         yield from benchmark(runs) if benchmark.__name__ in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:
@@ -149,7 +165,9 @@ def main() -> int:
     parser.add_argument("--runs", type=int, help="default: 5, or 3 with `backup` or `adopt`")
     parser.add_argument("--only", nargs="*", default=[], choices=[*NAMES, "loaded"])
     parser.add_argument("--mode", choices=["quorum", "on", "off"], default="quorum", help="synchronous_mode")
-    parser.add_argument("--minutes", type=float, default=30.0, help="of `load`, which runs only when it is named")
+    parser.add_argument(
+        "--minutes", type=float, default=30.0, help="of `load` and `zones-load`, which run only when named"
+    )
     parser.add_argument("--megabytes", type=int, default=2048, help="of data for `backup` and `adopt` (default 2048)")
     parser.add_argument("-o", "--output", choices=["table", "json"], default="table")
     parser.add_argument("--clear", action="store_true", help="nodes without certificates: nothing is encrypted")

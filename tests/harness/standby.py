@@ -76,8 +76,8 @@ class PlainSource(PlainCluster):
 
 
 class StandbyCluster(Cluster):
-    def __init__(self, section, *, password="old", rewind=True, binaries=None):
-        super().__init__(settings={"standby_cluster": section})
+    def __init__(self, section, *, password="old", rewind=True, binaries=None, roles=None):
+        super().__init__(settings={"standby_cluster": section}, roles=roles)
         for node in self:
             node.config["postgresql"] |= {"bin_dir": str(binaries.directory)} if binaries else {}
             passfile = node.directory / "source.passwords"
@@ -107,8 +107,8 @@ def wait_following(cluster, source=None, limit_s=2 * HEAL_LIMIT_S):
 
     def follows():
         healthy = all(node.view()["verdict"] == "healthy" for node in cluster)
-        same = source is None or all(rows(node) == rows(source) for node in cluster)
-        return healthy and same and all(node.writable() is False for node in cluster) and leader(cluster)
+        same = source is None or all(rows(node) == rows(source) for node in cluster.data())
+        return healthy and same and all(node.writable() is False for node in cluster.data()) and leader(cluster)
 
     return cluster.wait_until(follows, limit_s, "the standby cluster follows its source")
 

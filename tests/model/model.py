@@ -648,9 +648,9 @@ class Model:
 # On values
 
 
-def upstream(state: ClusterState, name: str, pledge: int) -> str:
+def upstream(state: ClusterState, name: str, pledge: int, relay: str = "") -> str:
     """The source of a standby cluster is not modelled, so its standby leader has no upstream."""
-    found = upstream_rules.upstream(state, name, pledge)
+    found = upstream_rules.upstream(state, name, pledge, relay)
     return found if found in state.members else ""
 
 

@@ -138,6 +138,19 @@ def test_equal_timeline_numbers_with_other_wal_mean_a_clone(source):
         assert jobs(cluster) == ["clone"] * 3
 
 
+def test_a_delayed_cluster_with_a_witness_replays_everything_when_it_is_promoted(source):
+    origin = source["n1"]
+    with StandbyCluster({**address([origin]), "recovery_min_apply_delay": "1h"}, roles={"n3": "witness"}) as cluster:
+        node, before = wait_following(cluster.up(), origin), rows(origin)
+        write(origin)
+        ((lsn,),) = origin.order("SELECT pg_current_wal_flush_lsn()")
+        received = f"SELECT pg_last_wal_receive_lsn() >= '{lsn}'"
+        cluster.wait_until(lambda: all(n.order(received)[0][0] for n in cluster.data()), 30, "the WAL has arrived")
+        assert [rows(member) for member in cluster.data()] == [before, before]
+        do(node, "promote-cluster", "--timeout", "50s")
+        assert rows(cluster.wait_whole()) == rows(origin)
+
+
 def test_daily_operations_work_without_a_primary(source):
     origin = source["n1"]
     with StandbyCluster(address([origin])) as cluster:

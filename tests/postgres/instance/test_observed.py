@@ -17,6 +17,7 @@ from appliance.features.slots.runtime.watch import LogicalWatch
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
 from appliance.ha.model.observation import Notes, PlaceSeen, StorageSeen
+from appliance.ha.model.source import NO_SOURCE
 from appliance.ha.model.storage import Room
 from appliance.node.instance.archive_keeper import ArchiveKeeper
 from appliance.node.instance.configuration import Configuration
@@ -71,6 +72,9 @@ def observed(primary, probe=None):
         log_file=primary.root / "log",
         job=None,
         replaced_kept_s=lambda: None,
+        lost=lambda: None,
+        source=SimpleNamespace(alerts=()),
+        observe_source=lambda *_: NO_SOURCE,
         told=None,
         certificate=lambda: None,
         look_at_loaded=lambda answer: None,

@@ -69,7 +69,7 @@ def test_no_claim_is_made_when_no_standby_could_vote():
 
 
 def test_a_claim_without_the_dry_run_is_false(monkeypatch):
-    monkeypatch.setattr(fault_tolerance, "_takes_over", lambda *_: True)
+    monkeypatch.setattr(fault_tolerance, "takes_over", lambda *_: True)
     with pytest.raises(Violation, match="status said that n1 can be lost"):
         judge(1, {"n2": "permanent line", "n3": "permanent line"}, "n1")
 
