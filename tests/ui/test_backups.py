@@ -17,9 +17,13 @@ def lose_a_segment(cluster, primary, repository):
     primary.order("CREATE TABLE filler AS SELECT generate_series(1, 1000) AS id")
     segment = switch_wal(primary)
     (file,) = cluster.wait_until(lambda: stored(repository, segment), LIMIT_S, "the segment is archived")
-    file.unlink()
+    run(primary, "backup", "check")  # the archiver has moved on to a later segment
+    ((lsn,),) = primary.order("SELECT pg_current_wal_flush_lsn()")
+    replayed = f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'"
+    cluster.wait_until(lambda: all(n.order(replayed)[0][0] for n in cluster.standbys()), LIMIT_S, "it is replayed")
     for node in cluster:  # a member that still has it would archive it again
         (node.data_dir / "pg_wal" / segment).unlink(missing_ok=True)
+    file.unlink()
 
 
 @pytest.mark.timeout(600)
