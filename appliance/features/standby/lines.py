@@ -9,7 +9,7 @@ def source_words(standby: Document) -> str:
     if standby["receiving"] == "archive":
         return "restoring from the archive"
     if standby["receiving"] == "unknown":
-        return "unknown, because the standby leader has not reported"
+        return "not verified yet"
     if standby["receiving"] != "stream":
         return f"not receiving from {', '.join(standby['sources']) or 'the archive'}"
     role = {True: " (primary)", False: " (standby)", None: ""}[standby["source_writable"]]

@@ -8,6 +8,9 @@ from appliance.cluster.standby.values import StandbyStage
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 
+Receiving = Literal["stream", "archive", "nothing", "unknown"]
+_ARCHIVE: dict[bool | None, Receiving] = {True: "archive", False: "nothing", None: "unknown"}
+
 
 @dataclass(frozen=True, slots=True)
 class StandbyView:
@@ -17,8 +20,8 @@ class StandbyView:
     """the standby leader"""
     sources: tuple[str, ...]
     """the configured host:port addresses; empty if an archive is the only source"""
-    receiving: Literal["stream", "archive", "nothing", "unknown"]
-    """how the standby leader gets WAL"""
+    receiving: Receiving
+    """how the standby leader gets WAL; archive only after restore_command has delivered a segment"""
     source: str | None
     """the address that the standby leader has chosen"""
     source_writable: bool | None
@@ -39,7 +42,7 @@ def standby_view(present: CurrentStatus) -> StandbyView | None:
         stage=standby.stage.value,
         leader=leader,
         sources=standby.source.addresses,
-        receiving="stream" if report.streaming else "archive" if report.restoring else "nothing",
+        receiving="stream" if report.streaming else _ARCHIVE[source.archive_delivers if report.restoring else False],
         source=source.address or None,
         source_writable=source.writable,
         lag_bytes=report.source_lag_bytes,

@@ -46,6 +46,8 @@ class Survey:
     """in a promotion: the archive has no WAL that this member lacks"""
     delivers: bool | None = None
     """the archive has the last replayed WAL; None: not asked"""
+    unarchived: str = ""
+    """why the last segment before the demotion is not in this cluster's own archive"""
 
 
 def survey(asked: Question) -> Survey:
@@ -57,6 +59,15 @@ def survey(asked: Question) -> Survey:
     if asked.draining:
         return replace(found, exhausted=archive.is_exhausted(*where))
     return replace(found, delivers=archive.delivers(*where)) if asked.thorough else found
+
+
+def after_archiving(asked: Question, archive_command: str, end: Position) -> Survey:
+    """Archive the last primary's last segment first. A failure is reported, but does not keep it from following."""
+    try:
+        archive.archive_last_segment(archive_command, asked.data_dir, end, asked.segment_bytes)
+    except (PostgresError, OSError) as error:
+        return replace(survey(asked), unarchived=str(error))
+    return survey(asked)
 
 
 def _follow(asked: Question) -> Survey:

@@ -13,10 +13,9 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent
 from appliance.cluster.values import NodeRole, Position
 from appliance.config.model import NodeConfig
-from appliance.features.standby.archive import archive_last_segment
 from appliance.features.standby.hosts import Server
 from appliance.features.standby.login import Login, login_of, refresh_passwords
-from appliance.features.standby.survey import Question, Survey, survey
+from appliance.features.standby.survey import Question, Survey, after_archiving, survey
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.predicates import needs_rebuild, primary_report, promoted_by_hand, same_cluster
 from appliance.ha.model.reports import FRESH_S, ReportSeen
@@ -56,7 +55,7 @@ class SourceWatch:
         self._drain_lsn: int | None = None
         self._still = (0, 0.0)
         self._astray_since_s = math.inf
-        self._archive_delivers = True
+        self._archive_delivers: bool | None = None
 
     def observe(
         self,
@@ -70,7 +69,7 @@ class SourceWatch:
         standby, leads = state.standby, state.standby_leader == seen.me.name
         if not leads:
             self.address, self.alerts, self._key, self._result, self._problem = "", (), None, None, ""
-            self._archive_delivers = True
+            self._archive_delivers = None
         if standby is None or seen.me.role is NodeRole.WITNESS:
             return NO_SOURCE
         self._refresh_passwords(seen)
@@ -155,7 +154,8 @@ class SourceWatch:
             return
         self._result = result = future.result()
         self._problem, instance, server = result.problem, seen.instance, result.server
-        self._archive_delivers = self._archive_delivers if result.delivers is None else result.delivers
+        if result.delivers is not None or (instance is not None and instance.streaming):
+            self._archive_delivers = result.delivers
         self._lag_bytes = max(0, server.lsn - instance.lsn) if server and server.lsn and instance else None
         receives = instance is not None and (instance.streaming or (instance.restoring and not result.problem))
         self._due_s = boottime_s() + (_EVERY_S if receives and self._drain_lsn is None else _WAITING_EVERY_S)
@@ -165,9 +165,7 @@ class SourceWatch:
 
         def work() -> None:
             try:
-                if end is not None:
-                    archive_last_segment(archive_command, asked.data_dir, end, asked.segment_bytes)
-                future.set_result(survey(asked))
+                future.set_result(survey(asked) if end is None else after_archiving(asked, archive_command, end))
             except (PostgresError, OSError, ValueError) as error:
                 future.set_result(Survey(problem=str(error)))
             finally:
@@ -200,9 +198,8 @@ class SourceWatch:
         drained = self._drained(standby, seen, result) if draining and result is not None else False
         self._drain_lsn = self._drain_lsn if draining else None
         usable = needs_rebuild(state, seen) is None
-        report = SourceReport(
-            self.address, server.writable if server else None, current, drained and usable and adopt is None
-        )
+        writable, drained = server.writable if server else None, drained and usable and adopt is None
+        report = SourceReport(self.address, writable, current, drained, self._archive_delivers)
         removed = result is not None and result.wal_removed and current
         return SourceSeen(report, self._lag_bytes, adopt, removed, may_copy=current and bool(self.address))
 
@@ -225,7 +222,10 @@ class SourceWatch:
     def _alerts(self) -> tuple[Alert, ...]:
         if self._login_problem:
             return (Alert("source.login", self._login_problem, "correct source_login in this member's node.yml"),)
-        if not (self._archive_delivers or self._problem or self.address):
+        if self._result is not None and self._result.unarchived and not self._problem:
+            hint = "correct archive_command; a cluster that is promoted from this archive would lack the last commits"
+            return (Alert("archive.failing", self._result.unarchived, hint),)
+        if self._archive_delivers is False and not (self._problem or self.address):
             message = (
                 "restore_command does not deliver the last replayed WAL segment, so the archive may be unavailable"
             )

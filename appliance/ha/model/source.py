@@ -17,6 +17,8 @@ class SourceReport:
     """the source has just shown the timeline history that the cluster has"""
     drained: bool = False
     """in a promotion: no more WAL is to be had"""
+    archive_delivers: bool | None = None
+    """restore_command has delivered the last replayed segment; None: unknown"""
 
 
 @dataclass(frozen=True, slots=True)

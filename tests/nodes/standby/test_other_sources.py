@@ -58,6 +58,9 @@ def test_it_follows_an_archive_across_timelines_and_drains_it():
             cluster["n1"].config["bootstrap"]["restore"] = f"/bin/cp -a {backup}/."
             first = wait_following(cluster.up(), archived(one))
             assert first.view()["standby"]["receiving"] == "archive"
+            for directory, receiving in (("/missing", "nothing"), (source.archive, "archive")):
+                assert first.configure({"standby_cluster": {"restore_command": f"cp {directory}/%f %p"}}).status == 200
+                cluster.wait_until(lambda r=receiving: first.view()["standby"]["receiving"] == r, 30, receiving)
             source.stop(one)
             source.promote(two)
             wait_following(cluster, archived(two))

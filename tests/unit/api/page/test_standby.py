@@ -17,6 +17,7 @@ from tests.unit.api.building import LSN, MIB, TAKEN_S, published, report, state
 
 SOURCE = Source(("east1:5432", "east2:5432"))
 STREAMS = {"source": SourceReport("east2:5432", writable=True, current=True), "source_lag_bytes": 2 * MIB}
+RESTORES = {"streaming": False, "restoring": True, "source": SourceReport(archive_delivers=True)}
 
 
 def following(**leader):
@@ -48,7 +49,7 @@ def test_the_standby_leader_is_the_root_and_its_lag_is_that_behind_the_source():
     ("leader", "words", "well", "lag"),
     [
         ({}, "streams from east2:5432 (primary), 2.0 MB behind", True, "2.0 MB"),
-        ({"streaming": False, "restoring": True, "source_lag_bytes": None}, "restores WAL from the archive", True, "?"),
+        ({**RESTORES, "source_lag_bytes": None}, "restores WAL from the archive", True, "?"),
         ({"streaming": False}, "is not receiving WAL from east1:5432, east2:5432", False, "broken"),
         (
             {"source": None, "source_lag_bytes": None},

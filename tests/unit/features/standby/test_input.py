@@ -13,6 +13,7 @@ from appliance.cluster.values import Position
 from appliance.features.standby import archive
 from appliance.features.standby.hosts import Server
 from appliance.features.standby.login import parse_passfile
+from appliance.features.standby.survey import Question, after_archiving
 from appliance.postgres.wal.timeline_history import TimelineSwitch
 
 SEGMENT = 1 << 20
@@ -135,3 +136,15 @@ def test_the_archive_is_exhausted_only_when_every_segment_has_been_restored(stor
         assert not exhausted()
         (store / "pg_wal" / name).write_text("whole")
         assert exhausted()
+
+
+def test_a_failing_archive_command_does_not_keep_a_demoted_cluster_from_following(store):
+    (store / "pg_wal" / "000000010000000000000003").write_text("shutdown checkpoint")
+    known, end = Server("", 1, ()), Position(1, 3 * SEGMENT + 40)
+    origin = Source(restore_command="cp archive/%f %p")
+    asked = Question(
+        origin, None, "1", store, SEGMENT, known, True, end, frozenset(), "", streaming=False, thorough=False
+    )
+    found = after_archiving(asked, "false", end)
+    assert (found.server, found.problem) == (known, "")
+    assert "000000010000000000000003" in found.unarchived

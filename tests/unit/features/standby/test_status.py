@@ -36,6 +36,7 @@ def test_a_standby_cluster_is_healthy_without_a_primary():
         (view(standbys.demoting()), "standby.demoting"),
         (view(standbys.following(), streaming=False), "standby.not_following"),
         (view(standbys.following(ARCHIVE), streaming=False, wants_rebuild=True), "source.diverged"),
+        (view(standbys.following(ARCHIVE), streaming=False, restoring=True), "standby.not_following"),
         (view(standbys.draining()), "standby.promoting"),
         (view(standbys.electing()), "cluster.no_primary"),
     ],
