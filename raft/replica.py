@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import random
 import secrets
+import socket
 import threading
 import time
 from collections.abc import Callable
@@ -60,6 +61,9 @@ class Replica(Generic[S]):
 
     `on_join` handles requests from non-members (`raft.joining.ask`). The name that it receives is unauthenticated, so
     the payload must prove the sender's claim.
+
+    `on_link` takes over a connection that starts with `raft.net.connection.LINK_MARK`, on a port with TLS. Nothing has
+    been read from it, and it never reaches Raft.
     """
 
     def __init__(
@@ -70,6 +74,7 @@ class Replica(Generic[S]):
         on_event: Callable[[Event], None],
         on_request: Handler,
         on_join: Callable[[str, bytes], bytes] = nobody_joins,
+        on_link: Callable[[socket.socket], None] = socket.socket.close,
     ) -> None:
         _check(config)
         self._config = config
@@ -78,6 +83,7 @@ class Replica(Generic[S]):
         self._on_event = on_event
         self._handlers = Handlers(on_request, config.name)
         self._on_join = on_join
+        self._on_link = on_link
         self._waiting: Waiting[Key, Outcome] = Waiting("raft deadlines")
         self._view: View[S] = View(machine.initial(), 0, 0, None, False, None, None)
         self._failure: str | None = None
@@ -248,6 +254,7 @@ class Replica(Generic[S]):
             on_unanswered=self._requests.unanswered,
             on_refused=lambda peer, reason: post(lambda: self._on_event(PeerRefused(peer, reason))),
             on_join=self._on_join,
+            on_link=self._on_link,
         )
         self._places = self._engine.places
         return Transport(

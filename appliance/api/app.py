@@ -14,7 +14,9 @@ from appliance.api.page import feed
 from appliance.api.v1 import cluster, docs, errors, maintenance, operations, reads, tokens
 from appliance.features.adopt import routes as adopt
 from appliance.features.backup import routes as backup
+from appliance.features.link import routes as link
 from appliance.features.reload import routes as reload
+from appliance.features.sites import routes as sites
 from appliance.features.slots import routes as slots
 from appliance.features.upgrade import routes as upgrade
 from appliance.features.zones import routes as zones
@@ -29,6 +31,8 @@ ROUTERS = (
     slots.router,
     upgrade.router,
     zones.router,
+    link.router,
+    sites.router,
     maintenance.router,
     tokens.router,
     cluster.router,

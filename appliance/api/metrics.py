@@ -11,6 +11,7 @@ from appliance.cluster.records import Change, Phase
 from appliance.cluster.state import HISTORY_LIMIT, OPERATIONS_LIMIT, ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.features.backup.metrics import backup_metrics
+from appliance.features.sites.metrics import site_metrics
 from appliance.features.slots.metrics import slot_metrics
 from appliance.features.standby.metrics import standby_metrics
 from appliance.features.zones.metrics import zone_metrics
@@ -49,6 +50,7 @@ def metrics(published: NodeSnapshot, now_s: float) -> str:
     backup_metrics(page, present)
     zone_metrics(page, present)
     standby_metrics(page, present)
+    site_metrics(page, present)
     _cluster(page, present)
     _agreed(page, published.state)
     _raft(page, published.raft)

@@ -35,6 +35,8 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import OutputError, say
 from appliance.features.adopt import commands as adopt
 from appliance.features.backup import commands as backup
+from appliance.features.link import commands as link
+from appliance.features.sites import commands as sites
 from appliance.features.slots import commands as slots
 from appliance.features.standby import commands as standby
 from appliance.features.upgrade import commands as upgrade
@@ -56,6 +58,7 @@ app.add_typer(init.app)
 app.add_typer(cluster.app)
 app.add_typer(tools.app)
 app.add_typer(standby.app)
+app.add_typer(sites.third)
 app.add_typer(patronictl.app)
 app.add_typer(operations.app, name="operations")
 app.add_typer(schedule.app, name="schedule")
@@ -64,6 +67,8 @@ app.add_typer(adopt.app, name="adopt")
 app.add_typer(slots.app, name="slots")
 app.add_typer(zones.zones, name="zones")
 app.add_typer(zones.lost, name="lost")
+app.add_typer(link.app, name="link")
+app.add_typer(sites.app, name="site")
 app.add_typer(members.app, name="members")
 app.add_typer(configuration.app, name="config")
 app.add_typer(tokens.app, name="tokens")

@@ -78,7 +78,12 @@ from appliance.cluster.commands import (
 from appliance.cluster.config import needing_format_2, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.events import chronicled
+from appliance.cluster.links import steps as links
+from appliance.cluster.links.commands import BeginLink, EndLink, InviteLink, NoteCard, SetAuthorities, UseInvitation
 from appliance.cluster.records import Change, Config, HistoryEntry, Phase
+from appliance.cluster.sites import steps as sites
+from appliance.cluster.sites.commands import BeginHandover, CancelHandover, EndWait, ForceTerm, HandOverSite, TakeTerm
+from appliance.cluster.sites.roles import peer_source
 from appliance.cluster.slots import steps as slots
 from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlots
 from appliance.cluster.standby import steps as standby
@@ -126,8 +131,11 @@ class Applied:
 
 
 def apply(state: ClusterState, command: Command) -> Applied:
-    answer = adoption.blocks(state, command) or upgrade.blocks(state, command) or _step(state, command)
-    return Applied(state, refused=answer) if isinstance(answer, str) else Applied(chronicled(state, command, answer))
+    blocked = adoption.blocks(state, command) or upgrade.blocks(state, command) or sites.blocks(state, command)
+    answer = blocked or _step(state, command)
+    if isinstance(answer, str):
+        return Applied(state, refused=answer)
+    return Applied(chronicled(state, command, sites.settled(state, command, answer)))
 
 
 def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa: C901
@@ -226,6 +234,10 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return zones.step(state, command)
         case NameStandbyLeader() | AdoptHistory() | ElectAfterDrain():
             return standby.step(state, command)
+        case InviteLink() | UseInvitation() | BeginLink() | NoteCard() | SetAuthorities() | EndLink():
+            return links.step(state, command, _set_config)
+        case BeginHandover() | CancelHandover() | HandOverSite() | TakeTerm() | ForceTerm() | EndWait():
+            return sites.step(state, command)
         case BeginUpgrade(plan=plan):
             unusable = plan.document != state.config.document and _unusable(state, plan.document)
             return unusable or upgrade.step(state, command)
@@ -365,7 +377,8 @@ def _finish_bootstrap(state: ClusterState, command: FinishBootstrap) -> ClusterS
             ),
         ),
     )
-    return finished if policy.source is None else standby.bootstrapped(finished, policy.source)
+    source = policy.source or peer_source(state)
+    return finished if source is None else standby.bootstrapped(finished, source)
 
 
 def _depose(state: ClusterState, command: Depose) -> ClusterState | str:
@@ -522,7 +535,7 @@ def _set_config(state: ClusterState, command: SetConfig) -> ClusterState | str:
     policy = read_policy(command.document)
     disables = state.backups.stanza and not policy.backup.enabled
     settled = tasks.disabled(configured, command.at) if disables else configured
-    return settled if isinstance(settled, str) else standby.configured(settled, policy.source)
+    return settled if isinstance(settled, str) or state.site else standby.configured(settled, policy.source)
 
 
 def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None:
@@ -538,6 +551,8 @@ def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None
         policy = read_policy(document)
     except ConfigError as error:
         return f"config.invalid: {error}"
+    if state.site is not None and policy.source is not None:
+        return f"config.invalid: standby_cluster: this cluster is linked to {state.site.peer}; use `appliance site`"
     unknown_zones = (not_among(policy.zones, state.members[name]) for name in sorted(state.members))
     problem = next(filter(None, unknown_zones), None) or synchronous.too_much(state, policy)
     return None if problem is None else f"config.invalid: {problem}"

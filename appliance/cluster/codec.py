@@ -12,6 +12,8 @@ from typing import Any, Literal, NamedTuple, Union, get_args, get_origin, get_ty
 from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.commands import Command, RaiseFormat
+from appliance.cluster.links.commands import LinkCommand
+from appliance.cluster.sites.commands import SiteCommand
 from appliance.cluster.slots.commands import SlotCommand
 from appliance.cluster.standby.commands import StandbyCommand
 from appliance.cluster.state import FORMAT, ClusterState
@@ -24,7 +26,7 @@ SINCE: Mapping[str, int] = dict.fromkeys(
         "NoteProgress",
         "BootstrapFromBackup",
         *(c.__name__ for c in get_args(BackupCommand | AdoptionCommand | SlotCommand | UpgradeCommand)),
-        *(c.__name__ for c in get_args(ZoneCommand | StandbyCommand)),
+        *(c.__name__ for c in get_args(ZoneCommand | StandbyCommand | LinkCommand | SiteCommand)),
     ),
     2,
 )

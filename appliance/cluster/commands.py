@@ -11,6 +11,7 @@ from typing import Any, cast
 from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.backup.values import RestorePlan
+from appliance.cluster.links.commands import LinkCommand
 from appliance.cluster.records import (
     BY_ITSELF,
     AcceptedLoss,
@@ -22,6 +23,7 @@ from appliance.cluster.records import (
     RestartWish,
     Standstill,
 )
+from appliance.cluster.sites.commands import SiteCommand
 from appliance.cluster.slots.commands import SlotCommand
 from appliance.cluster.standby.commands import StandbyCommand
 from appliance.cluster.upgrade.commands import UpgradeCommand
@@ -442,6 +444,8 @@ Command = (
     | UpgradeCommand
     | ZoneCommand
     | StandbyCommand
+    | LinkCommand
+    | SiteCommand
 )
 
 

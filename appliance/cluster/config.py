@@ -14,6 +14,8 @@ from appliance.cluster import patroni_keys as patroni
 from appliance.cluster.backup import policy as backup_policy
 from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.config_parsers import ConfigError, duration_s, size_bytes
+from appliance.cluster.sites import policy as site_policy
+from appliance.cluster.sites.values import SiteFailover
 from appliance.cluster.slots import policy as slot_policy
 from appliance.cluster.slots.policy import LogicalPolicy
 from appliance.cluster.standby import policy as standby_policy
@@ -62,6 +64,7 @@ class Policy:
     """the zones that members may be tagged with"""
     synchronous_cross_site: str = "any"
     zone_failover: ZoneFailover | None = None
+    site_failover: SiteFailover | None = None
     failsafe_mode: bool = False
     slots: tuple[str, ...] = ()
     """permanent physical replication slots, kept across failovers"""
@@ -206,11 +209,19 @@ _SECTIONS = {
     "logical_slots": slot_policy.SETTINGS,
     zone_policy.SECTION: zone_policy.SETTINGS,
     standby_policy.SECTION: standby_policy.SETTINGS,
+    site_policy.SECTION: site_policy.SETTINGS,
 }
 SECTIONS = frozenset(_SECTIONS) - {""}
 KNOWN_KEYS = tuple(f"{section}.{key}".removeprefix(".") for section, keys in _SECTIONS.items() for key in keys)
 _TOP_SINCE_FORMAT_2 = frozenset(
-    {"backup", "logical_slots", "synchronous_cross_site", zone_policy.SECTION, standby_policy.SECTION}
+    {
+        "backup",
+        "logical_slots",
+        "synchronous_cross_site",
+        zone_policy.SECTION,
+        standby_policy.SECTION,
+        site_policy.SECTION,
+    }
 )
 
 
@@ -276,10 +287,13 @@ def _has_type_logical(slot: object) -> bool:
     return isinstance(slot, Mapping) and slot.get("type") == "logical"
 
 
-def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECTION_MAX_S) -> Policy:
+def read_policy(
+    document: Mapping[str, object], *, election_max_s: float = ELECTION_MAX_S, follows: bool = False
+) -> Policy:
     """Parse and validate a document. Raises ConfigError with all problems found.
 
     Constraints between settings are checked only if every setting parses. Their messages show the arithmetic.
+    `follows` selects the slots of a standby cluster, which a linked site may be without `standby_cluster`.
     """
     values: dict[str, object] = {}
     problems: list[str] = []
@@ -291,9 +305,9 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
             problems += error.problems
     if problems:
         raise ConfigError(*problems)
-    values = standby_policy.nested(zone_policy.nested(slot_policy.nested(values, document)))
+    values = site_policy.nested(standby_policy.nested(zone_policy.nested(slot_policy.nested(values, document))))
     policy = replace(Policy(), **backup_policy.nested(values))  # type: ignore[arg-type]  # typed by the readers
-    other = "primary" if policy.source is not None else "standby"
+    other = "primary" if follows or policy.source is not None else "standby"
     policy = replace(policy, slots=tuple(name for name in policy.slots if _cluster_type(document, name) != other))
     if "fencing" not in values and policy.synchronous_mode == "off":
         policy = replace(policy, fencing="lease")
@@ -305,7 +319,8 @@ def read_policy(document: Mapping[str, object], *, election_max_s: float = ELECT
         policy = replace(policy, renew_interval_s=derived)
     longest_s = max(election_max_s, ELECTION_MAX_S)  # `apply` passes no timeout: all nodes must refuse alike
     times = _contradictory_times(policy, longest_s, derived="renew_interval_s" not in values)
-    if problems := [*_contradictory_modes(policy), *_contradictory_zones(policy), *_second_archiver(policy), *times]:
+    places = (*_contradictory_zones(policy), *_contradictory_sites(policy))
+    if problems := [*_contradictory_modes(policy), *places, *_second_archiver(policy), *times]:
         raise ConfigError(*problems)
     return policy
 
@@ -352,7 +367,8 @@ def policy_in_force(state: ClusterState) -> Policy:
     own deadline, and a margin meant for a longer ttl could consume the whole lease. New values apply from the next
     primary election (R3). Raises ConfigError like `read_policy`.
     """
-    policy, held = read_policy(state.config.document), state.appointment
+    held = state.appointment
+    policy = read_policy(state.config.document, follows=state.site is not None and state.last_primary is None)
     if held is None:
         return policy
     renew_s = min(policy.renew_interval_s, held.ttl_s / 12)
@@ -419,6 +435,17 @@ def _contradictory_zones(policy: Policy) -> Iterator[str]:
         yield (
             "zone_failover: conflicts with failsafe_mode, in which a partitioned zone keeps accepting writes; remove"
             " one of them"
+        )
+
+
+def _contradictory_sites(policy: Policy) -> Iterator[str]:
+    failover, least_s = policy.site_failover, site_policy.LEAST_TTLS * policy.ttl_s
+    if failover is not None and failover.after_s < least_s:
+        yield f"site_failover.after: {failover.after_s:g}s is less than 3 x ttl; use at least {least_s:g}s"
+    if failover is not None and policy.failsafe_mode:
+        yield (
+            "site_failover: conflicts with failsafe_mode, in which a primary accepts writes without its cluster's"
+            " state; remove one of them"
         )
 
 

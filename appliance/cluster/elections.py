@@ -7,6 +7,7 @@ from appliance.cluster import data_loss, progress, synchronous
 from appliance.cluster.commands import Appoint, OpenElection
 from appliance.cluster.config import policy_in_force, read_policy
 from appliance.cluster.records import AcceptedLoss, Change, HistoryEntry, OperationKind, Phase
+from appliance.cluster.sites.roles import awaited_end
 from appliance.cluster.standby import steps as standby
 from appliance.cluster.state import HISTORY_LIMIT, TIMELINES_KEPT, ClusterState
 from appliance.cluster.timelines import descent, trimmed
@@ -206,6 +207,8 @@ def may_appoint(state: ClusterState, node: str, votes: tuple[Vote, ...]) -> str 
         return f"candidate.no_vote: {node} has not voted"
     if len({v.node for v in votes}) < len(votes):
         return "election.double_vote: a node voted twice"
+    if (end := awaited_end(state)) is not None and own.position <= end:
+        return f"candidate.behind: {node} lacks the other site's last WAL, at {data_loss.shown(end)}"
     accepted = None if state.frozen else data_loss.accepted(state, node)
     if (runs := may_run_on(state, votes, accepted)) is not None:
         return runs
@@ -356,7 +359,7 @@ def _before(state: ClusterState, alone: Vote | None) -> tuple[Grounds, ...]:
 def _change(state: ClusterState, node: str, previous: str) -> Change:
     operation = state.running_operation()
     if state.last_primary is None:
-        return Change.FAILOVER
+        return Change.FAILOVER if awaited_end(state) is None else Change.SWITCHOVER
     if operation is not None and operation.kind is OperationKind.SWITCHOVER and node != previous:
         return Change.SWITCHOVER
     return Change.REAPPOINTED if node == previous else Change.FAILOVER

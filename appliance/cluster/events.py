@@ -40,8 +40,12 @@ from appliance.cluster.commands import (
     SetTags,
     StartOperation,
 )
+from appliance.cluster.links import steps as links
+from appliance.cluster.links.commands import LinkCommand
 from appliance.cluster.records import Event, Order, Phase
 from appliance.cluster.redaction import redacted_setting
+from appliance.cluster.sites import steps as sites
+from appliance.cluster.sites.commands import SiteCommand
 from appliance.cluster.slots import steps as slots
 from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlots
 from appliance.cluster.standby import steps as standby
@@ -61,7 +65,7 @@ _VALUE_CHARACTERS = 120
 def chronicled(before: ClusterState, command: Command, after: ClusterState) -> ClusterState:
     """Return `after` with this command's events appended."""
     number = before.events[-1].number if before.events else 0
-    at = command.order.at if isinstance(command, NameStandbyLeader) else getattr(command, "at", "")
+    at = command.order.at if isinstance(command, NameStandbyLeader | SiteCommand) else getattr(command, "at", "")
     found = (*_events_of(before, command, after), *standby.events_of(before, after, at))
     events = (_with_changes(event, before, after) for event in found)
     added = tuple(replace(event, number=number + n) for n, event in enumerate(events, 1))
@@ -167,6 +171,10 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
         case DropApiToken(id=number):
             name = next((token.name for token in before.api_tokens if token.id == number), number)
             yield _event("token.revoked", name, wording.TOKEN_REVOKED.render(after.format, name=name), command.order)
+        case _ if isinstance(command, LinkCommand):
+            yield from links.events_of(before, command, after)
+        case _ if isinstance(command, SiteCommand):
+            yield from sites.events_of(command, after)
         case _ if isinstance(command, UpgradeCommand):
             for changed in (operation for operation in after.operations if operation not in before.operations):
                 yield from _operation(changed.id, after)

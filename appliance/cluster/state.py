@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 from appliance.cluster.adoption.values import Adoption
 from appliance.cluster.backup.values import Backups, RestorePlan
+from appliance.cluster.links.values import Authorities, Link
 from appliance.cluster.records import (
     ApiToken,
     Config,
@@ -20,6 +21,7 @@ from appliance.cluster.records import (
     Standstill,
     Step,
 )
+from appliance.cluster.sites.values import Site
 from appliance.cluster.slots.values import LogicalSlots
 from appliance.cluster.standby.values import StandbyCluster, StandbyStage
 from appliance.cluster.upgrade.values import Generation, Upgrade
@@ -113,6 +115,11 @@ class ClusterState:
     """set from the start of a demotion until a primary is elected again (R24)"""
     reclone: frozenset[str] = frozenset()
     """the members that may have other WAL than the source under the same timeline number, so that a rewind is unsafe"""
+    links: Mapping[str, Link] = field(default_factory=dict)
+    authorities: Authorities = field(default_factory=Authorities)
+    """this cluster's own, as told to its peers; empty until it has had a link"""
+    site: Site | None = None
+    """set while the cluster is linked to another site (R25)"""
 
     @property
     def primary(self) -> str | None:

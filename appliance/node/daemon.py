@@ -8,6 +8,7 @@ SIGINT stops the whole node: a primary switches over, PostgreSQL stops, the leas
 import gc
 import os
 import signal
+import socket
 import sys
 import traceback
 from collections import deque
@@ -26,7 +27,9 @@ from appliance.cluster.zones.members import zone_of
 from appliance.config.model import NodeConfig
 from appliance.features.adopt.runtime.survey import survey
 from appliance.features.backup.runtime.service import BackupService
+from appliance.features.link.service import LinkService
 from appliance.features.prewarm.service import PrewarmService
+from appliance.features.sites.service import SiteService
 from appliance.features.slots.runtime.service import SlotService
 from appliance.features.upgrade.runtime.host import Host
 from appliance.features.upgrade.runtime.service import UpgradeService
@@ -209,6 +212,7 @@ class _Node:
             on_event=self._on_raft_event,
             on_request=self._on_request,
             on_join=self._on_join,
+            on_link=self._on_link,
         )
         self._join_server = JoinServer(config, self._replica)
         wake = self._alarm.ring
@@ -222,6 +226,10 @@ class _Node:
             raise StartError(f"{config.credentials_file}: {error}; copy it from another node") from error
         failsafe = Failsafe(config.name, self._replica, self._notes, wake)
         self._local = local
+        self._links = LinkService(config, self._replica, self._events, wake, lambda: self._binaries.major)
+        self._sites = SiteService(self._links, self._replica, local, self._coordinator.reports, handler.handle, wake)
+        self._coordinator.linked, handler.linked = self._sites.planned, self._sites.linked
+        handler.examine["link_accept"], handler.relay = self._links.accept, self._sites.relay
         self._upgrade = UpgradeService(Host(config, lambda: local.parameters), self._replica, self._events, wake)
         self._validator = validator = ConfigValidator(config, self._binaries, lambda: local.parameters)
         self._router = Router(config, vips, self._binaries, self._replica, self._events)
@@ -257,7 +265,7 @@ class _Node:
         self._reporter = Reporter(self._replica, answers.ring, max(ANSWER_LIMIT_S, config.raft.election_timeout[1]))
         hook = (config.postgresql.pre_promote or ("",))[0]
         observer = Observer(member_of(config), local, pending_actions, watchdog.section_of(config), self._probe, hook)
-        observer.upgrade = self._observe_upgrade
+        observer.upgrade, observer.linked = self._observe_upgrade, self._sites.observe
         hooks = self._hook(config.postgresql.pre_promote), self._hook(config.postgresql.before_stop)
         self._reread = Reloader(path, config, local, observer, self._events, wake)
         executor = Executor(
@@ -291,6 +299,7 @@ class _Node:
             publish=self._show,
             certificate=lambda: None if self._renewal is None else self._renewal.seen,
             amend=self._amend,
+            lease_limit_s=self._sites.limit_s,
         )
         self._state: ClusterState | None = None
 
@@ -304,7 +313,9 @@ class _Node:
         return seen
 
     def _amend(self, report: Report) -> Report:
-        report = replace(report, alerts=(*report.alerts, *self._notifier.alerts, *self._threads.alerts))
+        report = replace(
+            report, alerts=(*report.alerts, *self._notifier.alerts, *self._threads.alerts, *self._sites.alerts)
+        )
         if any(map(zone_of, self._replica.view().state.members.values())):
             report = replace(report, peers=frozenset(p.name for p in self._replica.status().peers if p.connected))
         report = self._slots.amend(self._router.amend(report))
@@ -346,6 +357,7 @@ class _Node:
             self._api.stop(API_STOP_LIMIT_S)
             self._gateway.close()
             self._notifier.stop()
+            self._links.stop()
             self._backups.stop()
             self._upgrade.host.end_leftovers()
             if self._gateway.queries is not None:
@@ -374,6 +386,7 @@ class _Node:
             self._upgrade.start(step, shown.state)
         self._router.see(shown)
         self._gateway.publish(shown)
+        self._sites.see(shown)
         self._passwords.see(shown)
         self._callbacks.see(shown)
         self._backups.see(shown)
@@ -522,6 +535,9 @@ class _Node:
 
     def _on_join(self, name: str, question: bytes) -> bytes:
         return self._join_server.join(name, question)
+
+    def _on_link(self, connection: socket.socket) -> None:
+        self._links.server.receive(connection)
 
     def _on_request(self, peer: str, payload: bytes) -> bytes | Callable[[], bytes]:
         """Handle a peer's request. Called on the replica's pool threads."""

@@ -13,6 +13,8 @@ from appliance.cluster.records import HistoryEntry, Operation
 from appliance.cluster.redaction import hidden_message, hidden_parameter
 from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Scalar
 from appliance.features.backup.status import BackupView, backup_view
+from appliance.features.link.status import LinkView, link_views
+from appliance.features.sites.status import SiteView, site_notices, site_view
 from appliance.features.slots.logical_status import LogicalSlotView, logical_views
 from appliance.features.slots.status import SlotView, slot_views
 from appliance.features.standby.status import StandbyView, standby_view
@@ -190,9 +192,12 @@ class ClusterView:
     """findings with the severity `advice`, which do not affect `verdict`"""
     zones: tuple[ZoneView, ...]
     lost: tuple[LostView, ...]
-    """the data directories that are kept after a zone failover"""
+    """the data directories that are kept after a zone failover, or after another site has taken over"""
     standby: StandbyView | None
     """set on a standby cluster, from the start of a demotion to the end of a promotion"""
+    links: tuple[LinkView, ...]
+    site: SiteView | None
+    """set while the cluster is linked to another site"""
 
 
 def cluster_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False) -> ClusterView:
@@ -208,7 +213,9 @@ def cluster_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False
         summary=summary(present, judged, spare),
         can_lose=spare,
         problems=found,
-        notices=(*notices(present), *zone_notices(present)),
+        notices=(*notices(present), *zone_notices(present), *site_notices(present)),
+        links=tuple(link_views(present)),
+        site=site_view(present),
         zones=tuple(zone_views(present)),
         lost=tuple(lost_views(present)),
         standby=standby_view(present),

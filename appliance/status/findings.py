@@ -12,6 +12,8 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
 from appliance.features.adopt.status import adoption_finding
 from appliance.features.backup.status import backup_findings
+from appliance.features.link.status import link_findings
+from appliance.features.sites.status import site_findings
 from appliance.features.slots.logical_status import logical_findings
 from appliance.features.slots.status import slot_findings
 from appliance.features.standby.status import replaces_primary_findings, standby_findings
@@ -71,6 +73,8 @@ def _all(present: CurrentStatus) -> tuple[Finding, ...]:
         *backup_findings(present),
         *upgrade_findings(present),
         *zone_findings(present),
+        *link_findings(present),
+        *site_findings(present),
     )
 
 
@@ -120,7 +124,8 @@ def _primary(present: CurrentStatus) -> Iterator[Finding]:
         message = (
             "the cluster is not initialized yet" if running is None else f"{running.node} is initializing the cluster"
         )
-        hint = "run `appliance bootstrap`" if running is None else "wait for the bootstrap to finish"
+        option = f" --standby-of {state.site.peer}" if state.site is not None else ""
+        hint = f"run `appliance bootstrap{option}`" if running is None else "wait for the bootstrap to finish"
         yield Finding("cluster.not_initialised", "critical", "", message, hint)
         if state.failed_bootstrap is not None:
             failed = state.failed_bootstrap

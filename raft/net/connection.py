@@ -41,6 +41,8 @@ _WRITE_BYTES = 256 * 1024
 _PARTING_S = 0.5
 _TLS_HANDSHAKE = b"\x16\x03"
 """The first bytes of a TLS connection. As a frame length they would be far above the limit."""
+LINK_MARK = b"LINK"
+"""Starts a connection that shares the port, but is not for Raft. It is no valid frame length either."""
 _PING = codec.encode({"type": "ping", "fill": codec.FILL})
 
 
@@ -101,8 +103,15 @@ class Connection:
 
     def starts_tls(self) -> bool:
         """Wait for the client's first byte, without consuming it. Return whether it starts a TLS handshake."""
+        return self._first_byte() == _TLS_HANDSHAKE[:1]
+
+    def as_link(self) -> socket.socket | None:
+        """Return a duplicate of the socket if the client starts like LINK_MARK. It outlives `close`."""
+        return self._socket.dup() if self._first_byte() == LINK_MARK[:1] else None
+
+    def _first_byte(self) -> bytes:
         self._socket.settimeout(self._left_s())
-        return self._socket.recv(1, socket.MSG_PEEK) == _TLS_HANDSHAKE[:1]
+        return self._socket.recv(1, socket.MSG_PEEK)
 
     def secure(
         self, context: ssl.SSLContext, *, server: bool, own_expires_at: datetime | None = None

@@ -92,6 +92,8 @@ class PortEvents:
 
     The name is unauthenticated. This runs in the connection's own thread, so it may block.
     """
+    on_link: Callable[[socket.socket], None] = socket.socket.close
+    """Takes over a connection of another protocol, which starts with LINK_MARK."""
 
 
 @dataclass(slots=True)
@@ -264,6 +266,9 @@ class Port:
 
     def _converse(self, connection: Connection, client: _Client) -> None:
         try:
+            if self._contexts is not None and (link := connection.as_link()) is not None:
+                self._events.on_link(link)
+                return
             shown = self._shake_hands(connection)
             hello = self._read_hello(connection)
         except TimeoutError as error:

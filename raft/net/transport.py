@@ -6,6 +6,7 @@ therefore has one writer and one reader, and the lock on its cipher is rarely co
 
 from __future__ import annotations
 
+import socket
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -49,6 +50,7 @@ class TransportEvents:
     """Takes the peer or address, and the reason. Called once per kind of reason until the peer connects again."""
     on_join: Callable[[str, bytes], bytes] = nobody_joins
     """See `PortEvents.on_join`."""
+    on_link: Callable[[socket.socket], None] = socket.socket.close
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +88,9 @@ class Transport:
             introducer=self._introducer,
             contexts=self._contexts,
             refusals=self._refusals,
-            events=PortEvents(self._on_hello, self._parted, events.on_message, events.on_request, events.on_join),
+            events=PortEvents(
+                self._on_hello, self._parted, events.on_message, events.on_request, events.on_join, events.on_link
+            ),
         )
         self._started = False
         self._mutex = threading.Lock()

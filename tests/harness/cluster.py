@@ -49,23 +49,27 @@ class Cluster:
         config: Mapping[str, object] | None = None,
         roles: Mapping[str, str] | None = None,
         on_disk: bool = False,
+        name: str = NAME,
+        first: int = 1,
+        places: Sequence[Place] = (),
     ) -> None:
         """`settings` go into the configuration document, which has the defaults otherwise; `config` into `node.yml`."""
         self.directory = fresh_directory(on_disk=on_disk)
         self._sweeper = Sweeper(self.directory, network.namespaces if network is not None else ())
         if network is not None:
             network.build()
-        places = network.places if network is not None else _loopback(size)
-        members = {f"n{i}": f"{place.host}:{place.raft_port}" for i, place in enumerate(places, 1)}
-        self.certificates = Certificates(self.directory / "tls", NAME)
+        self.name = name
+        places = places or (network.places if network is not None else _loopback(size))
+        members = {f"n{i}": f"{place.host}:{place.raft_port}" for i, place in enumerate(places, first)}
+        self.certificates = Certificates(self.directory / "tls", name)
         self.nodes = {
             name: Node(self.directory / name, place, self._node_file(name, members, place, config or {}))
             for name, place in zip(members, places, strict=True)
         }
         for node in self if settings else ():
             node.config["bootstrap"]["config"] |= settings
-        for name, role in (roles or {}).items():
-            self[name].config["role"] = role
+        for member, role in (roles or {}).items():
+            self[member].config["role"] = role
         self.living.append(self)
 
     def __enter__(self) -> Self:
@@ -92,7 +96,7 @@ class Cluster:
         directory = self.directory / name
         return {
             "name": name,
-            "cluster": NAME,
+            "cluster": self.name,
             "members": dict(members),
             "state_dir": str(directory),
             "raft": {"listen": f"{place.host}:{place.raft_port}"},
@@ -125,7 +129,8 @@ class Cluster:
         key = self.certificates.store_key(self.certificates.authority).read_bytes()
         write(Path(node.config["tls"]["ca"]).with_name("ca.key"), key)
 
-    def bootstrap(self, on: str = "n1") -> None:
+    def bootstrap(self, on: str = "") -> None:
+        on = on or next(iter(self.nodes))
         self.wait_until(
             lambda: len(self[on].view()["members"]) == len(self.nodes), START_LIMIT_S, "all nodes have announced"
         )

@@ -3,6 +3,7 @@
 The middleware has already authenticated the request.
 """
 
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Any
 
@@ -26,7 +27,7 @@ from appliance.api.v1.schemas import (
     TransferBody,
     Transferred,
 )
-from appliance.api.v1.submission import REFUSALS, accepted, expect_backups
+from appliance.api.v1.submission import REFUSALS, accepted, expect_backups, expect_links
 from appliance.cluster.config_parsers import ConfigError, duration_s
 from appliance.cluster.records import Right
 from appliance.ha.model import requests
@@ -84,10 +85,12 @@ router = APIRouter(prefix="/api/v1", dependencies=[Depends(HTTPBearer(auto_error
 @router.post("/bootstrap", status_code=202, response_model=None, responses=_BOOTSTRAPPED)
 async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> JSONResponse:
     """Initialize the cluster. Call this once, on any node."""
-    dispatcher, wish = asked.dispatcher, requests.Bootstrap()
+    dispatcher, wish = asked.dispatcher, requests.Bootstrap(standby_of=body.standby_of)
+    if body.standby_of:
+        expect_links(asked)
     if body.from_backup is not None:
         expect_backups(asked)
-        wish = requests.Bootstrap(stanza=body.from_backup.stanza, target=body.from_backup.target.value())
+        wish = replace(wish, stanza=body.from_backup.stanza, target=body.from_backup.target.value())
     reply = await accepted(dispatcher, asked.for_(wish, body.reason), dry_run=asked.dry_run)
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))

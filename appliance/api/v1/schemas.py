@@ -83,6 +83,7 @@ class BootstrapBody(Body):
     from_backup: Annotated[FromBackupBody | None, Field(description="Restore a backup instead of running initdb.")] = (
         None
     )
+    standby_of: Annotated[Name, Field(description="Copy this linked site instead of running initdb.")] = ""
     reason: Text = ""
 
 

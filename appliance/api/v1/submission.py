@@ -9,6 +9,7 @@ from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import Submission, answer
 from appliance.api.v1.schemas import DryRun
 from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
+from appliance.cluster.links.values import SINCE_FORMAT as LINKS_SINCE_FORMAT
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.zones.values import SINCE_FORMAT as ZONES_SINCE_FORMAT
 from appliance.ha.leader.operations import spec_of
@@ -122,6 +123,10 @@ def expect_backups(asked: Submission) -> None:
 
 def expect_zones(asked: Submission) -> None:
     expect_format(asked, ZONES_SINCE_FORMAT, "zone.format", "operations on zones need state format 2")
+
+
+def expect_links(asked: Submission) -> None:
+    expect_format(asked, LINKS_SINCE_FORMAT, "link.format", "links need state format 2")
 
 
 def _as_asked(epoch: int, request: OperatorRequest) -> Operation:

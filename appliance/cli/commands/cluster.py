@@ -54,6 +54,9 @@ def bootstrap(
         str | None,
         typer.Option(metavar="STANZA", help="Restore this stanza of the repository instead of running initdb."),
     ] = None,
+    standby_of: Annotated[
+        str | None, typer.Option(metavar="SITE", help="Copy this linked site, and follow it as a standby cluster.")
+    ] = None,
     to: targets.To = "",
     to_lsn: targets.ToLsn = "",
     to_name: targets.ToName = "",
@@ -64,7 +67,7 @@ def bootstrap(
     timeout: Annotated[
         str | None,
         typer.Option(
-            metavar="DURATION", help="Stop waiting after this time. Default: 120s, or 24h with --from-backup."
+            metavar="DURATION", help="Stop waiting after this time. Default: 120s, or 24h for a copy or a restore."
         ),
     ] = None,
     output: Output = Format.TABLE,
@@ -80,7 +83,9 @@ def bootstrap(
     """
     from appliance.cli.handlers.operation import bootstrap
 
-    body: dict[str, object] = {}
+    body: dict[str, object] = {} if standby_of is None else {"standby_of": named("--standby-of", standby_of)}
+    if from_backup is not None and standby_of is not None:
+        raise CommandError(Code.USAGE, "pass either --from-backup or --standby-of")
     if from_backup is not None:
         target = targets.target_of(to, to_lsn, to_name, timeline, backup, latest=latest)
         body["from_backup"] = {"stanza": from_backup, "target": target}

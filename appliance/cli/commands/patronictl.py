@@ -38,7 +38,7 @@ _UNSUPPORTED_COMMANDS = {
 }
 _UNSUPPORTED_OPTIONS = {
     "--group": "Citus groups are not supported; omit the option, and select the cluster with --config or --api",
-    "--site": "sites are not supported; name the new primary with --to",
+    "--site": "use --zone within a cluster, or `appliance site switchover` between linked clusters",
 }
 
 _Watch = Annotated[bool, typer.Option("-W", help="Repeat every 2 seconds until interrupted.")]

@@ -11,11 +11,13 @@ from typing import assert_never
 
 from appliance.cluster import operations
 from appliance.cluster.records import Event, Operation, Phase, PhaseMark
+from appliance.cluster.sites.roles import awaited_end, yields
 from appliance.cluster.standby.commands import AdoptHistory, ElectAfterDrain, NameStandbyLeader, StandbyCommand
 from appliance.cluster.standby.values import Source, StandbyCluster, StandbyStage
 from appliance.cluster.state import TIMELINES_KEPT, ClusterState
 from appliance.cluster.values import (
     ASYNCHRONOUS,
+    UNENDED,
     Election,
     LeaseStatus,
     NodeRole,
@@ -112,6 +114,8 @@ def has_stopped(state: ClusterState) -> bool:
     After a crash, one more primary is elected, so that the standby leader starts with every acknowledged commit.
     """
     standby, held = state.standby, state.appointment
+    if yields(state) and held is not None:  # R25: the other site does not wait for a clean shutdown
+        return state.lease not in UNENDED or held.unguarded
     if standby is None or held is None or state.lease is not LeaseStatus.RELEASED or state.election is not None:
         return False
     return held.ended is not None or (held.opened and held.epoch > standby.epoch)
@@ -122,9 +126,10 @@ def election_refused(state: ClusterState) -> str | None:
     standby = state.standby
     if standby is None or standby.stage is StandbyStage.ELECTING:
         return None
-    if standby.stage is StandbyStage.DEMOTING and not has_stopped(state):
+    if standby.stage is StandbyStage.DEMOTING and not has_stopped(state) and not yields(state):
         return None
-    return "cluster.standby: a standby cluster has no primary; see `appliance promote-cluster`"
+    command = "promote-cluster" if state.site is None else "site"
+    return f"cluster.standby: a standby cluster has no primary; see `appliance {command}`"
 
 
 def _name_leader(state: ClusterState, standby: StandbyCluster, command: NameStandbyLeader) -> ClusterState | str:
@@ -132,8 +137,13 @@ def _name_leader(state: ClusterState, standby: StandbyCluster, command: NameStan
     assert held is not None
     if member is None or member.role is NodeRole.WITNESS:
         return f"candidate.no_data: {command.node} is not a member with PostgreSQL"
-    if standby.stage is StandbyStage.ELECTING or (standby.stage is StandbyStage.DEMOTING and not has_stopped(state)):
+    if standby.stage is StandbyStage.ELECTING and awaited_end(state) is not None:
+        standby = replace(standby, stage=StandbyStage.DRAINING)
+    stopping = standby.stage is StandbyStage.DEMOTING and not has_stopped(state)
+    if standby.stage is StandbyStage.ELECTING or stopping or (state.site is not None and state.site.handover):
         return f"standby.stage: the cluster is {standby.stage}"
+    if not held.opened:  # the other site took over before this promotion was recorded
+        held = replace(held, opened=True, timeline=held.start.timeline)
     if standby.stage is StandbyStage.DEMOTING:
         standby = replace(standby, stage=StandbyStage.FOLLOWING, last_primary=held.node, end=held.ended)
     leader = replace(held, epoch=state.epoch + 1, node=member.name, incarnation=member.incarnation)

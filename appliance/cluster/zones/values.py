@@ -10,10 +10,11 @@ SINCE_FORMAT = 2
 
 @dataclass(frozen=True, slots=True)
 class ZoneLoss:
-    """A failover that `zone_failover` has started (R23)."""
+    """A failover that `zone_failover` has started (R23), or the takeover by another site (R25)."""
 
     operation: str
     zone: str
+    """empty for a site"""
     fork: Position | None = None
     """the last position that the cluster kept; None until a member was elected with a loss"""
     timeline: int = 0

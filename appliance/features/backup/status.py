@@ -73,7 +73,7 @@ def backup_view(present: CurrentStatus) -> BackupView | None:
 def backup_findings(present: CurrentStatus) -> Iterator[Finding]:
     """Report what endangers a restore. Problems with the repository itself are alerts of the members."""
     state, backups = present.state, present.state.backups
-    if not present.policy.backup.enabled or not state.initialised:
+    if not present.policy.backup.enabled or not state.initialised or state.standby_leader is not None:
         return
     primary = primary_report(state, present.heard())
     if primary is not None and "archive_mode" in primary.pending and not archiving_primary(state, present.heard()):

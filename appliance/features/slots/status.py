@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from appliance.features.slots.rules.physical import owners
 from appliance.ha.model.archiving import ARCHIVE_SLOT
+from appliance.ha.model.links import SITE_SLOT
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 
@@ -44,7 +45,9 @@ def slot_findings(present: CurrentStatus) -> Iterator[Finding]:
 def slot_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
     instance, hoards = present.instance, present.published.report.slot_wal
     if instance is not None:
-        idle = sorted(hoards.keys() - instance.active_slots - {ARCHIVE_SLOT, *present.state.logical_slots.kept})
+        idle = sorted(
+            hoards.keys() - instance.active_slots - {ARCHIVE_SLOT, SITE_SLOT, *present.state.logical_slots.kept}
+        )
         detail = (
             f"replication slots: {len(instance.slots)}, retaining"
             f" {max([0, *instance.slot_wal.values()]) >> 20} MiB of WAL"

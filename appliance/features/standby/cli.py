@@ -20,6 +20,7 @@ _PATH = "/api/v1/config"
 
 def promote(reason: str, manner: RunOptions) -> int:
     view, held = connect().cluster(), read(_PATH)
+    _expect_no_link("promote-cluster", view)
     standby, section = view.get("standby"), held["document"].get(SECTION)
     if standby is None and not view["epoch"]:
         raise CommandError(Code.REFUSED, "promote-cluster refused: the cluster is not initialized")
@@ -27,11 +28,18 @@ def promote(reason: str, manner: RunOptions) -> int:
         question = " ".join((*_warnings(standby, section), f"Make cluster {view['name']} writable?"))
         if not _change("promote-cluster", held, None, question, reason, manner):
             return Code.DONE
-    view = _wait("the promotion", _is_writable, manner)
+    view = wait_until("the promotion", is_writable, manner)
     state = "accepts writes" if standby is not None else "is not a standby cluster, so nothing was changed"
     line = f"✓ cluster {view['name']} {state}: primary {view['primary']}, timeline {view['timeline']}"
     emit(view, Table(["CLUSTER", "PRIMARY"], [[view["name"], view["primary"]]]), manner.output, text=[line])
     return Code.DONE
+
+
+def _expect_no_link(what: str, view: Document) -> None:
+    if site := view.get("site"):
+        raise CommandError(
+            Code.REFUSED, f"{what} refused: this cluster is linked to {site['peer']}; use `appliance site`"
+        )
 
 
 def _warnings(standby: Document, section: Document) -> list[str]:
@@ -42,7 +50,7 @@ def _warnings(standby: Document, section: Document) -> list[str]:
     return warnings + ([delayed] if section.get("recovery_min_apply_delay") else [])
 
 
-def _is_writable(view: Document) -> bool:
+def is_writable(view: Document) -> bool:
     opening = {"cluster.no_primary", "primary.opening", "primary.not_writable", "primary.gated", "primary.silent"}
     return view["primary"] and not view.get("standby") and opening.isdisjoint(p["code"] for p in view["problems"])
 
@@ -51,6 +59,7 @@ def demote(section: Mapping[str, str], reason: str, manner: RunOptions) -> int:
     if not section.keys() & {"host", "restore_command"}:
         raise CommandError(Code.USAGE, "name the source with --host, --restore-command or both")
     view, held = connect().cluster(), read(_PATH)
+    _expect_no_link("demote-cluster", view)
     source = section.get("host", "the archive")
     question = (
         f"Make cluster {view['name']} read-only and follow {source}? Commits that the source lacks are discarded."
@@ -62,7 +71,7 @@ def demote(section: Mapping[str, str], reason: str, manner: RunOptions) -> int:
         question = f"This removes {', '.join(dropped)} from {SECTION}. {question}"
     if before != wanted and not _change("demote-cluster", held, wanted, question, reason, manner):
         return Code.DONE
-    view = _wait("the demotion", _is_following, manner)
+    view = wait_until("the demotion", _is_following, manner)
     standby = view["standby"]
     line = f"✓ cluster {view['name']} is a standby cluster: leader {standby['leader']}, {source_words(standby)}"
     emit(view, Table(["CLUSTER", "LEADER"], [[view["name"], standby["leader"]]]), manner.output, text=[line])
@@ -85,7 +94,7 @@ def _change(
     return request(connect(), change, secrets.token_hex(8), manner) is not None
 
 
-def _wait(what: str, is_done: Callable[[Document], bool], manner: RunOptions) -> Document:
+def wait_until(what: str, is_done: Callable[[Document], bool], manner: RunOptions) -> Document:
     """On timeout, fail with exit code 5. The cluster keeps trying."""
     client, until_s, problems = connect(), time.monotonic() + manner.timeout_s, []
     with waiting(f"waiting for {what}"):

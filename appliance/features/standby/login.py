@@ -24,6 +24,8 @@ class Login:
     """the application_name at the source, which is not the name of any synchronous standby there"""
     ca: Path | None
     major: int
+    linked: bool = False
+    """the source is a linked site, whose configuration files are like a member's"""
 
     def conninfo(self, address: str, *, database: bool = False) -> str:
         host, port = split_address(address)
@@ -40,6 +42,12 @@ def login_of(config: NodeConfig, major: int) -> Login:
     if section is None:
         return Login(REPLICATION_ROLE, REWIND_ROLE, config.state_dir / "pgpass", name, None, major)
     return Login(section.user, section.rewind_user or "", config.state_dir / "source.pgpass", name, section.ca, major)
+
+
+def linked_login(config: NodeConfig, major: int) -> Login:
+    """A linked site has the same roles. Its CAs are kept in a file of their own, which only libpq reads."""
+    name, directory = f"{config.cluster}/{config.name}", config.state_dir
+    return Login(REPLICATION_ROLE, REWIND_ROLE, directory / "pgpass", name, directory / "link.ca", major, linked=True)
 
 
 def refresh_passwords(config: NodeConfig) -> dict[str, str]:

@@ -60,7 +60,7 @@ def standby_findings(present: CurrentStatus) -> Iterator[Finding]:
     name, seen = view.leader or "", present.heard().get(view.leader or "")
     doing = "check its node process" if seen is None else seen.report.progress or seen.report.doing
     if view.stage == StandbyStage.DEMOTING:
-        hint = "this is usually brief; `appliance promote-cluster` cancels it"
+        hint = "this is usually brief" + ("" if present.state.site else "; `appliance promote-cluster` cancels it")
         yield Finding("standby.demoting", "critical", "", "the primary is stopping for a demotion", hint)
     elif view.stage == StandbyStage.DRAINING:
         message = f"the cluster is being promoted: {name} is fetching the source's remaining WAL"

@@ -2,6 +2,7 @@
 
 import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from appliance.features.standby import hosts
@@ -29,17 +30,19 @@ _CONFIGURATION = ("postgresql.conf", "postgresql.auto.conf")
 
 
 def perform(job: SourceJob, progress: Progress) -> None:
-    spec = job.spec
+    spec, reset = job.spec, partial(_reset_configuration, job)
     if isinstance(spec, Rewind):
-        rewind(spec, progress, _reset_configuration)
+        rewind(spec, progress, reset)
     elif job.settings is None:
-        clone(spec, progress, _reset_configuration)
+        clone(spec, progress, reset)
     else:
         _bootstrap(job, spec, job.settings, progress)
 
 
-def _reset_configuration(directory: Path) -> None:
+def _reset_configuration(job: SourceJob, directory: Path) -> None:
     """Set the source's files aside. They may name its archive, certificates and paths, or be missing."""
+    if job.login.linked:
+        return
     for name in _CONFIGURATION:
         if (directory / name).exists():
             (directory / name).replace(directory / f"{name}.source")
@@ -62,7 +65,7 @@ def _bootstrap(job: SourceJob, spec: Clone, settings: Settings, progress: Progre
         settings = replace(settings, primary_conninfo=conninfo, restore_command=source.restore_command)
         _restore(job, spec, settings, progress)
     else:
-        clone(replace(spec, source=conninfo), progress, lambda copy: _try(spec, settings, copy, progress))
+        clone(replace(spec, source=conninfo), progress, lambda copy: _try(job, spec, settings, copy, progress))
 
 
 def _restore(job: SourceJob, spec: Clone, settings: Settings, progress: Progress) -> None:
@@ -74,7 +77,7 @@ def _restore(job: SourceJob, spec: Clone, settings: Settings, progress: Progress
         run_restore_program(job.restore, copy, wal_dir)
         (copy / "postmaster.pid").unlink(missing_ok=True)
         write_standby_signal(copy)
-        _try(spec, settings, copy, progress)
+        _try(job, spec, settings, copy, progress)
         write_incarnation(copy, spec.incarnation)
     except (PostgresError, OSError, ValueError):
         discard_attempt(data_dir)
@@ -82,9 +85,9 @@ def _restore(job: SourceJob, spec: Clone, settings: Settings, progress: Progress
     install_copy(data_dir)
 
 
-def _try(spec: Clone, settings: Settings, copy: Path, progress: Progress) -> None:
+def _try(job: SourceJob, spec: Clone, settings: Settings, copy: Path, progress: Progress) -> None:
     """Start the copy without client access, and check that the node could log in to it."""
-    _reset_configuration(copy)
+    _reset_configuration(job, copy)
     progress.phase("testing the copy")
     private, control = replace(settings, listen="", unix_socket_dir=Path()), read_control(spec.binaries, copy)
     write_settings(copy, private, control)

@@ -4,9 +4,12 @@ import math
 import threading
 from collections.abc import Mapping
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import replace
 
 from appliance.cluster.config import Policy
+from appliance.cluster.links.values import LinkKind
+from appliance.cluster.sites.roles import link_of
 from appliance.cluster.standby.commands import AdoptHistory
 from appliance.cluster.standby.values import StandbyCluster, StandbyStage
 from appliance.cluster.state import ClusterState
@@ -14,7 +17,7 @@ from appliance.cluster.timelines import descent
 from appliance.cluster.values import NodeRole, Position
 from appliance.config.model import NodeConfig
 from appliance.features.standby.hosts import Server
-from appliance.features.standby.login import Login, login_of, refresh_passwords
+from appliance.features.standby.login import Login, linked_login, login_of, refresh_passwords
 from appliance.features.standby.survey import Question, Survey, after_archiving, survey
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.predicates import needs_rebuild, primary_report, promoted_by_hand, same_cluster
@@ -23,6 +26,7 @@ from appliance.ha.model.source import NO_SOURCE, SourceReport, SourceSeen
 from appliance.ha.model.storage import may_hang
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import write_if_changed
 from appliance.postgres.wal.timeline_history import TimelineSwitch, read_history, real_histories, without_empty
 
 _EVERY_S = 3.0
@@ -42,6 +46,7 @@ class SourceWatch:
     def __init__(self, config: NodeConfig, major: int) -> None:
         self._config = config
         self.login: Login = login_of(config, major)
+        self._peer_authorities = ""
         self.address = ""
         """The server that the standby leader is to stream from."""
         self.alerts: tuple[Alert, ...] = ()
@@ -67,12 +72,14 @@ class SourceWatch:
         archive_command: str,
     ) -> SourceSeen:
         standby, leads = state.standby, state.standby_leader == seen.me.name
+        self._choose_login(state, seen)
         if not leads:
             self.address, self.alerts, self._key, self._result, self._problem = "", (), None, None, ""
             self._archive_delivers = None
         if standby is None or seen.me.role is NodeRole.WITNESS:
             return NO_SOURCE
-        self._refresh_passwords(seen)
+        if not self.login.linked:
+            self._refresh_passwords(seen)
         may_rewind = bool(self.login.rewind_user) or state.last_primary is not None
         if not leads:
             self.alerts = self._alerts()
@@ -89,6 +96,17 @@ class SourceWatch:
         found = self._derive(state, standby, seen, reports, asked)
         self.alerts = self._alerts()
         return replace(found, may_rewind=may_rewind, astray=self._is_astray(state, seen, found.report))
+
+    def _choose_login(self, state: ClusterState, seen: Observation) -> None:
+        link = link_of(state, LinkKind.SITE)
+        pem = link.card.authorities.pem if link is not None and link.card is not None else ""
+        if pem == self._peer_authorities or may_hang(seen.storage):
+            return
+        self.login, self._login_problem = (linked_login if pem else login_of)(self._config, self.login.major), ""
+        with suppress(OSError):  # tried again by the next observation, and libpq reports the missing file
+            if pem and self.login.ca is not None:
+                write_if_changed(self.login.ca, pem)
+            self._peer_authorities = pem
 
     def _is_astray(self, state: ClusterState, seen: Observation, source: SourceReport | None) -> bool:
         """Only a primary proves that no higher timeline exists. Wait until its answer is newer than the file."""
@@ -230,7 +248,8 @@ class SourceWatch:
                 "restore_command does not deliver the last replayed WAL segment, so the archive may be unavailable"
             )
             return (Alert("source.unusable", message, "run the command as the user postgres on this member"),)
-        hint = "check the source, and standby_cluster in the configuration; the standby leader keeps trying"
+        where = "`appliance link status`" if self.login.linked else "standby_cluster in the configuration"
+        hint = f"check the source, and {where}; the standby leader keeps trying"
         return (Alert("source.unusable", f"cannot follow the source: {self._problem}", hint),) if self._problem else ()
 
 

@@ -58,7 +58,7 @@ def bring_in(
 
 @lost.callback(invoke_without_command=True)
 def list_lost(context: typer.Context, output: Output = Format.TABLE) -> int:
-    """Show or drop the data that a zone failover gave up."""
+    """Show or drop the data that a failover gave up."""
     return 0 if context.invoked_subcommand is not None else show(output)
 
 
@@ -74,7 +74,8 @@ def show(output: Output = Format.TABLE) -> int:
 def drop(reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE) -> int:
     """Remove the kept data directories on all members.
 
-    The commits that only they contain are then permanently lost. This also allows the next zone failover.
+    The commits that only they contain are then permanently lost. This also allows the next automatic failover of
+    a zone, or to this site.
     """
     from appliance.cli.handlers.operation import RunOptions
     from appliance.features.zones import cli

@@ -13,12 +13,13 @@ from appliance.status.snapshot import Finding
 def zone_findings(present: CurrentStatus) -> Iterator[Finding]:
     state, loss = present.state, present.state.zones.unreviewed
     if loss is not None and loss.fork is not None:
+        cause = f"zone {loss.zone} was lost" if loss.zone else "the other site has taken over"
         message = (
-            f"zone {loss.zone} was lost, and the WAL after {data_loss.shown(loss.fork)} was given up;"
-            " zone_failover is suspended"
+            f"{cause}, and the WAL after {data_loss.shown(loss.fork)} was given up;"
+            f" {'zone_failover' if loss.zone else 'automatic failover to this site'} is suspended"
         )
         hint = "recover what you need from the directories in `appliance lost`, then run `appliance lost drop`"
-        yield Finding("zone.lost_kept", "degraded", "", message, hint)
+        yield Finding("zone.lost_kept" if loss.zone else "site.lost_kept", "degraded", "", message, hint)
     wanted, home = state.sync_now.wanted, primary_zone(state)
     if present.policy.synchronous_cross_site != "prefer_remote" or state.primary is None or not wanted.k:
         return

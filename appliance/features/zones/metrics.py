@@ -15,4 +15,4 @@ def zone_metrics(page: Page, present: CurrentStatus) -> None:
     page.rows("appliance_zone_loss_outcome", "gauge", "1 for what the loss of this zone would mean now.", outcomes)
     page.gauges("appliance_zone_out", "1 if the zone is out of service.", "zone", {v.name: v.out for v in views})
     kept = present.state.zones.unreviewed is not None
-    page.gauge("appliance_zone_lost_kept", "1 from a zone failover until `appliance lost drop`.", kept)
+    page.gauge("appliance_zone_lost_kept", "1 from a zone or site failover until `appliance lost drop`.", kept)

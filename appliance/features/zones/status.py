@@ -102,7 +102,8 @@ def lost_views(present: CurrentStatus) -> Iterator[LostView]:
         if kept is not None and kept.operation not in state.zones.dropped:
             end = None if kept.end is None else format_lsn(kept.end.lsn)
             yield LostView(name, kept.operation, kept.path, kept.fork.timeline, format_lsn(kept.fork.lsn), end)
-        elif loss is not None and loss.fork is not None and name in members_in(state, loss.zone):
+        elif loss is not None and loss.fork is not None and (not loss.zone or name in members_in(state, loss.zone)):
             settled = seen is not None and (seen.report.timeline >= loss.timeline or seen.report.status == "witness")
+            settled = settled or (seen is not None and not loss.zone and seen.report.streaming)
             if not settled:
                 yield LostView(name, loss.operation, None, loss.fork.timeline, format_lsn(loss.fork.lsn), None)

@@ -27,6 +27,11 @@ def bootstrap_checks(request: requests.Bootstrap, context: RequestContext) -> tu
     if state.bootstrap is not None:
         running = f"{state.bootstrap.node} is initializing the cluster; if its host is lost, try again in 15 s"
     checks = [done, Check("bootstrap.running", "", state.bootstrap is None, running)]
+    if request.standby_of != (peer := state.site.peer if state.site is not None else ""):
+        linked = (
+            f"is linked to {peer}; pass --standby-of {peer}" if peer else "has no link; see `appliance link accept`"
+        )
+        return (*checks, Check("bootstrap.link", "", False, f"this cluster {linked}"))
     seen = reports.get(node)
     alive = seen is not None and seen.age_s <= FRESH_S and node in state.members
     detail = "is up" if alive else "has not reported: check that its node process is running"

@@ -118,6 +118,8 @@ def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, 
         return (Check("access.right", "", False, detail),)
     if before.source != policy.source:
         return (Check("access.right", "", False, f"a change of standby_cluster needs the scope {Right.ADMIN}"),)
+    if before.site_failover != policy.site_failover:
+        return (Check("access.right", "", False, f"a change of site_failover needs the scope {Right.ADMIN}"),)
     changed = sorted({name for name, *_ in set(_privileged(before)) ^ set(_privileged(policy))})
     detail = f"{', '.join(changed)}: can run programs on the hosts, so a change needs the scope {Right.ADMIN}"
     return (Check("access.right", "", not changed, detail if changed else "no privileged setting is changed"),)
@@ -144,7 +146,13 @@ def _too_little(state: ClusterState, policy: Policy) -> Iterator[str]:
     others = sum(member.role is not NodeRole.WITNESS for member in state.members.values()) - 1
     logical = {**{name: slot.spec for name, slot in state.logical_slots.kept.items()}, **policy.logical.declared}
     # Copying logical slots takes a seed in each database, and one temporary slot.
-    slots = len(policy.slots) + len(logical) + len({spec.database for spec in logical.values()}) + bool(logical)
+    slots = (
+        len(policy.slots)
+        + bool(state.site)
+        + len(logical)
+        + len({spec.database for spec in logical.values()})
+        + bool(logical)
+    )
     needed = {
         **{name: (least, "") for name, least in _LEAST.items()},
         "max_wal_senders": (others + _SENDERS_OF_A_COPY, f" for {others} standbys and a base backup"),

@@ -12,6 +12,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Scalar
 from appliance.ha.election.candidates import Prospect
 from appliance.ha.model.checks import Check, first_failed
+from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.replicas import Replicas
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.requests import Request
@@ -38,6 +39,7 @@ class RequestContext:
     """validates tags as node.yml does"""
     prospect: Prospect | None = None
     """what a failover with `allow_data_loss` may lose"""
+    linked: Linked = UNLINKED
 
     @property
     def policy(self) -> Policy:

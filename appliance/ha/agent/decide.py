@@ -26,6 +26,7 @@ from appliance.ha.agent import (
     promotion,
     quorum_recovery,
     restore,
+    sites,
     slot_files,
     standby_cluster,
     startup,
@@ -206,6 +207,7 @@ RULES: tuple[Rule, ...] = (
     quorum_recovery.stop_strange,
     quorum_recovery.take_kept,
     fencing.fence_newer_epoch,
+    sites.fence_superseded,
     fencing.fence_without_lease,
     fencing.fence_reverted,
     storage.give_up_stalled,
@@ -281,6 +283,7 @@ ACTIVE_IN_PAUSE: frozenset[Rule] = frozenset(
     {
         quorum_recovery.stop_strange,
         fencing.fence_newer_epoch,
+        sites.fence_superseded,
         fencing.fence_without_lease,
         fencing.fence_reverted,
         fencing.give_back_after_fence,

@@ -6,6 +6,7 @@ Operator requests still run, and so do the rules that prevent a second primary.
 from appliance.cluster.commands import SetGuarded
 from appliance.cluster.config import Policy
 from appliance.cluster.records import OperationKind
+from appliance.cluster.sites.roles import bound
 from appliance.cluster.state import ClusterState
 from appliance.ha.model.actions import (
     Action,
@@ -52,6 +53,8 @@ def settle_guard(state: ClusterState, seen: Observation, policy: Policy) -> Deci
     if held is None or not held.opened or not is_writable(seen):
         return None
     if state.pause is not None:
+        if bound(state) is not None:
+            return None  # R26: the other site may still take over
         if not held.unguarded:
             return Decision("the cluster is paused", (Propose(SetGuarded(held.epoch, False, state.pauses)),))
         return (

@@ -258,7 +258,8 @@ def was_given_up(state: ClusterState, seen: Observation) -> bool:
     held, timeline = state.appointment, seen.directory.timeline
     if held is None:
         return False
-    if 0 < timeline < state.backups.restored_timeline:
+    loss = state.zones.unreviewed
+    if 0 < timeline < max(state.backups.restored_timeline, loss.timeline if loss is not None and not loss.zone else 0):
         return True
     left = switch_point(state.timelines, held.timeline, timeline)
     until = held.timeline if left is None else left.number

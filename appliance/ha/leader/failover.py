@@ -3,6 +3,7 @@
 from appliance.cluster import data_loss, elections, synchronous
 from appliance.cluster.commands import Appoint, Depose, OpenElection
 from appliance.cluster.records import Phase
+from appliance.cluster.sites.roles import yields
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, LeaseStatus, Vote
 from appliance.ha.election import outcome
@@ -33,7 +34,7 @@ def depose_silent_primary(now: Situation) -> Plan | None:
     # happens when data loss was accepted, or when `failover.fencing` changed to `lease` after the election opened.
     restores = now.state.restore_in(Phase.STOPPING) is not None or now.state.frozen  # R19, R22: they need no votes
     waits = lease is LeaseStatus.CONTESTED and (
-        restores or _accepts_loss(now.state) or not elections.fences_by_votes(now.state)
+        restores or yields(now.state) or _accepts_loss(now.state) or not elections.fences_by_votes(now.state)
     )
     if held is None or not (waits or lease is LeaseStatus.HELD):
         return None

@@ -5,7 +5,9 @@ from typing import TYPE_CHECKING, Any, Union
 from appliance.cluster.commands import RemoveMember, SetPause, SetTags
 from appliance.features.adopt.rules import admission as adopt
 from appliance.features.backup.rules import admission as backup
+from appliance.features.link.rules import admission as link
 from appliance.features.reload import rules as reload
+from appliance.features.sites.rules import admission as sites
 from appliance.features.slots.rules import leader as slots
 from appliance.features.upgrade.rules import admission as upgrade
 from appliance.features.zones.rules import admission as zones
@@ -76,6 +78,8 @@ SPECS: tuple[OperationSpec[Any], ...] = (
     upgrade.SPEC,
     zones.ZONE,
     zones.DROP_LOST,
+    *link.SPECS,
+    *sites.SPECS,
 )
 _BY_KIND = {spec.kind: spec for spec in SPECS}
 

@@ -27,6 +27,8 @@ from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
 from appliance.features.adopt.rules.leader import advance_adoption
 from appliance.features.backup.rules.restore import advance_restore
 from appliance.features.backup.rules.schedule import name_stanza, start_due
+from appliance.features.link.rules.leader import note_links
+from appliance.features.sites.rules.leader import drop_empty_loss, lead_site, take_term
 from appliance.features.slots.rules.leader import restart_for_slots
 from appliance.features.standby.rules.leader import lead_standby_cluster
 from appliance.features.upgrade.rules.leader import advance_upgrade
@@ -191,9 +193,12 @@ def relieve(now: Situation) -> Plan | None:
 
 RULES: tuple[Rule, ...] = (
     number_recovery,
+    take_term,
+    note_links,
     abandon_bootstrap,
     depose_silent_primary,
     advance_upgrade,
+    lead_site,
     lead_standby_cluster,
     open_election,
     advance_operation,
@@ -214,6 +219,7 @@ RULES: tuple[Rule, ...] = (
     name_stanza,
     start_due,
     restart_for_slots,
+    drop_empty_loss,
 )
 
 

@@ -10,6 +10,7 @@ from appliance.cluster.values import Member, Position
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.logical_slots import NO_LOGICAL, LogicalSeen
 from appliance.ha.model.source import NO_SOURCE, SourceSeen
 from appliance.ha.model.upgrade import UpgradeSeen
@@ -507,3 +508,4 @@ class Observation:
     """None: this member has no files of a major upgrade"""
     lost: LostSeen | None = None
     source: SourceSeen = NO_SOURCE
+    linked: Linked = UNLINKED

@@ -6,6 +6,7 @@ from appliance.cluster import elections, synchronous
 from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import NOTHING, OperationKind
+from appliance.cluster.sites.roles import awaited_end
 from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent, parted_at
 from appliance.cluster.values import Appointment, LeaseStatus, Member, Position
@@ -321,10 +322,13 @@ def primary_report(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Re
 def free_timeline(state: ClusterState, reports: Mapping[str, ReportSeen]) -> int:
     """Return the next timeline, skipping any that a standby took when it was promoted by hand (R14).
 
-    A standby cluster skips as many as it may, because its source assigns numbers too (R24).
+    A standby cluster skips as many as it may, because its source assigns numbers too (R24). After a site switchover
+    the source's highest number is known.
     """
     highest = state.highest_timeline
-    if state.standby is not None and state.last_primary is None:
-        return highest + elections.TIMELINE_LEAP + 1
     taken = max((seen.report.timeline for seen in reports.values()), default=0)
+    if state.site is not None and awaited_end(state) is not None:
+        taken = max(taken, state.site.term.timeline)
+    elif state.standby is not None and state.last_primary is None:
+        return highest + elections.TIMELINE_LEAP + 1
     return max(highest, min(taken, highest + elections.TIMELINE_LEAP)) + 1

@@ -14,6 +14,7 @@ from appliance.cluster.values import Vote
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.links import SiteReport
 from appliance.ha.model.logical_slots import LogicalReport
 from appliance.ha.model.observation import (
     Alert,
@@ -36,6 +37,7 @@ NOT_ARCHIVED_BYTES = 64 << 20
 FRESH_S = 2 * RENEW_LIMIT_S
 """A report older than this says nothing about the node's current state."""
 _MOVING = {
+    "redo_lsn",
     "lsn",
     "received_lsn",
     "replayed_lsn",
@@ -210,6 +212,9 @@ class Report:
     source: SourceReport | None = None
     """of a standby leader"""
     source_lag_bytes: int | None = None
+    site: SiteReport | None = None
+    redo_lsn: int = 0
+    """of a linked member: where recovery from its last checkpoint or restartpoint would start"""
 
     @property
     def replay_backlog_bytes(self) -> int:

@@ -35,6 +35,8 @@ class Bootstrap:
     target: Target = field(default_factory=Target)
     plan: RestorePlan | None = None
     """set by the Raft leader"""
+    standby_of: str = ""
+    """copy this linked site instead of running initdb"""
     kind: Literal["bootstrap"] = "bootstrap"
 
     @property

@@ -7,6 +7,7 @@ from appliance.cluster.commands import Command
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
+from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, LeaderSeen, ReportSeen
 
 VAIN_S = 5.0
@@ -27,6 +28,7 @@ class Situation:
     """Unix time by the members' combined clocks; used only for times that an operator has scheduled"""
     wrote_at: str = ""
     """as `wall_time`: when a primary was last known to accept writes"""
+    linked: Linked = UNLINKED
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,9 @@
 This module reads no clock. A renewal counts from when it was requested, which the reporter and the failsafe record.
 """
 
+import math
+from collections.abc import Callable
+
 from appliance.cluster.config import Policy
 from appliance.guard.client import SILENCE_LIMIT_S, Exited, Fenced, GuardClient, GuardStatus
 from appliance.guard.connection import GuardError
@@ -25,6 +28,8 @@ class LeaseKeeper:
         self._reporter = reporter
         self._failsafe = failsafe
         self._events = events
+        self.limit_s: Callable[[], float] = lambda: math.inf
+        """returns the time beyond which the lease must not be extended, because of another site (R25)"""
         self.lease: Lease = NO_LEASE
         self.vouched_by: frozenset[str] | None = None
         """the members whose failsafe confirmation extends the lease (R16); None if the Raft leader confirms it"""
@@ -94,13 +99,16 @@ class LeaseKeeper:
         epoch = confirmed.answer.confirmed_epoch
         if epoch is None or epoch <= self._notes.value.fenced_epoch:
             return
-        if epoch != self.lease.epoch:
-            self._events.emit("lease.gained", epoch=epoch)
-        self.vouched_by = None
+        held, self.vouched_by = self.lease.epoch, None
         self._extend(epoch, confirmed.asked_s, policy)
+        if self.lease.epoch != held:
+            self._events.emit("lease.gained", epoch=epoch)
 
     def _extend(self, epoch: int, asked_s: float, policy: Policy) -> None:
-        self.lease = self.lease.renewed(epoch, asked_s, policy)
+        limit_s = self.limit_s()
+        if limit_s <= max(asked_s, self.lease.until_s if epoch == self.lease.epoch else 0.0):
+            return
+        self.lease = self.lease.renewed(epoch, min(asked_s, limit_s - policy.lease_s), policy)
         status = self.guard_status
         if status is not None and status.postmaster is not None and status.deadline_epoch == epoch:
             self._arm(policy)

@@ -4,6 +4,7 @@ It runs in the main thread and is the only writer of its state. Other threads on
 lease and the guard, and publish.py builds the status snapshot for the API.
 """
 
+import math
 import os
 import select
 from collections.abc import Callable
@@ -21,6 +22,7 @@ from appliance.config.model import NodeConfig
 from appliance.guard.client import GuardClient
 from appliance.ha.agent.decide import IDLE_RULE_NAMES, decide
 from appliance.ha.agent.promotion import promote
+from appliance.ha.agent.sites import heard_card, is_up
 from appliance.ha.agent.startup import clean_end, standby_stop_s
 from appliance.ha.agent.upgrade import change_generation
 from appliance.ha.model.actions import Decision
@@ -115,6 +117,7 @@ class ControlLoop:
         publish: Callable[[NodeSnapshot], None],
         certificate: Callable[[], CertificateSeen | None] = lambda: None,
         amend: Callable[[Report], Report] = lambda report: report,
+        lease_limit_s: Callable[[], float] = lambda: math.inf,
     ) -> None:
         """`answers` rings when the Raft leader answers the reporter, and `alarm` for every other event.
 
@@ -138,6 +141,7 @@ class ControlLoop:
         self._certificate = certificate
         self._amend = amend
         self._keeper = LeaseKeeper(guard, notes, reporter, failsafe, events)
+        self._keeper.limit_s = lease_limit_s
         executor.between = self.keep_lease
         self._said: tuple[str, str] = ("", "")
         self._report: Report | None = None
@@ -374,8 +378,10 @@ def _in_progress(state: ClusterState, seen: Observation, decision: Decision) -> 
     if decision.rule == change_generation.__name__ and seen.postmaster is None and not decision.actions:
         # The end of a step or the log wakes the loop, and a kept member may wait for days.
         return state.primary == seen.me.name or (state.upgrade is not None and state.upgrade.gated)
+    peer = heard_card(state, seen.linked)
     return (
         decision.rule not in IDLE_RULE_NAMES
+        or (peer is not None and peer.stopped_at is not None and is_up(state, seen.linked))
         or state.election is not None
         or (state.standby is not None and state.standby.stage is not StandbyStage.FOLLOWING)
         or (state.upgrade is not None and state.upgrade.gated)

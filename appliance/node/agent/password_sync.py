@@ -6,6 +6,7 @@ its passwords to the roles (postgres/config/roles.py).
 
 from concurrent.futures import Future
 
+from appliance.cluster.sites.roles import follows
 from appliance.cluster.state import ClusterState
 from appliance.node.instance.manager import LocalPostgres
 from appliance.node.runtime.event_log import EventLog
@@ -36,8 +37,8 @@ class PasswordSync:
                 self._local.take_newer(Credentials.from_json(decode(asked.result()).credentials))
             except (ReplicaError, MessageError, ValueError, OSError) as error:
                 self._events.emit("action.failed", "warning", error=f"could not fetch the new passwords: {error}")
-        if self._local.credentials is None or shown.taken_s < self._again_s:
-            return
+        if self._local.credentials is None or shown.taken_s < self._again_s or follows(shown.state):
+            return  # each member of a standby site takes the primary site's, which may be older ones
         fresh = (seen.report for seen in shown.reports.values() if seen.age_s <= shown.policy.failure_timeout_s)
         newest, holder = max(((report.passwords_at, report.node) for report in fresh), default=("", ""))
         if newest > self.rotated_at:

@@ -12,6 +12,7 @@ from appliance.features.slots.rules.physical import reported, slots_problem
 from appliance.ha.agent.alerts import alerts
 from appliance.ha.agent.connection_gate import why_closed
 from appliance.ha.agent.decide import wants_lease
+from appliance.ha.agent.sites import site_report, unconfirmed
 from appliance.ha.agent.startup import copying, progress
 from appliance.ha.agent.upgrade import reported_upgrade
 from appliance.ha.agent.upstream import source
@@ -106,7 +107,7 @@ def make_report(
         gate=why_closed(state, seen) if instance is not None else "",
         objection=announcement_refused(state, seen.me) or "",
         replay_pending=vote is not None and replay_pending(seen),
-        not_promotable=not_promotable(seen) if vote is not None else "",
+        not_promotable=not_promotable(seen) or unconfirmed(state, seen, policy) if vote is not None else "",
         unfit=seen.unfit,
         reverted=directory.reverted,
         unstreamed_s=instance.silent_s
@@ -121,6 +122,8 @@ def make_report(
         lost=seen.lost,
         source=seen.source.report,
         source_lag_bytes=seen.source.lag_bytes,
+        site=site_report(state, seen),
+        redo_lsn=instance.redo_lsn if instance is not None and state.site is not None else 0,
     )
 
 

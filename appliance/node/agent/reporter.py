@@ -180,4 +180,5 @@ def _urgent_fields(report: Report) -> tuple[object, ...]:
         report.not_promotable,
         report.replay_pending,
         report.durability,
+        report.site,
     )

@@ -109,7 +109,7 @@ class ArchiveKeeper:
 
     def step(self, inputs: Inputs) -> None:
         state, seen, held = inputs.state, inputs.seen, inputs.state.appointment
-        if inputs.archive_mode == "off":
+        if inputs.archive_mode == "off" or state.standby_leader is not None:  # the source archives its own WAL
             self._record, self.archived, self.alerts = None, None, ()
             remove_durably(self._file)
             return

@@ -15,6 +15,7 @@ from appliance.cluster.addresses import split_address
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import duration_s
 from appliance.cluster.names import slot_name
+from appliance.cluster.sites.roles import peer_source
 from appliance.cluster.standby.values import SOURCE, StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, SyncSet
@@ -246,7 +247,7 @@ class LocalPostgres:
 
     def _source_roles(self, state: ClusterState) -> tuple[str, ...]:
         login = self.source.login
-        uses = state.standby is not None and self.config.source_login is not None
+        uses = state.standby is not None and state.site is None and self.config.source_login is not None
         return tuple(filter(None, (login.user, login.rewind_user))) if uses else ()
 
     def _configured(self, policy: Policy) -> Mapping[str, str]:
@@ -492,14 +493,21 @@ class LocalPostgres:
 
     def initialise(self, state: ClusterState, policy: Policy) -> None:
         """Start the job for initdb, the roles and a trial start, or for the first copy of a source."""
-        if policy.source is None:
+        source = policy.source or peer_source(state)
+        if source is None:
             self._begin(self.first_directory(state, policy))
             return
-        self.keep_credentials(first_credentials(self.config))
+        self._use_source_passwords(state)
         first = self._clone(state, "", "", keep_present=False)
         settings, restore = self.settings(state, policy, ""), self.config.bootstrap.restore or ()
-        job = source_jobs.SourceJob(first, policy.source, self.source.login, settings, restore)
+        job = source_jobs.SourceJob(first, source, self.source.login, settings, restore)
         self.launch("initialise", source_jobs.MODULE, source_jobs.encode(job))
+
+    def _use_source_passwords(self, state: ClusterState) -> None:
+        if state.site is None:
+            self.keep_credentials(first_credentials(self.config))
+        elif self.credentials is None:
+            raise ValueError(f"the passwords have not arrived from site {state.site.peer} yet")
 
     def first_directory(self, state: ClusterState, policy: Policy) -> Initialise:
         """Generate and store the passwords, and describe the first data directory."""
@@ -526,7 +534,7 @@ class LocalPostgres:
     def clone(self, state: ClusterState, source: str, *, keep_present: bool, loss: ZoneLoss | None = None) -> None:
         """Start a base backup. A standby source may have no slot for this member; the primary's retains later WAL."""
         if source == SOURCE and self.credentials is None:
-            self.keep_credentials(first_credentials(self.config))
+            self._use_source_passwords(state)
         database = self.database_of(state, source) if state.standby_leader is None else ""
         spec = self._clone(state, self._conninfo(state, source), database, keep_present=keep_present)
         record = LostRecord(loss.operation, loss.fork) if loss is not None and loss.fork is not None else None

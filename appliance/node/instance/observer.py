@@ -16,6 +16,7 @@ from appliance.ha.agent.connection_gate import admits
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
 from appliance.ha.election.cascade import donor, streaming_addresses
 from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.observation import (
     NO_PROGRESS,
     DirectorySeen,
@@ -129,6 +130,7 @@ class Observer:
         self._archive, self._archive_mode = local.archive_keeper(), "off"
         self.upgrade: Callable[[ClusterState], UpgradeSeen | None] = lambda _: None
         """Set by the node. It may change the programs of `local`."""
+        self.linked: Callable[[ClusterState, Observation, Mapping[str, ReportSeen]], Linked] = lambda *_: UNLINKED
         self.answer: Answer | None = None
         """The full result of the last status query, for the API; None if there was none."""
 
@@ -254,7 +256,8 @@ class Observer:
         seen = self._with_wal_end(self._with_upkeep(seen, state, policy, reports, now_s), state, now_s)
         seen = replace(seen, logical=self._local.logical.observe(state, policy, seen, self.answer, reports))
         segment_bytes = control.wal_segment_bytes if control is not None else 0
-        seen = replace(seen, source=self._local.observe_source(state, policy, seen, reports, segment_bytes))
+        source = self._local.observe_source(state, policy, seen, reports, segment_bytes)
+        seen = replace(seen, source=source, linked=self.linked(state, seen, reports))
         self._local.admits, self._local.configuration.failed_start = admits(state, seen), seen.failed_start
         seen = self._with_settings(seen, state, policy)
         if control is not None:

@@ -15,6 +15,7 @@ from typing import assert_never
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command, Depose, NotePosition, NoteProgress, stamped
 from appliance.cluster.config import Policy
+from appliance.cluster.sites.roles import follows, lease_terms
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
 from appliance.ha.election.clock_drift import Track, compared, heard
@@ -22,6 +23,7 @@ from appliance.ha.election.sync_selection import standing
 from appliance.ha.leader.plan import plan
 from appliance.ha.leader.raft_leadership import LeadershipSeen, Tries, heir, may_hand_over
 from appliance.ha.leader.raft_membership import ChangeRole, DropReplica, HandOver, MembershipChange, next_change
+from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.replicas import ReplicaRole, Replicas, seen_by
 from appliance.ha.model.reports import ClockReading, ClockSeen, LeaderSeen, Report, ReportSeen, alike, of_generation
 from appliance.ha.model.situation import Plan, Situation, silence_s
@@ -131,6 +133,7 @@ class Coordinator:
         self._replica = replica
         self._wake = wake
         self._log = log
+        self.linked: Callable[[ClusterState], Linked] = lambda _: UNLINKED
         self._ledger = LeaseLedger()
         self._received: dict[str, tuple[float, Report]] = {}
         self._relay = ReportRelay()
@@ -200,7 +203,7 @@ class Coordinator:
     def answer(self, message: SendReport, view: View[ClusterState], *, current: bool) -> ReportAnswer:
         """Answer a report that was stored at `view`. `current` means that a barrier requested after that has passed."""
         node, epoch = message.report.node, message.report.renew_epoch
-        confirmed = self._confirm(view.term, node, epoch) if current and epoch is not None else None
+        confirmed = self._confirm(view.term, message.report, epoch) if current and epoch is not None else None
         known = message.known if message.term == view.term else {}
         # The serials are read first, so that a report is never older than its serial.
         serials, now_s = self._relay.due(node, known, view.state.primary), boottime_s()
@@ -211,13 +214,16 @@ class Coordinator:
         kept = {name: age_s for name, age_s in ages_s.items() if name in known and name not in serials}
         return ReportAnswer(True, confirmed, view.index, reports, self._said, view.term, serials, kept)
 
-    def _confirm(self, term: int, node: str, epoch: int) -> int | None:
+    def _confirm(self, term: int, report: Report, epoch: int) -> int | None:
         view = self._replica.view()
         held = view.state.appointment
         if not view.is_leader or view.term != term or held is None or view.state.lease is not LeaseStatus.HELD:
             return None
-        if held.node != node or held.epoch != epoch or view.state.election is not None:
+        if held.node != report.node or held.epoch != epoch or view.state.election is not None:
             return None
+        applied = (report.site.term, report.site.after_s) if report.site is not None else None
+        if view.state.site is not None and (follows(view.state) or applied != lease_terms(view.state)):
+            return None  # R25: the primary must limit its lease as the log requires
         if not held.opened and self._epoch.peek_s((term, epoch), boottime_s()) > PROMOTION_LIMIT_S:
             return None  # the promotion is stuck: let the lease expire so that another member is elected
         return epoch if self._ledger.confirm(term, epoch, boottime_s()) else None
@@ -354,7 +360,8 @@ class Coordinator:
         ahead_s = own.clock.wall_ahead_s if own is not None and own.clock is not None else 0.0
         self.saw_writes(writable_age_s(state, policy, reports))
         wrote_at = wall_time(now_s - self._wrote_s) if self._wrote_s else ""
-        return Situation(state, reports, leader, policy, wall_time(), heard_at, wall_s() - ahead_s, wrote_at)
+        times = (wall_time(), heard_at, wall_s() - ahead_s, wrote_at)
+        return Situation(state, reports, leader, policy, *times, self.linked(state))
 
     def saw_writes(self, age_s: float | None) -> None:
         """Record when the primary last accepted writes. Followers do too, as the leader may fail with the primary."""

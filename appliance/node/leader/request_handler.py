@@ -23,6 +23,7 @@ from appliance.ha.election.candidates import Prospect, prospect
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check
+from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, CHANGE_LIMIT_S, PROPOSE_LIMIT_S, replicas_of
 from appliance.node.runtime.clock import wall_s, wall_time
@@ -42,7 +43,10 @@ POSITION_LIMIT_S = 1.0
 """wait for the WAL position of a member whose PostgreSQL is too busy to answer one poll"""
 
 _SECTION = "postgresql"
-_EXAMINE = {"adopt": adoption.examine, "upgrade": upgrade.examine}
+Examiner = Callable[
+    [requests.Request, RequestContext, Replica[ClusterState]], tuple[requests.Request, tuple[Check, ...]]
+]
+_EXAMINE: Mapping[str, Examiner] = {"adopt": adoption.examine, "upgrade": upgrade.examine}
 
 Reports = Callable[[], Mapping[str, ReportSeen]]
 
@@ -56,6 +60,11 @@ class RequestHandler:
         self._replica = replica
         self._reports = reports
         self._election_max_s = election_max_s
+        self.examine = dict(_EXAMINE)
+        """By kind of request: the checks that need other hosts. They may complete the request."""
+        self.linked: Callable[[ClusterState], Linked] = lambda _: UNLINKED
+        self.relay: Callable[[OperatorRequest], OperatorAnswer | None] = lambda _: None
+        """Returns the answer to a request that a linked cluster handles."""
 
     def handle(self, request: OperatorRequest) -> OperatorAnswer:
         """Answer accepted, refused (with all checks), unknown or no_quorum. Read the state after a barrier (R2)."""
@@ -65,6 +74,9 @@ class RequestHandler:
             return OperatorAnswer(
                 "no_quorum", request.id, "quorum.none", f"the Raft leader has no quorum: {barrier.reason}"
             )
+        return self.relay(request) or self._handle(request, term)
+
+    def _handle(self, request: OperatorRequest, term: int) -> OperatorAnswer:
         wish, spec = request.wish, spec_of(request.wish.kind)
         if spec.needs_reports:
             self._hear(wish)
@@ -77,7 +89,7 @@ class RequestHandler:
         if spec.refused_by(checks) is None:  # only now, as a trial start loads the libraries in the settings
             checks += self._examined(wish, context.state)
         if spec.refused_by(checks) is None:
-            examine = _EXAMINE.get(wish.kind, backups.examine)
+            examine = self.examine.get(wish.kind, backups.examine)
             wish, more = examine(wish, context, self._replica)
             checks += more
         failed = spec.refused_by(checks)
@@ -120,6 +132,7 @@ class RequestHandler:
             election_max_s=self._election_max_s,
             tag_problem=problem_of,
             prospect=shown,
+            linked=self.linked(state),
         )
 
     def _examined(self, wish: requests.Request, present: ClusterState) -> tuple[Check, ...]:

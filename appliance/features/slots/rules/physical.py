@@ -15,6 +15,7 @@ from appliance.cluster.values import NodeRole
 from appliance.features.slots.actions import AdvanceSlots, ClearSlotXmin, CreateSlots, DropSlots, PinCatalog
 from appliance.ha.model.actions import Action, Checkpoint, Decision
 from appliance.ha.model.archiving import ARCHIVE_SLOT
+from appliance.ha.model.links import SITE_SLOT
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import me, wait_after_failed_checkpoint
 from appliance.ha.model.reports import Report, ReportSeen, SlotSeen
@@ -88,9 +89,9 @@ def slots_problem(state: ClusterState, seen: Observation, policy: Policy) -> str
 
 
 def owners(state: ClusterState, policy: Policy) -> dict[str, str]:
-    """Map each managed slot to its owner: a member's name or `configuration`."""
+    """Map each managed slot to its owner: a member's name, `configuration` or `link`."""
     configured = dict.fromkeys((*policy.slots, ARCHIVE_SLOT), "configuration")
-    return configured | {slot_name(name): name for name in state.members}
+    return configured | {SITE_SLOT: "link"} | {slot_name(name): name for name in state.members}
 
 
 def reported(state: ClusterState, seen: Observation, policy: Policy) -> tuple[SlotSeen, ...]:
@@ -123,7 +124,7 @@ def needed_from(state: ClusterState, primary: Report | None, reports: Mapping[st
 def _missing(state: ClusterState, seen: Observation, policy: Policy) -> tuple[str, ...]:
     """Return the missing slots, with those of members first because commits may wait for them."""
     missing = () if seen.instance is None else _wanted(state, seen, policy) - seen.instance.slots
-    return tuple(sorted(missing, key=lambda name: (name in {*policy.slots, ARCHIVE_SLOT}, name)))
+    return tuple(sorted(missing, key=lambda name: (name in {*policy.slots, ARCHIVE_SLOT, SITE_SLOT}, name)))
 
 
 def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset[str]:
@@ -134,14 +135,15 @@ def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset
     if seen.instance.in_recovery and me(state, seen).nofailover and state.standby_leader != seen.me.name:
         return frozenset(slot_name(m.name) for m in here if m.tags.get("replicatefrom") == seen.me.name)
     # A node that only knows format 1 would never drop this slot.
-    archive = (ARCHIVE_SLOT,) if seen.keeps_unarchived and state.format >= 2 else ()
-    return frozenset((*(slot_name(m.name) for m in here), *policy.slots, *archive))
+    archive = (ARCHIVE_SLOT,) if seen.keeps_unarchived and state.format >= 2 and not state.standby_leader else ()
+    site = (SITE_SLOT,) if state.site is not None else ()
+    return frozenset((*(slot_name(m.name) for m in here), *policy.slots, *archive, *site))
 
 
 def _ours(state: ClusterState, policy: Policy) -> frozenset[str]:
     """Return the slots known to be managed: those of current and former members and configuration versions."""
     former = (name for config in state.configs for name in permanent_slots(config.document))
-    named = (*map(slot_name, (*state.members, *state.removed)), *former, *policy.slots, ARCHIVE_SLOT)
+    named = (*map(slot_name, (*state.members, *state.removed)), *former, *policy.slots, ARCHIVE_SLOT, SITE_SLOT)
     return frozenset() if ANY_SLOT in policy.ignore_slots else frozenset(named) - policy.ignore_slots
 
 
@@ -156,6 +158,8 @@ def _behind(state: ClusterState, seen: Observation, wanted: frozenset[str]) -> t
     needed = {**seen.slots_there, slot_name(state.leader or ""): instance.redo_lsn}
     if seen.archived is not None:
         needed[ARCHIVE_SLOT] = seen.archived.lsn
+    if seen.linked.site.peer is not None:
+        needed[SITE_SLOT] = seen.linked.site.peer.oldest_lsn
     end_lsn = instance.replayed_lsn if instance.in_recovery else instance.lsn
     found = []
     for name in sorted(wanted & instance.idle_slots & instance.slot_wal.keys() & needed.keys()):
@@ -203,6 +207,9 @@ def release_wal(state: ClusterState, seen: Observation, policy: Policy) -> Decis
         much = sum(idle[name] for name in members) // MIB
         reason = f"{least_room(seen.storage)}; releasing {much} MiB of WAL retained for {', '.join(members)}"
         return Decision(reason, (DropSlots(tuple(map(slot_name, members))), Checkpoint()))
+    if state.site is not None and (much := kept.get(SITE_SLOT, 0)) and (short or much > share):
+        reason = f"{least_room(seen.storage)}; releasing {much // MIB} MiB of WAL retained for site {state.site.peer}"
+        return Decision(reason, (DropSlots((SITE_SLOT,)), Checkpoint()))
     if short and instance.doomed_slots:
         doomed = ", ".join(sorted(instance.doomed_slots))
         return Decision(

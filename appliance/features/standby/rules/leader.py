@@ -1,6 +1,7 @@
 """The Raft leader's rule for a standby cluster: choose the standby leader, and start a promotion's election (R24)."""
 
 from appliance.cluster.records import Order
+from appliance.cluster.sites.roles import awaited_end
 from appliance.cluster.standby.commands import ElectAfterDrain, NameStandbyLeader
 from appliance.cluster.standby.steps import has_stopped
 from appliance.cluster.standby.values import StandbyStage
@@ -20,7 +21,8 @@ def lead_standby_cluster(now: Situation) -> Plan | None:
         return _name(now, held.node, "the promotion was cancelled")
     seen = now.reports.get(held.node)
     source = seen.report.source if seen is not None and seen.age_s <= now.policy.failure_timeout_s else None
-    if standby.stage is StandbyStage.DRAINING and source is not None and source.drained and state.pause is None:
+    drained = source is not None and source.drained and awaited_end(state) is None
+    if standby.stage is StandbyStage.DRAINING and drained and state.pause is None:
         return Plan(f"{held.node} has all available WAL of the source", (ElectAfterDrain(state.epoch, now.wall_time),))
     return None if state.pause is not None else _replace(now, held.node)
 

@@ -1,0 +1,1 @@
+"""Links to other clusters and to an arbiter in the cluster state (R25)."""

@@ -1,0 +1,44 @@
+"""Make this cluster's card, and check a peer's."""
+
+import re
+
+from appliance.cluster.addresses import parse_address
+from appliance.cluster.links.values import Addresses, Card
+from appliance.cluster.sites.card import site_card
+from appliance.cluster.state import ClusterState
+from appliance.cluster.zones.members import zone_of
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_MOST_MEMBERS = 64
+_PEM_LIMIT = 32 << 10
+
+
+def card_of(state: ClusterState, index: int, link: str) -> Card:
+    """Return the card for the peer of this link, from the state that was applied up to `index`."""
+    held, peer = state.appointment, state.links[link].card if link in state.links else None
+    return Card(
+        authorities=state.authorities,
+        members={m.name: Addresses(m.raft, m.postgres, m.api_url, zone_of(m)) for m in state.members.values()},
+        recovery=state.recovery.number,
+        index=index,
+        system_identifier=state.system_identifier,
+        standby=state.last_primary is None,
+        primary=state.primary or "" if held is not None and held.opened else "",
+        epoch=held.epoch if held is not None else 0,
+        trusts=peer.authorities.names if peer is not None else (),
+        site=site_card(state),
+    )
+
+
+def card_refused(card: Card, peer: str = "") -> str | None:
+    """Check what will be stored, shown and connected to. `peer` is the expected name, if one is known."""
+    if not all(map(_NAME.fullmatch, (card.cluster, *card.members))):
+        return "link.card: the peer has sent an invalid name"
+    if peer and card.cluster != peer:
+        return f"link.name: the link is for {peer}, not for {card.cluster}"
+    if not 0 < len(card.members) <= _MOST_MEMBERS or not 0 < len(card.authorities.pem) <= _PEM_LIMIT:
+        return f"link.card: {card.cluster} has sent no or too many members or CA certificates"
+    addresses = (address for m in card.members.values() for address in (m.raft, m.postgres or m.raft))
+    if not all(map(parse_address, addresses)):
+        return f"link.card: {card.cluster} has sent an invalid address"
+    return None

@@ -1,0 +1,60 @@
+"""The log commands that move the primary role between sites. They are part of appliance.cluster.commands.Command."""
+
+from dataclasses import dataclass
+
+from appliance.cluster.records import BY_ITSELF, Order
+from appliance.cluster.sites.values import Term
+from appliance.cluster.values import Position
+
+
+@dataclass(frozen=True, slots=True)
+class BeginHandover:
+    """Stop the primary cleanly for a site switchover."""
+
+    id: str
+    term: int
+    order: Order = BY_ITSELF
+
+
+@dataclass(frozen=True, slots=True)
+class CancelHandover:
+    id: str
+    order: Order = BY_ITSELF
+
+
+@dataclass(frozen=True, slots=True)
+class HandOverSite:
+    """Give the next term to the other site, which has confirmed WAL beyond `end`."""
+
+    id: str
+    end: Position
+    order: Order = BY_ITSELF
+
+
+@dataclass(frozen=True, slots=True)
+class TakeTerm:
+    """Record a higher term that the other site or the arbiter has reported."""
+
+    term: Term
+    order: Order = BY_ITSELF
+
+
+@dataclass(frozen=True, slots=True)
+class ForceTerm:
+    """Raise the term at an operator's request: `site promote` or `site resume`."""
+
+    term: int
+    """the term that the proposer has read"""
+    stopped: bool
+    order: Order = BY_ITSELF
+
+
+@dataclass(frozen=True, slots=True)
+class EndWait:
+    """Start the promotion, because the other site can no longer accept writes."""
+
+    term: int
+    order: Order = BY_ITSELF
+
+
+SiteCommand = BeginHandover | CancelHandover | HandOverSite | TakeTerm | ForceTerm | EndWait

@@ -1,0 +1,207 @@
+"""Apply the commands that change the term (R25, R26). The texts of their events cannot change within a format."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import assert_never
+
+from appliance.cluster import operations
+from appliance.cluster.backup.commands import BeginTask
+from appliance.cluster.commands import AdvanceOperation, BootstrapFromBackup, Command, SetGuarded
+from appliance.cluster.config import policy_in_force
+from appliance.cluster.records import Event, Phase
+from appliance.cluster.sites.card import wanted
+from appliance.cluster.sites.commands import (
+    BeginHandover,
+    CancelHandover,
+    EndWait,
+    ForceTerm,
+    HandOverSite,
+    SiteCommand,
+    TakeTerm,
+)
+from appliance.cluster.sites.roles import bound, follows, peer_card, peer_source, yields
+from appliance.cluster.sites.values import Cause, FailedHandover, Site, Term
+from appliance.cluster.standby import steps as standby
+from appliance.cluster.standby.commands import AdoptHistory, NameStandbyLeader
+from appliance.cluster.standby.values import StandbyCluster, StandbyStage
+from appliance.cluster.state import ClusterState
+from appliance.cluster.upgrade.commands import BeginUpgrade
+from appliance.cluster.values import LeaseStatus, Position
+from appliance.cluster.zones.values import ZoneLoss
+
+NOT_LINKED = "site.none: this cluster is not linked to another site; see `appliance link invite`"
+_REASON_LIMIT = 500
+
+
+def step(state: ClusterState, command: SiteCommand) -> ClusterState | str:
+    site = state.site
+    if site is None:
+        return NOT_LINKED
+    if isinstance(command, BeginHandover | ForceTerm | EndWait) and command.term != site.term.number:
+        return f"site.moved: the term is now {site.term.number}, not {command.term}"
+    if isinstance(command, CancelHandover | HandOverSite) and not command.id == site.handover != "":
+        return f"site.moved: site switchover {command.id} is not in progress"
+    match command:
+        case BeginHandover():
+            return _begin_handover(state, site, command.id)
+        case CancelHandover():
+            return replace(state, standby=None, site=_failed(site, command.order.reason))
+        case HandOverSite():
+            return _hand_over(state, site, command.end)
+        case TakeTerm():
+            return _take(state, site, command)
+        case ForceTerm():
+            return _force(state, site, stopped=command.stopped)
+        case EndWait():
+            promoted = _promoted(replace(state, site=replace(site, waits=False)))
+            return promoted if site.waits else "site.moved: the site is not waiting for the other one"
+        case _:
+            assert_never(command)
+
+
+def blocks(state: ClusterState, command: Command) -> str | None:
+    """Return why a site link rules out a command of another kind, or None."""
+    if state.site is None:
+        return None
+    if isinstance(command, BeginUpgrade):
+        return "site.linked: a major upgrade would cut off the other site; run `appliance link remove` first"
+    if isinstance(command, BootstrapFromBackup) or (isinstance(command, BeginTask) and state.standby is not None):
+        return f"cluster.standby: this cluster follows site {state.site.peer}; take or restore backups there"
+    if isinstance(command, SetGuarded) and not command.guarded and bound(state) is not None:
+        return f"site.bound: the primary keeps its deadline until site {state.site.peer} has seen the pause"
+    return None
+
+
+def _failed(site: Site, reason: str) -> Site:
+    return replace(site, handover="", failed=FailedHandover(site.handover, reason[:_REASON_LIMIT]))
+
+
+def _begin_handover(state: ClusterState, site: Site, name: str) -> ClusterState | str:
+    if follows(state) or state.standby is not None or not state.initialised:
+        return "site.busy: this site has no primary to hand over, or is changing its role"
+    demoting = standby.configured(state, peer_source(state))
+    return demoting if isinstance(demoting, str) else replace(demoting, site=replace(site, handover=name, failed=None))
+
+
+def _hand_over(state: ClusterState, site: Site, end: Position) -> ClusterState | str:
+    held = state.appointment
+    if held is None or state.standby is None or not standby.has_stopped(state) or held.ended != end:
+        return "site.running: the primary has not stopped cleanly at that position"
+    term = Term(site.term.number + 1, site.peer, Cause.SWITCHOVER, end, state.highest_timeline)
+    # The other site has replayed this WAL, so its history need not be compared.
+    given = replace(state, site=replace(site, term=term, handover=""), standby=replace(state.standby, adopted=True))
+    return standby.step(given, NameStandbyLeader(state.epoch, held.node))
+
+
+def _take(state: ClusterState, site: Site, command: TakeTerm) -> ClusterState | str:
+    term, stage = command.term, state.standby.stage if state.standby is not None else None
+    if term.number <= site.term.number:
+        return f"site.moved: term {term.number} is not higher than {site.term.number}"
+    site = replace(_failed(site, f"term {term.number} has begun") if site.handover else site, term=term, waits=False)
+    if term.owner == site.peer:
+        return _yielded(replace(state, site=site), command.order.at)
+    if term.owner != state.authorities.cluster or not state.initialised:
+        return f"site.unknown: {term.owner!r} cannot own term {term.number}"
+    if stage is StandbyStage.FOLLOWING and term.cause is Cause.SWITCHOVER:
+        return _draining(replace(state, site=site))
+    if state.site is not None and state.site.handover:
+        return replace(state, site=site, standby=None)
+    return replace(state, site=replace(site, waits=stage in {StandbyStage.FOLLOWING, StandbyStage.DEMOTING}))
+
+
+def _yielded(state: ClusterState, at: str) -> ClusterState:
+    """Become a standby cluster. No lease is renewed from here on, and no election opens."""
+    site, source = state.site, peer_source(state)
+    assert site is not None
+    assert source is not None
+    if state.standby is not None and state.last_primary is None:
+        return replace(state, standby=replace(state.standby, stage=StandbyStage.FOLLOWING))
+    if not state.initialised:
+        return state
+    for running in state.under_way:
+        failure = AdvanceOperation(running.id, Phase.FAILED, at, f"site {site.peer} has taken over")
+        ended = operations.advance(state, failure)
+        state = state if isinstance(ended, str) else ended
+    return replace(
+        state,
+        site=replace(site, gave_up=True),
+        standby=StandbyCluster(StandbyStage.DEMOTING, source, state.epoch),
+        election=None,
+        logical_slots=replace(state.logical_slots, kept={}, reset={}),
+    )
+
+
+def _force(state: ClusterState, site: Site, *, stopped: bool) -> ClusterState | str:
+    """An owner skips a number, so that its term is also higher than one that the other site may have taken."""
+    if not state.initialised:
+        return "cluster.uninitialised: the cluster has not been bootstrapped yet"
+    if site.handover or yields(state):
+        return "site.busy: this site's primary is being stopped; wait for that"
+    if not (stopped or follows(state)):
+        return f"site.owner: this site already owns term {site.term.number}"
+    number, cause = site.term.number + (1 if follows(state) else 2), Cause.STATEMENT if stopped else Cause.PROMOTION
+    raised = replace(site, term=Term(number, state.authorities.cluster, cause), waits=not stopped, waived=stopped)
+    if state.standby is None or state.standby.stage is not StandbyStage.FOLLOWING:
+        return replace(state, site=raised)
+    promoted = _promoted(replace(state, site=raised))
+    return promoted if stopped or isinstance(promoted, str) else replace(state, site=raised)
+
+
+def _promoted(state: ClusterState) -> ClusterState | str:
+    if state.standby is None or state.standby.stage is not StandbyStage.FOLLOWING:
+        return "site.busy: this site is changing its role"
+    return standby.configured(state, None)
+
+
+def _draining(state: ClusterState) -> ClusterState:
+    """Unlike a promotion, this cannot be refused: the other site has already given the term up."""
+    assert state.standby is not None
+    return replace(state, standby=replace(state.standby, stage=StandbyStage.DRAINING))
+
+
+def settled(before: ClusterState, command: Command, after: ClusterState) -> ClusterState:
+    """Update what follows from any command: the agreement on automatic failover, and the consequences of yielding."""
+    site, peer, held = after.site, peer_card(after), before.appointment
+    if site is None:
+        return after
+    own = wanted(after, policy_in_force(after))
+    agreed = own if peer is not None and peer.wanted == own else None
+    if agreed != site.agreed:
+        site = replace(site, agreed=agreed, round=site.round + 1)
+    if site.waived and peer is not None and peer.stopped and peer.term == site.term:
+        site = replace(site, waived=False)
+    if yields(before) and not yields(after) and held is not None:
+        unbounded = held.unguarded or any(listed.wanted.failsafe for listed in before.sync)
+        site = replace(site, doubt=unbounded and before.lease is not LeaseStatus.RELEASED)
+    if after.standby is None:
+        site = replace(site, doubt=False, gave_up=False)
+    if site.gave_up and isinstance(command, AdoptHistory) and (loss := _loss(before, command, site)) is not None:
+        site, after = replace(site, gave_up=False), replace(after, zones=replace(after.zones, loss=loss))
+    return after if site == after.site else replace(after, site=site)
+
+
+def _loss(before: ClusterState, command: AdoptHistory, site: Site) -> ZoneLoss | None:
+    """Find where the new primary site has left this site's history. Directories beyond that point are kept (R23)."""
+    name, known = f"site-term-{site.term.number}", {timeline.number for timeline in before.timelines}
+    children = (*(ended.timeline for ended in command.ancestors[1:]), command.timeline)
+    forks = [(fork, child) for fork, child in zip(command.ancestors, children, strict=False) if child not in known]
+    if command.reclone and command.ancestors:  # equal numbers hold different WAL
+        fork = forks[0][0] if forks else command.ancestors[-1]
+        return ZoneLoss(name, "", fork, max(before.highest_timeline, command.timeline) + 1)
+    return ZoneLoss(name, "", forks[0][0], max(forks[0][1], before.highest_timeline + 1)) if forks else None
+
+
+def events_of(command: SiteCommand, after: ClusterState) -> Iterator[Event]:
+    site, order = after.site, command.order
+    assert site is not None
+    term = site.term
+    match command:
+        case BeginHandover():
+            kind, text = "site.switchover", f"site switchover {command.id} to {site.peer} has started"
+        case CancelHandover():
+            kind, text = "site.switchover_failed", f"site switchover {command.id} has failed"
+        case EndWait():
+            kind, text = "site.promoting", f"site {site.peer} can no longer accept writes"
+        case _:
+            kind, text = "site.changed", f"{term.owner} is the primary site in term {term.number} ({term.cause})"
+    yield Event(0, order.at, kind, term.owner, text, order.requester, order.reason)

@@ -1,0 +1,93 @@
+"""What a site records about its role, and what it tells the other site."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from appliance.cluster.values import Position
+
+
+class Cause(StrEnum):
+    LINK = "link"
+    SWITCHOVER = "switchover"
+    PROMOTION = "promotion"
+    """`site promote` while the other site responds"""
+    STATEMENT = "statement"
+    """an operator has stated that the other site is stopped"""
+    FAILOVER = "failover"
+    """granted by the arbiter"""
+
+
+@dataclass(frozen=True, slots=True)
+class Term:
+    """Only the owner of the highest term may accept writes. No number ever has two owners."""
+
+    number: int
+    owner: str
+    cause: Cause
+    end: Position | None = None
+    """of a switchover: the last primary's shutdown checkpoint"""
+    timeline: int = 0
+    """of a switchover: the highest timeline that the old site has assigned"""
+
+
+@dataclass(frozen=True, slots=True)
+class SiteFailover:
+    """The section `site_failover`: a standing acceptance of data loss for the loss of the primary site (R26)."""
+
+    after_s: float = 60.0
+    maximum_loss_bytes: int = 16 << 20
+    arbiter: str = ""
+    """the name of the arbiter's CA, which identifies it; not part of the configuration"""
+
+
+@dataclass(frozen=True, slots=True)
+class FailedHandover:
+    id: str
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    peer: str
+    term: Term
+    waits: bool = False
+    """this site owns the term, but the other one may still accept writes"""
+    doubt: bool = False
+    """this site has yielded, but a pause or failsafe mode may have kept its last primary running"""
+    gave_up: bool = False
+    """this site has yielded without a switchover, and has not seen the new timeline yet"""
+    handover: str = ""
+    """the ID of the switchover in progress"""
+    failed: FailedHandover | None = None
+    agreed: SiteFailover | None = None
+    """the settings under which this site may take over; set while both sites want the same"""
+    round: int = 0
+    """counts the changes of `agreed`"""
+    waived: bool = False
+    """after a statement, this site needs no site lease until the other one follows it"""
+
+
+@dataclass(frozen=True, slots=True)
+class SiteCard:
+    """The part of a card that concerns the sites."""
+
+    term: Term
+    stopped: bool = False
+    """the sender is a standby cluster of this term's owner"""
+    fenced: bool = False
+    """and its last primary is certainly stopped"""
+    handover: str = ""
+    stopped_at: Position | None = None
+    """in a switchover: the shutdown checkpoint that the receiver is to confirm"""
+    failed: FailedHandover | None = None
+    wanted: SiteFailover | None = None
+    agreed: SiteFailover | None = None
+    round: int = 0
+    bound: SiteFailover | None = None
+    """the sender's primary needs a site lease under these settings"""
+    bound_round: int = 0
+    """the receiver's round that they are from"""
+    ttl_s: float = 0.0
+    parameters: Mapping[str, str] = field(default_factory=dict)
+    """those that should be equal in both sites"""

@@ -1,0 +1,1 @@
+"""Links between clusters: tokens, connections on the Raft port, and the exchange of cards."""

@@ -1,0 +1,77 @@
+"""The `appliance link` commands."""
+
+from typing import Annotated
+
+import typer
+
+from appliance.cli.options import DryRun, Output, Reason, Yes, named
+from appliance.cli.term.output import Format
+
+app = typer.Typer(help="Link this cluster to a second site or an arbiter.", no_args_is_help=True)
+
+
+@app.command()
+def invite(
+    peer: Annotated[
+        str, typer.Argument(metavar="[NAME]", help="Allow only this name. Name a linked peer to replace its link.")
+    ] = "",
+    arbiter: Annotated[bool, typer.Option("--arbiter", help="Invite an arbiter instead of a second site.")] = False,
+    valid_for: Annotated[str, typer.Option(metavar="DURATION", help="Expire the token after this time.")] = "1h",
+    output: Output = Format.TABLE,
+) -> int:
+    """Create a token for a second site or an arbiter.
+
+    Prints one line for `appliance link accept`, or for the arbiter's file. Keep it as secret as a password: the cluster
+    that accepts it gets a copy of all data. Both sides need TLS.
+    """
+    from appliance.features.link import cli
+
+    return cli.invite(peer, "arbiter" if arbiter else "site", valid_for, output)
+
+
+@app.command()
+def accept(
+    token: Annotated[str, typer.Argument(metavar="TOKEN", help="The token, or - to read it from standard input.")],
+    reason: Reason = "",
+    dry_run: DryRun = False,
+    output: Output = Format.TABLE,
+    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; this cannot lose data, so it never asks
+) -> int:
+    """Link this cluster to the one that created the token.
+
+    Run this in a new cluster before `appliance bootstrap --standby-of`, or in a standby cluster that already follows
+    the other one. After an interruption, run it again with the same token.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.link import cli
+
+    return cli.accept(token, reason, RunOptions(True, dry_run, True, 0.0, output))
+
+
+@app.command()
+def status(output: Output = Format.TABLE) -> int:
+    """Show the links, and how the sites differ."""
+    from appliance.features.link import cli
+
+    return cli.status(output)
+
+
+@app.command()
+def remove(
+    peer: Annotated[str, typer.Argument(metavar="NAME", help="The peer's name, or the ID of an invitation.")],
+    stopped: Annotated[
+        str, typer.Option(metavar="SITE", help="State that this site is powered off, if site_failover is in force.")
+    ] = "",
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    output: Output = Format.TABLE,
+) -> int:
+    """End a link on this side.
+
+    Run it in both sites. A standby site goes on as an ordinary standby cluster, and keeps the passwords that it has.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.link import cli
+
+    return cli.remove(named("NAME", peer), stopped, reason, RunOptions(yes, dry_run, True, 0.0, output))

@@ -1,0 +1,106 @@
+"""The closed list of messages on a link. They are JSON; unknown fields are ignored, as sites are upgraded apart."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from appliance.cluster.codec import from_json, to_json
+from appliance.cluster.links.values import Card
+from appliance.cluster.values import Position
+from appliance.ha.model.links import Arbitration, Progress
+from appliance.status.snapshot import OperatorAnswer
+
+VERSION = 1
+"""Raised only for a change that an older peer would misread. A release also speaks the version before its own."""
+
+
+class LinkError(Exception):
+    """The peer cannot be reached, has refused, or has sent something unreadable. The message gives the reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class Accept:
+    """Present a token's secret. This is the only message that needs no certificate."""
+
+    secret: str = field(repr=False)
+    card: Card
+    dry_run: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Watch:
+    """Exchange cards. The answer comes when the receiver's has changed, or after a second."""
+
+    card: Card
+    known: str = ""
+    """`Answer.version` of the last answer; empty: answer at once"""
+    current: bool = False
+    """the sender is in contact with its quorum, and asks for a confirmation of its term"""
+    position: Position | None = None
+    """the primary's, for the arbiter"""
+    takes_over: bool = False
+    """asks the arbiter for the next term"""
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    card: Card
+    version: str = ""
+    current: bool = False
+    """from the arbiter, or from the Raft leader after a barrier (R2)"""
+    leader: str = ""
+    """otherwise: the member to ask instead"""
+    confirmed: int = 0
+    """the term in which the asking site may accept writes; 0: none"""
+    progress: Progress | None = None
+    arbitration: Arbitration | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AskPasswords:
+    pass
+
+
+@dataclass(frozen=True, slots=True)
+class Passwords:
+    credentials: Mapping[str, object] = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class AskSwitchover:
+    """Forward an operator's request from the standby site."""
+
+    id: str
+    to: str
+    requester: str
+    reason: str
+    dry_run: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Declined:
+    reason: str
+    final: bool = False
+    """another member would decline too"""
+
+
+_KINDS: Mapping[str, type] = {
+    kind.__name__: kind
+    for kind in (Accept, Watch, Answer, AskPasswords, Passwords, AskSwitchover, OperatorAnswer, Declined)
+}
+
+
+def encode(message: object) -> bytes:
+    return json.dumps({"version": VERSION, "type": type(message).__name__, "body": to_json(message)}).encode()
+
+
+def decode(raw: bytes) -> Any:
+    """Raises LinkError."""
+    try:
+        document = json.loads(raw)
+        if document["version"] != VERSION:
+            raise LinkError(f"the peer uses link version {document['version']!r:.20}, not {VERSION}: upgrade the older")
+        return from_json(_KINDS[document["type"]], document["body"])
+    except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as error:
+        raise LinkError(f"the peer has sent an unreadable message: {error!s:.200}") from error

@@ -1,0 +1,121 @@
+"""`/api/v1/links`. `GET /api/v1/cluster` shows them."""
+
+import secrets
+import time
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Annotated, Any
+
+from fastapi import APIRouter, Depends
+from fastapi.security import HTTPBearer
+from pydantic import Field
+from starlette.responses import JSONResponse
+
+from appliance.api.http.problem import ProblemError, problem
+from appliance.api.v1.dependencies import Submitted, answer
+from appliance.api.v1.maintenance import ORDERED, submit_order
+from appliance.api.v1.schemas import Body, DryRun, Name, Text
+from appliance.api.v1.submission import REFUSALS, accepted, expect_links
+from appliance.cluster.config_parsers import ConfigError, duration_s
+from appliance.cluster.links.card import card_of
+from appliance.cluster.links.values import Link, LinkKind
+from appliance.cluster.records import Right
+from appliance.features.link import token
+from appliance.features.link.rules.admission import AcceptRequest, InviteRequest, RemoveRequest
+
+_LONGEST_S = 30 * 86400.0
+# The middleware checks the token; the dependency only declares it in the schema.
+router = APIRouter(prefix="/api/v1/links", dependencies=[Depends(HTTPBearer(auto_error=False))])
+
+
+class LinkInviteBody(Body):
+    peer: Annotated[
+        str,
+        Field(
+            pattern=r"^([A-Za-z0-9][A-Za-z0-9._-]{0,62})?$",
+            description="Only this cluster or arbiter may accept. Name a linked peer to replace its link.",
+        ),
+    ] = ""
+    kind: LinkKind = LinkKind.SITE
+    valid_for: Text = "1h"
+
+
+class LinkAcceptBody(Body):
+    token: str
+    reason: Text = ""
+
+
+class LinkRemovalBody(Body):
+    peer: Annotated[Name, Field(min_length=1, description="The peer's name, or the link's ID.")]
+    stopped: Annotated[Name, Field(description="The peer's name, to state that it is powered off.")] = ""
+    reason: Text = ""
+
+
+@dataclass(frozen=True, slots=True)
+class LinkInvited:
+    id: str
+    kind: LinkKind
+    token: str
+    expires_at: str
+
+
+_INVITED: dict[int | str, dict[str, Any]] = {
+    200: {"model": DryRun, "description": "The result of a dry run."},
+    201: {"model": LinkInvited, "description": "The link token. It is shown only once."},
+    **REFUSALS,
+}
+
+
+@router.post("/invitations", status_code=201, response_model=None, responses=_INVITED)
+async def invite_link(asked: Submitted, body: LinkInviteBody = LinkInviteBody()) -> JSONResponse:
+    """Create a token that lets one cluster or arbiter link to this cluster."""
+    asked.expect(Right.ADMIN)
+    expect_links(asked)
+    secret, expires_s = secrets.token_urlsafe(32), time.time() + _lifetime_s(body.valid_for)
+    link = Link(secrets.token_hex(token.ID_BYTES), body.kind, body.peer, None, token.digest(secret), expires_s)
+    reply = await accepted(asked.dispatcher, asked.for_(InviteRequest(link)), dry_run=asked.dry_run)
+    if asked.dry_run:
+        return answer(DryRun(reply.message, reply.checks))
+    stale, published = await asked.dispatcher.caught_up(), asked.dispatcher.gateway.published()
+    if link.id not in published.state.links:
+        raise ProblemError(
+            problem(503, "outcome.unknown", stale or "the invitation was not recorded", hint="try again")
+        )
+    reports = (published.report, *(seen.report for seen in published.reports.values()))
+    card = card_of(published.state, 0, link.id)
+    ticket = token.Ticket(
+        link.id, link.kind, secret, replace(card, primary=""), max(r.server_version for r in reports) // 10000
+    )
+    expires_at = datetime.fromtimestamp(expires_s, UTC).isoformat(timespec="seconds")
+    return answer(LinkInvited(link.id, link.kind, ticket.encode(), expires_at), 201)
+
+
+def _lifetime_s(text: str) -> float:
+    try:
+        seconds = duration_s("valid_for", text)
+    except ConfigError as error:
+        raise ProblemError(problem(422, "request.invalid", str(error))) from None
+    if not 0 < seconds <= _LONGEST_S:
+        raise ProblemError(problem(422, "request.invalid", "valid_for: must be above 0s and at most 30d"))
+    return seconds
+
+
+@router.post("", response_model=None, responses=ORDERED)
+async def accept_link(asked: Submitted, body: LinkAcceptBody) -> JSONResponse:
+    """Link this cluster to the one that has created the token."""
+    asked.expect(Right.ADMIN)
+    expect_links(asked)
+    try:
+        ticket = token.decode(body.token)
+    except ValueError as error:
+        raise ProblemError(problem(422, "request.invalid", str(error))) from None
+    request = AcceptRequest(ticket.link, ticket.kind, ticket.secret, ticket.card, ticket.major)
+    return await submit_order(asked, request, body.reason)
+
+
+@router.post("/removals", response_model=None, responses=ORDERED)
+async def remove_link(asked: Submitted, body: LinkRemovalBody) -> JSONResponse:
+    """End a link or an invitation on this side. A standby site goes on as an ordinary standby cluster."""
+    asked.expect(Right.ADMIN)
+    expect_links(asked)
+    return await submit_order(asked, RemoveRequest(body.peer, body.stopped), body.reason)

@@ -1,0 +1,113 @@
+"""The requests `link invite`, `link accept` and `link remove`."""
+
+from dataclasses import dataclass, field
+from typing import Literal
+
+from appliance.cluster.apply import apply
+from appliance.cluster.commands import Command
+from appliance.cluster.links.commands import BeginLink, EndLink, InviteLink
+from appliance.cluster.links.values import Authorities, Card, Link, LinkKind
+from appliance.cluster.refusal import Refusal
+from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.model.checks import Check
+
+
+@dataclass(frozen=True, slots=True)
+class InviteRequest:
+    link: Link
+    kind: Literal["link_invite"] = "link_invite"
+
+
+@dataclass(frozen=True, slots=True)
+class AcceptRequest:
+    link: str
+    link_kind: LinkKind
+    secret: str = field(repr=False)
+    card: Card
+    """the token's; the Raft leader replaces it with the inviter's answer"""
+    major: int = 0
+    kind: Literal["link_accept"] = "link_accept"
+
+    @property
+    def tests_s(self) -> float:
+        return 20.0
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveRequest:
+    peer: str
+    """its name, or the link's ID"""
+    stopped: str = ""
+    kind: Literal["link_remove"] = "link_remove"
+
+
+def applies(context: RequestContext, command: Command, code: str, detail: str) -> Check:
+    """Try the command on the present state. `code` and `detail` describe a success."""
+    refused = apply(context.state, command).refused
+    return (
+        Check(code, "", True, detail)
+        if refused is None
+        else Check(Refusal.parse(refused).code, "", False, Refusal.parse(refused).message)
+    )
+
+
+def _tls_check(context: RequestContext) -> Check:
+    plain = sorted(name for name, seen in context.reports.items() if seen.report.certificate is None)
+    ok = not plain and context.linked.authorities is not None
+    lacks = f"a link needs TLS, which {', '.join(plain) or 'the Raft leader'} lacks; see `appliance certs`"
+    return Check("link.tls", "", ok, "the members have certificates" if ok else lacks)
+
+
+def _own(context: RequestContext) -> Authorities:
+    return context.linked.authorities or Authorities()
+
+
+def _invite(request: InviteRequest, context: RequestContext) -> InviteLink:
+    return InviteLink(request.link, _own(context), context.order)
+
+
+def _invite_checks(request: InviteRequest, context: RequestContext) -> tuple[Check, ...]:
+    if not context.state.initialised:
+        detail = "this cluster is not bootstrapped; run `appliance link invite` on the cluster that has the data"
+        return (Check("cluster.uninitialised", "", False, detail),)
+    return _tls_check(context), applies(context, _invite(request, context), "link.exists", "a token can be created")
+
+
+def _begin(request: AcceptRequest, context: RequestContext) -> BeginLink:
+    return BeginLink(request.link, request.link_kind, request.card, _own(context), context.order)
+
+
+def _accept_checks(request: AcceptRequest, context: RequestContext) -> tuple[Check, ...]:
+    if request.link_kind is LinkKind.ARBITER:
+        return (Check("link.kind", "", False, "this token is for an arbiter; list it in the arbiter's file"),)
+    fits = f"this cluster can be linked to {request.card.cluster}"
+    return _tls_check(context), applies(context, _begin(request, context), "link.roles", fits)
+
+
+def _found(request: RemoveRequest, context: RequestContext) -> Link | None:
+    named = [link for link in context.state.links.values() if request.peer in {link.id, link.peer}]
+    return min(named, key=lambda link: link.card is not None, default=None)  # an open invitation goes first
+
+
+def _end(request: RemoveRequest, context: RequestContext) -> EndLink:
+    link = _found(request, context)
+    return EndLink(link.id if link is not None else "", bool(request.stopped), context.order)
+
+
+def _remove_checks(request: RemoveRequest, context: RequestContext) -> tuple[Check, ...]:
+    link = _found(request, context)
+    if link is None:
+        return (Check("link.unknown", "", False, f"there is no link to {request.peer!r}; see `appliance link status`"),)
+    seen = context.linked.links.get(link.id)
+    if request.stopped and request.stopped != link.peer:
+        return (Check("site.stopped", "", False, f"--stopped names {request.stopped}, but the peer is {link.peer}"),)
+    if request.stopped and seen is not None and seen.up:
+        return (Check("site.stopped", "", False, f"{link.peer} is not stopped: it still answers"),)
+    return (applies(context, _end(request, context), "site.bound", f"the link to {link.peer or 'any peer'} can end"),)
+
+
+SPECS = (
+    OperationSpec(InviteRequest, _invite_checks, _invite),
+    OperationSpec(AcceptRequest, _accept_checks, _begin),
+    OperationSpec(RemoveRequest, _remove_checks, _end, needs_reports=False),
+)

@@ -1,0 +1,195 @@
+"""A node's links: one watch for each, the answers to its peers' watches, and both ends of an invitation."""
+
+import secrets
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from typing import Protocol
+
+from appliance.cluster.apply import apply
+from appliance.cluster.codec import encode_command
+from appliance.cluster.links.card import card_of
+from appliance.cluster.links.commands import UseInvitation
+from appliance.cluster.links.values import Authorities, Card, Link
+from appliance.cluster.records import Order
+from appliance.cluster.refusal import Refusal
+from appliance.cluster.state import ClusterState
+from appliance.config.model import NodeConfig
+from appliance.features.link import client, token
+from appliance.features.link.client import Changes, Watcher
+from appliance.features.link.messages import Accept, Answer, Declined, LinkError, Watch
+from appliance.features.link.rules.admission import AcceptRequest
+from appliance.features.link.server import LinkServer
+from appliance.features.link.wire import DeclinedError, Identity
+from appliance.ha.admission.spec import RequestContext
+from appliance.ha.model.checks import Check
+from appliance.ha.model.links import LinkSeen
+from appliance.ha.model.requests import Request
+from appliance.node.leader.coordinator import BARRIER_LIMIT_S, PROPOSE_LIMIT_S
+from appliance.node.runtime.clock import boottime_s, wall_s, wall_time
+from appliance.node.runtime.event_log import EventLog
+from raft import Applied, Refused, Replica, certificates
+
+_READ_EVERY_S = 1.0
+_LOG_EVERY_S = 60.0
+
+
+class Part(Protocol):
+    """What the kind of a link adds. Called on the links' threads."""
+
+    def question(self, link: Link, watch: Watch) -> Watch: ...
+
+    def heard(self, link: Link, watch: Watch, sent_s: float, answer: Answer) -> None: ...
+
+    def confirming(self, link: Link, watch: Watch) -> Callable[[ClusterState, Answer], Answer]:
+        """Called on the Raft leader before its barrier. The result completes the answer after it."""
+        ...
+
+    def handle(self, link: Link, message: object) -> object: ...
+
+
+class LinkService:
+    def __init__(
+        self,
+        config: NodeConfig,
+        replica: Replica[ClusterState],
+        events: EventLog,
+        wake: Callable[[], None],
+        major: Callable[[], int],
+    ) -> None:
+        self._config, self._replica, self._events, self._wake, self._major = config, replica, events, wake, major
+        self._own = Identity(config.tls.cert, config.tls.key) if config.tls is not None else None
+        self.server = LinkServer(self._own, self._find, self._handle, self._log)
+        self.part: Part
+        self.watchers: Mapping[str, Watcher] = {}
+        """replaced, never changed"""
+        self._changes = Changes()
+        self._authorities: tuple[float, Authorities | None] = (-_READ_EVERY_S, None)
+        self._cards: tuple[ClusterState | None, dict[str, Card]] = (None, {})
+        self._up: set[str] = set()
+        self._logged_s = -_LOG_EVERY_S
+
+    def see(self, state: ClusterState, news: object) -> None:
+        """Follow the links in the state. Open watches are answered if a card or `news` has changed."""
+        links = {link.id: link for link in state.links.values() if link.card is not None}
+        if not (links or self.watchers) or self._own is None:
+            return
+        for name in self.watchers.keys() - links.keys():
+            self.watchers[name].stop()
+        self.watchers = {
+            name: self.watchers.get(name) or self._watcher(link, self._own) for name, link in links.items()
+        }
+        for name, link in links.items():
+            assert link.card is not None
+            self.watchers[name].note(link.card)
+            seen = self.watchers[name].seen()
+            if seen.up != (name in self._up):
+                self._up ^= {name}
+                event = "link.up" if seen.up else "link.down"
+                self._events.emit(event, "info" if seen.up else "warning", peer=link.peer, problem=seen.problem)
+        self._changes.note(([self._card(state, 0, name) for name in links], news))
+
+    def stop(self) -> None:
+        for watcher in self.watchers.values():
+            watcher.stop()
+
+    def seen(self) -> Mapping[str, LinkSeen]:
+        return {name: watcher.seen() for name, watcher in self.watchers.items()}
+
+    def authorities(self) -> Authorities | None:
+        """Return this node's CAs. Keep the last ones while the file is unreadable."""
+        read_s, found = self._authorities
+        if self._config.tls is None or boottime_s() - read_s < _READ_EVERY_S:
+            return found
+        try:
+            trusted = certificates.certificates_from_pem(self._config.tls.ca.read_bytes())
+            names = tuple(certificates.subject_of(each).member for each in trusted)
+            found = Authorities(self._config.cluster, names, certificates.certificates_to_pem(trusted).decode())
+        except (OSError, certificates.CertificateError):
+            pass
+        self._authorities = boottime_s(), found
+        return found
+
+    def _find(self, link: str) -> Link | None:
+        return self._replica.view().state.links.get(link)
+
+    def _card(self, state: ClusterState, index: int, link: str) -> Card:
+        made_of, cards = self._cards
+        if made_of is not state:
+            self._cards = (_, cards) = state, {}
+        if link not in cards:
+            cards[link] = card_of(state, 0, link)
+        return replace(cards[link], index=index)
+
+    def _watcher(self, link: Link, own: Identity) -> Watcher:
+        def question() -> Watch:
+            view = self._replica.view()
+            return self.part.question(link, Watch(self._card(view.state, view.index, link.id)))
+
+        assert link.card is not None
+        watcher = Watcher(link.id, link.card, own, question, partial(self.part.heard, link))
+        watcher.start()
+        return watcher
+
+    def _log(self, problem: str) -> None:
+        if boottime_s() - self._logged_s > _LOG_EVERY_S:
+            self._logged_s = boottime_s()
+            self._events.emit("link.refused", "warning", reason=problem)
+
+    def _handle(self, link: Link, message: object) -> object:
+        match message:
+            case Accept():
+                return self._use(link, message)
+            case Watch():
+                return self._answer(link, message)
+            case _:
+                return self.part.handle(link, message)
+
+    def _answer(self, link: Link, watch: Watch) -> Answer:
+        watcher = self.watchers.get(link.id)
+        if watcher is not None and watcher.note(client.checked(watch.card, link.peer)):
+            self._wake()
+        version = self._changes.wait(watch.known if self._replica.view().is_leader else "")
+        complete = self.part.confirming(link, watch) if self._replica.view().is_leader else None
+        current = complete is not None and isinstance(self._replica.barrier(BARRIER_LIMIT_S).result(), Applied)
+        view = self._replica.view()
+        answer = Answer(self._card(view.state, view.index, link.id), version, current, view.leader or "")
+        return complete(view.state, answer) if complete is not None and current else answer
+
+    def _use(self, link: Link, accept: Accept) -> Answer | Declined:
+        """Check the secret here first, so that a stranger adds nothing to the log."""
+        order = Order(accept.card.cluster[:64], "", wall_time())
+        command, view = (
+            UseInvitation(link.id, token.digest(accept.secret), accept.card, wall_s(), order),
+            self._replica.view(),
+        )
+        tried = apply(view.state, command)
+        if tried.refused is not None:
+            return Declined(tried.refused, final=True)
+        if accept.dry_run:
+            return Answer(card_of(tried.state, view.index, link.id))
+        outcome = self._replica.propose(encode_command(command), secrets.token_hex(8), PROPOSE_LIMIT_S).result()
+        if not isinstance(outcome, Applied):
+            return Declined(outcome.reason, final=isinstance(outcome, Refused) and outcome.index is not None)
+        view = self._replica.view()
+        if (used := view.state.links.get(link.id)) is None or used.card is None:
+            raise LinkError("the link is not recorded on this member yet")
+        return Answer(self._card(view.state, view.index, link.id))
+
+    def accept(self, request: Request, context: RequestContext, _replica: object) -> tuple[Request, tuple[Check, ...]]:
+        """Present the token to the inviter. The link is recorded afterwards, so a refusal leaves nothing here."""
+        assert isinstance(request, AcceptRequest)
+        assert context.linked.authorities is not None
+        own = card_of(replace(context.state, authorities=context.linked.authorities), self._replica.view().index, "")
+        versions = {seen.report.server_version // 10000 for seen in context.reports.values()} - {0}
+        major = min(versions, default=self._major())
+        if major and request.major not in {0, major}:
+            detail = f"{request.card.cluster} runs PostgreSQL {request.major}, but this cluster has {major}"
+            return request, (Check("link.version", "", False, detail),)
+        try:
+            ticket = token.Ticket(request.link, request.link_kind, request.secret, request.card)
+            card = client.accept(ticket, own, dry_run=context.dry_run)
+        except LinkError as error:
+            code, detail = Refusal.parse(str(error)) if isinstance(error, DeclinedError) else ("link.down", str(error))
+            return request, (Check(code, "", False, detail),)
+        return replace(request, card=card), (Check("link.token", "", True, f"{card.cluster} accepts the token"),)

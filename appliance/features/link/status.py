@@ -1,0 +1,76 @@
+"""Links in the status."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Literal
+
+from appliance.cluster.addresses import parse_address
+from appliance.cluster.links.values import Addresses, Link
+from appliance.ha.model.links import LinkSeen
+from appliance.status.current import CurrentStatus
+from appliance.status.snapshot import Finding
+
+
+@dataclass(frozen=True, slots=True)
+class PeerMember:
+    name: str
+    host: str
+    port: int | None
+    """of PostgreSQL; null on a witness and on the arbiter"""
+    api_url: str
+
+
+@dataclass(frozen=True, slots=True)
+class LinkView:
+    id: str
+    kind: str
+    """site or arbiter"""
+    peer: str
+    """empty in an invitation that any name may accept"""
+    state: Literal["invited", "up", "down"]
+    """as seen from the responding node"""
+    answer_age_s: float | None = None
+    problem: str = ""
+    primary: str | None = None
+    """the peer's, as last heard"""
+    members: tuple[PeerMember, ...] = ()
+    ca: str = ""
+    """the peer's CA certificates in PEM, which clients of both sites need"""
+    trusts: tuple[str, ...] = ()
+    """this cluster's CAs that the peer has recorded"""
+
+
+def link_views(present: CurrentStatus) -> Iterator[LinkView]:
+    for link in sorted(present.state.links.values(), key=lambda each: (each.kind, each.peer), reverse=True):
+        yield _view(present, link)
+
+
+def _view(present: CurrentStatus, link: Link) -> LinkView:
+    if link.card is None:
+        return LinkView(link.id, link.kind.value, link.peer, "invited")
+    seen = present.published.seen.linked.links.get(link.id) or LinkSeen(link.card, problem="this node has no TLS")
+    card = seen.card
+    return LinkView(
+        id=link.id,
+        kind=link.kind.value,
+        peer=link.peer,
+        state="up" if seen.up and present.fresh else "down",
+        answer_age_s=round(seen.silent_s + present.age_s, 3) if seen.answered else None,
+        problem="" if seen.up else seen.problem,
+        primary=card.primary or None,
+        members=tuple(_member(name, card.members[name]) for name in sorted(card.members)),
+        ca=card.authorities.pem,
+        trusts=card.trusts,
+    )
+
+
+def _member(name: str, addresses: Addresses) -> PeerMember:
+    host, port = parse_address(addresses.postgres or addresses.raft) or ("", None)
+    return PeerMember(name, host, port if addresses.postgres else None, addresses.api_url)
+
+
+def link_findings(present: CurrentStatus) -> Iterator[Finding]:
+    for view in link_views(present):
+        if view.state == "down":
+            hint = f"check the peer and the way to its Raft port: {view.problem}" if view.problem else "check the peer"
+            yield Finding("link.down", "degraded", "", f"{view.kind} {view.peer} does not answer {present.me}", hint)

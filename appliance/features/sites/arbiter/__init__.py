@@ -1,0 +1,1 @@
+"""`appliance arbiter`: one small process in a third place, without PostgreSQL and without Raft."""

@@ -1,0 +1,82 @@
+"""Carry out the `appliance site` commands, and wait until the new primary site accepts writes."""
+
+import secrets
+import sys
+from dataclasses import replace
+from typing import Any
+
+from appliance.cli.client.api import Document, connect
+from appliance.cli.handlers.check_table import check_lines
+from appliance.cli.handlers.operation import ChangeRequest, RunOptions, request
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import Table, emit, say
+from appliance.features.standby.cli import is_writable, wait_until
+
+_LIMIT_S = 30.0
+
+
+def switchover(to: str, reason: str, manner: RunOptions) -> int:
+    name, question = secrets.token_hex(8), f"Stop writes for about two seconds and make {to} the primary site?"
+    change = ChangeRequest("site switchover", "/api/v1/site/switchover", {"to": to, "reason": reason}, question)
+    if request(connect(), replace(change, limit_s=_LIMIT_S), name, manner) is None:
+        return Code.DONE
+
+    def has_ended(view: Document) -> bool:
+        return _failure(view, name) != "" or _primary(view, to) != ""
+
+    view = wait_until("the site switchover", has_ended, manner)
+    if failure := _failure(view, name):
+        raise CommandError(Code.FAILED, f"site switchover {name} failed: {failure}; see `appliance status`")
+    return _done(view, to, manner)
+
+
+def _failure(view: Document, name: str) -> str:
+    failed = (view.get("site") or {}).get("failed_switchover")
+    return failed["reason"] if failed and failed["id"] == name else ""
+
+
+def _primary(view: Document, owner: str) -> str:
+    """Return the member of that site which accepts writes, or an empty string."""
+    site = view.get("site")
+    if not site or site["owner"] != owner:
+        return ""
+    if site["role"] == "primary":
+        return view["primary"] if is_writable(view) else ""
+    linked = (link["primary"] for link in view["links"] if link["kind"] == "site" and link["primary"])
+    return next(linked, "") if site["peer_ready"] else ""
+
+
+def promote(stopped: str, reason: str, manner: RunOptions, *, allow_data_loss: bool) -> int:
+    if not (allow_data_loss or manner.dry_run):
+        message = "site promote may lose commits: pass --allow-data-loss, or use `appliance site switchover`"
+        raise CommandError(Code.REFUSED, message, ["--dry-run shows the positions of both sites"])
+    return _force("promote", {"allow_data_loss": True, "stopped": stopped, "reason": reason}, manner)
+
+
+def resume(stopped: str, reason: str, manner: RunOptions) -> int:
+    return _force("resume", {"stopped": stopped, "reason": reason}, manner)
+
+
+def _force(what: str, body: dict[str, Any], manner: RunOptions) -> int:
+    client = connect()
+    view, stopped = client.cluster(), body["stopped"]
+    automatic = ((view.get("site") or {}).get("failover") or {}).get("state", "off") != "off"
+    statement = f"{stopped} is powered off" + (
+        ", and will reach this site when it starts" if automatic else " or has no primary"
+    )
+    warning = f"If it is not true that {statement}, both sites accept writes. " if stopped else ""
+    change = ChangeRequest(f"site {what}", f"/api/v1/site/{what}", body, f"{warning}Let {view['name']} accept writes?")
+    if manner.yes and not manner.dry_run:  # the positions belong in the operator's log too
+        shown = client.change(change.path, body, operation=secrets.token_hex(8), dry_run=True)
+        say(sys.stderr, *(check_lines(shown.body.get("checks", [])) if shown.ok else ()))
+    if request(client, change, secrets.token_hex(8), manner) is None:
+        return Code.DONE
+    name = view["name"]
+    return _done(wait_until(f"site {what}", lambda now: _primary(now, name) != "", manner), name, manner)
+
+
+def _done(view: Document, owner: str, manner: RunOptions) -> int:
+    row = [owner, _primary(view, owner), str(view["site"]["term"])]
+    line = f"✓ {owner} is the primary site: primary {row[1]}, term {row[2]}"
+    emit(view, Table(["SITE", "PRIMARY", "TERM"], [row]), manner.output, text=[line])
+    return Code.DONE

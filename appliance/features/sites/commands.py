@@ -1,0 +1,93 @@
+"""The `appliance site` and `appliance arbiter` commands."""
+
+import os
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from appliance.cli.options import DryRun, Output, Reason, Timeout, Yes, named, seconds
+from appliance.cli.term.output import Format
+
+app = typer.Typer(help="Move the primary between two linked sites.", no_args_is_help=True)
+third = typer.Typer()
+_STOPPED = "State that this site is powered off, or has had no primary for 30 s and no statement for five minutes."
+
+
+@app.command()
+def switchover(
+    to: Annotated[str, typer.Option(metavar="SITE", help="Make this site the primary site.")],
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    timeout: Timeout = "300s",
+    output: Output = Format.TABLE,
+) -> int:
+    """Exchange the roles of the sites without data loss.
+
+    Run this in either site. The primary stops cleanly, and the other site takes over once it has all WAL.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.sites import cli
+
+    manner = RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output)
+    return cli.switchover(named("--to", to), reason, manner)
+
+
+@app.command()
+def promote(
+    allow_data_loss: Annotated[
+        bool, typer.Option("--allow-data-loss", help="Accept the loss of the commits that have not arrived here.")
+    ] = False,
+    stopped: Annotated[str, typer.Option(metavar="SITE", help=_STOPPED)] = "",
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    timeout: Timeout = "300s",
+    output: Output = Format.TABLE,
+) -> int:
+    """Make this standby site the primary site by force.
+
+    If the other site answers, it stops its primary first. Otherwise you must confirm with --stopped that it is stopped.
+    It becomes the standby site when it returns, and keeps the WAL that it gave up: see `appliance lost`.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.sites import cli
+
+    manner = RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output)
+    return cli.promote(stopped, reason, manner, allow_data_loss=allow_data_loss)
+
+
+@app.command()
+def resume(
+    stopped: Annotated[str, typer.Option(metavar="SITE", help=_STOPPED)],
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    timeout: Timeout = "300s",
+    output: Output = Format.TABLE,
+) -> int:
+    """Start the primary while the other site is stopped.
+
+    After a cold start, the primary site waits until the other site confirms that it has not taken over. This command
+    replaces that confirmation. If the other site had taken over, its commits are given up when it returns.
+    """
+    from appliance.cli.handlers.operation import RunOptions
+    from appliance.features.sites import cli
+
+    manner = RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output)
+    return cli.resume(named("--stopped", stopped), reason, manner)
+
+
+@third.command()
+def arbiter(
+    check: Annotated[bool, typer.Option("--check", help="Validate the file, then exit.")] = False,
+    sample: Annotated[bool, typer.Option("--sample", help="Print a commented sample file, then exit.")] = False,
+) -> int:
+    """Run the arbiter of two linked sites on this host.
+
+    It reads the file given with --config, by default /etc/appliance/arbiter.yml. It needs no PostgreSQL.
+    """
+    from appliance.features.sites.arbiter.main import run
+
+    return run(Path(os.environ.get("APPLIANCE_CONFIG") or "/etc/appliance/arbiter.yml"), check=check, sample=sample)

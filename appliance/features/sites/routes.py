@@ -1,0 +1,59 @@
+"""`/api/v1/site`. `GET /api/v1/cluster` shows the progress in `site`."""
+
+from typing import Annotated, Literal
+
+from fastapi import APIRouter, Depends
+from fastapi.security import HTTPBearer
+from pydantic import Field
+from starlette.responses import JSONResponse
+
+from appliance.api.v1.dependencies import Submitted
+from appliance.api.v1.maintenance import ORDERED, submit_order
+from appliance.api.v1.schemas import Body, Name, Text
+from appliance.api.v1.submission import expect_links
+from appliance.cluster.records import Right
+from appliance.features.sites.rules.admission import ForceRequest, SiteSwitchover
+
+_Stopped = Annotated[Name, Field(description="The other site's name, to state that it is stopped.")]
+# The middleware checks the token; the dependency only declares it in the schema.
+router = APIRouter(prefix="/api/v1/site", dependencies=[Depends(HTTPBearer(auto_error=False))])
+
+
+class SiteSwitchoverBody(Body):
+    to: Annotated[Name, Field(description="The name of the standby site.")]
+    reason: Text = ""
+
+
+class SitePromotionBody(Body):
+    allow_data_loss: Annotated[Literal[True], Field(description="Accept the loss of WAL that has not arrived.")]
+    stopped: _Stopped = ""
+    reason: Text = ""
+
+
+class SiteResumeBody(Body):
+    stopped: _Stopped
+    reason: Text = ""
+
+
+@router.post("/switchover", response_model=None, responses=ORDERED)
+async def switch_site(asked: Submitted, body: SiteSwitchoverBody) -> JSONResponse:
+    """Start making the standby site the primary site, without data loss. Either site takes this request."""
+    return await _submit(asked, SiteSwitchover(body.to), body.reason)
+
+
+@router.post("/promote", response_model=None, responses=ORDERED)
+async def promote_site(asked: Submitted, body: SitePromotionBody) -> JSONResponse:
+    """Start making this standby site the primary site, with the WAL that it has."""
+    return await _submit(asked, ForceRequest(promote=True, stopped=body.stopped), body.reason)
+
+
+@router.post("/resume", response_model=None, responses=ORDERED)
+async def resume_site(asked: Submitted, body: SiteResumeBody) -> JSONResponse:
+    """Let this primary site accept writes without a confirmation from the other site."""
+    return await _submit(asked, ForceRequest(promote=False, stopped=body.stopped), body.reason)
+
+
+async def _submit(asked: Submitted, request: SiteSwitchover | ForceRequest, reason: str) -> JSONResponse:
+    asked.expect(Right.ADMIN)
+    expect_links(asked)
+    return await submit_order(asked, request, reason)

@@ -1,0 +1,144 @@
+"""The requests `site switchover`, `site promote` and `site resume`."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Literal
+
+from appliance.cluster import data_loss
+from appliance.cluster.links.values import LinkKind
+from appliance.cluster.refusal import Refusal
+from appliance.cluster.sites.commands import BeginHandover, ForceTerm
+from appliance.cluster.sites.roles import peer_card
+from appliance.cluster.sites.steps import NOT_LINKED
+from appliance.cluster.sites.values import Site
+from appliance.cluster.values import Position
+from appliance.features.link.rules.admission import applies
+from appliance.features.sites.rules.progress import best_position, lacking_bytes, progress_of
+from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.agent.sites import ANSWER_TTLS, heard_card, is_up
+from appliance.ha.model.checks import Check
+from appliance.ha.model.reports import REPLAY_LIMIT_BYTES
+
+_NOT_LINKED = Check("site.none", "", False, Refusal.parse(NOT_LINKED).message)
+
+
+@dataclass(frozen=True, slots=True)
+class SiteSwitchover:
+    to: str
+    kind: Literal["site_switchover"] = "site_switchover"
+
+    @property
+    def tests_s(self) -> float:
+        return 10.0  # a standby site forwards it
+
+
+@dataclass(frozen=True, slots=True)
+class ForceRequest:
+    promote: bool
+    """False: `site resume`"""
+    stopped: str = ""
+    kind: Literal["site_force"] = "site_force"
+
+
+def _number(context: RequestContext) -> int:
+    return context.state.site.term.number if context.state.site is not None else 0
+
+
+def _begin(_request: SiteSwitchover, context: RequestContext) -> BeginHandover:
+    return BeginHandover(context.id, _number(context), context.order)
+
+
+def _switchover_checks(request: SiteSwitchover, context: RequestContext) -> tuple[Check, ...]:
+    state, site = context.state, context.state.site
+    if site is None:
+        return (_NOT_LINKED,)
+    if request.to not in {site.peer, state.authorities.cluster}:
+        detail = f"{request.to!r} is not a site; the sites are {state.authorities.cluster} and {site.peer}"
+        return (Check("site.unknown", "", False, detail),)
+    if request.to == site.term.owner:
+        return (Check("site.owner", "", False, f"{request.to} is already the primary site"),)
+    if not is_up(state, context.linked):
+        return (Check("link.down", "", False, f"{site.peer} does not answer; see `appliance link status`"),)
+    stops = applies(context, _begin(request, context), "site.busy", f"{state.primary} can be stopped")
+    return (stops, *_peer_checks(context, site)) if stops.ok else (stops,)
+
+
+def _peer_checks(context: RequestContext, site: Site) -> Iterator[Check]:
+    state, card, peer = context.state, heard_card(context.state, context.linked), context.linked.site.peer
+    objection = "has not seen the current term" if card is None or not card.stopped or peer is None else peer.objection
+    yield Check("site.not_following", "", not objection, f"{site.peer} {objection or 'is streaming'}")
+    if peer is not None and not objection:
+        lag = lacking_bytes(state, progress_of(state, context.reports).position, peer.position)
+        detail = f"{site.peer} has {'an unknown amount' if lag is None else f'{lag} bytes'} of WAL to replay"
+        ok = lag is not None and lag <= REPLAY_LIMIT_BYTES
+        yield Check("site.lagging", "", ok, detail if ok else f"{detail}; wait until it is below {REPLAY_LIMIT_BYTES}")
+
+
+def _force(request: ForceRequest, context: RequestContext) -> ForceTerm:
+    return ForceTerm(_number(context), bool(request.stopped), context.order)
+
+
+def _force_checks(request: ForceRequest, context: RequestContext) -> tuple[Check, ...]:
+    state, site = context.state, context.state.site
+    if site is None:
+        return (_NOT_LINKED,)
+    if state.initialised and request.promote is (state.last_primary is not None):
+        role, command = ("the primary site", "resume") if request.promote else ("a standby site", "promote")
+        return (Check("site.owner", "", False, f"this is {role}; see `appliance site {command}`"),)
+    checks = [_stopped_check(request, context, site)]
+    if checks[0].ok:
+        checks.append(applies(context, _force(request, context), "site.busy", "the term can be raised"))
+    return (*_loss_checks(context, site), *checks) if request.promote else tuple(checks)
+
+
+def _stopped_check(request: ForceRequest, context: RequestContext, site: Site) -> Check:
+    """Accept a statement only after every confirmation from this site has run out, and if it is not visibly false."""
+    state, linked, card = context.state, context.linked, peer_card(context.state)
+    up, arbitration = is_up(state, linked), linked.site.arbiter
+    needed_s = max(2 * ANSWER_TTLS * (card.ttl_s if card else 0.0), site.agreed.after_s if site.agreed else 0.0)
+    heard_by_arbiter = (
+        arbitration is not None and arbitration.holder == site.peer and arbitration.silence_s < needed_s / 2
+    )
+    theirs = heard_card(state, linked)
+    if request.stopped not in {"", site.peer}:
+        problem = f"--stopped names {request.stopped}, but the other site is {site.peer}"
+    elif not request.stopped:
+        problem = (
+            ""
+            if up and request.promote and not site.waits
+            else f"power off {site.peer}, and confirm that with --stopped {site.peer}"
+        )
+    elif up and not (site.waits and theirs is not None and theirs.stopped):
+        problem = f"{site.peer} is not stopped: it still answers, so leave out --stopped"
+    elif heard_by_arbiter and is_up(state, linked, LinkKind.ARBITER):
+        problem = f"{site.peer} is not stopped: it still reaches the arbiter"
+    elif linked.site.silence_s < needed_s and not up:
+        left_s = needed_s - linked.site.silence_s + 1
+        detail = f"{site.peer} may still rely on a confirmation from this site; try again in {left_s:.0f} s"
+        return Check("site.silence", "", False, detail)
+    else:
+        problem = ""
+    stated = f"the operator states that {site.peer} is stopped" if request.stopped else f"{site.peer} will stop first"
+    return Check("site.stopped", "", not problem, problem or stated)
+
+
+def _loss_checks(context: RequestContext, site: Site) -> Iterator[Check]:
+    """Show what the operator accepts."""
+    seen, own = context.linked.site, best_position(context.state, context.reports)
+    if own is None:
+        yield Check("candidate.no_data", "", False, "no member that may become primary has reported a WAL position")
+        return
+    yield Check("site.position", "", True, f"this site has WAL up to {data_loss.shown(own)}")
+    yield Check("site.loss", "", True, _loss(context, site, seen.known, own))
+
+
+def _loss(context: RequestContext, site: Site, known: Position | None, own: Position) -> str:
+    age_s, lacks = context.linked.site.known_age_s, lacking_bytes(context.state, known, own)
+    if known is None or age_s is None:
+        return f"the position of {site.peer} is unknown, so any amount of WAL may be lost"
+    amount = "an unknown amount" if lacks is None else f"{lacks} bytes"
+    last = f"{site.peer} was at {data_loss.shown(known)}, {age_s:.0f} s ago"
+    return f"{last}; {amount} of that WAL and all later commits may be lost"
+
+
+SPECS = (OperationSpec(SiteSwitchover, _switchover_checks, _begin), OperationSpec(ForceRequest, _force_checks, _force))

@@ -1,0 +1,125 @@
+"""The Raft leader's rules for linked sites: take a higher term, hand one over, and start the promotion (R25, R26)."""
+
+from appliance.cluster.apply import apply
+from appliance.cluster.commands import Command
+from appliance.cluster.records import Order
+from appliance.cluster.sites.commands import CancelHandover, EndWait, HandOverSite, TakeTerm
+from appliance.cluster.sites.roles import awaited_end, follows, yields
+from appliance.cluster.sites.values import Cause, Site
+from appliance.cluster.standby.commands import ElectAfterDrain, NameStandbyLeader
+from appliance.cluster.standby.steps import has_stopped
+from appliance.cluster.standby.values import StandbyStage
+from appliance.cluster.values import LeaseStatus, NodeRole, Position
+from appliance.cluster.zones.commands import DropLost
+from appliance.features.sites.rules.progress import best_position, lacking_bytes
+from appliance.features.sites.rules.takeover import has_been_silent
+from appliance.ha.agent.sites import heard_card
+from appliance.ha.model.predicates import primary_report
+from appliance.ha.model.situation import Plan, Situation, fresh
+
+HANDOVER_LIMIT_S = 10.0
+"""Writes stay stopped for this long while the other site does not confirm the last WAL."""
+
+
+def _if_applied(now: Situation, because: str, command: Command) -> Plan | None:
+    """A refused command must not keep the later rules from running."""
+    return Plan(because, (command,)) if apply(now.state, command).refused is None else None
+
+
+def _order(now: Situation, reason: str) -> Order:
+    return Order("", reason, now.wall_time)
+
+
+def take_term(now: Situation) -> Plan | None:
+    """Any member may be the only one that has heard of it."""
+    if now.state.site is None:
+        return None
+    heard = (now.linked.site.higher, *(seen.report.site.higher for seen in now.reports.values() if seen.report.site))
+    term = max(filter(None, heard), key=lambda each: each.number, default=None)
+    if term is None or term.number <= now.state.site.term.number:
+        return None
+    reason = f"{term.owner} owns term {term.number}"
+    if term.cause is Cause.FAILOVER and term.owner != now.state.site.peer:
+        lacks = lacking_bytes(now.state, now.linked.site.known, best_position(now.state, now.reports))
+        amount = "an unknown amount" if lacks is None else f"{lacks} bytes"
+        reason = f"the arbiter has granted term {term.number}; {amount} of known WAL and all later commits may be lost"
+    return _if_applied(now, reason, TakeTerm(term, _order(now, reason)))
+
+
+def lead_site(now: Situation) -> Plan | None:
+    state, site, held = now.state, now.state.site, now.state.appointment
+    if site is None or state.standby is None or held is None:
+        return None
+    if site.handover:
+        return _hand_over(now, site)
+    if yields(state) and held.unguarded and state.lease is LeaseStatus.HELD:
+        waits = now.linked.site.stage_s <= now.policy.depose_after_s
+        return Plan(f"waiting for {held.node}, which has no lease deadline, to stop") if waits else None
+    if site.waits:
+        return _end_wait(now, site)
+    return None if follows(state) or state.last_primary is not None else _promote(now, site)
+
+
+def _hand_over(now: Situation, site: Site) -> Plan | None:
+    state, held, peer = now.state, now.state.appointment, now.linked.site.peer
+    assert held is not None
+    if state.lease is LeaseStatus.HELD:
+        return None
+    if held.ended is None or not has_stopped(state):
+        reason = f"{held.node} did not shut down cleanly"
+    elif peer is not None and peer.confirms == held.ended:
+        reason = f"{site.peer} has all WAL of {held.node}"
+        return Plan(reason, (HandOverSite(site.handover, held.ended, _order(now, reason)),))
+    elif now.linked.site.stage_s > HANDOVER_LIMIT_S:
+        reason = f"{site.peer} did not confirm the last WAL within {HANDOVER_LIMIT_S:g} s"
+    else:
+        return Plan(f"waiting for {site.peer} to confirm the last WAL of {held.node}")
+    return Plan(f"cancelling the site switchover: {reason}", (CancelHandover(site.handover, _order(now, reason)),))
+
+
+def _end_wait(now: Situation, site: Site) -> Plan | None:
+    """The log already holds the new term, so the old one is no longer confirmed, and the silence can only grow."""
+    card = heard_card(now.state, now.linked)
+    if card is not None and card.fenced:
+        reason = f"{site.peer} has stopped its primary"
+    elif site.term.cause is Cause.FAILOVER and has_been_silent(now.state, now.linked):
+        reason = f"the site lease of {site.peer} has run out"
+    else:
+        return None
+    return _if_applied(now, reason, EndWait(site.term.number, _order(now, reason)))
+
+
+def _promote(now: Situation, site: Site) -> Plan | None:
+    """Skip the survey of the source if its result is known. Fetch the last WAL again if its only copy is lost."""
+    state, end, held = now.state, awaited_end(now.state), now.state.appointment
+    assert state.standby is not None
+    assert held is not None
+    if state.standby.stage is StandbyStage.ELECTING:
+        votes = (seen.report.vote for name in state.members if (seen := fresh(now, name)) is not None)
+        best = max((vote for vote in votes if vote is not None), key=lambda vote: vote.position, default=None)
+        if end is None or best is None or best.position > end or now.leader.election_s <= now.policy.failure_timeout_s:
+            return None
+        reason = f"no member that votes has the last WAL of {site.peer}"
+        return _if_applied(now, reason, NameStandbyLeader(state.epoch, best.node, _order(now, reason)))
+    leader = primary_report(state, now.reports) if fresh(now, held.node) is not None else None
+    if leader is None or leader.wants_rebuild or state.pause is not None:
+        return None
+    if end is not None and Position(leader.timeline, leader.replayed_lsn) > end:
+        reason = f"{held.node} has all WAL of {site.peer}"
+    elif end is None and not leader.streaming and site.term.cause is not Cause.PROMOTION:
+        reason = f"{site.peer} sends no more WAL"
+    else:
+        return None
+    return _if_applied(now, reason, ElectAfterDrain(state.epoch, now.wall_time))
+
+
+def drop_empty_loss(now: Situation) -> Plan | None:
+    """Forget a takeover after which every member could follow with the data that it had."""
+    state, loss, held = now.state, now.state.zones.unreviewed, now.state.appointment
+    if loss is None or loss.zone or held is None:
+        return None
+    heard = [fresh(now, member.name) for member in state.members.values() if member.role is not NodeRole.WITNESS]
+    if not all(s and s.report.streaming and s.report.timeline == held.timeline and not s.report.lost for s in heard):
+        return None
+    reason = "no member had WAL that the new primary site lacks"
+    return _if_applied(now, reason, DropLost((loss.operation,), _order(now, reason)))

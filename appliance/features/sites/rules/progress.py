@@ -1,0 +1,46 @@
+"""Summarize the members' reports for the other site, and compare the two sites' positions."""
+
+from collections.abc import Mapping
+
+from appliance.cluster import data_loss
+from appliance.cluster.sites.roles import follows
+from appliance.cluster.state import ClusterState
+from appliance.cluster.values import Position
+from appliance.ha.election.eligibility import leader_candidates
+from appliance.ha.model.links import Progress
+from appliance.ha.model.predicates import primary_report
+from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
+
+
+def progress_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Progress:
+    fresh = {name: seen for name, seen in reports.items() if seen.age_s <= FRESH_S}
+    leader = primary_report(state, fresh)
+    if leader is None or leader.wants_rebuild:
+        missing = "has no standby leader with usable data" if state.last_primary is None else "has no primary"
+        return Progress(state.last_known, objection=missing if state.initialised else "is not bootstrapped")
+    oldest_lsn = min((seen.report.redo_lsn for seen in fresh.values() if seen.report.redo_lsn), default=0)
+    if state.last_primary is not None:
+        objection = "does not accept writes yet" if leader.gate or state.primary is None else ""
+        return Progress(Position(leader.timeline, leader.lsn), oldest_lsn, objection, None, leader.passwords_at)
+    confirms = leader.site.confirms if leader.site is not None and follows(state) and state.pause is None else None
+    return Progress(Position(leader.timeline, leader.replayed_lsn), oldest_lsn, _unfit(state, fresh, leader), confirms)
+
+
+def _unfit(state: ClusterState, fresh: Mapping[str, ReportSeen], leader: Report) -> str:
+    if not leader.streaming or state.standby is None or not state.standby.adopted:
+        return "is not receiving WAL"
+    if state.pause is not None:
+        return "is paused"
+    return "" if leader_candidates(state, fresh) else "has no member that may become primary"
+
+
+def best_position(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Position | None:
+    """Return the highest position of a member that may become primary and is on the cluster's timeline."""
+    held = state.appointment
+    found = (reports[name].report for name in leader_candidates(state, reports))
+    return max((Position(r.timeline, r.lsn) for r in found if held and r.timeline == held.timeline), default=None)
+
+
+def lacking_bytes(state: ClusterState, known: Position | None, own: Position | None) -> int | None:
+    """Return the WAL up to `known` that a site at `own` lacks; None if that is unknown."""
+    return None if known is None or own is None else data_loss.lacking(state.timelines, known, own)

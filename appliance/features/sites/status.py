@@ -1,0 +1,169 @@
+"""The two sites in the status."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+from appliance.cluster.addresses import parse_address
+from appliance.cluster.links.values import Addresses, LinkKind
+from appliance.cluster.sites.card import site_card
+from appliance.cluster.sites.roles import bound, follows, link_of, peer_card, yields
+from appliance.cluster.sites.values import FailedHandover
+from appliance.cluster.zones.members import zone_of
+from appliance.features.sites.rules.progress import lacking_bytes, progress_of
+from appliance.features.sites.rules.takeover import not_agreed, unable
+from appliance.ha.agent.sites import heard_card, is_up, unconfirmed
+from appliance.status.current import CurrentStatus
+from appliance.status.notices import is_loopback
+from appliance.status.snapshot import Finding
+
+
+@dataclass(frozen=True, slots=True)
+class FailoverView:
+    state: Literal["off", "ready", "not_ready"]
+    detail: str
+    """why it is not ready"""
+    after_s: float | None
+    maximum_loss_bytes: int | None
+    lease_left_s: float | None
+    """the responding node's site lease; null unless a primary here needs one"""
+
+
+@dataclass(frozen=True, slots=True)
+class SiteView:
+    peer: str
+    role: Literal["primary", "standby"]
+    """of this site: whether it owns the term"""
+    owner: str
+    term: int
+    cause: str
+    """how the term began: link, switchover, promotion, statement or failover"""
+    change: Literal["", "switchover", "yielding", "waiting", "promoting"]
+    """the change of role in progress"""
+    peer_ready: bool | None
+    """the other site accepts writes, or could take over in a switchover; null while it does not answer"""
+    peer_problem: str
+    lag_bytes: int | None
+    """the primary site's WAL that the standby site has not replayed; null if unknown"""
+    failed_switchover: FailedHandover | None
+    """the last site switchover of this term, if it has failed"""
+    failover: FailoverView
+    differences: Mapping[str, tuple[str, ...]]
+    """by parameter: the values here and in the other site; empty for the default"""
+
+
+def site_view(present: CurrentStatus) -> SiteView | None:
+    state, site, linked = present.state, present.state.site, present.published.seen.linked
+    if site is None:
+        return None
+    card, peer = heard_card(state, linked), linked.site.peer if is_up(state, linked) else None
+    own, theirs = progress_of(state, present.heard()).position, peer.position if peer is not None else None
+    return SiteView(
+        peer=site.peer,
+        role="standby" if follows(state) else "primary",
+        owner=site.term.owner,
+        term=site.term.number,
+        cause=site.term.cause.value,
+        change=_change(present),
+        peer_ready=None if peer is None else not peer.objection,
+        peer_problem="" if peer is None else peer.objection,
+        lag_bytes=lacking_bytes(state, theirs, own) if follows(state) else lacking_bytes(state, own, theirs),
+        failed_switchover=(card.failed if card is not None else None) if follows(state) else site.failed,
+        failover=_failover(present),
+        differences=_differences(present),
+    )
+
+
+def _change(present: CurrentStatus) -> Literal["", "switchover", "yielding", "waiting", "promoting"]:
+    state, site = present.state, present.state.site
+    assert site is not None
+    card = heard_card(state, present.published.seen.linked)
+    if site.handover or (card is not None and card.handover and is_up(state, present.published.seen.linked)):
+        return "switchover"
+    if yields(state):
+        return "yielding"
+    return "waiting" if site.waits else "promoting" if state.standby is not None and not follows(state) else ""
+
+
+def _failover(present: CurrentStatus) -> FailoverView:
+    state, terms, linked = present.state, present.policy.site_failover, present.published.seen.linked
+    left_s = linked.site.left_s - present.age_s if bound(state) is not None and not follows(state) else None
+    left_s = None if left_s is None else round(min(max(0.0, left_s), 1e9), 3)
+    if terms is None:
+        return FailoverView("off", "", None, None, left_s)
+    detail = not_agreed(state, present.policy, linked)
+    if not detail and follows(state):
+        detail = unable(state, present.heard(), linked)
+    elif not detail and state.site is not None:
+        peer = linked.site.peer if is_up(state, linked) else None
+        objection = "does not answer" if peer is None else peer.objection or peer.no_takeover
+        detail = objection and f"{state.site.peer} {objection}"
+    return FailoverView("not_ready" if detail else "ready", detail, terms.after_s, terms.maximum_loss_bytes, left_s)
+
+
+def _differences(present: CurrentStatus) -> Mapping[str, tuple[str, ...]]:
+    own, theirs = site_card(present.state), peer_card(present.state)
+    if own is None or theirs is None or not theirs.ttl_s or not present.state.initialised:
+        return {}
+    pairs = {
+        name: (own.parameters.get(name, ""), theirs.parameters.get(name, ""))
+        for name in sorted({*own.parameters, *theirs.parameters})
+    }
+    return {name: pair for name, pair in pairs.items() if pair[0] != pair[1]}
+
+
+def site_findings(present: CurrentStatus) -> Iterator[Finding]:
+    state, view = present.state, site_view(present)
+    if view is None:
+        return
+    peer = view.peer
+    if view.change == "waiting":
+        hint = f"if it stays unreachable, power it off and run `appliance site promote` with --stopped {peer}"
+        yield Finding("site.waiting", "critical", "", f"the promotion waits until {peer} has stopped its primary", hint)
+    elif (
+        view.role == "primary"
+        and not _has_primary(present)
+        and (why := unconfirmed(state, present.published.seen, present.policy))
+    ):
+        command = "resume" if state.standby is None else "promote --allow-data-loss"
+        hint = f"restore the link; or, if {peer} is powered off, run `appliance site {command} --stopped {peer}`"
+        yield Finding("site.unconfirmed", "critical", "", f"no primary may start: {why}", hint)
+    if view.role == "primary" and view.peer_ready is False and not view.change:
+        hint = f"run `appliance status` in {peer}"
+        yield Finding("site.not_following", "degraded", "", f"the standby site {peer} {view.peer_problem}", hint)
+    if view.failover.state == "not_ready" and not view.change:
+        message = f"there would be no automatic site failover: {view.failover.detail}"
+        yield Finding("site.failover_not_ready", "degraded", "", message, "see `appliance link status` in both sites")
+    if place := _arbiters_site(present):
+        message = f"the arbiter shares a host or a zone with site {place}, so it may be lost together with that site"
+        yield Finding("site.arbiter_misplaced", "degraded", "", message, "move the arbiter to a third place")
+
+
+def _has_primary(present: CurrentStatus) -> bool:
+    seen = present.heard().get(present.state.primary or "")
+    return seen is not None and seen.report.in_recovery is False
+
+
+def _places(members: Mapping[str, Addresses]) -> set[tuple[str, str]]:
+    hosts = {("host", (parse_address(m.raft) or ("",))[0].lower()) for m in members.values() if not is_loopback(m.raft)}
+    return hosts | {("zone", member.zone) for member in members.values() if member.zone}
+
+
+def _arbiters_site(present: CurrentStatus) -> str:
+    state = present.state
+    arbiter, peer = link_of(state, LinkKind.ARBITER), link_of(state, LinkKind.SITE)
+    if arbiter is None or arbiter.card is None or peer is None or peer.card is None:
+        return ""
+    own = {member.name: Addresses(member.raft, zone=zone_of(member)) for member in state.members.values()}
+    sites, there = {state.authorities.cluster: own, peer.peer: peer.card.members}, _places(arbiter.card.members)
+    return next((name for name, members in sites.items() if there & _places(members)), "")
+
+
+def site_notices(present: CurrentStatus) -> Iterator[Finding]:
+    site = present.state.site
+    if site is None and present.policy.site_failover is not None:
+        hint = "link a second site and an arbiter; see `appliance link invite`"
+        yield Finding("site.unlinked", "advice", "", "site_failover is set, but no other site is linked", hint)
+    if site is not None and (names := ", ".join(_differences(present))):
+        hint = "configuration is not shared; set the same values in both sites before a site switchover"
+        yield Finding("site.parameters", "advice", "", f"{names}: not the same as in site {site.peer}", hint)

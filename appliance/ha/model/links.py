@@ -1,0 +1,103 @@
+"""What a node has heard over its links. None of it is stored, so a node process starts without it."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from appliance.cluster.links.values import Authorities, Card
+from appliance.cluster.sites.values import Term
+from appliance.cluster.values import Position
+
+SITE_SLOT = "site_appliance"
+"""Keeps WAL for the other site on every possible primary. No member's slot can have this name."""
+DOWN_S = 5.0
+"""A peer answers every second. This allows for a Raft election there."""
+
+
+@dataclass(frozen=True, slots=True)
+class LinkSeen:
+    card: Card
+    """the peer's highest card, from the log or heard since"""
+    answered: bool = False
+    """the peer's Raft leader, or the arbiter, has answered this process"""
+    silent_s: float = 0.0
+    """since its last answer, or since this process first asked"""
+    problem: str = ""
+
+    @property
+    def up(self) -> bool:
+        return self.answered and self.silent_s <= DOWN_S
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """What a site's Raft leader knows from its members' reports."""
+
+    position: Position | None = None
+    """the primary's; on a standby site the standby leader's"""
+    oldest_lsn: int = 0
+    """the oldest WAL that a member may need from the other site; 0: unknown"""
+    objection: str = ""
+    """why the site has no working primary, or could not take over in a switchover"""
+    confirms: Position | None = None
+    """the standby leader has replayed this shutdown checkpoint of the other site"""
+    passwords_at: str | None = None
+    """when the primary's passwords were rotated; None without a primary"""
+    no_takeover: str = ""
+    """why this standby site would not take over automatically"""
+
+
+@dataclass(frozen=True, slots=True)
+class Arbitration:
+    """The arbiter's view."""
+
+    term: Term | None = None
+    """None until both sites have told it their terms"""
+    holder: str = ""
+    """the site that it has confirmed last"""
+    silence_s: float = 0.0
+    """since then, or since its start"""
+    position: Position | None = None
+    """the last position that the holder has reported"""
+
+
+@dataclass(frozen=True, slots=True)
+class SiteSeen:
+    left_s: float = math.inf
+    """for how long a primary on this node may accept writes as far as the other site is concerned (R25, R26)"""
+    higher: Term | None = None
+    """a term that is not in the log yet"""
+    peer: Progress | None = None
+    """the last one that the other site has sent in this term"""
+    known: Position | None = None
+    """the highest position that the other site is known to have had in this term"""
+    known_age_s: float | None = None
+    arbiter: Arbitration | None = None
+    silence_s: float = 0.0
+    """since this node last confirmed the other site's term; at most the time that it has been the Raft leader"""
+    armed_s: float = 0.0
+    """since this node first heard that the other site needs a site lease under the agreed settings"""
+    stage_s: float = 0.0
+    """since the term, the stage or the lease status last changed"""
+
+
+@dataclass(frozen=True, slots=True)
+class Linked:
+    links: Mapping[str, LinkSeen] = field(default_factory=dict)
+    site: SiteSeen = SiteSeen()
+    authorities: Authorities | None = None
+    """the CA certificates in this node's tls.ca; None without TLS"""
+
+
+UNLINKED = Linked()
+
+
+@dataclass(frozen=True, slots=True)
+class SiteReport:
+    """A linked member's part of its report."""
+
+    term: int
+    after_s: float
+    """with `term`: the conditions that this node applies to its lease"""
+    higher: Term | None = None
+    confirms: Position | None = None
