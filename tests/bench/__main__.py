@@ -43,6 +43,7 @@ from tests.bench.page import page
 from tests.bench.prewarm import prewarm
 from tests.bench.result import Result
 from tests.bench.routes import routes
+from tests.bench.sites import sites, sites_load
 from tests.bench.slots import slots
 from tests.bench.upgrade import upgrade
 from tests.bench.zones import zones, zones_load
@@ -65,8 +66,11 @@ ON_REQUEST = (
     "upgrade",
     "zones",
     "zones-load",
+    "sites",
+    "sites-load",
     "limits",
 )
+LOADS = {"zones-load": zones_load, "sites-load": sites_load}
 NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, *ON_REQUEST)
 
 
@@ -102,9 +106,8 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         yield from failover(runs)
         yield from window(runs)
     yield from adopt(runs, options.megabytes, options.mode) if "adopt" in wanted else ()
-    if "zones-load" in wanted:
-        yield zones_load(options.minutes)
-    for benchmark in (slots, routes, prewarm, growth, upgrade, zones):
+    yield from (run(options.minutes) for name, run in LOADS.items() if name in wanted)
+    for benchmark in (slots, routes, prewarm, growth, upgrade, zones, sites):
         yield from benchmark(runs) if benchmark.__name__ in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:
         yield from _partitions(cuts, runs, settings, config)
@@ -165,9 +168,7 @@ def main() -> int:
     parser.add_argument("--runs", type=int, help="default: 5, or 3 with `backup` or `adopt`")
     parser.add_argument("--only", nargs="*", default=[], choices=[*NAMES, "loaded"])
     parser.add_argument("--mode", choices=["quorum", "on", "off"], default="quorum", help="synchronous_mode")
-    parser.add_argument(
-        "--minutes", type=float, default=30.0, help="of `load` and `zones-load`, which run only when named"
-    )
+    parser.add_argument("--minutes", type=float, default=30.0, help="of the loads, which run only when named")
     parser.add_argument("--megabytes", type=int, default=2048, help="of data for `backup` and `adopt` (default 2048)")
     parser.add_argument("-o", "--output", choices=["table", "json"], default="table")
     parser.add_argument("--clear", action="store_true", help="nodes without certificates: nothing is encrypted")

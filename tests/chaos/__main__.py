@@ -6,18 +6,21 @@ directory is named that has the ledger, the schedule and all logs.
 """
 
 import argparse
+import json
 import sys
 import time
 from collections import Counter
 from dataclasses import asdict
 from datetime import UTC, datetime
 
+from tests.chaos import sites
 from tests.chaos.campaign import Campaign, Plan
 from tests.chaos.catalog import GROUPS, option_name, select
 from tests.chaos.checks import percentiles
 from tests.chaos.recoveries import describe, slow
 from tests.chaos.repository import LEFT_OUT
 from tests.chaos.total import recorded, table
+from tests.harness.cluster import Cluster
 from tests.harness.record import EVIDENCE, commit_of, record
 from tests.suite.servers import MAJORS
 
@@ -33,6 +36,8 @@ def main() -> int:
         for group, kinds in GROUPS.items():
             print(group, *map(option_name, kinds), sep="\n  ")
         return 0
+    if options.sites:
+        return _two_sites(options)
     plan = Plan(
         options.seed,
         options.nodes,
@@ -64,6 +69,23 @@ def main() -> int:
     return 1 if broken else 0
 
 
+def _two_sites(options: argparse.Namespace) -> int:
+    began_s, commit, tally, broken = time.monotonic(), commit_of(*SOURCES), sites.Tally(), ""
+    print(f"seed {options.seed}, two sites and an arbiter, {commit}", flush=True)
+    try:
+        sites.run(options.seed, 60 * options.minutes, tally, options.round)
+    except AssertionError as error:
+        broken = str(error)
+        print(broken, *(f"{title}\n{text}" for title, text in Cluster.last_words), sep="\n")
+    at, took_s = datetime.now(UTC).isoformat(timespec="seconds"), round(time.monotonic() - began_s)
+    verdict = {"verdict": "failed" if broken else "ok", "failed": broken[:500], **vars(tally)}
+    report = {"kind": "site chaos", "at": at, "commit": commit, "seed": options.seed, "took_s": took_s, **verdict}
+    print(json.dumps(report))
+    if options.record:
+        record(report)
+    return 1 if broken else 0
+
+
 def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="./dev chaos", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -78,6 +100,9 @@ def _parse() -> argparse.Namespace:
     parser.add_argument("--postgresql", type=int, choices=MAJORS, default=0, help="default: the installed version")
     scope = parser.add_mutually_exclusive_group()
     scope.add_argument("--machine-only", action="store_true", help="use only the faults and operations of the gate")
+    scope.add_argument(
+        "--sites", action="store_true", help="use two linked sites and an arbiter, with their own faults"
+    )
     scope.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run these faults or groups once each")
     parser.add_argument("--list", action="store_true", help="list the names for --only")
     parser.add_argument("--mode", choices=("quorum", "on", "off"), default="quorum", help="synchronous_mode")

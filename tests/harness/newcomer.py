@@ -11,7 +11,7 @@ from tests.harness.places import free_ports, give
 
 def newcomer(cluster: Cluster, name: str, **more: object) -> Node:
     """A node with nothing but a file that says where things go."""
-    like, (raft, http, postgres) = cluster["n1"], free_ports(3)
+    like, (raft, http, postgres) = next(iter(cluster)), free_ports(3)
     place = replace(like.place, raft_port=raft, http_port=http, postgres_port=postgres)
     directory = cluster.directory / name
     text = yaml.safe_dump(like.config)

@@ -1,8 +1,11 @@
 """A cluster that is stretched over two zones and a witness, with 80 ms between them."""
 
+import shutil
+import subprocess
 from contextlib import contextmanager
 
 from tests.harness.cluster import Cluster
+from tests.harness.consumers import AS_POSTGRES
 from tests.harness.ledger import Ledger
 from tests.harness.network import Network
 
@@ -70,3 +73,18 @@ def stretched(**settings):
         cluster.bootstrap()
         cluster.wait_whole(120)
         yield cluster
+
+
+def rows_in(kept, programs):
+    """Read a copy of the kept directory in single-user mode."""
+    copy = kept.with_name("inspected")
+    subprocess.run(["cp", "-a", kept, copy], check=True)
+    (copy / "standby.signal").unlink(missing_ok=True)
+    rows = copy / "rows"
+    statement = f"COPY (SELECT id FROM ledger) TO '{rows}'\n".encode()
+    command = [programs / "postgres", "--single", "-D", copy, "app"]
+    done = subprocess.run(command, input=statement, capture_output=True, check=False, cwd="/", **AS_POSTGRES)
+    assert rows.exists(), done
+    found = set(map(int, rows.read_text().split()))
+    shutil.rmtree(copy)
+    return found

@@ -1,8 +1,6 @@
 """`prefer_local` with `zone_failover`: commits stay in one zone, and its loss is accepted automatically."""
 
 import json
-import shutil
-import subprocess
 import time
 from pathlib import Path
 
@@ -10,8 +8,7 @@ import pytest
 
 from appliance.cluster.lsn import parse_lsn
 from tests.harness.cluster import TTL_S
-from tests.harness.consumers import AS_POSTGRES
-from tests.harness.zones import WITNESS, stretched
+from tests.harness.zones import WITNESS, rows_in, stretched
 
 AFTER_S = TTL_S + 2
 
@@ -49,7 +46,7 @@ def test_the_lost_rows_are_kept_until_an_operator_drops_them():
         shown = json.loads(witness.command("lost", "show", "-o", "json").stdout)
         assert [kept["path"] for kept in shown] == [f"{node.data_dir}.lost" for node in cluster.zone("east")]
         assert all(parse_lsn(kept["from_lsn"]) < parse_lsn(kept["to_lsn"]) for kept in shown)
-        assert {row.id for row in audit.lost} <= _rows_in(Path(shown[0]["path"]), programs)
+        assert {row.id for row in audit.lost} <= rows_in(Path(shown[0]["path"]), programs)
 
         assert witness.command("lost", "drop", "--yes").returncode == 0
         cluster.wait_whole()
@@ -77,18 +74,3 @@ def _upstreams(node):
 
 def _codes(node):
     return {problem["code"] for problem in node.view()["problems"]}
-
-
-def _rows_in(kept, programs):
-    """Read a copy of the kept directory in single-user mode."""
-    copy = kept.with_name("inspected")
-    subprocess.run(["cp", "-a", kept, copy], check=True)
-    (copy / "standby.signal").unlink(missing_ok=True)
-    rows = copy / "rows"
-    statement = f"COPY (SELECT id FROM ledger) TO '{rows}'\n".encode()
-    command = [programs / "postgres", "--single", "-D", copy, "app"]
-    done = subprocess.run(command, input=statement, capture_output=True, check=False, cwd="/", **AS_POSTGRES)
-    assert rows.exists(), done
-    found = set(map(int, rows.read_text().split()))
-    shutil.rmtree(copy)
-    return found

@@ -110,6 +110,10 @@ AREAS = {
     "upgrade": ("unit/features/upgrade", "model/test_upgrade.py", "nodes/upgrade"),
     "zones": ("unit/features/zones", "model/test_zones.py", "netns/test_zones.py", "netns/test_zone_failover.py"),
     "standby": ("unit/features/standby", "model/test_standby.py", "nodes/standby"),
+    "sites": (
+        *("unit/features/sites", "model/test_sites.py", "nodes/sites"),
+        *("netns/test_site_switchover.py", "netns/test_site_promotion.py", "netns/test_site_failover.py"),
+    ),
     "api": (
         *("unit/api", "unit/status"),
         *("compatibility/test_stable_names.py", "nodes/test_check_patroni.py", "nodes/test_haproxy.py"),

@@ -18,6 +18,12 @@ ValidFor = Annotated[
     str,
     typer.Option("--valid-for", metavar="DURATION", help="Set the certificate's lifetime, such as 12h, 90d or 10y."),
 ]
+IgnoreLinks = Annotated[
+    bool,
+    typer.Option(
+        "--ignore-links", help="Go on although a linked peer has not recorded the new CA. That link must be replaced."
+    ),
+]
 
 
 @app.command()
@@ -54,6 +60,7 @@ def issue(
     replace: Annotated[
         bool, typer.Option("--replace", help="Overwrite MEMBER.crt and MEMBER.key if they exist.")
     ] = False,
+    ignore_links: IgnoreLinks = False,
 ) -> int:
     """Issue a private key and a certificate for a member.
 
@@ -61,7 +68,7 @@ def issue(
     """
     from appliance.cli.handlers import certs
 
-    return certs.issue(member, host or [], directory, valid_for, out, replace=replace)
+    return certs.issue(member, host or [], directory, valid_for, out, replace=replace, ignore_links=ignore_links)
 
 
 @app.command()
@@ -79,14 +86,14 @@ def show(
 
 
 @app.command()
-def renew() -> int:
+def renew(ignore_links: IgnoreLinks = False) -> int:
     """Renew this node's certificate now.
 
     Requires the CA's private key on this host. Nodes that have the key also renew automatically. No restart is needed.
     """
     from appliance.cli.handlers import certs
 
-    return certs.renew()
+    return certs.renew(ignore_links=ignore_links)
 
 
 @rotate_ca_app.command()
@@ -114,6 +121,7 @@ def finish(
     unasked: Annotated[
         bool, typer.Option("--unasked", help="Check only the files in --dir, without contacting the cluster.")
     ] = False,
+    ignore_links: IgnoreLinks = False,
 ) -> int:
     """Remove the old CA from ca.crt.
 
@@ -122,4 +130,4 @@ def finish(
     """
     from appliance.cli.handlers import certs
 
-    return certs.finish_rotation(directory, leave_out or [], unasked=unasked)
+    return certs.finish_rotation(directory, leave_out or [], unasked=unasked, ignore_links=ignore_links)

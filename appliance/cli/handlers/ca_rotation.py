@@ -35,6 +35,21 @@ def check(cluster: str, authority: str, left_out: Collection[str]) -> None:
         raise CommandError(Code.REFUSED, message, lines)
 
 
+def check_links(cluster: str, authority: str) -> None:
+    """Raise CommandError if a peer has not recorded this CA. Certificates are also issued where no node answers."""
+    try:
+        view = connect().cluster()
+    except CommandError:
+        return
+    links = (link for link in view.get("links", []) if view["name"] == cluster and link["state"] != "invited")
+    if unaware := [link["peer"] for link in links if authority not in link["trusts"]]:
+        message = f"the new CA is not recorded by {_listed(unaware)} yet, so the link would break"
+        remedy = (
+            "copy ca.crt to every member, restore the link and try again; or use --ignore-links, and replace the link"
+        )
+        raise CommandError(Code.REFUSED, message, [remedy])
+
+
 def _view(cluster: str) -> Document:
     try:
         view = connect().cluster()

@@ -37,9 +37,19 @@ def init(cluster: str, directory: str, valid_for: str) -> int:
     return Code.DONE
 
 
-def issue(member: str, hosts: Sequence[str], directory: str, valid_for: str, out: str, *, replace: bool) -> int:
+def issue(
+    member: str,
+    hosts: Sequence[str],
+    directory: str,
+    valid_for: str,
+    out: str,
+    *,
+    replace: bool,
+    ignore_links: bool = False,
+) -> int:
     name, place = _name("MEMBER", member), Path(out or directory)
     with _explained():
+        _expect_links(Path(directory) / CA, Path(directory) / CA_KEY, ignore=ignore_links)
         made = certificates.issue(Path(directory), name, hosts or [name], _life(valid_for), place, replace=replace)
     shown = ", ".join(made.hosts)
     say(sys.stdout, f"issued {place / name}.crt and .key for {name} ({shown}), valid until {_until(made)}")
@@ -76,10 +86,11 @@ def _short(name: str) -> str:
     return name[:_SHOWN] if name.startswith("ca-") else name
 
 
-def renew() -> int:
+def renew(*, ignore_links: bool = False) -> int:
     """Renew the certificate of every node that --config selects."""
     for tls in _nodes():
         with _explained():
+            _expect_links(tls.ca, tls.issuing_key, ignore=ignore_links)
             made = certificates.renew(tls)
         say(sys.stdout, f"renewed {tls.cert} for {made.member}, valid until {_until(made)}")
     say(sys.stderr, "a running node uses the new certificate for new connections; no restart is needed")
@@ -102,15 +113,23 @@ def begin_rotation(directory: str, valid_for: str) -> int:
     return Code.DONE
 
 
-def finish_rotation(directory: str, left_out: Sequence[str], *, unasked: bool) -> int:
+def finish_rotation(directory: str, left_out: Sequence[str], *, unasked: bool, ignore_links: bool = False) -> int:
     place = Path(directory)
     with _explained():
         authority = certificates.next_authority(place, left_out)
         if not unasked:
             ca_rotation.check(authority.cluster, authority.member, left_out)
+            _expect_links(place / CA, place / CA_KEY, ignore=ignore_links)
         made = certificates.finish_rotation(place)
     say(sys.stdout, f"{place / CA} now contains only {made.member}, valid until {_until(made)}; copy it to every node")
     return Code.DONE
+
+
+def _expect_links(ca: Path, key: Path, *, ignore: bool) -> None:
+    """In a rotation, a linked peer must know the new CA before a member depends on it."""
+    if not ignore and ca.exists() and key.exists() and len(certificates.describe(ca)) > 1:
+        authority = certificates.issuing(ca, key)
+        ca_rotation.check_links(authority.cluster, authority.member)
 
 
 @contextmanager

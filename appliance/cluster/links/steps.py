@@ -40,7 +40,8 @@ def step(state: ClusterState, command: LinkCommand, configure: Configure) -> Clu
         case NoteCard():
             return _note(state, command)
         case SetAuthorities(own=own):
-            return replace(state, authorities=own)
+            same = own == state.authorities
+            return "link.old: these CAs are already recorded" if same else replace(state, authorities=own)
         case EndLink():
             return _end(state, command, configure)
         case _:
@@ -56,8 +57,10 @@ def _not_another(state: ClusterState, kind: LinkKind, peer: str) -> str | None:
     return None
 
 
-def _invited(state: ClusterState, link: Link) -> ClusterState:
+def _invited(state: ClusterState, link: Link) -> ClusterState | str:
     """A new invitation cancels an open one of its kind."""
+    if link.id in state.links:
+        return f"link.exists: the ID {link.id} is in use"
     kept = {name: other for name, other in state.links.items() if other.card is not None or other.kind is not link.kind}
     return replace(state, links={**kept, link.id: replace(link, card=None)})
 
@@ -82,6 +85,8 @@ def _begin(state: ClusterState, link: Link, order: Order, configure: Configure) 
     if (refused := card_refused(card) or _not_another(state, link.kind, link.peer)) is not None:
         return refused
     others = {name: other for name, other in state.links.items() if other.kind is not link.kind}
+    if link.id in others:
+        return f"link.exists: the ID {link.id} is in use"
     if link.peer in {state.authorities.cluster, *(other.peer for other in others.values())}:
         return f"link.name: the name {link.peer} is already in use; linked clusters and arbiters need different names"
     linked = replace(state, links={**others, link.id: link})

@@ -83,6 +83,10 @@ def read_authority(ca: Path, key: Path) -> Authority:
         raise CertificateError(f"{key}, {ca}: {error}") from error
 
 
+def issuing(ca: Path, key: Path) -> Described:
+    return _described(ca, read_authority(ca, key).certificate)
+
+
 def describe(path: Path) -> list[Described]:
     return [_described(path, certificate) for certificate in read(path)]
 

@@ -36,7 +36,9 @@ from appliance.cluster.commands import (
     StartOperation,
 )
 from appliance.cluster.config import read_policy
+from appliance.cluster.links.commands import LinkCommand
 from appliance.cluster.records import Change, Config, OperationKind
+from appliance.cluster.sites.commands import SiteCommand
 from appliance.cluster.standby.commands import StandbyCommand
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import DEPTH, suffice
@@ -228,7 +230,7 @@ def test_random_walks_get_everywhere_and_break_no_promise():
             present = applied.state
     bootstraps = {BeginBootstrap, BootstrapFromBackup, AbandonBootstrap, FinishBootstrap}
     assert applied_kinds == set(get_args(Command)) - bootstraps - set(
-        get_args(AdoptionCommand | UpgradeCommand | ZoneCommand | StandbyCommand)
+        get_args(AdoptionCommand | UpgradeCommand | ZoneCommand | StandbyCommand | LinkCommand | SiteCommand)
     )
 
 

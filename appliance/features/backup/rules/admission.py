@@ -51,6 +51,9 @@ class RestoreRequest:
 
 def enabled_check(context: RequestContext) -> Check:
     stanza = context.state.backups.stanza
+    if context.state.standby is not None and context.state.site is not None:
+        detail = f"this cluster follows site {context.state.site.peer}; take or restore backups there"
+        return Check("cluster.standby", "", False, detail)
     if not context.policy.backup.enabled:
         detail = "backups are not enabled: run `appliance config set backup.enabled=true`"
         return Check("backup.disabled", "", False, detail)

@@ -89,7 +89,7 @@ from appliance.ha.model.observation import (
 from appliance.ha.model.source import SourceSeen
 from appliance.ha.model.upgrade import UpgradeStep
 from appliance.node.agent.report import make_report
-from tests.unit.cluster import adoptions, backups, standbys, upgrades
+from tests.unit.cluster import adoptions, backups, sites, standbys, upgrades
 from tests.unit.cluster.building import (
     AT,
     LSN,
@@ -172,6 +172,7 @@ CASES = {
     "stop_strange": (RECOVERED, primary("pg3", notes=Notes(9, 9)), [IMMEDIATE]),
     "take_kept": (RECOVERED, NOTES_LOST, [MarkDirectory("inc-pg2", 7)]),
     "fence_newer_epoch": (OPENED, primary(), [IMMEDIATE]),
+    "fence_superseded": (sites.yielding(), primary(), [IMMEDIATE, NoteFenced(4)]),
     "fence_without_lease": (state(), primary(lease=LeaseSeen(4, 2.0)), [IMMEDIATE, NoteFenced(4)]),
     "fence_reverted": (state(), primary(directory=directory(primary=True, reverted=True)), [IMMEDIATE, NoteFenced(4)]),
     "give_up_stalled": (

@@ -20,6 +20,7 @@ from appliance.cluster.commands import (
 )
 from appliance.cluster.config import policy_in_force
 from appliance.cluster.records import OperationKind, Phase, Standstill
+from appliance.cluster.sites.values import Cause, Term
 from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.values import Stage
 from appliance.cluster.values import (
@@ -34,16 +35,18 @@ from appliance.cluster.values import (
     SyncSet,
     Timeline,
 )
+from appliance.cluster.zones.values import ZoneLoss, Zones
 from appliance.ha.election.ranking import TARGET_WAIT_S
 from appliance.ha.leader.failover import VOTES_WAIT_S
 from appliance.ha.leader.plan import NOTE_EVERY_S, RULES, plan
 from appliance.ha.leader.switchover import CHECKPOINT_WAIT_S
 from appliance.ha.model.archiving import Archived
+from appliance.ha.model.links import Linked, LinkSeen
 from appliance.ha.model.logical_slots import Readiness
 from appliance.ha.model.observation import Notes, WatchdogSeen
 from appliance.ha.model.reports import FRESH_S, LeaderSeen
 from appliance.ha.model.situation import Plan
-from tests.unit.cluster import adoptions, backups, standbys, upgrades
+from tests.unit.cluster import adoptions, backups, sites, standbys, upgrades
 from tests.unit.cluster.building import (
     LSN,
     NAMES,
@@ -59,6 +62,7 @@ from tests.unit.cluster.building import (
     vote,
     with_members,
 )
+from tests.unit.features.sites import building as two_sites
 from tests.unit.features.slots.building import copy, having, keeping
 from tests.unit.features.zones.test_failover import lost_for
 from tests.unit.ha.building import (
@@ -110,9 +114,12 @@ def commands(now):
 BACKING_UP = policy_in_force(backups.enabled())
 CASES = {
     "number_recovery": situation(log_incarnation=7),
+    "take_term": two_sites.now(sites.linked(), higher=Term(2, "west", Cause.FAILOVER)),
+    "note_links": replace(situation(sites.linked()), linked=Linked({sites.SITE: LinkSeen(sites.card(3, round=1))})),
     "abandon_bootstrap": situation(ClusterState(members=state().members, bootstrap=Bootstrap("pg9")), leading_s=11.0),
     "depose_silent_primary": situation(confirmed_s=DEPOSE_S + 0.01),
     "advance_upgrade": situation(replace(upgrades.in_stage(Stage.STOP), lease=LeaseStatus.EXPIRED)),
+    "lead_site": two_sites.CONFIRMED,
     "lead_standby_cluster": situation(standbys.stopped()),
     "open_election": situation(EXPIRED),
     "advance_operation": situation(replace(vacant(), operations=(operation(Phase.STOPPING),))),
@@ -136,6 +143,7 @@ CASES = {
         wall_s=backups.NOW_S + 86400,
     ),
     "restart_for_slots": situation(keeping(), ALL | heard(having("pg2", copy(Readiness.RESTART)))),
+    "drop_empty_loss": two_sites.now(replace(sites.following(), zones=Zones(loss=ZoneLoss("x", "", sites.END, 2)))),
 }
 
 
