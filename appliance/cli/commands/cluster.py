@@ -511,23 +511,46 @@ def dsn(
             metavar="FILE", help="Use this path to the cluster's ca.crt on the client. Default: tls.ca in node.yml."
         ),
     ] = "",
+    all_sites: Annotated[
+        bool, typer.Option("--all-sites", help="List the members of both linked sites, to follow a site switchover.")
+    ] = False,
+    write_ca: Annotated[
+        str | None,
+        typer.Option(
+            metavar="FILE", help="With --all-sites, write the CAs of both sites to this file, the default for --ca."
+        ),
+    ] = None,
     output: Output = Format.TABLE,
 ) -> int:
     """Print a connection string for applications.
 
     By default, the string lists every member that runs PostgreSQL, so that clients find the primary after a failover.
     On a member's host, it includes the application's user and password.
+
+    With --all-sites, the client needs the CAs of both sites in one file. Create it with --write-ca, or name an existing
+    one with --ca. Write it again when either site replaces its CA.
     """
     from appliance.cli.handlers import dsn
     from appliance.cli.options import one_of
 
     way = one_of("--via", dsn.Via, via)
     syntax = None if form is None else one_of("--format", dsn.Form, form)
+    if write_ca is not None and not write_ca.strip():
+        raise CommandError(Code.USAGE, f"--write-ca: {write_ca!r} is blank; name a file")
+    if write_ca and not all_sites:
+        raise CommandError(Code.USAGE, "--write-ca needs --all-sites; for one site, copy its tls.ca")
     if member is not None or role in {"primary", "leader", "master", "standby", "replica", "standby-leader"}:
+        if all_sites:
+            raise CommandError(Code.USAGE, "--all-sites cannot be combined with a single member; use --role rw or ro")
         if way is not dsn.Via.MEMBERS:
             raise CommandError(Code.USAGE, f"--via {way} cannot be combined with a single member")
         return dsn.one_member(named("--member", member), role, syntax, output, ca)
-    return dsn.dsn(one_of("--role", dsn.Role, "rw" if role is None else role), syntax or dsn.Form.URI, output, ca, way)
+    wanted = one_of("--role", dsn.Role, "rw" if role is None else role)
+    if not all_sites:
+        return dsn.dsn(wanted, syntax or dsn.Form.URI, output, ca, way)
+    if way is not dsn.Via.MEMBERS:
+        raise CommandError(Code.USAGE, f"--via {way} leads to the members of one site only; omit it with --all-sites")
+    return dsn.all_sites(wanted, syntax or dsn.Form.URI, output, ca, write_ca or "")
 
 
 @app.command()

@@ -12,6 +12,7 @@ from appliance.cli.client.api import Client, Document
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import find_target, own_file
 from appliance.cli.handlers.dsn_drivers import SPELLINGS
+from appliance.cli.handlers.dsn_sites import check_bundle, peer_hosts, site_link, write_bundle
 from appliance.cli.handlers.restart import role_of, with_role
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
@@ -84,6 +85,24 @@ def dsn(role: Role, form: Form, output: Format, ca: str = "", via: Via = Via.MEM
     return _print(hosts, read_application(target.configs), role, form, output, ca)
 
 
+def all_sites(role: Role, form: Form, output: Format, ca: str, bundle: str) -> int:
+    """Print a connection string for both sites, the primary site first. `bundle` is a file to write their CAs to."""
+    target = find_target()
+    view = Client(target.endpoints).cluster()
+    link, application = site_link(view), read_application(target.configs)
+    own, theirs = _hosts(view), peer_hosts(link)
+    if bundle:
+        write_bundle(Path(bundle), own_file("--write-ca"), link)
+    elif ca:
+        check_bundle(Path(ca), link)
+    elif application.ca:
+        message = f"--all-sites: {application.ca} does not verify the members of {link['peer']}"
+        hint = "write the CAs of both sites to one file with --write-ca FILE, or name such a file with --ca"
+        raise CommandError(Code.USAGE, message, [hint])
+    hosts = own + theirs if view["site"]["role"] == "primary" else theirs + own
+    return _print(hosts, application, role, form, output, ca or (bundle and os.path.abspath(bundle)))
+
+
 def one_member(name: str, role: str | None, form: Form | None, output: Format, ca: str) -> int:
     """Print the address of one member like `patronictl dsn`, or with `form` a whole connection string for it."""
     target = find_target()
@@ -139,7 +158,10 @@ def _by_way_of(via: Via, role: Role, hosts: list[tuple[str, int]], config: NodeC
 
 def member_hosts(client: Client) -> list[tuple[str, int]]:
     """List hosts and ports with the primary first, so that a client normally succeeds on its first attempt."""
-    view = client.cluster()
+    return _hosts(client.cluster())
+
+
+def _hosts(view: Document) -> list[tuple[str, int]]:
     members = sorted(view["members"], key=lambda m: (m["role"] != "primary", m["name"]))
     hosts = [(m["host"], m["port"]) for m in members if m["port"]]
     if not hosts:
