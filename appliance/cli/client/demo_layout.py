@@ -1,8 +1,11 @@
-"""A demo's files: `demo.json`, and one directory per node with its node.yml, secrets, log and data."""
+"""A demo's files: `demo.json`, and one directory per node with its node.yml, secrets, log and data.
+
+A demo with two sites has a directory for each, with that site's nodes and certificates.
+"""
 
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from datetime import timedelta
 from pathlib import Path
@@ -17,6 +20,8 @@ ROOTS_DIRECTORY = Path("/var/tmp/appliance-demo")  # noqa: S108  # its owner and
 MANIFEST = "demo.json"
 HOST = "127.0.0.1"
 CLUSTER = "demo"
+SITES = ("east", "west")
+"""The clusters of a demo with two sites. The first one starts as the primary site."""
 APPLICATION = "app"
 PREFERRED = {"raft": 7401, "http": 8008, "postgres": 5432}
 AUTHORITY_LIFE = timedelta(days=3650)
@@ -31,6 +36,17 @@ class DemoNode:
     raft_port: int
     http_port: int
     postgres_port: int
+    site: str = ""
+    """Empty in a demo with one site."""
+
+    @property
+    def cluster(self) -> str:
+        return self.site or CLUSTER
+
+    @property
+    def certificates(self) -> Path:
+        """Return the directory of its cluster's CA and certificates."""
+        return self.directory.with_name("tls")
 
     @property
     def config(self) -> Path:
@@ -62,6 +78,21 @@ class DemoNode:
 class Layout:
     directory: Path
     nodes: tuple[DemoNode, ...]
+    """The cluster that ordinary commands address. They never fall back to the other site."""
+    other_site: tuple[DemoNode, ...] = ()
+
+    @property
+    def all_nodes(self) -> tuple[DemoNode, ...]:
+        return self.nodes + self.other_site
+
+    @property
+    def clusters(self) -> tuple[tuple[DemoNode, ...], ...]:
+        return (self.nodes, self.other_site) if self.other_site else (self.nodes,)
+
+    @property
+    def bundle(self) -> Path:
+        """Return the file with the CAs of both sites, for clients. It exists only in a demo with two sites."""
+        return self.directory / "sites-ca.crt"
 
     @property
     def supervisor_file(self) -> Path:
@@ -87,21 +118,22 @@ class Layout:
 
     @staticmethod
     def load(directory: Path) -> "Layout":
-        """Load the demo's manifest. Raise CommandError if there is no demo."""
+        """Load the demo's manifest, given its directory or that of a site. Raise CommandError if there is no demo."""
+        site, directory = (directory.name, directory.parent) if _is_site(directory) else ("", directory)
         try:
             manifest = json.loads((directory / MANIFEST).read_text(encoding="utf-8"))
-            nodes = [DemoNode(directory=directory / node["name"], **node) for node in manifest["nodes"]]
+            nodes = [DemoNode(directory=directory / n.get("site", "") / n["name"], **n) for n in manifest["nodes"]]
         except PermissionError:
             raise  # a demo may exist there
-        except (OSError, ValueError, KeyError, TypeError) as error:
+        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             why = (error.strerror or "unreadable").lower() if isinstance(error, OSError) else "invalid content"
             message = f"{directory}: no demo found ({MANIFEST}: {why}); start one with `appliance demo up`"
             raise CommandError(Code.USAGE, message) from None
-        return Layout(directory, tuple(nodes))
+        return _addressing(site or SITES[0], directory, nodes)
 
     def store(self, ttl: str, *, backups: bool = False) -> None:
         """Write all files. The manifest comes last, because it marks the others as complete."""
-        files = {node: self._settings(node, ttl, backups=backups) for node in self.nodes}
+        files = {node: self._settings(node, ttl, backups=backups) for node in self.all_nodes}
         _check(files[self.nodes[0]])
         self._issue()
         if backups:
@@ -109,23 +141,27 @@ class Layout:
         for node, settings in files.items():
             node.directory.mkdir(mode=0o700, exist_ok=True)
             write(node.config, yaml.safe_dump(settings, sort_keys=False))
-        nodes = [{k: v for k, v in asdict(node).items() if k != "directory"} for node in self.nodes]
+        nodes = [{k: v for k, v in asdict(node).items() if k != "directory" and v} for node in self.all_nodes]
         write(self.directory / MANIFEST, json.dumps({"nodes": nodes}, indent=2))
 
     def _issue(self) -> None:
         from appliance.node.tls import certificates  # slow to import, and `demo status` does not need it
 
-        certificates.make_authority(self.certificates, CLUSTER, AUTHORITY_LIFE)
-        for node in self.nodes:
+        for first, *_ in self.clusters:
+            certificates.make_authority(first.certificates, first.cluster, AUTHORITY_LIFE)
+        for node in self.all_nodes:
             hosts = [HOST, "localhost", node.name]
-            certificates.issue(self.certificates, node.name, hosts, CERTIFICATE_LIFE, self.certificates)
+            certificates.issue(node.certificates, node.name, hosts, CERTIFICATE_LIFE, node.certificates)
+        if self.other_site:
+            authorities = (first.certificates / "ca.crt" for first, *_ in self.clusters)
+            write(self.bundle, "".join(file.read_text(encoding="utf-8") for file in authorities))
 
     def _settings(self, node: DemoNode, ttl: str, *, backups: bool) -> dict[str, object]:
         config: dict[str, object] = {"ttl": ttl} if ttl else {}
         return {
             "name": node.name,
-            "cluster": CLUSTER,
-            "members": {other.name: f"{HOST}:{other.raft_port}" for other in self.nodes},
+            "cluster": node.cluster,
+            "members": {other.name: f"{HOST}:{other.raft_port}" for other in self.all_nodes if other.site == node.site},
             "state_dir": str(node.directory),
             "raft": {"listen": f"{HOST}:{node.raft_port}"},
             "http": {"listen": f"{HOST}:{node.http_port}"},
@@ -135,13 +171,27 @@ class Layout:
                 "application": {"user": APPLICATION, "database": APPLICATION},
             },
             "tls": {
-                "ca": str(self.certificates / "ca.crt"),
-                "cert": str(self.certificates / f"{node.name}.crt"),
-                "key": str(self.certificates / f"{node.name}.key"),
+                "ca": str(node.certificates / "ca.crt"),
+                "cert": str(node.certificates / f"{node.name}.crt"),
+                "key": str(node.certificates / f"{node.name}.key"),
             },
             "log": {"format": "json"},
             **({"backup": {"repository": {"path": str(self.repository)}}} if backups else {}),
         }
+
+
+def _addressing(site: str, directory: Path, nodes: Sequence[DemoNode]) -> Layout:
+    own = tuple(node for node in nodes if node.site in {"", site})
+    return Layout(directory, own, tuple(node for node in nodes if node not in own))
+
+
+def _is_site(directory: Path) -> bool:
+    return (
+        directory.name in SITES
+        and is_demo(directory.parent)
+        and not is_demo(directory)
+        and os.path.isdir(directory / "tls")
+    )
 
 
 def _check(settings: dict[str, object]) -> None:
@@ -184,8 +234,13 @@ def default_directory() -> Path:
 
 
 def chosen(directory: str) -> Path:
-    """Return the demo directory: `--dir`, or else the demo that --config names, or else the default."""
+    """Return the demo directory: `--dir`, or else the demo that --config names, or else the default.
+
+    The directory of a site stands for its demo.
+    """
     named = directory or os.environ.get("APPLIANCE_CONFIG", "")
+    if named and _is_site(Path(named).absolute()):
+        return Path(named).absolute().parent
     if named and (directory or is_demo(Path(named))):
         return Path(named).absolute()
     return default_directory()
@@ -195,18 +250,18 @@ def is_demo(directory: Path) -> bool:
     return os.path.exists(directory / MANIFEST)  # also False if this user has no access
 
 
-def plan(directory: Path, count: int, reserve_from: Callable[[int], int]) -> Layout:
-    """Plan `count` nodes. `reserve_from` reserves and returns the first free port from a default one on."""
-    return Layout(
-        directory,
-        tuple(
-            DemoNode(
-                name=f"n{number}",
-                directory=directory / f"n{number}",
-                raft_port=reserve_from(PREFERRED["raft"]),
-                http_port=reserve_from(PREFERRED["http"]),
-                postgres_port=reserve_from(PREFERRED["postgres"]),
-            )
-            for number in range(1, count + 1)
-        ),
-    )
+def plan(directory: Path, count: int, reserve_from: Callable[[int], int], sites: int = 1) -> Layout:
+    """Plan `count` nodes per site. `reserve_from` reserves and returns the first free port from a default one on."""
+    site_of_each = [site for site in (SITES if sites > 1 else ("",)) for _ in range(count)]
+    nodes = [
+        DemoNode(
+            name=f"n{number}",
+            directory=directory / site / f"n{number}",
+            raft_port=reserve_from(PREFERRED["raft"]),
+            http_port=reserve_from(PREFERRED["http"]),
+            postgres_port=reserve_from(PREFERRED["postgres"]),
+            site=site,
+        )
+        for number, site in enumerate(site_of_each, 1)
+    ]
+    return _addressing(SITES[0], directory, nodes)

@@ -16,6 +16,10 @@ Directory = Annotated[str, typer.Option("--dir", metavar="DIR", help="Use this d
 def up(
     directory: Directory = "",
     nodes: Annotated[int, typer.Option(metavar="N", min=1, max=7, help="Create this many nodes.")] = 3,
+    sites: Annotated[
+        int,
+        typer.Option(metavar="N", min=1, max=2, help="With 2, create the linked sites east and west, each of --nodes."),
+    ] = 1,
     ttl: Annotated[
         str,
         typer.Option(
@@ -30,10 +34,13 @@ def up(
 
     Ctrl-C stops the cluster and keeps its data. An existing demo starts again as it was created, ignoring --nodes and
     --ttl.
+
+    With --sites 2, east starts as the primary site and west as the standby site. Other commands address east, or a
+    site of your choice with --config DIR/east or --config DIR/west.
     """
     from appliance.cli.demo import up
 
-    asked = up.Asked(nodes, ttl, seconds("--timeout", timeout))
+    asked = up.Asked(nodes, ttl, seconds("--timeout", timeout), sites)
     return up.detached(directory, asked) if detach else up.foreground(directory, asked)
 
 

@@ -43,22 +43,21 @@ def _end(layout: Layout) -> None:
             send([supervisor], signal.SIGKILL)
         say(sys.stdout, f"stopped the supervisor (pid {supervisor.pid}) and its nodes")
     # A supervisor that was killed leaves its nodes behind.
-    nodes = [process for node in layout.nodes if (process := noted(node.pid_file)) is not None]
+    nodes = [process for node in layout.all_nodes if (process := noted(node.pid_file)) is not None]
     send(nodes, signal.SIGINT)
     wait_gone(nodes, SUPERVISOR_LIMIT_S)
-    killed = end_leftovers(layout.nodes)
+    killed = end_leftovers(layout.all_nodes)
     if nodes or killed:
         say(sys.stdout, f"stopped {counted(len(nodes), 'node')} without a supervisor; processes killed: {killed}")
 
 
 def _remove(layout: Layout) -> None:
     """Remove only the demo's own files. The manifest goes last, so that an interrupted removal can be repeated."""
-    for node in layout.nodes:
-        shutil.rmtree(node.directory)
-    for optional in (layout.certificates, layout.repository):
+    sites = {layout.directory / node.site for node in layout.all_nodes if node.site}
+    for directory in (*(node.directory for node in layout.all_nodes), *sites, layout.certificates, layout.repository):
         with contextlib.suppress(FileNotFoundError):
-            shutil.rmtree(optional)
-    for file in (supervisor_log(layout.directory), layout.supervisor_file, layout.ready_file):
+            shutil.rmtree(directory)
+    for file in (supervisor_log(layout.directory), layout.supervisor_file, layout.ready_file, layout.bundle):
         file.unlink(missing_ok=True)
     (layout.directory / MANIFEST).unlink()
     _remove_if_empty(layout.directory)

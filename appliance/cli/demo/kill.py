@@ -29,7 +29,7 @@ def _primary(layout: Layout) -> DemoNode:
     roles = member_roles(layout)
     if not roles:
         raise CommandError(Code.UNREACHABLE, "no node answers; is the demo up? see `appliance demo status`")
-    node = next((node for node in layout.nodes if roles.get(node.name) == "primary"), None)
+    node = next((node for node in layout.all_nodes if roles.get(node.name) == "primary"), None)
     if node is None:
         raise CommandError(Code.FAILED, "there is currently no primary; see `appliance status`")
     return node

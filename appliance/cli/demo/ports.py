@@ -32,7 +32,7 @@ class Ports:
 
     def reserve_existing(self, layout: Layout) -> None:
         """Reserve the ports of a demo that is started again. Raise CommandError if another demo has one of them."""
-        for node in layout.nodes:
+        for node in layout.all_nodes:
             for port in (node.raft_port, node.http_port, node.postgres_port):
                 if not self._reserve(port):
                     raise CommandError(

@@ -1,10 +1,12 @@
 """`demo status`: show the connection string, and each node's role and processes."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from appliance.cli.client.api import Client
+from appliance.cli.client.api import Client, Document
 from appliance.cli.client.demo_layout import HOST, DemoNode, Layout, chosen
 from appliance.cli.client.target import Endpoint
 from appliance.cli.demo.processes import noted, postmaster
@@ -15,9 +17,9 @@ from appliance.cli.term.output import Format, Table, emit
 UNKNOWN = "unknown"
 
 
-def demo_client(layout: Layout) -> Client:
-    """Create a client for the nodes' Unix sockets. This user owns them, so no token is needed."""
-    return Client([Endpoint(node.api_url, socket=_socket(node)) for node in layout.nodes])
+def demo_client(nodes: Sequence[DemoNode]) -> Client:
+    """Create a client for one cluster's Unix sockets. This user owns them, so no token is needed."""
+    return Client([Endpoint(node.api_url, socket=_socket(node)) for node in nodes])
 
 
 def _socket(node: DemoNode) -> Path:
@@ -26,17 +28,19 @@ def _socket(node: DemoNode) -> Path:
 
 def demo_uri(layout: Layout) -> str:
     """Build a URI that lists every node, with the password if this user can read it."""
-    hosts = [(HOST, node.postgres_port) for node in layout.nodes]
-    return write_uri(hosts, read_application([node.config for node in layout.nodes]), Role.RW)
+    hosts = [(HOST, node.postgres_port) for node in layout.all_nodes]
+    application = read_application([node.config for node in layout.all_nodes])
+    return write_uri(hosts, replace(application, ca=str(layout.bundle)) if layout.other_site else application, Role.RW)
 
 
 def status(directory: str, output: Format) -> int:
     """Print the demo's status. If no node answers, still print it and return exit code 3."""
     layout = Layout.load(chosen(directory))
-    roles = member_roles(layout)
-    members = [_member(node, roles.get(node.name, UNKNOWN)) for node in layout.nodes]
+    views = _views(layout)
+    roles = _roles(views)
+    members = [_member(node, roles.get(node.name, UNKNOWN)) for node in layout.all_nodes]
     supervisor = noted(layout.supervisor_file)
-    document = {
+    document: dict[str, Any] = {
         "dsn": demo_uri(layout),
         "directory": str(layout.directory),
         "supervisor_pid": supervisor.pid if supervisor is not None else None,
@@ -46,23 +50,46 @@ def status(directory: str, output: Format) -> int:
         [m["name"], m["role"], m["api_url"], _pid(m["pid"]), _pid(m["postmaster_pid"]), m["data_dir"]] for m in members
     ]
     table = Table(["NODE", "ROLE", "API", "PID", "POSTMASTER", "DATA"], rows)
-    emit(document, table, output, text=[*table.lines(), "", f"DSN  {document['dsn']}"])
+    notes = [f"DSN  {document['dsn']}"]
+    if layout.other_site:
+        document["primary_site"] = _primary_site(views)
+        rows = [[row[0], node.site, *row[1:]] for node, row in zip(layout.all_nodes, rows, strict=True)]
+        table = Table(["NODE", "SITE", "ROLE", "API", "PID", "POSTMASTER", "DATA"], rows)
+        notes.insert(0, f"primary site: {document['primary_site'] or UNKNOWN}")
+    emit(document, table, output, text=[*table.lines(), "", *notes])
     return Code.DONE if roles else Code.UNREACHABLE
 
 
 def member_roles(layout: Layout) -> Mapping[str, str]:
     """Return the roles, preferably from a node with a quorum. Return an empty mapping if no node answers."""
-    try:
-        view = demo_client(layout).cluster()
-    except CommandError:
-        return {}
-    return {member["name"]: member["role"] for member in view["members"]} or {view["node"]: UNKNOWN}
+    return _roles(_views(layout))
+
+
+def _views(layout: Layout) -> list[Document]:
+    """Return the status of each cluster that answers."""
+    views = []
+    for nodes in layout.clusters:
+        with suppress(CommandError):
+            views.append(demo_client(nodes).cluster())
+    return views
+
+
+def _roles(views: Sequence[Document]) -> Mapping[str, str]:
+    answering = {view["node"]: UNKNOWN for view in views}
+    return answering | {member["name"]: member["role"] for view in views for member in view["members"]}
+
+
+def _primary_site(views: Sequence[Document]) -> str | None:
+    """Return the owner of the highest term, or None if no linked site answers."""
+    terms = [(site["term"], str(site["owner"])) for view in views if (site := view.get("site"))]
+    return max(terms)[1] if terms else None
 
 
 def _member(node: DemoNode, role: str) -> dict[str, Any]:
     process, database = noted(node.pid_file), postmaster(node)
     return {
         "name": node.name,
+        **({"site": node.site} if node.site else {}),
         "api_url": node.api_url,
         "role": role,
         "data_dir": str(node.data_dir),

@@ -35,7 +35,7 @@ class Child:
 class Supervisor:
     def __init__(self, layout: Layout) -> None:
         self.layout = layout
-        self.children = [Child(node) for node in layout.nodes]
+        self.children = [Child(node) for node in layout.all_nodes]
         self._stop = Event()
 
     @contextlib.contextmanager
@@ -104,9 +104,9 @@ class Supervisor:
             with contextlib.suppress(ProcessLookupError):
                 process.send_signal(signal.SIGINT)
         _wait(running, END_LIMIT_S)
-        end_leftovers(self.layout.nodes)
+        end_leftovers(self.layout.all_nodes)
         _wait(running, 1.0)
-        for node in self.layout.nodes:
+        for node in self.layout.all_nodes:
             node.pid_file.unlink(missing_ok=True)
 
 

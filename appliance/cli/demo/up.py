@@ -6,11 +6,13 @@ import shutil
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from appliance.cli.client.api import Client, Document
+from appliance.cli.client.api import Client, Document, leader_of
 from appliance.cli.client.demo_layout import (
+    SITES,
     DemoNode,
     Layout,
     chosen,
@@ -32,6 +34,7 @@ from appliance.cli.term.output import say
 from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 
 LOOK_S = 0.1
+LINK_LIMIT_S = 40.0
 EXITS_LIMIT = 3
 """Startup fails if a node exits this many times before the cluster is ready."""
 
@@ -41,6 +44,7 @@ class Asked:
     nodes: int
     ttl: str
     timeout_s: float
+    sites: int = 1
 
 
 def foreground(directory: str, asked: Asked) -> int:
@@ -48,12 +52,19 @@ def foreground(directory: str, asked: Asked) -> int:
     place = chosen(directory)
     # Compare before dropping privileges: root and the run user have different default directories.
     default = place == default_directory()
+    _expect_sites(place, asked)
     prepare(place)
     become_run_user(place)
     with contextlib.closing(Ports()) as ports:
         _supervise(_layout(place, asked, ports), asked.timeout_s, default=default)
     say(sys.stderr, f"stopped; the data is in {place}: `demo up` starts it again, `demo down` removes it")
     return Code.DONE
+
+
+def _expect_sites(place: Path, asked: Asked) -> None:
+    if asked.sites > 1 and is_demo(place) and not Layout.load(place).other_site:
+        message = f"the demo in {place} has one site; delete it with `appliance demo down`, or choose another --dir"
+        raise CommandError(Code.REFUSED, message)
 
 
 def _supervise(layout: Layout, timeout_s: float, *, default: bool) -> None:
@@ -72,28 +83,29 @@ def _layout(place: Path, asked: Asked, ports: Ports) -> Layout:
     if is_demo(place):
         layout = Layout.load(place)
         ports.reserve_existing(layout)
-        say(sys.stderr, f"starting the {len(layout.nodes)} existing nodes in {place} with their original settings")
+        say(sys.stderr, f"starting the {len(layout.all_nodes)} existing nodes in {place} with their original settings")
         return layout
-    layout = plan(place, asked.nodes, ports.reserve_from)
-    layout.store(asked.ttl, backups=not obstacle())
+    layout = plan(place, asked.nodes, ports.reserve_from, asked.sites)
+    layout.store(asked.ttl, backups=not (layout.other_site or obstacle()))
     return layout
 
 
 def _bring_up(supervisor: Supervisor, timeout_s: float) -> bool:
     """Bootstrap and wait until all standbys stream. Return False if stopped first; raise CommandError on failure."""
-    start = _Start(supervisor.layout)
-    deadline_s = time.monotonic() + timeout_s
+    layout, began_s = supervisor.layout, time.monotonic()
+    starts = [_Start(nodes, layout, began_s) for nodes in layout.clusters]
+    deadline_s = began_s + timeout_s
     while not supervisor.stopping:
         supervisor.look()
-        if start.done():
+        start = next((start for start in starts if not start.done()), None)
+        if start is None:
             return True
         for child in supervisor.children:
             if child.exits >= EXITS_LIMIT:
                 raise _failed(child.node, f"node {child.node.name} keeps exiting")
         if time.monotonic() > deadline_s:
-            raise _failed(
-                supervisor.layout.nodes[0], f"the cluster is not ready after {timeout_s:g} s: {start.missing}"
-            )
+            what = f"site {start.site}" if start.site else "the cluster"
+            raise _failed(start.nodes[0], f"{what} is not ready after {timeout_s:g} s: {start.missing}")
         supervisor.pause()
     return False
 
@@ -103,33 +115,42 @@ def _failed(node: DemoNode, what: str) -> CommandError:
 
 
 class _Start:
-    """Startup progress: retry the bootstrap until it is accepted or already done, then wait for the standbys."""
+    """Startup progress: retry the bootstrap until it is accepted or already done, then wait for the standbys.
 
-    def __init__(self, layout: Layout) -> None:
-        self.client = demo_client(layout)
+    The second site is linked to the first one before its bootstrap.
+    """
+
+    def __init__(self, nodes: Sequence[DemoNode], layout: Layout, began_s: float) -> None:
+        self.client = demo_client(nodes)
         # Always bootstrap on the first node, so that every demo starts with the same primary.
         self.first = Client(self.client.endpoints[:1])
-        self.nodes = len(layout.nodes)
+        self.nodes, self.site = nodes, nodes[0].site
+        self.source = layout.nodes if nodes == layout.other_site else ()
         self.backups = layout.repository.exists()
         self.bootstrapped = False
         self.missing = "the nodes do not answer yet"
         self._shown = ""
         self._operation = ""
-        self._began_s = time.monotonic()
+        self._token = ""
+        self._began_s = began_s
 
     def done(self) -> bool:
         try:
             if not self.bootstrapped:
                 self._bootstrap()
             view = self.client.cluster()
+            # The first site is ready before the link exists, so its view of the link is checked here.
+            views = [view, demo_client(self.source).cluster()] if self.source else []
         except CommandError as error:
             self.missing = " ".join([str(error), *error.lines])
             return False
         expect_bootstrap(view, self._operation)
-        kind, self.missing = _missing(view, self.nodes)
+        kind, self.missing = _missing(view, len(self.nodes))
+        if not self.missing and (waiting := next(filter(None, map(_peer_problem, views)), "")):
+            kind, self.missing = "peer", waiting
         if kind != self._shown:
             took_s = time.monotonic() - self._began_s
-            say(sys.stderr, f"{took_s:5.1f} s  {self.missing or 'all nodes are up'}")
+            say(sys.stderr, f"{took_s:5.1f} s  {self.site and f'{self.site}: '}{self.missing or 'all nodes are up'}")
             self._shown = kind
         return not self.missing
 
@@ -137,12 +158,40 @@ class _Start:
         if self.backups and self.first.cluster()["format"] < BACKUPS_SINCE_FORMAT:
             # The section `backup` is accepted only after that. The caller retries.
             raise CommandError(Code.REFUSED, "bootstrap: not all nodes have reported yet")
+        body = {}
+        if self.source:
+            self._link()
+            body["standby_of"] = self.source[0].site
         self._operation = secrets.token_hex(8)
-        answer = self.first.change("/api/v1/bootstrap", {}, operation=self._operation)
+        answer = self.first.change("/api/v1/bootstrap", body, operation=self._operation)
         if not answer.ok and answer.code not in {"bootstrap.done", "bootstrap.running"}:
             # For example, the node has not reported to the Raft leader yet. The caller retries.
             raise CommandError(Code.REFUSED, f"bootstrap: {answer.text('detail')}")
         self.bootstrapped = True
+
+    def _link(self) -> None:
+        """Link a new site. One that has data and no link stays so, because the user has removed the link."""
+        view = self.first.cluster()
+        if view["site"] or view["system_identifier"]:
+            return
+        if not self._token:
+            invited = _change(demo_client(self.source), "link invite", "/api/v1/links/invitations", {"peer": self.site})
+            self._token = invited["token"]
+        _change(self.first, "link accept", "/api/v1/links", {"token": self._token})
+
+
+def _change(client: Client, what: str, path: str, body: Document) -> Document:
+    answer = client.change(path, body, operation=secrets.token_hex(8), limit_s=LINK_LIMIT_S)
+    if not answer.ok:
+        raise CommandError(Code.REFUSED, f"{what}: {answer.text('detail')}")
+    document: Document = answer.body
+    return document
+
+
+def _peer_problem(view: Document) -> str:
+    """Return what this site knows against a site switchover, or an empty string."""
+    site = view["site"]
+    return "" if site is None or site["peer_ready"] else f"{site['peer']} {site['peer_problem'] or 'does not answer'}"
 
 
 def _missing(view: Document, nodes: int) -> tuple[str, str]:
@@ -152,12 +201,13 @@ def _missing(view: Document, nodes: int) -> tuple[str, str]:
     """
     if not view["quorum"]:
         return "quorum", view["waiting_for"] or "no quorum yet"
-    if view["primary"] is None:
+    leader = leader_of(view) if view["name"] in SITES else view["primary"]
+    if not leader:
         return "primary", "no primary yet"
     critical = [problem for problem in view["problems"] if problem["severity"] == "critical"]
     if critical:
         return critical[0]["code"], critical[0]["message"]
-    streaming = [m for m in view["members"] if m["name"] == view["primary"] or m["state"] == "streaming"]
+    streaming = [m for m in view["members"] if m["name"] == leader or m["state"] == "streaming"]
     message = "" if len(streaming) == nodes else f"{len(streaming)} of {nodes} nodes are ready"
     return message or "up", message
 
@@ -167,19 +217,31 @@ def banner(layout: Layout, *, default: bool) -> list[str]:
     return [
         "",
         f"DSN     {demo_uri(layout)}",
-        *(f"{node.name}      {node.api_url}/   (data {node.data_dir})" for node in layout.nodes),
+        *(f"{node.name:7} {node.api_url}/   (data {node.data_dir})" for node in layout.all_nodes),
         f"backups {_backups(layout)}",
         "",
         f"try     any of these addresses in a browser, or {command} top --config {layout.directory}",
         f"        {command} demo load{where}",
         f"        {command} demo kill-primary{where}",
+        *(_site_commands(layout, command) if layout.other_site else ()),
         f"stop    {command} demo down{where}",
+    ]
+
+
+def _site_commands(layout: Layout, command: str) -> list[str]:
+    east, west = (layout.directory / site for site in SITES)
+    return [
+        f"sites   {command} status --config {east}",
+        f"        {command} status --config {west}",
+        f"        {command} site switchover --to {west.name} --config {east}",
     ]
 
 
 def _backups(layout: Layout) -> str:
     if layout.repository.exists():
         return f"on, in {layout.repository}; the status is degraded until the first one has finished"
+    if layout.other_site:
+        return "off: a demo with two sites takes none"
     if reason := obstacle():
         return f"off: {reason}, then run `demo down` and `demo up`"
     return "off: this demo was created without them; `demo down` deletes it, and `demo up` then has backups"
@@ -194,9 +256,11 @@ def _command() -> str:
 def detached(directory: str, asked: Asked) -> int:
     """Run `demo up` in the background and return when the cluster is ready."""
     place = chosen(directory)
+    _expect_sites(place, asked)
     prepare(place)
     command = [*own_command(), "demo", "up", "--dir", str(place)]
     command += ["--nodes", str(asked.nodes), "--ttl", asked.ttl, "--timeout", f"{asked.timeout_s:g}s"]
+    command += ["--sites", str(asked.sites)]
     log = supervisor_log(place)
     # The log is private because it contains the connection string with the password.
     with open(made_anew(log), "wb") as output:
