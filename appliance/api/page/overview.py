@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from appliance.api.page.members import MemberShown, members_shown
+from appliance.api.page.sites import SitesShown, sites_shown
 from appliance.api.page.standby import StandbyShown, standby_shown
 from appliance.api.page.zones import ZonesShown, zones_shown
 from appliance.cluster.codec import to_json
@@ -104,6 +105,8 @@ class Overview:
     """null if there are no zones and no kept directories"""
     standby: StandbyShown | None
     """null without a standby leader; with one, there is no primary and no lease"""
+    sites: SitesShown | None
+    """null unless the cluster is linked to another site"""
 
 
 def overview(published: NodeSnapshot, now_s: float) -> Overview:
@@ -134,6 +137,7 @@ def overview(published: NodeSnapshot, now_s: float) -> Overview:
         slots=tuple(slot_table(to_json(view.logical_slots))) if view.logical_slots else (),
         zones=zones_shown(view),
         standby=standby,
+        sites=sites_shown(view),
     )
 
 

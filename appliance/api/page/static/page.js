@@ -196,6 +196,28 @@ function drawZones() {
   fillTable($("kept"), kept);
 }
 
+/** The primary site comes first, so that WAL always flows in the reading direction. */
+function drawSites() {
+  $("sites").hidden = !view.sites;
+  if (!view.sites) return;
+  const { sites, flowing, lag, term, facts } = view.sites;
+  const [from, to] = sites.map(({ name, here, primary, role, members, tone, state }) =>
+    html("div", { class: classes({ site: true, primary, unknown: tone === "stale" }) },
+      html("div", { class: "spread" }, html("h3", {}, name, here && quiet(" this site")), html("span", {}, role)),
+      html("p", {}, signed(tone, state)),
+      html("p", {}, members)));
+  const flow = html("div", { class: classes({ flow: true, broken: !flowing }) },
+    html("span", {}, lag),
+    svg("svg", { viewBox: "0 0 112 16", preserveAspectRatio: "xMaxYMid slice", "aria-hidden": "true" },
+      svg("path", { d: "M0 8H105" }), svg("polygon", { points: "112,8 104,4 104,12" })));
+  fill($("term"), term);
+  fill($("pair"), from, flow, to);
+  fill($("linked"), facts.map(({ title, tone, text, detail }) =>
+    html("div", {},
+      html("dt", { class: "quiet" }, title),
+      html("dd", {}, tone ? signed(tone, text) : text, html("p", { class: "quiet" }, detail)))));
+}
+
 function drawConnections() {
   fill($("connections"), Object.entries(view.connections).map(([title, value]) =>
     html("div", { class: "field" },
@@ -309,6 +331,7 @@ const DRAWN = {
   slots: [drawSlots],
   zones: [drawZones],
   standby: [drawStandby],
+  sites: [drawSites],
   events: [drawEvents],
   paused: [drawActions],
 };
