@@ -18,6 +18,7 @@ from appliance import __version__
 from appliance.cluster.codec import to_json
 from appliance.cluster.standby.steps import configured
 from appliance.config.model import NodeConfig
+from appliance.features.sites.arbiter.config import ArbiterConfig
 from appliance.features.standby.login import parse_passfile
 from appliance.status.cluster import cluster_view
 from tests.harness.sweeper import REPOSITORY
@@ -173,3 +174,87 @@ def test_the_templates_write_what_a_node_of_a_standby_cluster_reads(tmp_path):
     assert standby["bootstrap"]["config"]["standby_cluster"] == SECTION["standby_cluster"]
     assert ("application" in standby["bootstrap"], "application" in ordinary["bootstrap"]) == (False, True)
     assert NodeConfig.read(standby).source_login.rewind_user == "rewinder"
+
+
+@pytest.mark.parametrize(
+    ("backup", "pending", "commands"),
+    [
+        (None, ["archive_mode"], ["config", "reload", "reload", "restart"]),
+        ({"windows": []}, ["archive_mode"], ["reload", "restart"]),
+        ({"windows": []}, [], []),
+    ],
+)
+def test_a_standby_site_enables_backups_without_waiting_for_one(load, monkeypatch, backup, pending, commands):
+    seen = {**view(following()), "site": {"peer": "east"}, "backup": backup, "format": 2}
+    seen["members"][0]["pending_restart"] = pending
+    plugin, module, change = load("backup"), Mock(check_mode=False, params={"timeout": 1}), Mock()
+    module.exit_json.side_effect = SystemExit
+    monkeypatch.setattr(plugin, "AnsibleModule", Mock(return_value=module))
+    monkeypatch.setattr(plugin.cli, "run", Mock(return_value=(0, seen, "")))
+    monkeypatch.setattr(plugin.cli, "change", change)
+    with pytest.raises(SystemExit):
+        plugin.main()
+    assert [call.args[1] for call in change.call_args_list] == commands
+    module.exit_json.assert_called_once_with(changed=bool(commands))
+
+
+def tasks_in(tasks):
+    for task in tasks:
+        yield task
+        yield from tasks_in(task.get("block", ()))
+
+
+@pytest.mark.parametrize(("file", "count"), [("node/tasks/link.yml", 2), ("arbiter/tasks/tokens.yml", 3)])
+def test_no_task_that_handles_a_link_token_is_logged(file, count):
+    handles = re.compile(r"link (invite|accept)|ansible.builtin.(slurp|copy)|\.stdout|\.tokens?\b|arbiter_text")
+    tasks = [task for task in tasks_in(yaml.safe_load((ANSIBLE / "roles" / file).read_text())) if "block" not in task]
+    assert [task.get("no_log") for task in tasks if handles.search(json.dumps(task))] == [True] * count
+
+
+def test_no_playbook_changes_the_primary_site():
+    files = [*ANSIBLE.glob("playbooks/**/*.yml"), *ANSIBLE.glob("roles/*/tasks/*.yml"), *ANSIBLE.glob("plugins/*/*.py")]
+    changes = re.compile(r"""site["', ]+(switchover|promote|resume)|link["', ]+remove""")
+    assert [file.name for file in files if changes.search(file.read_text())] == []
+
+
+@pytest.mark.parametrize(("arbiter", "limit"), [("", ""), ("a\nb", ""), ("pg1", "--limit pg1"), ("east1", "")])
+def test_the_arbiter_needs_one_host_outside_both_sites(tmp_path, arbiter, limit):
+    (tmp_path / "hosts").write_text(f"[nodes]\npg1\n[peer_site]\neast1\n[arbiter]\n{arbiter}\n")
+    said = run(tmp_path, tmp_path, f"! ansible-playbook -i hosts {limit} {ANSIBLE}/playbooks/arbiter.yml")
+    assert "the group `arbiter` needs exactly one host" in said
+    assert "Gathering Facts" not in said
+
+
+def test_the_arbiters_unit_has_the_restrictions_of_the_nodes_and_its_own_directory():
+    node, arbiter = (
+        dict(re.findall(r"^(\w+)=(.*)", (ANSIBLE / "roles" / file).read_text(), re.MULTILINE))
+        for file in ("node/files/appliance.service", "arbiter/files/appliance-arbiter.service")
+    )
+    restricts = re.compile(r"Capability|Lock|NoNew|Protect|Restrict|SystemCall|UMask|Type")
+    expected = {key: value for key, value in node.items() if restricts.match(key)} | {"ProtectSystem": "strict"}
+    assert expected.items() <= arbiter.items()
+    assert arbiter["User"] == "appliance-arbiter"
+    assert Path("/var/lib", arbiter["StateDirectory"]) == ArbiterConfig.model_fields["state_dir"].default
+
+
+def test_the_firewall_admits_the_other_site_and_the_arbiter_to_their_ports_only(tmp_path):
+    template = {"src": str(ANSIBLE / "roles/firewall/templates/firewall.nft.j2"), "dest": str(tmp_path / "rules")}
+    play = {
+        "hosts": "nodes",
+        "gather_facts": False,
+        "vars_files": [str(ANSIBLE / f"roles/appliance/{part}/main.yml") for part in ("defaults", "vars")],
+        "tasks": [{"template": template, "vars": {"_appliance_wanted": {"backup": True}}}],
+    }
+    (tmp_path / "play.yml").write_text(yaml.safe_dump([play]))
+    (tmp_path / "hosts").write_text(
+        f"[nodes]\npg1 ansible_connection=local ansible_python_interpreter={sys.executable}\n"
+        "[peer_site]\neast1 ansible_host=192.0.2.1\n[arbiter]\nthird appliance_address=2001:db8::3\n"
+    )
+    run(tmp_path, tmp_path, "ansible-playbook -i hosts play.yml")
+
+    rules = [line.strip() for line in (tmp_path / "rules").read_text().splitlines() if "dport" in line]
+    assert rules[-3:-1] == [
+        "tcp dport { 7400, 5432 } ip saddr 192.0.2.1 accept",
+        "tcp dport { 7400 } ip6 saddr 2001:db8::3 accept",
+    ]
+    assert rules[-1].endswith("drop")

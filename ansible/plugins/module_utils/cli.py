@@ -34,7 +34,7 @@ def running_major(view):
 
 
 def wait_for_backup_format(module, limit_s=30):
-    """Wait until the cluster accepts the section `backup`, which it does once every member has reported its version.
+    """Wait until the cluster uses state format 2, which it does once every member has reported its version.
 
     After the limit, the change itself fails with the cluster's explanation.
     """

@@ -5,7 +5,7 @@ description:
   - Sets C(backup.enabled), runs the rolling restart that C(archive_mode) needs, and waits for the first backup.
   - Each step depends only on the cluster status, so a second run continues an interrupted one.
   - Ends with C(appliance backup check), which fails unless all members share the repository.
-  - Does nothing on a standby cluster, which takes no backups.
+  - A standby cluster takes no backups. A linked standby site is prepared, so that they start when it takes over.
 author: The pg-appliance authors
 options:
   timeout:
@@ -38,6 +38,29 @@ def ready(view):
     return bool(view.get("backup") and view["backup"]["windows"]) and not needs_restart(view)
 
 
+def enable(module):
+    cli.wait_for_backup_format(module)
+    cli.change(module, "config", "set", "backup.enabled=true", "--reason=ansible")
+
+
+def restart(module, view, options):
+    cli.change(module, "reload", "--reason=ansible")  # afterwards, every member reports its pending restart
+    can_switch = sum(member["kind"] == "data" for member in view["members"]) > 1
+    cli.change(module, "restart", "--pending", *(["--rolling"] if can_switch else []), *options)
+
+
+def prepare_standby_site(module, view):
+    """Restart for archive_mode now, so that the site needs no restart after it has taken over. Return if changed."""
+    changed = not view.get("backup") or needs_restart(view)
+    if changed and not module.check_mode:
+        if not view.get("backup"):
+            enable(module)
+            cli.change(module, "reload", "--reason=ansible")
+        if needs_restart(view := status(module)):
+            restart(module, view, ("--reason=ansible", f"--timeout={module.params['timeout']}s"))
+    return changed
+
+
 def first_backup(module, limit_s):
     """Restart PostgreSQL if needed. Repeat a failed backup once, so that its error is current."""
     options = ("--reason=ansible", f"--timeout={limit_s}s")
@@ -51,9 +74,7 @@ def first_backup(module, limit_s):
         elif ready(view):
             return
         elif needs_restart(view) and not restarted:
-            cli.change(module, "reload", "--reason=ansible")  # afterwards, every member reports its pending restart
-            can_switch = sum(member["kind"] == "data" for member in view["members"]) > 1
-            cli.change(module, "restart", "--pending", *(["--rolling"] if can_switch else []), *options)
+            restart(module, view, options)
             restarted, began_s, active_s = True, time.monotonic(), time.monotonic()
         elif backup.get("last_backup") and not backup["last_backup"]["ok"]:
             cli.change(module, "backup", "now", *options)
@@ -67,14 +88,15 @@ def first_backup(module, limit_s):
 def main():
     module = AnsibleModule({"timeout": {"type": "int", "default": 3600}}, supports_check_mode=True)
     view = status(module)
+    if view.get("standby") and view.get("site"):
+        module.exit_json(changed=prepare_standby_site(module, view))
     if view.get("standby"):
         module.warn("a standby cluster takes no backups; run site.yml again after its promotion")
         module.exit_json(changed=False)
     if module.check_mode:
         module.exit_json(changed=not ready(view))
     if not view.get("backup"):
-        cli.wait_for_backup_format(module)
-        cli.change(module, "config", "set", "backup.enabled=true", "--reason=ansible")
+        enable(module)
     if not ready(view):
         first_backup(module, module.params["timeout"])
     code, checks, stderr = cli.run(module, "backup", "check")

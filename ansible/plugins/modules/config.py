@@ -49,7 +49,7 @@ def main():
     settings = {key: value for key, value in module.params["settings"].items() if key.partition(".")[0] != SOURCE}
     found = list(differences(held["document"], settings))
     if found:
-        if "backup" in settings:
+        if settings.keys() & {"backup", "site_failover"}:
             cli.wait_for_backup_format(module)
         cli.change(module, "config", "apply", "-", "--reason", "ansible", data=json.dumps(settings))
     diff = {"before": {key: old for key, old, _ in found}, "after": {key: new for key, _, new in found}}

@@ -1,13 +1,18 @@
 DOCUMENTATION = """
 module: process_info
-short_description: Report whether the node process is running with the current release and configuration
+short_description: Report whether a service is running with the current release and configuration
 description: Returns C(running) and C(outdated). Unlike a handler, this also works after an interrupted run.
 author: The pg-appliance authors
 options:
   release:
-    description: The directory of the release that the node process should run from.
+    description: The directory of the release that the process should run from.
     type: path
     required: true
+  service:
+    description: The node process or the arbiter.
+    type: str
+    choices: [appliance, appliance-arbiter]
+    default: appliance
 """
 
 import time
@@ -17,16 +22,22 @@ from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
 
 UNITS = Path("/etc/systemd/system")
+CONFIGS = {"appliance": cli.CONFIG, "appliance-arbiter": "/etc/appliance/arbiter.yml"}
 
 
 def main():
-    module = AnsibleModule({"release": {"type": "path", "required": True}}, supports_check_mode=True)
-    shown = module.run_command(["systemctl", "show", "appliance.service"], check_rc=True)[1]
+    options = {
+        "release": {"type": "path", "required": True},
+        "service": {"choices": list(CONFIGS), "default": "appliance"},
+    }
+    module = AnsibleModule(options, supports_check_mode=True)
+    name = module.params["service"]
+    shown = module.run_command(["systemctl", "show", f"{name}.service"], check_rc=True)[1]
     unit = dict(line.partition("=")[::2] for line in shown.splitlines())
     if unit["ActiveState"] != "active":
         module.exit_json(changed=False, running=False, outdated=False)
     began_s = time.time() - time.monotonic() + int(unit["ExecMainStartTimestampMonotonic"]) / 1e6
-    files = [Path(cli.CONFIG), *UNITS.glob("appliance.service*"), *UNITS.glob("appliance.service.d/*")]
+    files = [Path(CONFIGS[name]), *UNITS.glob(f"{name}.service*"), *UNITS.glob(f"{name}.service.d/*")]
     same = Path(f"/proc/{unit['MainPID']}/cmdline").read_text().startswith(f"{module.params['release']}/")
     outdated = not same or any(file.stat().st_mtime > began_s for file in files)
     module.exit_json(changed=False, running=True, outdated=outdated)

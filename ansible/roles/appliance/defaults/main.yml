@@ -56,6 +56,10 @@ appliance_source_login_rewind_user: ""
 appliance_source_login_rewind_password: ""
 appliance_source_login_ca_file: ""
 
+# Linked sites
+appliance_standby_of: ""
+appliance_arbiter_port: 7400
+
 # Firewall and monitoring
 appliance_firewall: false
 appliance_firewall_clients: [0.0.0.0/0, "::/0"]

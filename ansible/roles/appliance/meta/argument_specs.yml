@@ -201,8 +201,20 @@ argument_specs:
         description: A file on the controller with the CA certificate that verifies the source.
         type: str
         default: ""
+      appliance_standby_of:
+        description: >-
+          The name of the cluster whose hosts are in the group peer_site. A new cluster is linked to it and bootstrapped
+          as its standby site. A cluster that is already bootstrapped is not changed.
+        type: str
+        default: ""
+      appliance_arbiter_port:
+        description: For arbiter.yml, the port on which both sites reach the arbiter.
+        type: int
+        default: 7400
       appliance_firewall:
-        description: Restrict the Raft and backup ports to members, and the other ports to members and clients.
+        description: >-
+          Restrict the Raft and backup ports to members, and the other ports to members and clients. The groups
+          peer_site and arbiter get the ports that a link needs.
         type: bool
         default: false
       appliance_firewall_clients:

@@ -6,6 +6,13 @@ _appliance_addresses: >-
   {%- set _ = found.update({name: hostvars[name].appliance_address | d(hostvars[name].ansible_host) | d(name)}) -%}
   {%- endfor -%}
   {{ found }}
+# The addresses of the other site's hosts and of the arbiter.
+_appliance_linked_addresses: >-
+  {%- set found = {} -%}
+  {%- for name in groups.peer_site | d([]) + groups.arbiter | d([]) -%}
+  {%- set _ = found.update({name: hostvars[name].appliance_address | d(hostvars[name].ansible_host) | d(name)}) -%}
+  {%- endfor -%}
+  {{ found }}
 _appliance_command: /opt/pg-appliance/current/bin/appliance
 _appliance_data: "{{ appliance_role != 'witness' }}"
 _appliance_debian: "{{ ansible_facts.os_family == 'Debian' }}"

@@ -11,12 +11,16 @@
   until: node_format.view.format | d(0) > 1
   retries: 30
   delay: 1
-  when: appliance_config.standby_cluster | d({}, true) | length > 0
+  when: appliance_config.standby_cluster | d({}, true) | length > 0 or appliance_standby_of != ''
+
+- name: Link the new cluster to the other site
+  ansible.builtin.include_tasks: link.yml
+  when: node_initializes and (appliance_standby_of != '' or groups.peer_site | d([]) | length > 0)
 
 - name: Initialize the first primary, or copy the source of a standby cluster
   pg_appliance.cluster.operation:
-    argv: [bootstrap, "--timeout={{ appliance_timeout }}s"]
+    argv: "{{ ['bootstrap', '--timeout=' ~ appliance_timeout ~ 's'] + node_source }}"
+  vars:
+    node_source: "{{ ['--standby-of', appliance_standby_of] if appliance_standby_of else [] }}"
   register: node_bootstrap
-  when:
-    - node_met.view.system_identifier == ''
-    - inventory_hostname == (node_met.view.members | selectattr('kind', 'eq', 'data') | first).name
+  when: node_initializes

@@ -12,3 +12,11 @@ node_present: "{{ common_host.node_file | from_yaml or {} }}"
 node_adopted: >-
   {{ node_present | dict2items | selectattr('key', 'in', ['adopt', 'http', 'postgresql', 'tags']) | items2dict
      if 'adopt' in node_present else {} }}
+# Whether this host runs `appliance bootstrap`.
+node_initializes: >-
+  {{ node_met.view.system_identifier == ''
+     and inventory_hostname == (node_met.view.members | selectattr('kind', 'eq', 'data') | first).name }}
+# The results from those hosts of the other site that report a bootstrapped cluster with a quorum.
+node_peers: >-
+  {{ node_peer_status.results | d([]) | selectattr('view.quorum', 'defined') | selectattr('view.quorum')
+     | selectattr('view.system_identifier') | list }}
