@@ -124,14 +124,56 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }}: the standby cluster is not receiving WAL from its source"
-          description: "Run `appliance status` to see why. If the source is lost, see `appliance promote-cluster`."
+          description: "Run `appliance status` to see why. If the source is lost, see `appliance promote-cluster`, or
+            `appliance site promote` in a linked site."
+      # The site rules are silent unless the cluster is linked. ApplianceDegraded covers a link that is down for only
+      # some members.
+      - alert: ApplianceLinkDown
+        expr: max by (scope, peer, kind) (appliance_link_up) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.kind }} {{ $labels.peer }} does not answer"
+          description: "Run `appliance link status` to see the last error. Check the peer and the network."
+      - alert: ApplianceSiteNotFollowing
+        expr: max by (scope) (appliance_site_peer_ready) == 0 and on (scope) appliance_site_primary == 1
+          and on (scope) appliance_link_up{kind="site"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the standby site is not following, or could not take over"
+          description: "Run `appliance status` in the standby site to see why."
+      - alert: ApplianceSiteLags
+        expr: max by (scope) (appliance_site_lag_bytes) > 128 * 1024 * 1024 and on (scope) appliance_site_primary == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: the standby site lags by {{ $value | humanize1024 }}B"
+          description: "A site failover could lose this WAL. Check the network, and the replay in the standby site."
+      - alert: ApplianceSiteFailoverNotReady
+        expr: max by (scope) (appliance_site_failover_ready) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: site_failover is set, but there would be no automatic site failover"
+          description: "Run `appliance link status` in both sites to see why."
+      # This rule needs the metrics of both sites. It matches a writable cluster with a writable peer of that name.
+      - alert: ApplianceTwoPrimarySites
+        expr: max by (scope, peer) (appliance_link_up{kind="site"}) and on (scope) appliance_primary == 1
+          and on (peer) label_replace(appliance_primary == 1, "peer", "$1", "scope", "(.*)")
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.scope }}: split brain: the linked site {{ $labels.peer }} also accepts writes"
+          description: "Stop the site with the lower term in `appliance link status`. It gives up its commits when the
+            link returns, and keeps them in the directories in `appliance lost`."
       # The zone rules are silent unless members have the tag zone. ApplianceDegraded covers commits that stay in one
       # zone although prefer_remote is set.
       - alert: ApplianceZoneFailoverLostWal
         expr: max by (scope) (appliance_zone_lost_kept) == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.scope }}: a zone failover may have lost commits, and zone_failover is suspended"
+          summary: "{{ $labels.scope }}: a zone or site failover may have lost commits, and the next is suspended"
           description: "Recover what you need from the directories in `appliance lost`, then run `appliance lost drop`."
       # No layout with fewer than three zones survives the loss of each. Other rules cover a pause and `zones out`.
       - alert: ApplianceZoneLossStopsWrites
@@ -176,10 +218,11 @@ groups:
           description: "Start its consumer, or run `appliance slots drop`. The members retain this WAL on their disks."
       # The backup rules are silent unless backups are enabled. Their age limits suit the default schedule.
       # The end of the recovery window is the last archived commit. It stands still on an idle database, so no rule
-      # uses its age.
+      # uses its age. A standby site takes no backups, so the rules that wait for a new one exclude it.
       - alert: ApplianceNoBackup
         expr: max by (scope) (appliance_backup_enabled) == 1 unless on (scope)
           appliance_backup_window_start_timestamp_seconds
+          unless on (scope) appliance_standby_cluster == 1
         for: 6h
         labels: {severity: critical}
         annotations:
@@ -187,6 +230,7 @@ groups:
           description: "Run `appliance backup check`. `appliance status` shows the progress of a running backup."
       - alert: ApplianceBackupTooOld
         expr: time() - max by (scope) (appliance_backup_last_success_timestamp_seconds) > 36 * 3600
+          unless on (scope) appliance_standby_cluster == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -194,6 +238,7 @@ groups:
           description: "Run `appliance backup now`, and check the schedule in backup.full and backup.incremental."
       - alert: ApplianceBackupFailed
         expr: max by (scope) (appliance_backup_last_backup_failed) == 1
+          unless on (scope) appliance_standby_cluster == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -201,6 +246,7 @@ groups:
           description: "Run `appliance status` to see the error, and `appliance backup check` to test the repository."
       - alert: ApplianceDrillFailed
         expr: max by (scope) (appliance_backup_last_drill_failed) == 1
+          unless on (scope) appliance_standby_cluster == 1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -208,6 +254,7 @@ groups:
           description: "Run `appliance status` to see the error. Fix the cause, then run `appliance backup drill`."
       - alert: ApplianceDrillTooOld
         expr: time() - max by (scope) (appliance_backup_last_drill_timestamp_seconds) > 15 * 86400
+          unless on (scope) appliance_standby_cluster == 1
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -216,6 +263,7 @@ groups:
       - alert: ApplianceNoDrill
         expr: max by (scope) (appliance_backup_enabled) == 1 unless on (scope)
           appliance_backup_last_drill_timestamp_seconds
+          unless on (scope) appliance_standby_cluster == 1
         for: 8d
         labels: {severity: warning}
         annotations:
@@ -223,6 +271,7 @@ groups:
           description: "Run `appliance backup drill`, and check the schedule in backup.drill."
       - alert: ApplianceArchiveGap
         expr: max by (scope) (appliance_archive_open_gap) == 1
+          unless on (scope) appliance_standby_cluster == 1
         for: 1m
         labels: {severity: critical}
         annotations:
