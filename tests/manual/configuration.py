@@ -21,6 +21,7 @@ from appliance.cluster import config as cluster
 from appliance.cluster import config_parsers as readers
 from appliance.cluster import patroni_keys as patroni
 from appliance.cluster.backup import policy as backup
+from appliance.cluster.sites.values import SiteFailover
 from appliance.cluster.standby import policy as standby
 from appliance.cluster.zones.policy import ZoneFailover
 from appliance.config import parsers as values
@@ -136,7 +137,7 @@ def _node_type(key: str, hint: object) -> str:
 
 def cluster_keys() -> list[Key]:
     """List the keys of the cluster configuration, with the defaults of an empty one."""
-    policy, keys = replace(cluster.read_policy({}), zone_failover=ZoneFailover()), []
+    policy, keys = replace(cluster.read_policy({}), zone_failover=ZoneFailover(), site_failover=SiteFailover()), []
     for key in cluster.KNOWN_KEYS:
         section, _, name = key.rpartition(".")
         field, reader = cluster._SECTIONS[section][name]

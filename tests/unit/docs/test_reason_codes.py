@@ -8,6 +8,8 @@ ROOT = Path(__file__).parents[3]
 SAYS = {"Alert", "Check", "Finding", "HostCheck", "OperatorAnswer", "_finding", "_problem", "problem"}
 CODE = re.compile(r"([a-z]+\.[a-z_]+)(: |$)")
 FILES = re.compile(r"\.(py|yml|json|crt|key)$")
+SETTINGS = {"config.py", "policy.py"}
+"""In these files, the word before ": " is a setting."""
 
 
 def codes(path):
@@ -16,7 +18,7 @@ def codes(path):
     calls = [node for node in ast.walk(tree) if isinstance(node, ast.Call) and named(node.func) in SAYS]
     arguments = [argument for call in calls for argument in (*call.args, *(k.value for k in call.keywords))]
     said = [part for argument in arguments for part in ast.walk(argument)]
-    if path.parent.name == "cluster" and path.name != "config.py":  # there it is a setting that stands before ": "
+    if path.is_relative_to(ROOT / "appliance/cluster") and path.name not in SETTINGS:
         said += [node for node in ast.walk(tree) if isinstance(node, ast.Constant) and ": " in str(node.value)]
     texts = [node.value for node in said if isinstance(node, ast.Constant) and isinstance(node.value, str)]
     return {match[1] for match in map(CODE.match, texts) if match and not FILES.search(match[1])}
