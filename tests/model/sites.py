@@ -165,7 +165,7 @@ class Sites:
             yield "receives all WAL", world.with_site(i, behind=False)
         if world.faults and not site.behind and not peer.behind and peer.term.owner == 1 - i:
             yield "loses its standby leader", world.with_site(i, behind=True)._replace(faults=world.faults - 1)
-        silent = site.term.cause == FAILOVER and site.armed and site.silence >= AFTER
+        silent = site.term.cause == FAILOVER and site.silence >= AFTER
         if site.waits and (site.peer_stopped == site.term.number or silent):
             yield "stops waiting", world.with_site(i, waits=False)
         if site.late is not None:

@@ -61,7 +61,7 @@ def rotate(application: bool, manner: RunOptions) -> int:
 def _of_the_primary(client: Client) -> NodeConfig:
     view = client.cluster()
     if view.get("standby"):
-        raise CommandError(Code.REFUSED, f"{_WHAT} refused: a standby cluster has the passwords of its source")
+        raise CommandError(Code.REFUSED, f"{_WHAT} refused: a standby cluster has its source's; rotate them there")
     if not view["quorum"] or not view["primary"]:
         raise CommandError(Code.UNREACHABLE, f"{_WHAT} needs a quorum and a primary: {view['summary']}")
     if busy := view["operation"]:

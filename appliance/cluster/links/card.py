@@ -38,7 +38,9 @@ def card_refused(card: Card, peer: str = "") -> str | None:
         return f"link.name: the link is for {peer}, not for {card.cluster}"
     if not 0 < len(card.members) <= _MOST_MEMBERS or not 0 < len(card.authorities.pem) <= _PEM_LIMIT:
         return f"link.card: {card.cluster} has sent no or too many members or CA certificates"
+    if not card.authorities.pem.isascii():
+        return f"link.card: {card.cluster} has sent CA certificates that are not PEM"
     addresses = (address for m in card.members.values() for address in (m.raft, m.postgres or m.raft))
-    if not all(map(parse_address, addresses)):
+    if not all((parse_address(address) or ("", 0))[1] for address in addresses):
         return f"link.card: {card.cluster} has sent an invalid address"
     return None

@@ -114,7 +114,7 @@ def _site_refused(state: ClusterState, card: Card) -> str | None:
 def _first_term(state: ClusterState, card: Card) -> Site | str:
     """Keep the term that either site has. Without one, the site that accepts writes owns the first."""
     me, peer = state.authorities.cluster, card.cluster
-    if state.site is not None and card.site is not None and state.site.term.number > 1:
+    if state.site is not None and card.site is not None and max(state.site.term.number, card.site.term.number) > 1:
         return state.site
     writable = [name for name, is_writable in ((me, state.last_primary), (peer, not card.standby)) if is_writable]
     known = state.site.term if state.site is not None else card.site.term if card.site is not None else None

@@ -168,7 +168,8 @@ def settled(before: ClusterState, command: Command, after: ClusterState) -> Clus
     agreed = own if peer is not None and peer.wanted == own else None
     if agreed != site.agreed:
         site = replace(site, agreed=agreed, round=site.round + 1)
-    if site.waived and peer is not None and peer.stopped and peer.term == site.term:
+    followed = peer is not None and peer.stopped and peer.term.number == site.term.number
+    if site.waived and (followed or follows(after)):
         site = replace(site, waived=False)
     if yields(before) and not yields(after) and held is not None:
         unbounded = held.unguarded or any(listed.wanted.failsafe for listed in before.sync)
@@ -182,11 +183,12 @@ def settled(before: ClusterState, command: Command, after: ClusterState) -> Clus
 
 def _loss(before: ClusterState, command: AdoptHistory, site: Site) -> ZoneLoss | None:
     """Find where the new primary site has left this site's history. Directories beyond that point are kept (R23)."""
-    name, known = f"site-term-{site.term.number}", {timeline.number for timeline in before.timelines}
+    name = f"site-term-{site.term.number}-epoch-{before.epoch}"  # terms start again with a new link
+    known = {timeline.number for timeline in before.timelines}
     children = (*(ended.timeline for ended in command.ancestors[1:]), command.timeline)
     forks = [(fork, child) for fork, child in zip(command.ancestors, children, strict=False) if child not in known]
-    if command.reclone and command.ancestors:  # equal numbers hold different WAL
-        fork = forks[0][0] if forks else command.ancestors[-1]
+    if command.reclone:  # equal numbers may hold different WAL
+        fork = forks[0][0] if forks else (Position(command.timeline, 0), *command.ancestors)[-1]
         return ZoneLoss(name, "", fork, max(before.highest_timeline, command.timeline) + 1)
     return ZoneLoss(name, "", forks[0][0], max(forks[0][1], before.highest_timeline + 1)) if forks else None
 

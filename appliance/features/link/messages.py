@@ -99,6 +99,7 @@ def decode(raw: bytes) -> Any:
     """Raises LinkError."""
     try:
         document = json.loads(raw)
+        json.dumps(document, ensure_ascii=False, allow_nan=False).encode()  # the API must be able to show it
         if document["version"] != VERSION:
             raise LinkError(f"the peer uses link version {document['version']!r:.20}, not {VERSION}: upgrade the older")
         return from_json(_KINDS[document["type"]], document["body"])

@@ -61,9 +61,7 @@ def _force(what: str, body: dict[str, Any], manner: RunOptions) -> int:
     client = connect()
     view, stopped = client.cluster(), body["stopped"]
     automatic = ((view.get("site") or {}).get("failover") or {}).get("state", "off") != "off"
-    statement = f"{stopped} is powered off" + (
-        ", and will reach this site when it starts" if automatic else " or has no primary"
-    )
+    statement = f"{stopped} is powered off" + (", and will reach this site when it starts" if automatic else "")
     warning = f"If it is not true that {statement}, both sites accept writes. " if stopped else ""
     change = ChangeRequest(f"site {what}", f"/api/v1/site/{what}", body, f"{warning}Let {view['name']} accept writes?")
     if manner.yes and not manner.dry_run:  # the positions belong in the operator's log too

@@ -11,7 +11,7 @@ from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Move the primary between two linked sites.", no_args_is_help=True)
 third = typer.Typer()
-_STOPPED = "State that this site is powered off, or has had no primary for 30 s and no statement for five minutes."
+_STOPPED = "State that this site is powered off. The cluster cannot verify that."
 
 
 @app.command()

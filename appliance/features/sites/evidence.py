@@ -14,8 +14,8 @@ from appliance.features.link.messages import Answer, Watch
 from appliance.ha.agent.sites import Evidence
 from appliance.ha.model.links import Arbitration, Progress, SiteSeen
 from appliance.ha.model.observation import Observation
-from appliance.ha.model.predicates import is_writable, primary_report
-from appliance.ha.model.reports import ReportSeen
+from appliance.ha.model.predicates import is_writable, may_resume
+from appliance.ha.model.reports import Report, ReportSeen
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,14 +72,14 @@ class Memory:
     def observe(self, state: ClusterState, seen: Observation, reports: Mapping[str, ReportSeen], now_s: float) -> None:
         """A statement counts only in a process that has seen it arrive, and from the last contact before that."""
         assert state.site is not None
-        report, number = primary_report(state, reports), state.site.term.number
+        held, number, primary = state.appointment, state.site.term.number, reports.get(state.primary or "")
         with self._lock:
-            if follows(state) or state.last_primary is None:
+            if follows(state) or state.last_primary is None or held is None:
                 self._primary_s = -math.inf
-            elif state.primary == seen.me.name and is_writable(seen) and seen.opened_lsn is not None:
+            elif may_resume(state, seen) and is_writable(seen) and (held.opened or seen.opened_lsn is not None):
                 self._primary_s = now_s
-            elif report is not None:
-                self._primary_s = max(self._primary_s, now_s - reports[report.node].age_s)
+            elif held.opened and primary is not None and _runs_as_primary(primary.report, held.epoch):
+                self._primary_s = max(self._primary_s, now_s - primary.age_s)
             if number != self._contact[0]:
                 self._statement_s, self._contact = self._contact[1], (number, -math.inf)
             if seen.contact_s is not None:
@@ -116,3 +116,8 @@ class Memory:
         return SiteSeen(
             peer=said.progress, known=said.known, known_age_s=age_s, arbiter=self._arbitration, silence_s=silence_s
         )
+
+
+def _runs_as_primary(report: Report, epoch: int) -> bool:
+    """A primary that answers no SQL counts too, so that its failover needs no other site."""
+    return report.running and report.renew_epoch == epoch and not report.in_recovery

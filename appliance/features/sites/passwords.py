@@ -27,7 +27,7 @@ class PasswordFetch:
         if self._running is not None and self._running.done():
             done, self._running = self._running, None
             self.problem = str(done.exception() or "")
-            if not self.problem:
+            if done.exception() is None:
                 self._fetched_over = watcher.link
                 return done.result()
         current = own is not None and own.rotated_at == theirs_at and self._fetched_over == watcher.link

@@ -14,7 +14,7 @@ from appliance.api.v1.submission import expect_links
 from appliance.cluster.records import Right
 from appliance.features.sites.rules.admission import ForceRequest, SiteSwitchover
 
-_Stopped = Annotated[Name, Field(description="The other site's name, to state that it is stopped.")]
+_Stopped = Annotated[Name, Field(description="The other site's name, to state that it is powered off.")]
 # The middleware checks the token; the dependency only declares it in the schema.
 router = APIRouter(prefix="/api/v1/site", dependencies=[Depends(HTTPBearer(auto_error=False))])
 

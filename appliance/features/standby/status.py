@@ -71,4 +71,6 @@ def standby_findings(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("source.diverged", "critical", name, message, hint)
     elif view.receiving not in {"stream", "archive"}:
         message = f"the standby leader {name} is not receiving WAL from the source"
-        yield Finding("standby.not_following", "critical", name, message, doing or "check the node's log")
+        idle = not doing or doing.startswith("standby leader")
+        hint = "check that the source runs and can be reached" if idle else doing
+        yield Finding("standby.not_following", "critical", name, message, hint)

@@ -196,8 +196,8 @@ def rebuild(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     if not (there := origin(state, seen)) or seen.contact_s is None:
         awaited = {None: "a running primary", seen.me.name: "a host of the source"}.get(state.standby_leader, held.node)
         return _keep_old(state, seen) or Decision(f"{reason}; waiting for {awaited} to copy from")
-    if not seen.notes.needs_clone and (orphaned := orphaned_wal(state, seen)) is not None:
-        return Decision(orphaned) if seen.postmaster is None else stop_for(seen, orphaned, policy)
+    if (kept := _must_stay(state, seen)) is not None:
+        return Decision(kept) if seen.postmaster is None else stop_for(seen, kept, policy)
     if not me(state, seen).rebuilding or seen.directory.incarnation:
         return Decision(reason, (ForgetIncarnation(), Propose(Rebuild(seen.me.name))))
     if seen.postmaster is not None:
@@ -208,6 +208,13 @@ def rebuild(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
         return Decision(f"{reason}: running pg_rewind against {there}", (Rewind(there, held.timeline),))
     donor = there if there == SOURCE else seen.donor or there
     return Decision(f"{reason}: taking a base backup from {donor}", (Clone(donor),))
+
+
+def _must_stay(state: ClusterState, seen: Observation) -> str | None:
+    """Return why the directory has WAL that no rebuild could keep, or None (R12)."""
+    if (loss := automatic_loss(state, seen)) and seen.lost is not None and seen.lost.operation != loss.operation:
+        return "it has WAL that was given up, and so has an earlier directory; both stay until `appliance lost drop`"
+    return None if seen.notes.needs_clone else orphaned_wal(state, seen)
 
 
 def origin(state: ClusterState, seen: Observation) -> str:

@@ -22,7 +22,8 @@ def summary(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:
     assert held is not None
     assert election is not None
     if state.last_primary is None:
-        return f"{_PROMOTION} {winner.node}, with the source's WAL up to {data_loss.shown(winner.position)}"
+        why = f" (site {state.site.term.cause})" if state.site is not None else ""
+        return f"{_PROMOTION} {winner.node}{why}, with the source's WAL up to {data_loss.shown(winner.position)}"
     loss = _loss(state, held, winner, votes)
     if winner.node == held.node:
         return f"{_REELECTION} {held.node}: {election.reason}; {loss}"

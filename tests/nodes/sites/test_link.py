@@ -201,6 +201,7 @@ def test_backups_go_on_after_a_change_of_sites_and_restore_across_skipped_timeli
         sites.settled()
         do(east, "site", "promote", "--allow-data-loss")
         sites.drop_lost()
+        backups.settled(sites.east)
         do(west, "site", "switchover", "--to", "west")
         west.order("INSERT INTO kept VALUES (3)")
         assert west.view()["timeline"] == 20

@@ -11,10 +11,12 @@ import yaml
 from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.backup.values import Attempt, Backup, Backups, Catalog, Window
 from appliance.cluster.config import Policy
+from appliance.cluster.sites.values import SiteFailover
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.reports import ReportSeen
 from tests.unit.api.building import LSN, published, report
 from tests.unit.api.page.test_standby import following
+from tests.unit.api.sites import linked
 from tests.unit.api.test_metrics import families
 
 MONITORING = Path(__file__).parents[3] / "docs" / "monitoring"
@@ -42,10 +44,20 @@ def with_backups():
     )
 
 
+def with_site_failover():
+    """A primary site that needs a site lease."""
+    seen, terms = linked(), SiteFailover()
+    link = seen.state.links["a"]
+    card = replace(link.card, site=replace(link.card.site, agreed=terms))
+    state = replace(seen.state, links={"a": replace(link, card=card)})
+    return replace(seen, state=state, policy=Policy(site_failover=terms))
+
+
 @pytest.mark.parametrize("name", ["alerts.yml", "grafana.json"])
 def test_every_metric_that_is_asked_for_exists(name):
     seen = with_backups()
     kinds = families(replace(seen, raft=replace(seen.raft, certificate_expires_s=2e9)))[0] | families(following())[0]
+    kinds |= families(with_site_failover())[0]
     there = set(kinds) | {
         f"{one}_{part}" for one, kind in kinds.items() if kind == "summary" for part in ("sum", "count")
     }

@@ -16,11 +16,13 @@ from appliance.cli.main import app
 from appliance.cli.term import progress
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import SetConfig, StartOperation
+from appliance.cluster.links.values import LinkKind
 from appliance.cluster.records import OperationKind
+from appliance.features.link.token import Ticket
 from appliance.ha.model.observation import Drift
 from appliance.ha.model.reports import SlotSeen
 from appliance.status.snapshot import OperatorAnswer
-from tests.unit.cluster import standbys
+from tests.unit.cluster import sites, standbys
 
 CHANGES = [
     "bootstrap",
@@ -60,7 +62,16 @@ SLOT_CHANGES = ["slots drop cdc", "slots reset cdc"]
 UPGRADES = ["upgrade postgres --to 17", "upgrade postgres --finish", "upgrade postgres --rollback"]
 ZONE_CHANGES = ["zones out east", "zones in east", "lost drop", "switchover --zone west"]
 STANDBY_CHANGES = ["demote-cluster --host far1", "promote-cluster"]
-SINCE_FORMAT_2 = BACKUP_CHANGES + SLOT_CHANGES + UPGRADES + ZONE_CHANGES + STANDBY_CHANGES
+SITE_CHANGES = [
+    "link invite",
+    "link accept {token}",
+    "link remove west",
+    "bootstrap --standby-of west",
+    "site switchover --to west",
+    "site promote --allow-data-loss",
+    "site resume --stopped west",
+]
+SINCE_FORMAT_2 = BACKUP_CHANGES + SLOT_CHANGES + UPGRADES + ZONE_CHANGES + STANDBY_CHANGES + SITE_CHANGES
 CHANGES += SINCE_FORMAT_2
 ON_THE_HOST = {"passwords rotate", "adopt release", "adopt undo", "adopt finish"}
 """They need a host's files and PostgreSQL: see tests/nodes/test_passwords.py and tests/nodes/adopt/."""
@@ -118,7 +129,8 @@ def run(appliance, node, config, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("VISUAL", "cp new.yml")
     (tmp_path / "new.yml").write_text("ttl: 30s\n")
-    return lambda line: appliance("--config", config, *line.format(old=old).split())
+    token = Ticket(sites.SITE, LinkKind.SITE, "secret", sites.card()).encode()
+    return lambda line: appliance("--config", config, *line.format(old=old, token=token).split())
 
 
 def test_no_command_that_asks_first_is_left_out():

@@ -8,7 +8,9 @@ from appliance.cluster.commands import Command
 from appliance.cluster.links.commands import BeginLink, EndLink, InviteLink
 from appliance.cluster.links.values import Authorities, Card, Link, LinkKind
 from appliance.cluster.refusal import Refusal
+from appliance.cluster.sites.roles import bound
 from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.agent.sites import is_up
 from appliance.ha.model.checks import Check
 
 
@@ -103,6 +105,14 @@ def _remove_checks(request: RemoveRequest, context: RequestContext) -> tuple[Che
         return (Check("site.stopped", "", False, f"--stopped names {request.stopped}, but the peer is {link.peer}"),)
     if request.stopped and seen is not None and seen.up:
         return (Check("site.stopped", "", False, f"{link.peer} is not stopped: it still answers"),)
+    if (
+        link.kind is LinkKind.ARBITER
+        and link.card
+        and bound(context.state)
+        and not is_up(context.state, context.linked)
+    ):
+        detail = "the other site does not answer, so writes would stop without the arbiter; see `appliance site resume`"
+        return (Check("site.bound", "", False, detail),)
     return (applies(context, _end(request, context), "site.bound", f"the link to {link.peer or 'any peer'} can end"),)
 
 

@@ -57,9 +57,12 @@ def _serve(config: ArbiterConfig, writer: LogWriter) -> None:
         signal.signal(number, lambda *_: stop.set())
     store = Store(config.state_dir, config.name)
     arbiter = Arbiter(config, store, log)
-    server = LinkServer(
-        store.identity, arbiter.find, arbiter.handle, lambda why: refusals.add(f"refused a client: {why}")
-    )
+
+    def on_refused(why: str) -> None:
+        if arbiter.linked:  # a site calls as soon as it has accepted the token
+            refusals.add(f"refused a client: {why}")
+
+    server = LinkServer(store.identity, arbiter.find, arbiter.handle, on_refused)
     with address.listener(config.listen or config.address) as listener:
         threading.Thread(target=_accept, args=(listener, server), name="accept", daemon=True).start()
         log(f"listening on {config.listen or config.address}")

@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 
 from appliance.cluster.links.values import Addresses, Card, Link, LinkKind
@@ -36,6 +37,10 @@ class Arbiter:
 
     def find(self, link: str) -> Link | None:
         return self._store.value.links.get(link)
+
+    @property
+    def linked(self) -> bool:
+        return all(self.find(ticket.link) for ticket in self._tickets)
 
     def accept_tokens(self) -> list[str]:
         """Present the tokens that are not accepted yet. Return the problems."""
@@ -98,9 +103,12 @@ class Arbiter:
         position = self._position if record.holder == stored.record.holder else None
         if confirms and watch.position is not None:
             position = max(position or watch.position, watch.position)
-        if record != stored.record or now_s - self._stored_s >= _STORE_POSITION_S:
+        if record != stored.record:
             self._store.write(replace(stored, record=record, position=position))
+        elif now_s - self._stored_s >= _STORE_POSITION_S:
             self._stored_s = now_s
+            with suppress(OSError):  # a full disk must not stop the primary; no grant could be written either
+                self._store.write(replace(stored, position=position))
         self._position, self._confirmed_s = position, boottime_s() if confirms else self._confirmed_s
         if record != stored.record and record.term is not None:
             self._changes.note(object())

@@ -118,7 +118,9 @@ def _stopped_check(request: ForceRequest, context: RequestContext, site: Site) -
         return Check("site.silence", "", False, detail)
     else:
         problem = ""
-    stated = f"the operator states that {site.peer} is stopped" if request.stopped else f"{site.peer} will stop first"
+    stated = (
+        f"the operator states that {site.peer} is powered off" if request.stopped else f"{site.peer} will stop first"
+    )
     return Check("site.stopped", "", not problem, problem or stated)
 
 

@@ -31,6 +31,8 @@ def arbitrate(
     silent = silence_s >= max((terms.after_s for terms in settings), default=0.0)
     if takes_over and silent and own.agreed is not None and own.stopped and own.term.number == term.number:
         term = Term(term.number + 1, site, Cause.FAILOVER)
-    free = record.holder == site or silent or (term.cause is Cause.SWITCHOVER and record.holder != "")
+    last = cards.get(record.holder)
+    gave_up = term.cause is Cause.SWITCHOVER or (last is not None and last.fenced and last.term.number == term.number)
+    free = record.holder == site or silent or (gave_up and record.holder != "")
     confirms = term.owner == site and own.bound is not None and free
     return replace(record, term=term, holder=site if confirms else record.holder), confirms

@@ -116,10 +116,11 @@ def _promote(now: Situation, site: Site) -> Plan | None:
 def drop_empty_loss(now: Situation) -> Plan | None:
     """Forget a takeover after which every member could follow with the data that it had."""
     state, loss, held = now.state, now.state.zones.unreviewed, now.state.appointment
-    if loss is None or loss.zone or held is None:
+    if loss is None or loss.zone or held is None or state.reclone:
         return None
-    heard = [fresh(now, member.name) for member in state.members.values() if member.role is not NodeRole.WITNESS]
-    if not all(s and s.report.streaming and s.report.timeline == held.timeline and not s.report.lost for s in heard):
+    heard = (fresh(now, member.name) for member in state.members.values() if member.role is not NodeRole.WITNESS)
+    reports = [seen.report if seen is not None and seen.report.timeline == held.timeline else None for seen in heard]
+    if not all(report and report.streaming and not (report.lost or report.wants_rebuild) for report in reports):
         return None
     reason = "no member had WAL that the new primary site lacks"
     return _if_applied(now, reason, DropLost((loss.operation,), _order(now, reason)))

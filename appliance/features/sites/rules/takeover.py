@@ -15,10 +15,10 @@ from appliance.ha.model.reports import ReportSeen
 
 
 def armed(state: ClusterState, linked: Linked) -> SiteFailover | None:
-    """Return the agreed settings, if the other site has told this process that it needs a site lease under them."""
+    """Return the agreed settings, if the other site has said that it needs a site lease under them."""
     site, link = state.site, link_of(state, LinkKind.SITE)
     seen = linked.links.get(link.id) if link is not None else None
-    card = seen.card.site if seen is not None and seen.answered else None
+    card = seen.card.site if seen is not None else None
     if site is None or card is None or site.agreed is None:
         return None
     return site.agreed if (card.bound, card.bound_round) == (site.agreed, site.round) else None
@@ -58,6 +58,9 @@ def unable(state: ClusterState, reports: Mapping[str, ReportSeen], linked: Linke
     terms = state.site.agreed if state.site is not None else None
     if terms is None or not follows(state) or state.standby_leader is None:
         return "this site is not a standby cluster with site_failover in force"
+    link = link_of(state, LinkKind.SITE)
+    if link is None or link.id not in linked.links or not linked.links[link.id].answered:
+        return "its Raft leader has not heard the other site since it started"
     if state.zones.unreviewed is not None:
         return "the WAL that it gave up is still kept; see `appliance lost`"
     lacks = lacking_bytes(state, linked.site.known, best_position(state, reports))

@@ -432,9 +432,11 @@ def test_the_schema_is_complete(http):
     schema = http.get("/openapi.json").json()
     assert schema["openapi"].startswith("3.1")
     named = (
-        "adoption", "backups", "backups/check", "bootstrap", "drills", "failovers", "lost/drop", "members",
+        "adoption", "backups", "backups/check", "bootstrap", "drills", "failovers",
+        "links", "links/invitations", "links/removals", "lost/drop", "members",
         "raft/leader", "reinits",
-        "reloads", "removals", "restarts", "restores", "slots/{name}/drop", "slots/{name}/reset", "switchovers",
+        "reloads", "removals", "restarts", "restores", "site/promote", "site/resume", "site/switchover",
+        "slots/{name}/drop", "slots/{name}/reset", "switchovers",
         "tokens", "upgrades", "upgrades/finish", "upgrades/rollback", "zones/{zone}/in", "zones/{zone}/out",
     )  # fmt: skip
     posts = [f"/api/v1/{name}" for name in named]

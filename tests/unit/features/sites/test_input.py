@@ -60,6 +60,8 @@ def test_a_newer_peers_fields_are_ignored_and_its_version_is_named():
     assert messages.decode(b'{"version": 1, "type": "AskPasswords", "body": {"new": 1}}') == messages.AskPasswords()
     with pytest.raises(messages.LinkError, match="link version 2"):
         messages.decode(b'{"version": 2}')
+    with pytest.raises(messages.LinkError, match="unreadable"):
+        messages.decode(messages.encode(messages.Declined("\ud800")))
 
 
 @pytest.mark.parametrize(

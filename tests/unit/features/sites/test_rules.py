@@ -19,14 +19,16 @@ from appliance.features.sites.evidence import Memory
 from appliance.features.sites.rules.arbitration import Record, arbitrate
 from appliance.features.sites.rules.takeover import takes_over
 from appliance.ha.agent.sites import Evidence, permitted_s
+from appliance.ha.agent.startup import rebuild
 from appliance.ha.leader.plan import plan
 from appliance.ha.model.links import Linked, LinkSeen, Progress
+from appliance.ha.model.observation import LostSeen
 from tests.unit.cluster import sites
 from tests.unit.cluster.building import LSN, REST, vote
 from tests.unit.cluster.sites import END, SITE, TERMS, automatic, card, following
 from tests.unit.cluster.zones import after
 from tests.unit.features.sites.building import STANDBYS, linked, lost, now
-from tests.unit.ha.building import POLICY, heard, report, standby
+from tests.unit.ha.building import FORKED, POLICY, heard, report, standby, stopped
 
 RESUMED = after(sites.linked(), ForceTerm(1, stopped=True))
 STANDING_BY = automatic(following())
@@ -73,6 +75,25 @@ def test_a_statement_counts_only_in_a_process_that_has_seen_it_arrive():
     assert [memory.evidence(RESUMED, 150.0).statement_s for memory in (running, restarted)] == [51.0, math.inf]
 
 
+def test_a_primary_that_answers_no_sql_still_lets_its_standbys_be_elected():
+    for changes, age_s in (
+        ({"renew_epoch": 4}, 0.25),
+        ({"renew_epoch": None}, math.inf),
+        ({"running": False}, math.inf),
+    ):
+        memory = Memory()
+        memory.observe(sites.linked(), standby(), heard(report("pg1", in_recovery=None, **changes), age_s=0.25), 100.0)
+        assert memory.evidence(sites.linked(), 100.0).primary_s == age_s
+
+
+def test_a_second_directory_with_lost_wal_waits_for_the_operator():
+    forked = replace(FORKED, zones=Zones(loss=ZoneLoss("second", "", END, 4)))
+    old = stopped(standby("pg3"), timeline=3)
+    assert rebuild(forked, replace(old, lost=LostSeen("second", "/data", END, None)), POLICY).actions
+    waits = rebuild(forked, replace(old, lost=LostSeen("first", "/data.lost", END, None)), POLICY)
+    assert (waits.actions, "lost drop" in waits.because) == ((), True)
+
+
 def kinds(situation):
     return [type(command) for command in plan(situation).commands]
 
@@ -95,6 +116,7 @@ def test_the_new_site_elects_only_with_the_last_wal_and_fetches_it_again():
 def test_only_a_grant_may_go_on_by_silence():
     granted, promoted = after(STANDING_BY, TakeTerm(GRANT)), after(STANDING_BY, ForceTerm(2, stopped=False))
     assert kinds(now(granted, **lost())) == [EndWait]
+    assert kinds(now(granted, **lost(answered=False))) == [EndWait]
     assert kinds(now(granted, **lost(silence_s=29.0))) == []
     assert kinds(now(promoted, **lost())) == []
     assert kinds(now(after(promoted, NoteCard(SITE, card(6, promoted.site.term, fenced=True))))) == [EndWait]
@@ -150,6 +172,7 @@ TAKEN, GIVEN = Term(2, "west", Cause.FAILOVER), Term(2, "west", Cause.SWITCHOVER
         (Record(TAKEN, "west"), cards(), "east", 1, (Record(TAKEN, "west"), False)),
         (Record(TAKEN, "west"), cards(), "east", 99, (Record(TAKEN, "west"), False)),
         (HELD, cards(west=TAKEN), "west", 29, (Record(TAKEN, "east"), False)),
+        (HELD, cards(west=TAKEN) | {"east": SiteCard(TAKEN, fenced=True)}, "west", 0, (Record(TAKEN, "west"), True)),
         (HELD, cards(east=GIVEN), "west", 0, (Record(GIVEN, "west"), True)),
         (Record(), {"west": cards()["west"]}, "west", 99, (Record(), False)),
         (Record(), cards(east=GIVEN), "west", 29, (Record(GIVEN), False)),

@@ -8,8 +8,8 @@ import pytest
 
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import Depose, OpenElection, Release, SetConfig, SetGuarded, SetPause
-from appliance.cluster.links.commands import EndLink, LinkCommand, NoteCard, UseInvitation
-from appliance.cluster.links.values import Addresses
+from appliance.cluster.links.commands import BeginLink, EndLink, LinkCommand, NoteCard, UseInvitation
+from appliance.cluster.links.values import Addresses, LinkKind
 from appliance.cluster.sites.card import site_card
 from appliance.cluster.sites.commands import BeginHandover, EndWait, ForceTerm, HandOverSite, SiteCommand, TakeTerm
 from appliance.cluster.sites.roles import bound, follows
@@ -39,6 +39,8 @@ def use(**changes):
         (invited(), use(authorities=sites.EAST), "link.name"),
         (invited(), use(members={"a b": Addresses("h:1")}), "link.card"),
         (invited(), use(members={"pg4": Addresses("h:1", "h port=1")}), "link.card"),
+        (invited(), use(members={"pg4": Addresses("h:1", "h:0")}), "link.card"),
+        (invited(), use(authorities=replace(sites.WEST, pem="é")), "link.card"),
         (linked(), sites.INVITATION, "link.exists"),
         (linked(), NoteCard(SITE, card(2, failed=None, round=9)), "link.old"),
         (automatic(), EndLink(SITE), "site.bound"),
@@ -107,6 +109,20 @@ def test_the_wal_beyond_the_new_sites_fork_is_kept():
     assert after(following(), AdoptHistory(5, version, 3, standbys.ANCESTORS)).zones.unreviewed is None
 
 
+def test_a_copy_on_the_same_timeline_keeps_the_old_directories_under_a_name_of_its_own():
+    standby = after(yielding(), Release(4, "pg1", "fenced"), NameStandbyLeader(4, "pg1"))
+    again = after(standby, NameStandbyLeader(5, "pg2"))
+    adopt = AdoptHistory(5, standby.config.version, 1, (), frozenset({"pg1"}))
+    losses = [after(each, replace(adopt, epoch=each.epoch)).zones.unreviewed for each in (standby, again)]
+    assert [loss.timeline for loss in losses] == [3, 3]
+    assert losses[0].operation != losses[1].operation
+
+
+def test_a_link_is_replaced_although_the_other_site_has_taken_over():
+    replacing = BeginLink("2" * 16, LinkKind.SITE, card(9, Term(2, "west", Cause.STATEMENT)), sites.EAST)
+    assert list(after(linked(), replacing).links) == [replacing.id]
+
+
 def test_a_pause_keeps_the_deadline_until_the_other_site_has_consented():
     paused = after(automatic(), SetPause(REST))
     assert (site_card(paused).wanted, paused.site.agreed, bound(paused)) == (None, None, TERMS)
@@ -123,7 +139,8 @@ def test_a_statement_releases_the_site_until_the_other_one_follows():
     resumed = after(automatic(), ForceTerm(1, stopped=True))
     assert (resumed.site.term.number, bound(resumed), site_card(resumed).bound_round) == (3, None, 0)
     assert bound(after(resumed, NoteCard(SITE, card(6, agreed=TERMS)))) is None
-    assert bound(after(resumed, NoteCard(SITE, card(6, resumed.site.term, agreed=TERMS)))) == TERMS
+    assert bound(after(resumed, NoteCard(SITE, card(6, Term(3, "east", Cause.FAILOVER), agreed=TERMS)))) == TERMS
+    assert bound(after(resumed, TakeTerm(Term(4, "west", Cause.STATEMENT)))) == TERMS
 
 
 def test_a_standby_site_without_its_link_is_an_ordinary_standby_cluster():
