@@ -12,7 +12,8 @@ clients of each route write again. `prewarm` compares the throughput after a swi
 `growth` compares failover and rejoin with 750 MB, 7.5 GB and 1,000 connections; it needs 30 GB of disk space.
 `upgrade` compares the write stop of a major upgrade with a bare `pg_upgrade --link` of the same data.
 `zones` loses the primary's zone of a stretched cluster, with 80 ms between the zones, and `zones-load` is
-`load` on that cluster; both need root.
+`load` on that cluster; both need root. So do `sites`, which switches over, loses a site and compares local failovers
+with two linked sites and an arbiter, and `sites-load`.
 """
 
 import argparse

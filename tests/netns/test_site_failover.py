@@ -64,6 +64,7 @@ def test_wal_that_only_the_arbiter_has_heard_of_counts_as_loss():
         sites.power_off(sites.east)
         stays(lambda: west.view()["site"]["term"] == 1, LONGER_S)
         do(west, "site", "promote", "--allow-data-loss", "--stopped", "east")
+        sites.network.heal()
         sites.power_on(sites.east)
         assert sites.drop_lost().name in sites.west.nodes
 
