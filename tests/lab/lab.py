@@ -101,9 +101,9 @@ class Lab:
 
 
 @contextmanager
-def ground(size, packages):
+def ground(size, packages, name="lab"):
     """A network with a proxy, and a directory with `image` and the key `id` that opens it; nothing of it is left."""
-    directory, network = fresh_directory(on_disk=True), Network(size, "lab")
+    directory, network = fresh_directory(on_disk=True), Network(size, name)
     with ExitStack() as stack:
         stack.callback(Sweeper(directory, network.namespaces).sweep)
         network.build()
@@ -117,8 +117,8 @@ def ground(size, packages):
 
 
 @contextmanager
-def built(*, prepared):
-    with ground(4, PREPARED if prepared else ()) as (directory, network), ExitStack() as stack:
+def built(*, prepared, name="lab"):
+    with ground(4, PREPARED if prepared else (), name) as (directory, network), ExitStack() as stack:
         lab = Lab(directory, network)
         for host in lab.hosts.values():
             stack.callback(host.cut_power)

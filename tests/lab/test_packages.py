@@ -1,6 +1,7 @@
 """The end of the cluster, and what `./dev package` makes, on hosts that reach no index."""
 
 import json
+import re
 import subprocess
 
 import pytest
@@ -68,5 +69,5 @@ def test_the_sbom_names_what_the_bundle_has(dist):
     named = [sbom["metadata"]["component"], *sbom["components"]]
     listed = subprocess.check_output(["tar", "-tf", *dist.glob("*bundle*")], text=True).lower().split()
     wheels = {tuple(name.split("/")[1].split("-")[:2]) for name in listed if name.endswith(".whl")}
-    assert {(one["name"].lower().replace("-", "_"), one["version"]) for one in named} == wheels
+    assert {(re.sub(r"[-.]", "_", one["name"].lower()), one["version"]) for one in named} == wheels
     assert ("pg_appliance", __version__) in wheels

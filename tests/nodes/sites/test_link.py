@@ -187,7 +187,7 @@ def test_a_link_outlives_all_members_and_can_be_removed_and_made_again():
         assert (sites.settled(), new.view()["site"]["term"], sites.jobs()) == (new, 2, [])
 
 
-def test_backups_go_on_after_a_change_of_sites_and_restore_across_skipped_timelines():
+def test_each_site_takes_backups_while_it_is_the_primary_site():
     with small_sites() as sites:
         east, west = sites["n1"], sites["n4"]
         for site in (sites.east, sites.west):
@@ -208,4 +208,24 @@ def test_backups_go_on_after_a_change_of_sites_and_restore_across_skipped_timeli
         sites.settled()
         backups.run(west, "backup", "check")
         with backups.plainly_restored(sites.west, west) as server:
+            assert server.sql("SELECT n FROM kept ORDER BY n") == [(1,), (2,), (3,)]
+
+
+def test_a_backup_is_restored_across_the_timeline_numbers_that_a_promotion_skips():
+    with small_sites() as sites:
+        east, west = sites["n1"], sites["n4"]
+        backups.with_backups(sites.east)
+        sites.west.start()
+        backups.up(sites.east).order("CREATE TABLE kept AS SELECT 1 AS n")
+        (oldest,) = backups.backups(east)["backups"]
+        sites.link()
+        do(west, "site", "switchover", "--to", "west")
+        west.order("INSERT INTO kept VALUES (2)")
+        sites.settled()
+        do(east, "site", "promote", "--allow-data-loss")
+        east.order("INSERT INTO kept VALUES (3)")
+        assert east.view()["timeline"] == 19
+        backups.settled(sites.east)
+        backups.run(east, "backup", "check")
+        with backups.plainly_restored(sites.east, east, f"--set={oldest['label']}") as server:
             assert server.sql("SELECT n FROM kept ORDER BY n") == [(1,), (2,), (3,)]
