@@ -17,7 +17,8 @@ _DURATIONS_S = (1.0, 4.0, AFTER_S / 2, AFTER_S - 1, AFTER_S + 1, AFTER_S + 8, AF
 
 
 def cut_link(sites, rng):
-    sites.cut(*rng.sample(sorted(HOSTS), 2))
+    sites.cut(*(ends := rng.sample(sorted(HOSTS), 2)))
+    print(f"  cut: {ends}; {sites.roles()[0].name} is the primary site")
 
 
 def cut_one_way(sites, rng):
@@ -40,7 +41,8 @@ def isolate_host(sites, rng):
 
 def power_off_site(sites, rng):
     owner, other = sites.roles()
-    sites.power_off(rng.choice([owner, owner, other]))
+    sites.power_off(site := rng.choice([owner, owner, other]))
+    print(f"  powered off: the {'primary' if site is owner else 'standby'} site")
 
 
 def lose_host(sites, rng):

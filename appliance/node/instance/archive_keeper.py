@@ -187,6 +187,12 @@ class ArchiveKeeper:
             inherited += inherited_segments(self._wal_dir, timeline, known.lsn, inputs.segment_bytes)
             numbers = range(known.history + 1, timeline) if known.history else ()
             inherited += (history_path(self._wal_dir, number).name for number in numbers)
+        if inputs.state.appointment is not None and inputs.state.appointment.ends_standby:
+            # The source's history files were marked as archived on arrival. Without them, `latest` stops before.
+            own = max((t.number for t in inputs.state.timelines if t.node and t.number < timeline), default=timeline)
+            inherited += (
+                history_path(self._wal_dir, n).name for n in real_histories(self._wal_dir, own) if n < timeline
+            )
         for name in inherited:
             status.forget(name)
         # A placeholder must never overwrite the real history file of a timeline that was opened.

@@ -201,11 +201,13 @@ def test_each_site_takes_backups_while_it_is_the_primary_site():
         sites.settled()
         do(east, "site", "promote", "--allow-data-loss")
         sites.drop_lost()
-        backups.settled(sites.east)
-        do(west, "site", "switchover", "--to", "west")
+        switchover = ("site", "switchover", "--to", "west", "--yes")
+        sites.wait_until(lambda: west.command(*switchover).returncode == 0, 90, "no backup is running in east")
         west.order("INSERT INTO kept VALUES (3)")
         assert west.view()["timeline"] == 20
-        sites.settled()
+        sites.wait_until(lambda: len(backups.backups(west)["backups"]) > 1, 120, "a backup closes the gap")
+        backups.settled(sites.west)
+        assert sites.settled() is west
         backups.run(west, "backup", "check")
         with backups.plainly_restored(sites.west, west) as server:
             assert server.sql("SELECT n FROM kept ORDER BY n") == [(1,), (2,), (3,)]

@@ -13,7 +13,7 @@ from appliance.features.link.messages import Answer, LinkError, Watch
 from appliance.features.sites.arbiter.config import ArbiterConfig
 from appliance.features.sites.arbiter.store import Store
 from appliance.features.sites.rules.arbitration import Record, arbitrate
-from appliance.ha.model.links import Arbitration
+from appliance.ha.model.links import DOWN_S, Arbitration
 from appliance.node.runtime.clock import boottime_s, wall_s
 
 _STORE_POSITION_S = 5.0
@@ -25,6 +25,7 @@ class Arbiter:
         self._tickets = [token.decode(line) for line in config.tokens]
         self._lock, self._changes = threading.Lock(), Changes()
         self._cards: dict[str, SiteCard] = {}
+        self._asked_s: dict[str, float] = {}
         self._confirmed_s = self._stored_s = boottime_s()
         """It may have confirmed a site just before this process started."""
         stored, listed = store.value, {ticket.link for ticket in self._tickets}
@@ -99,7 +100,10 @@ class Arbiter:
         record, confirms = stored.record, False
         if watch.current and watch.card.site is not None and site in self._cards:
             cards = self._cards | {site: watch.card.site}
-            record, confirms = arbitrate(record, cards, site, now_s - self._confirmed_s, takes_over=watch.takes_over)
+            # An owner that is asking gets the next confirmation, which loses nothing.
+            asks = any(now_s - at_s <= DOWN_S for name, at_s in self._asked_s.items() if name != site)
+            self._asked_s[site], takes_over = now_s, watch.takes_over and not asks
+            record, confirms = arbitrate(record, cards, site, now_s - self._confirmed_s, takes_over=takes_over)
         position = self._position if record.holder == stored.record.holder else None
         if confirms and watch.position is not None:
             position = max(position or watch.position, watch.position)

@@ -8,13 +8,17 @@ import pytest
 from appliance.cluster.commands import Release, SetPause
 from appliance.cluster.links.card import card_of
 from appliance.cluster.links.commands import NoteCard
-from appliance.cluster.links.values import LinkKind
+from appliance.cluster.links.values import Link, LinkKind
 from appliance.cluster.sites.commands import CancelHandover, EndWait, ForceTerm, HandOverSite, TakeTerm
 from appliance.cluster.sites.values import Cause, SiteCard, Term
 from appliance.cluster.standby.commands import ElectAfterDrain, NameStandbyLeader
 from appliance.cluster.values import Position
 from appliance.cluster.zones.values import ZoneLoss, Zones
 from appliance.features.link.messages import Answer, Watch
+from appliance.features.link.token import Ticket
+from appliance.features.sites.arbiter import service
+from appliance.features.sites.arbiter.config import ArbiterConfig
+from appliance.features.sites.arbiter.store import Store, Stored
 from appliance.features.sites.evidence import Memory
 from appliance.features.sites.rules.arbitration import Record, arbitrate
 from appliance.features.sites.rules.takeover import takes_over
@@ -181,3 +185,27 @@ TAKEN, GIVEN = Term(2, "west", Cause.FAILOVER), Term(2, "west", Cause.SWITCHOVER
 )
 def test_the_arbiter_confirms_one_site_at_a_time(record, told, site, silence_s, expected):
     assert arbitrate(record, told, site, silence_s, takes_over=True) == expected
+
+
+@pytest.mark.parametrize(("owner_asked_s", "owner"), [(1.0, "east"), (6.0, "west")])
+def test_an_emptied_arbiter_prefers_an_owner_that_is_asking(tmp_path, monkeypatch, owner_asked_s, owner):
+    clock, told = [100.0], cards()
+    monkeypatch.setattr(service, "boottime_s", lambda: clock[0])
+    described = {"east": card_of(sites.linked(), 1, SITE), "west": card()}
+    tickets = [
+        Ticket(link, LinkKind.ARBITER, "", described[n]) for n, link in (("east", SITE), ("west", sites.ARBITER))
+    ]
+    links = {t.card.cluster: Link(t.link, t.kind, t.card.cluster, t.card) for t in tickets}
+    store = Store(tmp_path, "third")
+    store.write(Stored(links={link.id: link for link in links.values()}))
+    config = ArbiterConfig.model_construct(name="third", address="h:1", tokens=[t.encode() for t in tickets])
+    arbiter = service.Arbiter(config, store, print)
+
+    def ask(name, at_s):
+        clock[0] = at_s
+        watch = Watch(replace(described[name], site=told[name]), current=True, takes_over=name == "west")
+        return arbiter.handle(links[name], watch).arbitration
+
+    ask("west", 101.0)
+    assert ask("east", 130.0 - owner_asked_s).holder == ""
+    assert ask("west", 130.0).term.owner == owner
