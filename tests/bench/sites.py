@@ -54,8 +54,9 @@ def _peer_gone(pair):
 
 
 def _switchover(pair):
-    new = pair.roles()[1]
-    with pair.ledger() as ledger:
+    """One client follows it with the hosts of both sites, as `dsn --all-sites` lists them."""
+    old, new = pair.roles()
+    with Ledger(pair, enter=pair.network.enter(), sides=[[*old, *new]]) as ledger:
         do(first(new), "site", "switchover", "--to", new.name)
         ledger.wait_for_writes(30, new.data())
         audit = ledger.audit(new.primary())

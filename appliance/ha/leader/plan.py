@@ -194,11 +194,11 @@ def relieve(now: Situation) -> Plan | None:
 RULES: tuple[Rule, ...] = (
     number_recovery,
     take_term,
+    lead_site,
     note_links,
     abandon_bootstrap,
     depose_silent_primary,
     advance_upgrade,
-    lead_site,
     lead_standby_cluster,
     open_election,
     advance_operation,

@@ -378,7 +378,7 @@ def _in_progress(state: ClusterState, seen: Observation, decision: Decision) -> 
     if decision.rule == change_generation.__name__ and seen.postmaster is None and not decision.actions:
         # The end of a step or the log wakes the loop, and a kept member may wait for days.
         return state.primary == seen.me.name or (state.upgrade is not None and state.upgrade.gated)
-    peer = heard_card(state, seen.linked)
+    peer = heard_card(state, seen.linked) if state.standby_leader == seen.me.name else None
     return (
         decision.rule not in IDLE_RULE_NAMES
         or (peer is not None and peer.stopped_at is not None and is_up(state, seen.linked))

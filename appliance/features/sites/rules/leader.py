@@ -1,5 +1,7 @@
 """The Raft leader's rules for linked sites: take a higher term, hand one over, and start the promotion (R25, R26)."""
 
+from dataclasses import replace
+
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import Command
 from appliance.cluster.records import Order
@@ -43,7 +45,12 @@ def take_term(now: Situation) -> Plan | None:
         lacks = lacking_bytes(now.state, now.linked.site.known, best_position(now.state, now.reports))
         amount = "an unknown amount" if lacks is None else f"{lacks} bytes"
         reason = f"the arbiter has granted term {term.number}; {amount} of known WAL and all later commits may be lost"
-    return _if_applied(now, reason, TakeTerm(term, _order(now, reason)))
+    taken = apply(now.state, command := TakeTerm(term, _order(now, reason)))
+    if taken.refused is not None:
+        return None
+    # Clients are waiting, so the step that the term allows enters the log together with it.
+    then = lead_site(replace(now, state=taken.state)) if awaited_end(taken.state) is not None else None
+    return Plan(reason, (command, *(then.commands if then is not None else ())))
 
 
 def lead_site(now: Situation) -> Plan | None:

@@ -113,6 +113,7 @@ def test_the_new_site_elects_only_with_the_last_wal_and_fetches_it_again():
     beyond = STANDBYS | heard(report("pg1", primary=False, replayed_lsn=LSN + 8))
     assert kinds(now(sites.receiving())) == []
     assert kinds(now(sites.receiving(), beyond)) == [ElectAfterDrain]
+    assert kinds(now(following(), beyond, higher=sites.receiving().site.term)) == [TakeTerm, ElectAfterDrain]
     short = now(sites.electing(), heard(report("pg2", vote=replace(vote("pg2"), election=6))))
     assert kinds(replace(short, leader=replace(short.leader, election_s=3.0))) == [NameStandbyLeader]
 

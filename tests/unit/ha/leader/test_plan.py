@@ -115,11 +115,11 @@ BACKING_UP = policy_in_force(backups.enabled())
 CASES = {
     "number_recovery": situation(log_incarnation=7),
     "take_term": two_sites.now(sites.linked(), higher=Term(2, "west", Cause.FAILOVER)),
+    "lead_site": two_sites.CONFIRMED,
     "note_links": replace(situation(sites.linked()), linked=Linked({sites.SITE: LinkSeen(sites.card(3, round=1))})),
     "abandon_bootstrap": situation(ClusterState(members=state().members, bootstrap=Bootstrap("pg9")), leading_s=11.0),
     "depose_silent_primary": situation(confirmed_s=DEPOSE_S + 0.01),
     "advance_upgrade": situation(replace(upgrades.in_stage(Stage.STOP), lease=LeaseStatus.EXPIRED)),
-    "lead_site": two_sites.CONFIRMED,
     "lead_standby_cluster": situation(standbys.stopped()),
     "open_election": situation(EXPIRED),
     "advance_operation": situation(replace(vacant(), operations=(operation(Phase.STOPPING),))),
