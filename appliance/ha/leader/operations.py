@@ -78,8 +78,11 @@ SPECS: tuple[OperationSpec[Any], ...] = (
     upgrade.SPEC,
     zones.ZONE,
     zones.DROP_LOST,
-    *link.SPECS,
-    *sites.SPECS,
+    link.INVITE,
+    link.ACCEPT,
+    link.REMOVE,
+    sites.SWITCHOVER,
+    sites.FORCE,
 )
 _BY_KIND = {spec.kind: spec for spec in SPECS}
 

@@ -116,8 +116,6 @@ def _remove_checks(request: RemoveRequest, context: RequestContext) -> tuple[Che
     return (applies(context, _end(request, context), "site.bound", f"the link to {link.peer or 'any peer'} can end"),)
 
 
-SPECS = (
-    OperationSpec(InviteRequest, _invite_checks, _invite),
-    OperationSpec(AcceptRequest, _accept_checks, _begin),
-    OperationSpec(RemoveRequest, _remove_checks, _end, needs_reports=False),
-)
+INVITE = OperationSpec(InviteRequest, _invite_checks, _invite)
+ACCEPT = OperationSpec(AcceptRequest, _accept_checks, _begin)
+REMOVE = OperationSpec(RemoveRequest, _remove_checks, _end, needs_reports=False)

@@ -143,4 +143,5 @@ def _loss(context: RequestContext, site: Site, known: Position | None, own: Posi
     return f"{last}; {amount} of that WAL and all later commits may be lost"
 
 
-SPECS = (OperationSpec(SiteSwitchover, _switchover_checks, _begin), OperationSpec(ForceRequest, _force_checks, _force))
+SWITCHOVER = OperationSpec(SiteSwitchover, _switchover_checks, _begin)
+FORCE = OperationSpec(ForceRequest, _force_checks, _force)

@@ -75,7 +75,7 @@ def test_list_with_a_timestamp_and_the_versions_of_members(appliance, config):
         ("remove shop", "no DCS"),
         ("demote-cluster shop --force", "name the source with --host"),
         ("list --group 1", "Citus"),
-        ("switchover --site=a", "sites are not supported"),
+        ("switchover --site=a", "appliance site switchover"),
         ("dsn -m pg1 -r replica", "cannot be combined"),
         ("query", "either --command or --file"),
         ("list -w 0", "too short"),
