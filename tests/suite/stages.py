@@ -111,7 +111,7 @@ AREAS = {
     "zones": ("unit/features/zones", "model/test_zones.py", "netns/test_zones.py", "netns/test_zone_failover.py"),
     "standby": ("unit/features/standby", "model/test_standby.py", "nodes/standby"),
     "sites": (
-        *("unit/features/sites", "model/test_sites.py", "nodes/sites"),
+        *("unit/features/sites", "model/test_sites.py", "nodes/sites", "ui/test_sites.py"),
         *("netns/test_site_switchover.py", "netns/test_site_promotion.py", "netns/test_site_failover.py"),
     ),
     "api": (
