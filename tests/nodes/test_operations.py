@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from tests.harness.cluster import FAILURE_TIMEOUT_S
 from tests.harness.ledger import Ledger, expect_same_everywhere
 from tests.harness.processes import send
 
@@ -106,6 +107,19 @@ def test_r17_in_a_pause_a_primary_that_ends_stays_down_until_it_is_over(cluster)
     assert not any(node.writable() for node in cluster)
     cluster.wait_whole()
     assert other.view()["epoch"] > epoch, "it has ended by itself"
+
+
+def test_a_crashed_postmaster_is_not_reported_as_stalled(cluster):
+    """It leaves postmaster.pid behind, so the probe keeps trying to connect."""
+    primary = cluster.primary()
+    asked(primary, "pause")
+    send(primary.postmaster, signal.SIGKILL)
+    time.sleep(3 * FAILURE_TIMEOUT_S)
+    codes = {problem["code"] for problem in primary.view()["problems"]}
+    asked(primary, "resume")
+    cluster.wait_whole()
+    assert "primary.not_writable" in codes
+    assert "postmaster.stalled" not in codes
 
 
 @pytest.mark.gate("schedule")

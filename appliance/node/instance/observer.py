@@ -181,9 +181,9 @@ class Observer:
         patience_s = max(policy.failure_timeout_s, ROUND_LIMIT_S)
         foreign = adopting or (directory.stray_pid and not directory.incarnation)  # the probe would write a file
         storage = self._probe.look(patience_s) if self._probe is not None and not foreign else None
-        if storage is not None and postmaster is not None:
-            # The postmaster's port cannot have been stalled for longer than it has been running.
-            age_s = max(0.0, now_s - postmaster.started_at_s)
+        if storage is not None and not directory.stray_pid:
+            # A postmaster is stalled at most as long as it has run. After a crash, the probe still finds its PID file.
+            age_s = max(0.0, now_s - postmaster.started_at_s) if postmaster is not None else 0.0
             storage = replace(storage, door_stalled_s=min(storage.door_stalled_s, age_s))
         self._local.room = refusing(instance, self._local.room, storage)
         if may_hang(storage):
