@@ -57,7 +57,8 @@ def test_the_new_site_playbook_fails_no_write_and_restarts_no_server(own_lab):
 
 
 def test_backups_declared_roles_and_contexts(own_lab):
-    lab = own_lab
+    lab, query = own_lab, "dpkg-query --show 'postgresql-[0-9]*'"
+    installed = [host.run(query) for host in lab]
     lab.hosts["n1"].run(f"mkdir -p {SHARED}/repository")
     lab.variables |= {"appliance_backup_path": f"{SHARED}/repository", "appliance_contexts": True}
     lab.variables["appliance_config"] |= {
@@ -68,6 +69,7 @@ def test_backups_declared_roles_and_contexts(own_lab):
     with writing(lab, pooled(lab)):
         lab.play("site")
         lab.healthy().run("appliance backup drill")
+    assert [host.run(query) for host in lab] == installed, "installing pgBackRest must not update PostgreSQL"
     assert reached(lab, dsn(lab, "--user", "shop", "--via", "pgbouncer")) == lab.healthy().name
     status = [*lab.enter, sys.executable, "-m", "appliance.cli.main", "status", "--all-contexts", "--exit-code"]
     assert "main" in subprocess.check_output(status, cwd=REPOSITORY, env={"HOME": lab.directory}, text=True, timeout=60)

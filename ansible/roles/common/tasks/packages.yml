@@ -4,12 +4,24 @@
   # In check mode, a new host has no package lists yet.
   ignore_errors: "{{ ansible_check_mode }}"
   block:
+    # For a package that depends on libpq5, apt would update everything of the same source, including a running server.
+    - name: Configure apt to leave PostgreSQL at its installed version
+      ansible.builtin.copy:
+        dest: /run/pg-appliance-apt.conf
+        content: |
+          APT::Get::Upgrade-By-Source-Package "false";
+        mode: "0644"
+      changed_when: false
+      when: _appliance_debian and not ansible_check_mode
+
     - name: "Install with apt, without starting services: {{ common_packages | join(', ') }}"
       ansible.builtin.apt:
         name: "{{ common_packages }}"
         update_cache: true
         install_recommends: false
         policy_rc_d: 101
+      environment:
+        APT_CONFIG: "{{ '' if ansible_check_mode else '/run/pg-appliance-apt.conf' }}"
       when: _appliance_debian
       throttle: "{{ _appliance_throttle }}"
 
