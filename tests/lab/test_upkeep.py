@@ -79,9 +79,10 @@ def test_a_setting_is_applied_once_and_a_wrong_one_refused(lab):
 
 @pytest.mark.long
 def test_a_minor_update_changes_the_primary_once(lab):
-    install_oldest_minor(lab)  # even if that is the newest, the running program is replaced
     before, epoch = starts(lab), lab.healthy().view()["epoch"]
     with writing(lab, pooled(lab)):
+        install_oldest_minor(lab)  # even if that is the newest, the running program is replaced
+        assert "postgresql.outdated" in {problem["code"] for problem in lab.hosts["n1"].view()["problems"]}
         lab.play("update_minor")
     assert not before & starts(lab)
     assert lab.healthy().view()["epoch"] == epoch + 1

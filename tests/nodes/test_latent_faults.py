@@ -1,12 +1,14 @@
 """What would only show at the next failover, clone or rewind is prevented, or is reported beforehand."""
 
+import os
 import shutil
 import signal
 
 import pytest
 
+from appliance.postgres.util.binaries import find
 from tests.harness.cluster import HEAL_LIMIT_S, Cluster
-from tests.harness.findings import await_finding, findings, frozen
+from tests.harness.findings import await_finding, findings, frozen, process
 from tests.harness.operating import do, shown
 from tests.harness.outsider import Outsider, as_postgres
 from tests.harness.places import give
@@ -49,6 +51,32 @@ def test_a_missing_pre_promote_program_is_reported_and_no_failover_is_claimed():
         primary = cluster.primary()
         cluster.wait_until(lambda: len(findings(primary, "member.tool_missing")) == 3, 60, "all members report it")
         assert primary.view()["can_lose"] == 0
+
+
+def test_a_package_update_is_reported_and_a_standby_that_cannot_stream_restarts():
+    """A missing libpqwalreceiver stands for one that the old server cannot load, as 15.18 cannot load that of 15.20."""
+    with Cluster() as cluster:
+        original, copy, standby = find().directory, cluster.directory / "postgresql", cluster["n3"]
+        shutil.copytree(original.parent, copy, symlinks=True, copy_function=os.symlink)
+        library = next(copy.rglob("libpqwalreceiver.so"))
+
+        def install():
+            (copy / "bin/postgres").unlink()
+            shutil.copy(original / "postgres", copy / "bin")
+
+        install()
+        standby.config["postgresql"]["bin_dir"] = str(copy / "bin")
+        primary = cluster.up().wait_whole()
+        before, hidden = standby.postmaster, library.rename(copy / "hidden")
+        install()
+        assert standby.name in await_finding(cluster, primary, "postgresql.outdated")["message"]
+        assert standby.postmaster == before
+
+        os.kill(process(standby, "walreceiver"), signal.SIGTERM)
+        cluster.wait_until(lambda: standby.postmaster != before, HEAL_LIMIT_S, "the standby restarts")
+        hidden.rename(library)
+        assert cluster.wait_whole() is primary
+        assert not findings(primary, "postgresql.outdated")
 
 
 def test_a_pg_hba_that_no_longer_loads_is_reported():

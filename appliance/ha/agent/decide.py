@@ -256,6 +256,7 @@ RULES: tuple[Rule, ...] = (
     upstream.follow,
     upstream.left_behind,
     upstream.leave_dead_timeline,
+    upstream.restart_outdated,
     upkeep.end_foreign_senders,
     storage.refuse_writes,
     slots.release_wal,

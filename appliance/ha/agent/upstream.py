@@ -164,3 +164,16 @@ def leave_dead_timeline(state: ClusterState, seen: Observation, policy: Policy) 
         return None
     reason = f"recovery is waiting for abandoned timeline {dead[-1]}, but {there} is on timeline {held.timeline}"
     return Decision(f"{reason}: restarting PostgreSQL", (_STOP,))
+
+
+def restart_outdated(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Restart a standby that cannot start streaming after a package update.
+
+    Each new WAL receiver loads libpqwalreceiver, whose new version may need symbols that the running server lacks.
+    """
+    instance = seen.instance
+    if instance is None or seen.postmaster is None or not seen.postmaster.outdated or not source(state, seen):
+        return None
+    if not instance.upstream or instance.gets_wal or instance.silent_s < SILENT_LIMIT_S:
+        return None
+    return Decision("restarting PostgreSQL because it does not stream, and its executable was replaced", (_STOP,))

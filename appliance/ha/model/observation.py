@@ -239,6 +239,8 @@ class PostmasterSeen:
     it has not responded yet"""
     dead: bool = False
     """it has exited, but a child is stuck in the kernel despite SIGKILL; nothing can start until that is gone"""
+    outdated: bool = False
+    """a package update has replaced its executable, so it may be unable to load the installed libraries"""
 
 
 @dataclass(frozen=True, slots=True)

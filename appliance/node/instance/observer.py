@@ -50,6 +50,7 @@ from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.probe_client import ProbeClient
 from appliance.node.instance.watches.cascade import CascadeWatch
 from appliance.node.instance.watches.durability import QUIET_S, DurabilityWatch
+from appliance.node.instance.watches.executable import is_replaced, outdated_alerts
 from appliance.node.instance.watches.latent_faults import LatentFaults
 from appliance.node.instance.watches.readiness import ReadinessWatch
 from appliance.node.instance.watches.replay import ReplayWatch
@@ -263,7 +264,7 @@ class Observer:
         if control is not None:
             self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))
         sources = (self._settings, self._faults, self._archive, self._readiness, self._local.source)
-        alerts = (alert for source in sources for alert in source.alerts)
+        alerts = (*(alert for source in sources for alert in source.alerts), *outdated_alerts(seen.postmaster))
         return replace(seen, alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)))
 
     def _changing_primary(self, state: ClusterState, now_s: float) -> bool:
@@ -402,7 +403,8 @@ class Observer:
         if self.answer is not None:
             self._started = postmaster.pid, started_at(self.answer)
         pid, started = self._started
-        return postmaster_seen(postmaster, guard, now_s, started if pid == postmaster.pid else "")
+        seen = postmaster_seen(postmaster, guard, now_s, started if pid == postmaster.pid else "")
+        return replace(seen, outdated=is_replaced(postmaster.pid))
 
     def _instance(self, state: ClusterState, answer: Answer, control: ControlData | None) -> InstanceSeen | None:
         """Add information from the files in pg_wal. Return None if they cannot be read.

@@ -32,6 +32,8 @@ _REWIND_FUNCTIONS = (
     "set_config(text, text, boolean)",
 )
 """Functions that pg_rewind and a clone call on the source: https://www.postgresql.org/docs/current/app-pgrewind.html"""
+_INERT = "utf8_and_iso8859_1"
+"""A library of every installation that has no effect. plpgsql would not do: it can fail to load after an update."""
 _FUNCTIONS = ", ".join(f"'{function}'" for function in _REWIND_FUNCTIONS)
 LACKS_PRIVILEGES = f"""
 SELECT rolname FROM pg_authid WHERE CASE rolname
@@ -39,7 +41,7 @@ SELECT rolname FROM pg_authid WHERE CASE rolname
     rolinherit AND has_database_privilege(oid, 'postgres', 'CONNECT')
     AND has_schema_privilege(oid, 'pg_catalog', 'USAGE') AND has_table_privilege(oid, 'pg_settings', 'SELECT')
     AND EXISTS (SELECT FROM pg_db_role_setting
-      WHERE setrole = pg_authid.oid AND setdatabase = 0 AND 'session_preload_libraries=plpgsql' = ANY (setconfig))
+      WHERE setrole = pg_authid.oid AND setdatabase = 0 AND 'session_preload_libraries={_INERT}' = ANY (setconfig))
     AND has_table_privilege(oid, 'pg_tablespace', 'SELECT') AND pg_has_role(oid, 'pg_monitor', 'USAGE')
     AND (SELECT bool_and(has_function_privilege(pg_authid.oid, f, 'EXECUTE')) FROM unnest(ARRAY[{_FUNCTIONS}]) AS f))
   WHEN '{SUPERUSER}' THEN NOT rolcanlogin
@@ -79,7 +81,7 @@ def make_roles(credentials: Credentials, major: int, present: Collection[str | N
     yield f"GRANT pg_monitor TO {REWIND_ROLE}"
     if major >= 15:
         yield f"GRANT pg_checkpoint TO {REWIND_ROLE}"
-    # Only a superuser can override a default for all roles. pg_dumpall cannot dump an empty list; plpgsql is harmless.
-    yield f"ALTER ROLE {REWIND_ROLE} SET session_preload_libraries = plpgsql"
+    # Only a superuser can override a default for all roles. pg_dumpall cannot dump an empty list.
+    yield f"ALTER ROLE {REWIND_ROLE} SET session_preload_libraries = {_INERT}"
     if major >= 17:
         yield f"ALTER ROLE {REWIND_ROLE} SET event_triggers = off"

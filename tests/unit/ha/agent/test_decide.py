@@ -132,6 +132,10 @@ OPENED = replace(
 ASTRAY = standby(
     instance=instance(streaming=False, receiver_running=False, silent_s=3.0, histories=frozenset({3, 4})),
 )
+OUTDATED = standby(
+    instance=instance(streaming=False, receiver_running=False, silent_s=3.0),
+    postmaster=PostmasterSeen(60.0, outdated=True),
+)
 WINNER = voter("pg2", lease=LeaseSeen(5, 5.0))
 NEW_PRIMARY = primary(
     "pg2",
@@ -297,6 +301,7 @@ CASES = {
         [NoteNeedsClone()],
     ),
     "leave_dead_timeline": (FORKED, ASTRAY, [StopPostgres(StopMode.FAST)]),
+    "restart_outdated": (state(), OUTDATED, [StopPostgres(StopMode.FAST)]),
     "end_foreign_senders": (
         state(),
         primary(foreign_senders=(ForeignSender(77, "pg2", True, True),)),
@@ -1090,6 +1095,16 @@ def test_r14_a_standby_that_waits_for_a_dead_timeline_is_started_anew_and_no_oth
     assert actions(replace(FORKED, lease=LeaseStatus.CONTESTED), ASTRAY) == []
     child = replace(FORKED, timelines=(*FORKED.timelines[:-1], Timeline(4, 6, "pg1", 3, LSN)))
     assert actions(child, ASTRAY) == [], "3 is on the way to 4"
+
+
+def test_a_package_update_restarts_only_a_standby_that_cannot_stream():
+    for fine in (
+        replace(OUTDATED, instance=instance()),
+        replace(OUTDATED, instance=replace(OUTDATED.instance, silent_s=2.9)),
+        replace(OUTDATED, postmaster=PostmasterSeen(60.0)),
+        primary(postmaster=OUTDATED.postmaster),
+    ):
+        assert actions(state(), fine) == []
 
 
 def test_r14_the_wal_files_decide_for_a_stalled_standby_without_sql():
