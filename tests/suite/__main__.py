@@ -39,7 +39,7 @@ def usage() -> str:
     return "\n".join(
         (
             "usage: ./dev test [all | STAGE | AREA] [PYTEST OPTIONS]",
-            "Without a name: the gate, about 20 minutes. `all` runs every stage in full.",
+            "Without a name: the gate, about 25 minutes. `all` runs every stage in full.",
             "stages:",
             f"  {'lint':<15}format, lint, types, import contracts",
             *(f"  {stage.name:<15}{stage.about}" for stage in STAGES),
