@@ -32,7 +32,6 @@ def start_tool(field: Field, host: str, tool: str, *arguments: object, log: Path
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
-            start_new_session=True,  # see Node.begin
         )
 
 

@@ -223,10 +223,7 @@ class Node:
         return subprocess.CompletedProcess(words, process.returncode, output, errors)
 
     def begin(self, *words: str, user: str | None = None) -> subprocess.Popen[str]:
-        """Start a command without waiting for it.
-
-        Linux shares the CPU between sessions. In the test's session, reconnecting clients could starve the command.
-        """
+        """The same, and nobody waits for it."""
         return subprocess.Popen(
             [*self._enter(), *self.installation.command, "--config", str(self.config_file), *words],
             cwd="/",
@@ -236,7 +233,6 @@ class Node:
             stderr=subprocess.PIPE,
             text=True,
             user=user,
-            start_new_session=True,
         )
 
     def log(self) -> list[Document]:
