@@ -123,3 +123,17 @@ def test_r18_an_inherited_file_that_the_archive_refuses_does_not_block_newer_one
     (archive / f"{refused}.part").rmdir()
     old.start()
     expect_complete_restore(cluster, archive)
+
+
+def test_r18_a_partial_segment_that_another_promotion_archived_does_not_block_the_archiver(archiving):
+    cluster, archive = archiving
+    old = cluster.wait_whole()
+    old.order("INSERT INTO kept VALUES (1)")
+    partial = old.order("SELECT pg_walfile_name(pg_current_wal_lsn())")[0][0] + ".partial"
+    (archive / partial).write_text("from a primary whose timeline was abandoned")
+    old.lose_host()
+    new = cluster.primary()
+    cluster.wait_until((archive / write_segment(new)).exists, 50, "a newer segment is archived")
+    assert new.order("SELECT last_failed_wal FROM pg_stat_archiver") == [(partial,)]
+    old.start()
+    expect_complete_restore(cluster, archive)

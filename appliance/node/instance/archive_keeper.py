@@ -230,6 +230,10 @@ class ArchiveKeeper:
         waited_s = now_s - self._oldest[1] if oldest else 0.0
         wake = bool(due or (oldest and self._parked))  # after a failure it sleeps, although other files are ready
         failed = self._ask_archiver(wake=wake) if due or waited_s >= STEP_S or (oldest and self._failure) else ""
+        if failed in status.ready and failed.endswith((".partial", ".backup")) and failed[:8] < own_history[:8]:
+            # An earlier primary may have archived this name. No restore reads the file, and it blocks all newer ones.
+            status.give_up(failed)
+            self._ask_archiver(wake=True)
         if failed in pending and failed in status.ready and now_s - self._parked.get(failed, 0.0) > RETRY_S + 4:
             # It may be in the archive already, which some commands refuse. That must not block newer files.
             status.unqueue(failed)
