@@ -18,7 +18,7 @@ from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import UNENDED, LeaseStatus, Position
 from appliance.ha.agent import upstream as upstream_rules
-from appliance.ha.agent.connection_gate import admits
+from appliance.ha.agent.connection_gate import admits, standby_admits
 from appliance.ha.agent.decide import decide, wants_lease
 from appliance.ha.agent.sync_apply import to_load
 from appliance.ha.leader.plan import note_position, plan
@@ -584,7 +584,7 @@ class Model:
                 notes = obeyed(node.notes, self._epoch_of(state) if source else 0)
                 node = node._replace(signal=True, was_primary=False, notes=notes)
                 file = self._file(with_node(world, i, node), i)
-                node = started(node._replace(file=file._replace(admits=True)))
+                node = started(node._replace(file=file._replace(admits=standby_admits(state, self.observe(world, i)))))
                 return with_node(world, i, node._replace(running="standby", upstream=source))
             case Promote(epoch, timeline):
                 return self._promoted(world, i, epoch, timeline)

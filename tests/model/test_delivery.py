@@ -7,6 +7,7 @@ import pytest
 
 from appliance.cluster.config import Policy
 from appliance.cluster.names import slot_name
+from appliance.cluster.slots.values import KeptSlot, LogicalSlots, SlotSpec
 from appliance.features.slots.rules import hold_back, physical
 from appliance.ha.model.logical_slots import LogicalSeen
 from appliance.ha.model.observation import SenderSeen
@@ -80,6 +81,33 @@ def test_walks_with_elections(seed):
     model, start = begin(3, BOTH, left=Budget(writes=6, elections=3, changes=3, crashes=3, cuts=3, late=1))
     checks = Checks(model)
     assert [fault for _, world in walk(model, start, Random(seed), 150) if (fault := checks.fault(world))] == []
+
+
+class WithStandbyConsumer(Model):
+    """A consumer reads on a synchronous standby or a former primary. R21 does not cover other standbys."""
+
+    def _amended(self, node, seen):
+        return replace(seen, logical=LogicalSeen(standby_decodes=True))
+
+    def acknowledged(self, world):
+        world = super().acknowledged(world)
+        state = self.state(world.log)
+        for name, node in zip(self.names, world.nodes, strict=True):
+            listed = all(name in version.wanted.members for version in state.sync)
+            former = any(t.node == name and (t.number,) == node.wal[-1:] for t in state.timelines)
+            if node.running == "standby" and node.shown.admits and (listed or former):
+                world = read(world, node.wal)
+        return world
+
+
+@pytest.mark.parametrize("kept", [True, False])
+def test_a_former_primary_shows_no_lost_commit_if_slots_are_kept(kept):
+    slots = LogicalSlots({"s": KeptSlot("s", "id", SlotSpec("app", "pgoutput"), 1)} if kept else {})
+    model = WithStandbyConsumer(replace(agreed(3, BOTH), logical_slots=slots))
+    checks, start = Checks(model), running(3, BOTH, left=Budget(writes=3, elections=1, crashes=2, cuts=2))
+    worlds = (world for seed in range(20) for _, world in walk(model, start, Random(seed), 100))
+    fault = next(filter(None, map(checks.fault, worlds)), "")
+    assert bool(fault) is not kept, fault
 
 
 def one_too_few(listed):

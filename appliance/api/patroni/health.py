@@ -94,7 +94,7 @@ def _standby_leader(present: CurrentStatus) -> bool:
 
 def _replica(present: CurrentStatus, query: Mapping[str, str]) -> bool:
     member = present.member
-    if _standby_leader(present):
+    if _standby_leader(present) or (present.instance is not None and not present.instance.admits):
         return False
     if not present.standby or member.tags.get("noloadbalance") is True or member.maintenance is not None:
         return False

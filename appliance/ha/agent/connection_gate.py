@@ -15,12 +15,23 @@ from appliance.cluster.values import Appointment
 from appliance.features.slots.rules.agent import preparation
 from appliance.ha.model.actions import ApplySettings, Decision, EndApplications, StopPostgres
 from appliance.ha.model.observation import InstanceSeen, Observation
-from appliance.ha.model.predicates import appointed, may_resume
+from appliance.ha.model.predicates import appointed, may_resume, was_given
 
 
 def admits(state: ClusterState, seen: Observation) -> bool:
     """Return whether the gate should be open. If PostgreSQL is stopped, answer for a primary restarted in place."""
+    in_recovery = seen.instance.in_recovery if seen.instance is not None else seen.directory.standby_signal
+    held = may_resume(state, seen)
+    stays_standby = seen.postmaster is not None and in_recovery and (held is None or held.opened)
+    if stays_standby and not standby_admits(state, seen):
+        return False
     return _is_replicated(state, seen) and preparation(state, seen) is None and not _awaits_upgrade(state, seen)
+
+
+def standby_admits(state: ClusterState, seen: Observation) -> bool:
+    """R21: return False for a former primary, from which a logical consumer could read commits that get lost."""
+    decodes = seen.logical.standby_decodes and state.logical_slots.kept and state.standby is None
+    return not (decodes and state.synchronous and was_given(state, seen, (seen.instance or seen.directory).timeline))
 
 
 def _awaits_upgrade(state: ClusterState, seen: Observation) -> bool:

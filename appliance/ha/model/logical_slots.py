@@ -105,6 +105,8 @@ class LogicalSeen:
     fetch: Fetch | None = None
     """None: there is nothing to fetch before the next start"""
     fetch_s: float = 0.0
+    standby_decodes: bool = False
+    """this PostgreSQL version serves consumers in recovery too"""
 
 
 NO_LOGICAL = LogicalSeen()

@@ -144,6 +144,8 @@ class LocalPostgres:
         """Set by each observation: the restrictions that follow from the free disk space."""
         self.admits = True
         """Set by each observation: whether applications may connect (R5a)."""
+        self.standby_admits = True
+        """The same for a start as a standby (R21)."""
         self.job: Job | None = None
         self.job_error = ""
         """Why the last finished job failed."""
@@ -419,7 +421,7 @@ class LocalPostgres:
         write_standby_signal(self.data_dir)
         remove_placeholders_above_real(self.data_dir / "pg_wal")
         self._prepare_start(state, policy)
-        settings = replace(self.settings(state, policy, upstream), admits=True)
+        settings = replace(self.settings(state, policy, upstream), admits=self.standby_admits)
         self._prepare_archive(state, settings)
         self.start(settings, None, self._floor())
         self.started_detached = not upstream

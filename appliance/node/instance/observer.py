@@ -12,7 +12,7 @@ from appliance.config.sections import NO_WATCHDOG, WatchdogSection
 from appliance.features.adopt.runtime.watch import AdoptionWatch
 from appliance.features.slots.rules.physical import needed_from
 from appliance.guard.client import GuardStatus, Postmaster
-from appliance.ha.agent.connection_gate import admits
+from appliance.ha.agent.connection_gate import admits, standby_admits
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
 from appliance.ha.election.cascade import donor, streaming_addresses
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -260,6 +260,7 @@ class Observer:
         source = self._local.observe_source(state, policy, seen, reports, segment_bytes)
         seen = replace(seen, source=source, linked=self.linked(state, seen, reports))
         self._local.admits, self._local.configuration.failed_start = admits(state, seen), seen.failed_start
+        self._local.standby_admits = standby_admits(state, seen)
         seen = self._with_settings(seen, state, policy)
         if control is not None:
             self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))

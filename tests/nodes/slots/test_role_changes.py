@@ -86,6 +86,7 @@ def test_switchovers_and_back(major):
             for number in range(SWITCHOVERS):
                 new = switch_over(cluster, cluster[("n2", "n1", "n3", "n1")[number % 4]], "subscriber", "receiver")
                 assert not new.logged("action.done", action="PrepareSlots") or major >= 17
+                cluster.wait_until(lambda: all(n.sql("SELECT 1") for n in cluster), HEAL_LIMIT_S, "all serve reads")
                 feeder.wait_for_writes()
             feeder.__exit__()
             subscriber.expect_equal()
@@ -171,6 +172,32 @@ def test_a_consumer_on_a_standby_continues_on_the_next_member(major):
         subscriber.wait_for_rows()
         feeder.__exit__()
         subscriber.expect_equal()
+
+
+@pytest.mark.parametrize("major", [17])
+def test_a_consumer_reads_no_lost_commit_on_a_former_primary(major):
+    with LogicalCluster(major).up() as cluster:
+        subscriber = Subscriber(cluster, dsn=consumer_dsn(cluster, "any")).subscribe()
+        with Feeder(cluster):
+            old = wait_ready(cluster, "subscriber")
+        others = cluster.standbys()
+        for pid in walsenders(old):
+            send(pid, signal.SIGSTOP)
+        old.sql("SET synchronous_commit = local; INSERT INTO feed VALUES (-1)")
+        fail_over(cluster, old)
+        for node in others:
+            node.lose_host()
+        old.start()
+        cluster.wait_until(lambda: old.health("/health") == 200, HEAL_LIMIT_S, "it runs without a quorum")
+        assert old.order("SELECT pg_is_in_recovery() FROM feed WHERE id = -1", "app") == [(True,)]
+        with pytest.raises(psycopg.OperationalError, match="rejects connection"):
+            old.sql("SELECT 1")
+        assert old.health("/replica") == 503
+        for node in others:
+            node.start()
+        wait_ready(cluster, "subscriber")
+        subscriber.expect_equal()
+        assert old.sql("SELECT id FROM feed WHERE id = -1") == []
 
 
 @pytest.mark.parametrize("major", [16, 18])

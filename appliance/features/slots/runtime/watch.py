@@ -5,6 +5,7 @@ import signal
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from appliance.cluster.config import Policy
@@ -14,7 +15,7 @@ from appliance.cluster.spelling import pg_integer
 from appliance.cluster.state import ClusterState
 from appliance.features.slots.actions import PinCatalog, PrepareSlots
 from appliance.features.slots.rules import hold_back, proof
-from appliance.features.slots.rules.members import Elsewhere, is_enabled, keeps_copies, sends_feedback
+from appliance.features.slots.rules.members import STANDBY_DECODING, Elsewhere, is_enabled, keeps_copies, sends_feedback
 from appliance.features.slots.runtime import sql
 from appliance.features.slots.runtime.files import SlotFetch, Source
 from appliance.features.slots.runtime.marks import slot_directory
@@ -94,15 +95,17 @@ class LogicalWatch:
             self._answer, self._version = None, self._installed
         self._consumer_wait_s = _UPGRADE_WAIT_S if state.frozen else CONSUMER_WAIT_S
         fetch = self._watch_fetch(state, seen, reports)
+        known = LogicalSeen(skipped_to_lsn=self._skipped_to_lsn, standby_decodes=self._major >= STANDBY_DECODING)
         if answer is None or seen.instance is None:
-            return LogicalSeen(skipped_to_lsn=self._skipped_to_lsn, fetch=fetch, fetch_s=boottime_s() - self._fetch_s)
+            return replace(known, fetch=fetch, fetch_s=boottime_s() - self._fetch_s)
         self._answer, self._version = answer, answer.server_version
         holds_back = hold_back.applies(state, policy, self._version)
         if holds_back and not answer.in_recovery:
             self._choose(state, seen)
         logical = [slot for slot in answer.slots if not slot.physical]
         unpinned = self._unpinned(state, answer)
-        return LogicalSeen(
+        return replace(
+            known,
             unpinned=unpinned,
             catalog_xmin=proof.oldest_needed(reports, answer.transactions) if unpinned else 0,
             holds_back=holds_back,
@@ -110,7 +113,6 @@ class LogicalWatch:
             present=frozenset(slot.name for slot in logical),
             unflagged=frozenset(slot.name for slot in logical if not slot.failover and slot.wal_status != "lost"),
             prepared=self._prepared,
-            skipped_to_lsn=self._skipped_to_lsn,
         )
 
     def _unpinned(self, state: ClusterState, answer: ServerStatus) -> frozenset[str]:
