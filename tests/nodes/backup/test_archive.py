@@ -125,16 +125,27 @@ def test_r18_a_standby_that_missed_two_promotions_in_one_segment_streams_again()
         assert absent.jobs() == []
 
 
-def test_r18_a_member_that_has_a_missing_segment_fills_the_gap(backed_up):
+@pytest.mark.parametrize("on_primary", ["missing", "refused"])
+def test_r18_a_member_that_has_a_missing_segment_fills_the_gap(backed_up, on_primary):
     primary, repository = backed_up.primary(), backed_up.directory / "repository"
     segment = write_segment(primary)
     write_segment(primary)
     run(primary, "backup", "check")
     backed_up.wait_until(lambda: all(rows(node) == rows(primary) for node in backed_up), 20, "it is replayed")
-    (primary.data_dir / "pg_wal" / segment).unlink()
+    if on_primary == "missing":
+        (primary.data_dir / "pg_wal" / segment).unlink()
+    else:
+        with (primary.data_dir / "pg_wal" / segment).open("r+b") as file:
+            file.write(bytes(64))
     stored(repository, segment)[0].unlink()
-    assert "is missing" in run(primary, "backup", "check", code=4)
-    backed_up.wait_until(lambda: stored(repository, segment), 60, "a standby has pushed it")
+    (folder,) = repository.glob("backup/*")
+    folder.chmod(0o550)  # holds back the backup, which would list the repository too
+    try:
+        assert "is missing" in run(primary, "backup", "check", code=4)
+        backed_up.wait_until(lambda: stored(repository, segment), 60, "a standby has pushed it")
+        backed_up.wait_until(lambda: not backups.backups(primary)["gaps"], 60, "the primary has listed the segment")
+    finally:
+        folder.chmod(0o750)
     assert any(node.logged("archive.filled", segment=segment) for node in backed_up.standbys())
     run(settled(backed_up), "backup", "check")
     assert backups.backups(primary)["gaps"] == []

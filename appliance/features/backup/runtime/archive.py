@@ -47,18 +47,18 @@ class ArchiveWatch:
         """since when the catalog has needed frequent listings, which become rarer with time"""
         self._listed: tuple[object, int] = ((), 0)
         """the occasion and the archived position of the last listing"""
-        self._host_problem = self._problem = ""
+        self._host_problem = self._problem = self._push_problem = ""
 
     @property
     def alerts(self) -> tuple[Alert, ...]:
-        problem = self._host_problem or self._problem
+        problem = self._host_problem or self._problem or self._push_problem
         hint = "fix this member's access to the repository, then run `appliance backup check`"
         return (Alert("backup.repository", f"cannot use the backup repository: {problem}", hint),) if problem else ()
 
     def step(self) -> None:
         shown, now_s = self._context.shown, boottime_s()
         if not shown.policy.backup.enabled:
-            self._host_problem = self._problem = ""
+            self._host_problem = self._problem = self._push_problem = ""
             return
         if now_s - self._prepared_s >= _PREPARE_EVERY_S:
             self._prepared_s, self._host_problem = now_s, self._prepare()
@@ -66,6 +66,10 @@ class ArchiveWatch:
             return
         try:
             self._fill_gaps(shown, now_s)
+        except (PostgresError, OSError, ValueError) as error:
+            # List anyway: another member may have pushed the segment, with other padding after a WAL switch.
+            self._push_problem, self._pushed_s, self._listed = str(error), boottime_s(), ((), 0)
+        try:
             if is_primary(shown):
                 self._as_primary(shown, now_s)
             else:
@@ -144,7 +148,10 @@ class ArchiveWatch:
     def _fill_gaps(self, shown: NodeSnapshot, now_s: float) -> None:
         """Archive the missing segments that this member still has."""
         catalog, instance = shown.state.backups.catalog, shown.seen.instance
-        if catalog is None or not catalog.gaps or now_s - self._pushed_s < _RETRY_S or instance is None:
+        if catalog is None or not catalog.gaps:
+            self._push_problem = ""
+            return
+        if now_s - self._pushed_s < _RETRY_S or instance is None:
             return
         listing, member = listing_of(shown.state, shown.reports), shown.state.members.get(shown.node)
         current = member is not None and member.incarnation == shown.seen.directory.incarnation != ""
@@ -158,6 +165,7 @@ class ArchiveWatch:
         )
         for name in [name for name in map(history.file_of, numbers) if name in present][:_PUSHES_AT_ONCE]:
             self._push(listing.stanza, name)
+        self._push_problem = ""
 
     def _push(self, stanza: str, name: str) -> None:
         """Push a copy, and only if the file still has its name afterwards: PostgreSQL may be recycling it."""
