@@ -219,3 +219,21 @@ def test_a_cluster_that_subscribes_loses_no_row_in_a_failover():
         old.lose_host()
         new = cluster.wait_until(lambda: next(n for n in cluster if n.writable()), HEAL_LIMIT_S, "a failover")
         cluster.wait_until(lambda: new.sql("SELECT count(*) FROM feed") == [(13,)], 30, "it has every row")
+
+
+def test_the_creation_of_a_seed_does_not_block_replay():
+    """It waits for replay, which waits for its snapshot if vacuum has removed rows meanwhile."""
+    settings = {"postgresql": {"parameters": {"wal_level": "logical", "max_standby_streaming_delay": -1}}}
+    with LogicalCluster(17, settings).up() as cluster:
+        primary, standby = cluster.primary(), cluster.standbys()[0]
+        primary.sql("INSERT INTO feed VALUES (-1)")
+        cluster.wait_until(lambda: standby.sql("SELECT FROM feed"), 20, "the row is replayed")
+        standby.order("SELECT pg_wal_replay_pause()")
+        primary.sql("DELETE FROM feed")
+        primary.order("VACUUM feed", "app")
+        Subscriber(cluster).subscribe()
+        creating = "SELECT FROM pg_replication_slots WHERE plugin IS NOT NULL AND confirmed_flush_lsn IS NULL"
+        cluster.wait_until(lambda: standby.order(creating), 30, "the standby creates a seed")
+        standby.order("SELECT pg_wal_replay_resume()")
+        with Feeder(cluster):
+            wait_ready(cluster, "subscriber")

@@ -61,6 +61,8 @@ class Keeper:
         results, creating = self._workers.collect(), self._workers.creating()
         self._errors |= results
         polled = sql.poll(self._monitor, self._data_dir)
+        if polled.in_recovery and polled.creating:
+            sql.yield_to_replay(self._monitor)
         survey = self._survey(shown, polled, creating)
         self._mark_copies(survey, results)
         if acts and not self._settle(shown, survey):

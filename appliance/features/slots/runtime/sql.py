@@ -113,6 +113,16 @@ def end_workers(monitor: Monitor) -> None:
     monitor.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = $1", [WORKER])
 
 
+def yield_to_replay(monitor: Monitor) -> None:
+    """Terminate the workers that create a slot if replay has a conflict. They hold a snapshot, and wait for replay."""
+    monitor.execute(
+        "SELECT pg_terminate_backend(pid) FROM pg_replication_slots JOIN pg_stat_activity ON pid = active_pid"
+        " WHERE application_name = $1 AND confirmed_flush_lsn IS NULL AND EXISTS"
+        " (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event LIKE 'RecoveryConflict%')",
+        [WORKER],
+    )
+
+
 def skip_wal(monitor: Monitor) -> int:
     """Leave at least one whole segment without a commit. Return where new WAL starts."""
     monitor.execute("SELECT pg_switch_wal()")
