@@ -68,7 +68,9 @@ class ArchiveWatch:
             self._fill_gaps(shown, now_s)
         except (PostgresError, OSError, ValueError) as error:
             # List anyway: another member may have pushed the segment, with other padding after a WAL switch.
-            self._push_problem, self._pushed_s, self._listed = str(error), boottime_s(), ((), 0)
+            if str(error) != self._push_problem:
+                self._listed = ((), 0)
+            self._push_problem, self._pushed_s = str(error), boottime_s()
         try:
             if is_primary(shown):
                 self._as_primary(shown, now_s)
