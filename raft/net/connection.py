@@ -103,15 +103,20 @@ class Connection:
 
     def starts_tls(self) -> bool:
         """Wait for the client's first byte, without consuming it. Return whether it starts a TLS handshake."""
-        return self._first_byte() == _TLS_HANDSHAKE[:1]
+        return self._peek(1) == _TLS_HANDSHAKE[:1]
 
     def as_link(self) -> socket.socket | None:
-        """Return a duplicate of the socket if the client starts like LINK_MARK. It outlives `close`."""
-        return self._socket.dup() if self._first_byte() == LINK_MARK[:1] else None
+        """Return a duplicate of the socket if the client starts with LINK_MARK. It outlives `close`."""
+        return self._socket.dup() if self._peek(len(LINK_MARK)) == LINK_MARK else None
 
-    def _first_byte(self) -> bytes:
+    def _peek(self, count: int) -> bytes:
+        """Wait for the first `count` bytes, without consuming them. Return fewer if the client has closed."""
         self._socket.settimeout(self._left_s())
-        return self._socket.recv(1, socket.MSG_PEEK)
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, count)
+        try:
+            return self._socket.recv(count, socket.MSG_PEEK)
+        finally:
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
 
     def secure(
         self, context: ssl.SSLContext, *, server: bool, own_expires_at: datetime | None = None

@@ -2,14 +2,16 @@
 
 import contextlib
 import os
+import queue
 import socket
 import ssl
 import time
+from random import Random
 
 import pytest
 
 from raft.net.codec import HELLO_LIMIT_BYTES, encode, encode_log
-from raft.net.connection import HANDSHAKE_LIMIT_S
+from raft.net.connection import HANDSHAKE_LIMIT_S, LINK_MARK
 from raft.net.listener import CONNECTION_LIMIT, UNKNOWN_LIMIT
 from raft.refusals import REASONS
 from tests.harness.certificates import Certificates
@@ -77,8 +79,9 @@ def plain(members, source="127.0.0.1"):
         b"\xff\xff\xff\xff",
         b"\0\0\0\4junk",
         b"\0\1\0\1" + b"x" * 70_000,
-        b"\x80\x04\x95" + os.urandom(200),
-        os.urandom(3000),
+        b"\x80\x04\x95" + Random(1).randbytes(200),
+        Random(2).randbytes(3000),
+        LINK_MARK[:-1] + b"? is not a link",
         encode({"type": "ping", "fill": b""}),
         encode_log(append(term=9)),
         encode(hello("n3", "n1", cluster="x" * 1024, replica_id=7)),
@@ -101,6 +104,20 @@ def test_junk_is_closed_counted_and_told_once(n1, n2, members, stranger, junk, w
     assert len(n1.refusals) <= 1 + said_in_tls
     assert {who for who, _ in n1.refusals} == {"127.0.0.1"}
     assert not n1.messages["n3"]
+
+
+@only_tls
+def test_a_link_whose_mark_arrives_in_pieces_is_handed_over_unread(members, certificates):
+    links = queue.Queue()
+    with contextlib.closing(Party("n1", members, certificates, on_link=links.put).start()), plain(members) as client:
+        client.say(LINK_MARK[:1])
+        assert not client.is_shut_within(0.1)
+        assert links.empty()
+        client.say(LINK_MARK[1:])
+        with links.get(timeout=10) as link:
+            assert link.recv(100) == LINK_MARK
+            client.say(b"x")
+            assert link.recv(100) == b"x"
 
 
 def test_a_message_that_is_cut_off_is_counted(n1, n2, stranger, wait):
@@ -186,7 +203,7 @@ def test_a_handshake_has_a_limit_in_bytes_and_time(n1, n2, members, wait, certif
     for more in (
         [b"\x14\x03\x03\0\1\1"] * 100_000,
         [b"\x16\x03\x03\x40\0" + huge + b"x" * 16_380] * 2000,
-        [b"\x17\x03\x03\x40\0" + os.urandom(16384)] * 2000,
+        [b"\x17\x03\x03\x40\0" + Random(3).randbytes(16384)] * 2000,
     ):
         for first in (client_hello, b""):
             with plain(members) as visitor, contextlib.suppress(OSError):
@@ -365,7 +382,7 @@ def test_an_endless_stream_of_strangers_disturbs_no_member_and_leaves_nothing(n1
     before = open_files()
     for number in range(300):
         with contextlib.suppress(OSError), plain(members) as visitor:
-            visitor.say(os.urandom(1 + number))
+            visitor.say(Random(number).randbytes(1 + number))
     # In one look: the last strangers may not even have been accepted yet. Links to n3, which does not run, come and go.
     wait(lambda: only_members() and open_files() <= before + 2)
     assert len(n1.refusals) <= 3
