@@ -94,8 +94,6 @@ def _end(field: Field, lasts: Callable[[Document], bool], *words: str) -> None:
             assert done.returncode == Code.DONE, done
         return showing is None and all(view["quorum"] for view in views.values())
 
-    # A host may have just been started. That is not part of the command's time.
-    field.wait_until(lambda: all(node.view()["quorum"] for node in field.cluster), ERRAND_LIMIT_S, "all have a quorum")
     field.wait_until(ended, ERRAND_LIMIT_S, f"appliance {' '.join(words)}")
 
 

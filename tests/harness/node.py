@@ -233,6 +233,7 @@ class Node:
             stderr=subprocess.PIPE,
             text=True,
             user=user,
+            start_new_session=True,  # Linux shares CPU time by session, and the test's clients would starve it
         )
 
     def log(self) -> list[Document]:
