@@ -1,8 +1,8 @@
 """What is in a data directory, whether somebody lives in it, and locks that nobody stands behind."""
 
-import os
 import subprocess
 from dataclasses import replace
+from random import Random
 
 from appliance.postgres.datadir.control import ControlState
 from appliance.postgres.datadir.directory import DirectoryKind, inspect, processes_in, remove_stale_lock
@@ -82,7 +82,7 @@ def test_a_cluster_of_another_version_is_one_with_a_problem(template):
 def test_a_damaged_control_file_is_a_problem_and_no_guess(primary):
     primary.stop()
     control = primary.data_dir / "global" / "pg_control"
-    control.write_bytes(os.urandom(8192))
+    control.write_bytes(Random(0).randbytes(8192))
     seen = inspect(primary.data_dir, primary.binaries)
     assert seen.kind is DirectoryKind.CLUSTER
     assert seen.control is None

@@ -1,6 +1,5 @@
 """The end of WAL that is read from the files equals the position that PostgreSQL itself reaches (R6, R13b)."""
 
-import os
 from itertools import pairwise
 from random import Random
 
@@ -60,7 +59,7 @@ def test_an_incomplete_or_corrupt_record_is_not_part_of_the_wal(primary, damage)
     if damage == "missing pages":
         overwrite(primary, page, bytes(8 * PAGE_BYTES))
     else:
-        overwrite(primary, page + 512, os.urandom(512))
+        overwrite(primary, page + 512, Random(0).randbytes(512))
     found = read_wal_end(primary.binaries, primary.data_dir)
     assert complete <= found.lsn < page
     assert found.lsn == recovered(primary)

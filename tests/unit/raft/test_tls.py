@@ -1,9 +1,9 @@
 """TLS without a socket: who is accepted, what is said about certificates that are not, and renewal under way."""
 
-import os
 import ssl
 import time
 from datetime import timedelta
+from random import Random
 
 import pytest
 from cryptography import x509
@@ -74,7 +74,7 @@ def test_the_version_is_1_3_and_nothing_is_resumed(certs):
 @pytest.mark.parametrize("size", [1, 5, 100, 20_000])
 def test_records_arrive_however_the_stream_is_cut(certs, size):
     server, client = pair(contexts(certs.member("n1"), "n1"), contexts(certs.member("n2"), "n2"))
-    said = os.urandom(100_000)
+    said = Random(0).randbytes(100_000)
     sealed = client.seal(said)
     heard = b"".join(server.open(sealed[at : at + size]) for at in range(0, len(sealed), size))
     assert heard == said

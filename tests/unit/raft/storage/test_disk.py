@@ -6,6 +6,7 @@ import stat
 import subprocess
 import sys
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -57,7 +58,7 @@ def test_a_file_is_written_read_and_written_over(disk):
 
 
 def test_a_large_file_is_read_whole(disk):
-    data = os.urandom(3 * 1024 * 1024 + 1)
+    data = Random(0).randbytes(3 * 1024 * 1024 + 1)
     file = disk.create("journal")
     file.write(data, 0)
     assert file.read() == data
