@@ -171,5 +171,10 @@ def test_a_stanza_that_has_disappeared_is_reported_and_not_created_again():
         run(node, "backup", "check", code=4)
         node.end(signal.SIGTERM)
         node.start()
-        assert "is it mounted?" in await_finding(cluster, node, "backup.repository")["message"]
+        # Until it is promoted, it may report a standby's check. Only a primary's listing could create the stanza.
+        cluster.wait_until(
+            lambda: "is it mounted?" in await_finding(cluster, node, "backup.repository")["message"],
+            60,
+            "the primary has listed the repository",
+        )
         assert not list(repository.glob("*/*"))
