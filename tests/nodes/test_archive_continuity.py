@@ -137,3 +137,20 @@ def test_r18_a_partial_segment_that_another_promotion_archived_does_not_block_th
     assert new.order("SELECT last_failed_wal FROM pg_stat_archiver") == [(partial,)]
     old.start()
     expect_complete_restore(cluster, archive)
+
+
+def test_r18_a_refused_backup_history_file_of_an_earlier_timeline_does_not_block_the_archiver(archiving):
+    cluster, archive = archiving
+    old = cluster.wait_whole()
+    old.order("INSERT INTO kept VALUES (1)")
+    name = old.order("SELECT pg_walfile_name(pg_current_wal_lsn())")[0][0] + ".00000028.backup"
+    (archive / name).write_text("from an earlier primary")
+    old.lose_host()
+    new = cluster.primary()
+    (new.data_dir / "pg_wal" / name).write_text("with other content")
+    (new.data_dir / "pg_wal" / "archive_status" / f"{name}.ready").touch()
+    cluster.wait_until((archive / write_segment(new)).exists, 50, "a newer segment is archived")
+    assert new.order("SELECT last_failed_wal FROM pg_stat_archiver") == [(name,)]
+    assert (archive / name).read_text() == "from an earlier primary"
+    old.start()
+    expect_complete_restore(cluster, archive)
