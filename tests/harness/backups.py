@@ -52,14 +52,19 @@ def up(cluster: Cluster) -> Node:
     return settled(cluster)
 
 
-def settled(cluster: Cluster) -> Node:
-    """Wait until the cluster is healthy, no task runs, and a moment after the last backup can be restored."""
+def wait_restorable(cluster: Cluster) -> None:
+    """Wait until no task runs, and a moment after the last backup can be restored."""
 
     def idle() -> bool:
         view = cluster.primary().view()["backup"]
         return view["running"] is None and view["windows"][-1]["end_s"] > view["backups"][-1]["finished_s"] + 1
 
     cluster.wait_until(idle, LIMIT_S, "a backup can be restored")
+
+
+def settled(cluster: Cluster) -> Node:
+    """Wait until the last backup is restorable and the cluster is healthy."""
+    wait_restorable(cluster)
     return cluster.wait_whole(LIMIT_S)
 
 

@@ -104,7 +104,7 @@ def test_r18_a_standby_that_missed_two_promotions_in_one_segment_streams_again()
         cluster.start()
         cluster.wait_until(lambda: cluster["n1"].view()["format"] >= 2, 40, "all nodes have reported")
         cluster.bootstrap()
-        cluster.wait_until(lambda: backups.backups(cluster["n1"])["windows"], backups.LIMIT_S, "a backup exists")
+        backups.wait_restorable(cluster)  # until then, each new primary switches to the next segment
         old = cluster.primary()
         cluster.wait_until(lambda: absent.writable() is False and old.view()["can_lose"], 60, "the learner runs")
         absent.lose_host()
