@@ -53,13 +53,13 @@ def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progres
 
 
 def _restore(site: Site, binaries: Binaries, spec: specs.RestoreSpec, progress: Progress) -> Result:
-    from appliance.features.backup.jobs import restore
+    from appliance.features.backup.jobs import drill, restore
 
     match spec:
         case specs.Resolve():
             return restore.resolve(site, binaries, spec)
         case specs.Drill():
-            return restore.drill(site, binaries, spec, progress)
+            return drill.drill(site, binaries, spec, progress)
         case specs.Stage():
             return restore.stage(site, binaries, spec, progress)
         case specs.Install():

@@ -1,7 +1,6 @@
-"""The jobs that restore a backup: for the whole cluster, a standby, a new cluster, and the drill."""
+"""The jobs that restore a backup: for the whole cluster, a standby and a new cluster."""
 
 import json
-import os
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -13,13 +12,11 @@ from appliance.cluster.values import Position
 from appliance.features.backup import windows
 from appliance.features.backup.jobs.files import check_space, restore_files
 from appliance.features.backup.jobs.listing import list_repository
-from appliance.features.backup.jobs.replay import PRIVATE_PORT, Replay
+from appliance.features.backup.jobs.replay import Replay
 from appliance.features.backup.jobs.specs import (
     CreateFirst,
     CreateStandby,
-    Drill,
     Install,
-    Listing,
     Resolve,
     Result,
     Site,
@@ -27,7 +24,6 @@ from appliance.features.backup.jobs.specs import (
 )
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.windows import TargetError
-from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.datadir.directory import beside
@@ -41,13 +37,10 @@ from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, sync_directory, write_atomically
-from appliance.postgres.util.subprocesses import run, stream
-from appliance.words import size, span
+from appliance.postgres.util.subprocesses import run
 
 _STAGED_FILE = "pgsql_tmp.appliance.staged"
 _SYNC_LIMIT_S = 3600.0
-_CHECK_SILENCE_S = 6 * 3600.0
-"""pg_amcheck prints nothing while it checks one large table."""
 _ARCHIVE_WAIT_S = 180.0
 
 
@@ -77,7 +70,7 @@ def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Re
     noted = json.loads(read_text(place / _STAGED_FILE) or "{}")
     if noted.get("operation") == spec.operation:
         return Result(staged=from_json(Staged, noted["staged"]))
-    _remove(place)
+    remove_copy(place)
     copy, contents = restore_files(site, binaries, spec.plan, place, progress, delta=spec.delta)
     fork = Replay(site, binaries, spec.plan, copy, contents, progress).promote(spec.timeline)
     _sync(binaries, copy, progress)
@@ -109,11 +102,11 @@ def install(site: Site, spec: Install) -> Result:
 
 def clean_up(site: Site) -> Result:
     for place in (site.restored_dir, site.drill_dir):
-        _remove(place)
+        remove_copy(place)
     return Result()
 
 
-def _remove(place: Path) -> None:
+def remove_copy(place: Path) -> None:
     if place.exists():
         discard(place, place)
     discard_attempt(place)
@@ -161,35 +154,6 @@ def create_first(site: Site, binaries: Binaries, spec: CreateFirst, progress: Pr
     assert isinstance(first, bootstrap.Initialise)
     initialise(replace(first, restore=(site.program,)), progress, fill)
     return Result()
-
-
-def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Result:
-    """Restore the newest backup up to the end of its window, check every table and B-tree index, and remove it."""
-    if not os.access(binaries.tool("pg_amcheck"), os.X_OK):
-        raise PostgresError(f"{binaries.tool('pg_amcheck')} is not installed; install PostgreSQL's client and contrib")
-    plan, began_s, restored_s = _newest(site, binaries, spec.listing), time.monotonic(), 0.0
-
-    def check() -> None:
-        nonlocal restored_s
-        restored_s = time.monotonic() - began_s
-        progress.phase("running pg_amcheck")
-        server = (f"--host={site.socket_dir}", f"--port={PRIVATE_PORT}", f"--username={SUPERUSER}", "--no-password")
-        argv = [binaries.tool("pg_amcheck"), *server, "--all", "--install-missing"]
-        stream(argv, lambda _: None, silence_limit_s=_CHECK_SILENCE_S)
-
-    try:
-        copy, contents = restore_files(site, binaries, plan, site.drill_dir, progress)
-        Replay(site, binaries, plan, copy, contents, progress).promote(plan.timeline + 1, check)
-    finally:
-        _remove(site.drill_dir)
-    restored = f"backup {plan.backup.label} ({size(plan.backup.size_bytes)}) was restored in {span(restored_s)}"
-    return Result(f"{restored}, and pg_amcheck found no corruption", "", restored_s, plan.backup.size_bytes)
-
-
-def _newest(site: Site, binaries: Binaries, listing: Listing) -> RestorePlan:
-    listed = list_repository(site, binaries, listing, commit_times=False)
-    end_lsn = listed.catalog.windows[-1].end_lsn if listed.catalog.windows else 0
-    return windows.resolve(listing.stanza, Target("lsn", lsn=end_lsn), listed.history, listed.catalog)
 
 
 def _sync(binaries: Binaries, copy: Path, progress: Progress) -> None:
