@@ -24,19 +24,16 @@ from appliance.cluster import (
 )
 from appliance.cluster.adoption import steps as adoption
 from appliance.cluster.adoption.commands import (
-    AdvanceAdoption,
-    AdvanceMember,
-    AppointAdopted,
+    AdoptionCommand,
     BeginAdoption,
-    FinishAdoption,
-    StartRestarts,
-    UndoAdoption,
 )
 from appliance.cluster.backup import tasks
-from appliance.cluster.backup.commands import BeginTask, EndTask, NameStanza, NoteCatalog, Restored, RestoreStaged
+from appliance.cluster.backup.commands import (
+    BackupCommand,
+)
 from appliance.cluster.backup.values import Backups
 from appliance.cluster.citus import steps as citus
-from appliance.cluster.citus.commands import ChangeRemoval, NoteGroup, NoteRebalance
+from appliance.cluster.citus.commands import CitusCommand
 from appliance.cluster.citus.groups import own_group
 from appliance.cluster.citus.values import Citus
 from appliance.cluster.commands import (
@@ -84,25 +81,24 @@ from appliance.cluster.config import needing_format_2, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.events import chronicled
 from appliance.cluster.links import steps as links
-from appliance.cluster.links.commands import BeginLink, EndLink, InviteLink, NoteCard, SetAuthorities, UseInvitation
+from appliance.cluster.links.commands import (
+    LinkCommand,
+)
 from appliance.cluster.records import Change, Config, HistoryEntry, Phase
 from appliance.cluster.sites import steps as sites
-from appliance.cluster.sites.commands import BeginHandover, CancelHandover, EndWait, ForceTerm, HandOverSite, TakeTerm
+from appliance.cluster.sites.commands import (
+    SiteCommand,
+)
 from appliance.cluster.sites.roles import peer_source
 from appliance.cluster.slots import steps as slots
-from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlots
+from appliance.cluster.slots.commands import SlotCommand
 from appliance.cluster.standby import steps as standby
-from appliance.cluster.standby.commands import AdoptHistory, ElectAfterDrain, NameStandbyLeader
+from appliance.cluster.standby.commands import StandbyCommand
 from appliance.cluster.state import CONFIGS_KEPT, ClusterState
 from appliance.cluster.upgrade import steps as upgrade
 from appliance.cluster.upgrade.commands import (
-    AdvanceUpgrade,
-    BeginFinish,
-    BeginRollback,
     BeginUpgrade,
-    FailUpgrade,
-    RestoreGeneration,
-    SwitchGeneration,
+    UpgradeCommand,
 )
 from appliance.cluster.values import (
     UNENDED,
@@ -117,7 +113,7 @@ from appliance.cluster.values import (
     Vote,
 )
 from appliance.cluster.zones import steps as zones
-from appliance.cluster.zones.commands import BeginZoneFailover, DropLost, SetZoneOut
+from appliance.cluster.zones.commands import ZoneCommand
 from appliance.cluster.zones.members import not_among, votes_in_raft
 
 REASON_LIMIT = 500
@@ -227,37 +223,28 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return join_tokens.revoke(state, command)
         case RaiseFormat():
             return _raise_format(state, command)
-        case NameStanza() | NoteCatalog() | BeginTask() | EndTask() | RestoreStaged() | Restored():
-            return tasks.step(state, command)
         case BeginAdoption():
             return _unusable(state, command.document) or adoption.step(state, command)
-        case StartRestarts() | AdvanceAdoption() | AdvanceMember() | AppointAdopted():
-            return adoption.step(state, command)
-        case UndoAdoption() | FinishAdoption():
-            return adoption.step(state, command)
-        case AdoptSlots() | ForgetSlots() | CancelReset():
-            return slots.step(state, command)
-        case SetZoneOut() | BeginZoneFailover() | DropLost():
-            return zones.step(state, command)
-        case NameStandbyLeader() | AdoptHistory() | ElectAfterDrain():
-            return standby.step(state, command)
-        case InviteLink() | UseInvitation() | BeginLink() | NoteCard() | SetAuthorities() | EndLink():
-            return links.step(state, command, _set_config)
-        case BeginHandover() | CancelHandover() | HandOverSite() | TakeTerm() | ForceTerm() | EndWait():
-            return sites.step(state, command)
-        case NoteGroup() | ChangeRemoval() | NoteRebalance():
-            return citus.step(state, command)
         case BeginUpgrade(plan=plan):
             unusable = plan.document != state.config.document and _unusable(state, plan.document)
             return unusable or upgrade.step(state, command)
-        case (
-            AdvanceUpgrade()
-            | FailUpgrade()
-            | SwitchGeneration()
-            | BeginRollback()
-            | RestoreGeneration()
-            | BeginFinish()
-        ):
+        case _ if isinstance(command, BackupCommand):
+            return tasks.step(state, command)
+        case _ if isinstance(command, AdoptionCommand):
+            return adoption.step(state, command)
+        case _ if isinstance(command, SlotCommand):
+            return slots.step(state, command)
+        case _ if isinstance(command, ZoneCommand):
+            return zones.step(state, command)
+        case _ if isinstance(command, StandbyCommand):
+            return standby.step(state, command)
+        case _ if isinstance(command, LinkCommand):
+            return links.step(state, command, _set_config)
+        case _ if isinstance(command, SiteCommand):
+            return sites.step(state, command)
+        case _ if isinstance(command, CitusCommand):
+            return citus.step(state, command)
+        case _ if isinstance(command, UpgradeCommand):
             return upgrade.step(state, command)
         case _:
             assert_never(command)

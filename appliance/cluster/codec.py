@@ -31,8 +31,8 @@ SINCE: Mapping[str, int] = dict.fromkeys(
         *(c.__name__ for c in get_args(ZoneCommand | StandbyCommand | LinkCommand | SiteCommand | CitusCommand)),
     ),
     2,
-)
-"""The format that introduced each command added after format 1."""
+) | {name: kind.since_format for name, kind in COMMANDS.items() if hasattr(kind, "since_format")}
+"""The format that introduced each command added after format 1. From format 3 on, a command names its own."""
 LIMIT_BYTES = 1 << 20
 _UNIONS = frozenset({Union, types.UnionType})
 _NULL = frozenset({type(None)})

@@ -44,7 +44,7 @@ from appliance.cluster.values import (
 )
 from appliance.cluster.zones.values import Zones
 
-FORMAT = 2
+FORMAT = 3
 """The highest log and state format that this release supports. `ClusterState.format` is the one in use
 (docs/decisions/0013)."""
 

@@ -29,7 +29,10 @@ class Release:
     state_format: int
 
 
-RELEASES = (Release("0.1.0", "a0c9a1104396d7d344a96579f2f658e2c5792d3b", state_format=1),)
+RELEASES = (
+    Release("0.1.0", "a0c9a1104396d7d344a96579f2f658e2c5792d3b", state_format=1),
+    Release("0.2.0", "15bd8672497e4d36b5d710fc08134e49a3d58fad", state_format=2),
+)
 
 
 class NoHistoryError(Exception):
