@@ -12,6 +12,7 @@ from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.citus.commands import CitusCommand
+from appliance.cluster.declared.commands import DropCommand
 from appliance.cluster.links.commands import LinkCommand
 from appliance.cluster.records import (
     BY_ITSELF,
@@ -456,6 +457,7 @@ Command = (
     | SiteCommand
     | StartUnheld
     | CitusCommand
+    | DropCommand
 )
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from appliance.cluster.adoption.values import Adoption
 from appliance.cluster.backup.values import Backups, RestorePlan
 from appliance.cluster.citus.values import Citus
+from appliance.cluster.declared.values import Drop
 from appliance.cluster.links.values import Authorities, Link
 from appliance.cluster.records import (
     ApiToken,
@@ -122,6 +123,8 @@ class ClusterState:
     site: Site | None = None
     """set while the cluster is linked to another site (R25)"""
     citus: Citus = field(default_factory=Citus)
+    drops: tuple[Drop, ...] = ()
+    """the declared drops that the primary has not completed; empty before format 3"""
 
     @property
     def primary(self) -> str | None:

@@ -15,6 +15,7 @@ from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestio
 from appliance.features.citus.rules.admission import AskCitus, CitusAnswer
 from appliance.features.standby.login import refresh_passwords
 from appliance.features.upgrade.rules.messages import AskBundle, CheckUpgrade
+from appliance.ha.model.declared import AskObjects, FoundObjects
 from appliance.ha.model.requests import Bootstrap, extra_wait_s
 from appliance.node.agent.failsafe import Failsafe
 from appliance.node.diagnostics.config_validator import ConfigValidator
@@ -90,7 +91,9 @@ class PeerHandler:
         survey: Callable[[AskSurvey], Survey],
         upgrade: Callable[[CheckUpgrade | AskBundle], bytes],
         citus: Callable[[AskCitus], CitusAnswer],
+        objects: Callable[[AskObjects], FoundObjects] | None = None,
     ) -> None:
+        self._objects = objects
         self._citus = citus
         self._upgrade = upgrade
         self._survey = survey
@@ -133,6 +136,8 @@ class PeerHandler:
                 return lambda: self._upgrade(for_upgrade)
             case AskCitus() as for_citus:
                 return lambda: encode(self._citus(for_citus))
+            case AskObjects() as for_drops if find := self._objects:
+                return lambda: encode(find(for_drops))
             case asked if isinstance(asked, BackupQuestion):
                 return lambda: encode(self._backups(peer, asked))
             case other:

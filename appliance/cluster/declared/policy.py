@@ -15,6 +15,7 @@ from appliance.cluster.declared.values import (
     Database,
     Extension,
     Membership,
+    ObjectPath,
     Role,
     Schema,
 )
@@ -115,14 +116,28 @@ SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
 }
 
 
-def absent_keys(roles: Mapping[str, Role], databases: Mapping[str, Database]) -> Iterator[str]:
-    """Yield the key of each object that is dropped whenever it exists."""
-    yield from (f"roles.{name}" for name, role in roles.items() if role.absent)
+def absent_paths(roles: Mapping[str, Role], databases: Mapping[str, Database]) -> Iterator[ObjectPath]:
+    for name, role in roles.items():
+        yield from [("roles", name)] if role.absent else []
+        yield from (("roles", name, "member_of", inner) for inner, each in role.member_of.items() if each.absent)
     for name, database in databases.items():
-        key = f"databases.{name}"
-        yield from [key] if database.absent else []
-        yield from (f"{key}.schemas.{inner}" for inner, each in database.schemas.items() if each.absent)
-        yield from (f"{key}.extensions.{inner}" for inner, each in database.extensions.items() if each.absent)
+        own = ("databases", name)
+        yield from [own] if database.absent else []
+        yield from ((*own, "schemas", inner) for inner, each in database.schemas.items() if each.absent)
+        yield from ((*own, "extensions", inner) for inner, each in database.extensions.items() if each.absent)
+
+
+def absent_keys(roles: Mapping[str, Role], databases: Mapping[str, Database]) -> Iterator[str]:
+    return map(".".join, absent_paths(roles, databases))
+
+
+def absent_in(document: Mapping[str, object]) -> frozenset[ObjectPath]:
+    """Return the entries of a configuration that have `absent: true`; none if its declarations are invalid."""
+    try:
+        parsed: dict[str, Any] = {key: parse(key, document.get(key) or {}) for key, (_, parse) in SETTINGS.items()}
+    except ConfigError:
+        return frozenset()
+    return frozenset(absent_paths(**parsed))
 
 
 def contradictions(

@@ -6,6 +6,22 @@ from dataclasses import dataclass, field
 FLAGS = ("login", "superuser", "createdb", "createrole", "replication", "bypassrls", "inherit")
 """Each is also the keyword of CREATE ROLE."""
 GENERATED, NO_PASSWORD = "generated", "none"
+DROPS_SINCE_FORMAT = 3
+ROLLBACK_REASON = "rollback to version "
+
+ObjectPath = tuple[str, ...]
+"""The parts of an entry's key, such as ("databases", "shop", "schemas", "sales"). A name may contain dots."""
+
+
+@dataclass(frozen=True, slots=True)
+class Drop:
+    """The one object that an `absent` entry may drop."""
+
+    path: ObjectPath
+    identity: str
+    """its OID, after that of its database or member role"""
+    version: int
+    """of the configuration that has added the entry"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass
 
+from appliance.cluster.declared.values import ObjectPath
+
 
 @dataclass(frozen=True, slots=True)
 class Failure:
@@ -19,3 +21,26 @@ class DeclaredReport:
     failed: int
     failures: tuple[Failure, ...]
     """the first few"""
+    kept: tuple[str, ...] = ()
+    """the first few keys with `absent: true` whose object exists, and is not one that the entry may drop"""
+
+
+@dataclass(frozen=True, slots=True)
+class AskObjects:
+    """Asks the primary which of these objects exist."""
+
+    paths: tuple[ObjectPath, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class FoundObject:
+    path: ObjectPath
+    identity: str
+    description: str = ""
+    """follows its key in the dry run"""
+
+
+@dataclass(frozen=True, slots=True)
+class FoundObjects:
+    objects: tuple[FoundObject, ...] = ()
+    problem: str = ""

@@ -6,6 +6,7 @@ from typing import Literal, Protocol
 
 from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.cluster.config_input import changed
+from appliance.cluster.declared.values import Drop
 from appliance.cluster.records import AcceptedLoss, ApiToken, RestartWish
 from appliance.cluster.values import Scalar
 
@@ -166,6 +167,8 @@ class Configure:
     version: int | None = None
     """refuse unless this version is current; None: any version"""
     whole: bool = False
+    drops: tuple[Drop, ...] = ()
+    """filled in by the Raft leader"""
     kind: Literal["config"] = "config"
 
     def document(self, present: Mapping[str, object]) -> Mapping[str, object]:
@@ -176,6 +179,6 @@ class Configure:
 def extra_wait_s(request: Request) -> float:
     """Return the additional time that the Raft leader may need for tests on the members."""
     if isinstance(request, Configure):
-        tested = {"postgresql", "backup", "standby_cluster", "citus"}
+        tested = {"postgresql", "backup", "standby_cluster", "citus", "roles", "databases"}
         return 15.0 if request.whole or not tested.isdisjoint(request.patch) else 0.0
     return REPOSITORY_WAIT_S if getattr(request, "reads_repository", False) else getattr(request, "tests_s", 0.0)

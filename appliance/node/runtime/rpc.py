@@ -15,6 +15,7 @@ from appliance.features.adopt.rules.survey import AskSurvey, Survey
 from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestion
 from appliance.features.citus.rules.admission import AskCitus, CitusAnswer
 from appliance.features.upgrade.rules.messages import AskBundle, CheckUpgrade, UpgradeChecked
+from appliance.ha.model.declared import AskObjects, FoundObjects
 from appliance.ha.model.reports import ClockReading, Report, ReportSeen
 from appliance.status.snapshot import LogLine, OperatorAnswer, OperatorRequest
 
@@ -231,6 +232,8 @@ KINDS: Mapping[str, type] = {
         CheckUpgrade,
         UpgradeChecked,
         AskBundle,
+        AskObjects,
+        FoundObjects,
         AskCitus,
         CitusAnswer,
     )
