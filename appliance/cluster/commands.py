@@ -6,7 +6,7 @@ election or version that its proposer saw, and `apply` refuses it if that has ch
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, cast
+from typing import Any, ClassVar, cast
 
 from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
@@ -70,6 +70,13 @@ class BootstrapFromBackup:
 
     begin: BeginBootstrap
     plan: RestorePlan
+
+
+@dataclass(frozen=True, slots=True)
+class BootstrapDamaged(BootstrapFromBackup):
+    """The bootstrap goes on although a restored database cannot be opened."""
+
+    since_format: ClassVar[int] = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -447,6 +454,7 @@ Command = (
     | RevokeToken
     | RaiseFormat
     | BootstrapFromBackup
+    | BootstrapDamaged
     | BackupCommand
     | AdoptionCommand
     | SlotCommand

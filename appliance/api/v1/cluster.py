@@ -85,9 +85,9 @@ async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> 
     dispatcher, wish = asked.dispatcher, requests.Bootstrap(standby_of=body.standby_of)
     if body.standby_of:
         expect_links(asked)
-    if body.from_backup is not None:
-        expect_backups(asked)
-        wish = replace(wish, stanza=body.from_backup.stanza, target=body.from_backup.target.value())
+    if (source := body.from_backup) is not None:
+        expect_backups(asked, allow_damage=source.allow_damage)
+        wish = replace(wish, stanza=source.stanza, target=source.target.value(), allow_damage=source.allow_damage)
     reply = await accepted(dispatcher, asked.for_(wish, body.reason))
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
@@ -97,7 +97,8 @@ async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> 
         detail = f"the bootstrap failed on {failed.node}: {failed.reason}"
         raise ProblemError(problem(409, "bootstrap.failed", detail, hint="no data was kept; fix the cause and retry"))
     headers = {"location": "/api/v1/cluster"}
-    return answer(Bootstrapping(asked.id, done, reply.message), 200 if done else 202, headers)
+    message = next((check.detail for check in reply.checks if check.code == "restore.last_commit"), reply.message)
+    return answer(Bootstrapping(asked.id, done, message), 200 if done else 202, headers)
 
 
 @router.post("/members", status_code=201, response_model=None, responses=_INVITED)

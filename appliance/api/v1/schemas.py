@@ -74,9 +74,13 @@ class TargetBody(Body):
         return target if self.name is None else replace(target, kind="name", name=self.name)
 
 
+AllowDamage = Annotated[StrictBool, Field(description="Continue although a restored database cannot be opened.")]
+
+
 class FromBackupBody(Body):
     stanza: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$", description="It is only read.")]
     target: TargetBody
+    allow_damage: AllowDamage = False
 
 
 class BootstrapBody(Body):

@@ -9,6 +9,7 @@ from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import Submission, answer
 from appliance.api.v1.schemas import DryRun
 from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
+from appliance.cluster.commands import BootstrapDamaged
 from appliance.cluster.links.values import SINCE_FORMAT as LINKS_SINCE_FORMAT
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.zones.values import SINCE_FORMAT as ZONES_SINCE_FORMAT
@@ -115,8 +116,10 @@ def expect_format(asked: Submission, number: int, code: str, detail: str) -> Non
         raise ProblemError(problem(409, code, detail, hint="start and upgrade every member first"))
 
 
-def expect_backups(asked: Submission) -> None:
+def expect_backups(asked: Submission, *, allow_damage: bool = False) -> None:
     expect_format(asked, BACKUPS_SINCE_FORMAT, "backup.format", "backups need state format 2")
+    if allow_damage:
+        expect_format(asked, BootstrapDamaged.since_format, "backup.format", "--allow-damage needs state format 3")
 
 
 def expect_zones(asked: Submission) -> None:

@@ -66,6 +66,7 @@ def bootstrap(
     latest: targets.Latest = False,
     timeline: targets.Timeline = None,
     backup: targets.BackupLabel = "",
+    allow_damage: targets.AllowDamage = False,
     wait: Wait = True,
     timeout: Annotated[
         str | None,
@@ -91,8 +92,8 @@ def bootstrap(
         raise CommandError(Code.USAGE, "pass either --from-backup or --standby-of")
     if from_backup is not None:
         target = targets.target_of(to, to_lsn, to_name, timeline, backup, latest=latest)
-        body["from_backup"] = {"stanza": from_backup, "target": target}
-    elif any((to, to_lsn, to_name, latest, timeline, backup)):
+        body["from_backup"] = {"stanza": from_backup, "target": target, **targets.accepted(allow_damage=allow_damage)}
+    elif any((to, to_lsn, to_name, latest, timeline, backup, allow_damage)):
         raise CommandError(Code.USAGE, "a restore target needs --from-backup STANZA")
     limit = timeout if timeout is not None else "24h" if body else "120s"
     return bootstrap(seconds("--timeout", limit), wait, output, dry_run, body)

@@ -1,6 +1,7 @@
 """The log commands of backups. They are part of the union in appliance.cluster.commands."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from appliance.cluster.backup.values import Attempt, Catalog, Staged, Task
 from appliance.cluster.records import OperationKind, Order
@@ -33,6 +34,13 @@ class BeginTask:
 
 
 @dataclass(frozen=True, slots=True)
+class BeginDamagedRestore(BeginTask):
+    """Start a restore that goes on although a restored database cannot be opened."""
+
+    since_format: ClassVar[int] = 3
+
+
+@dataclass(frozen=True, slots=True)
 class EndTask:
     """Record the result of a backup or a drill, or the failure of a restore."""
 
@@ -53,6 +61,14 @@ class RestoreStaged:
 
 
 @dataclass(frozen=True, slots=True)
+class RestoreVerified(RestoreStaged):
+    """Also record what the restored directory contains, for the operator."""
+
+    since_format: ClassVar[int] = 3
+    reached: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Restored:
     """Make the restored directory the only one that counts (R19)."""
 
@@ -60,4 +76,6 @@ class Restored:
     at: str = ""
 
 
-BackupCommand = NameStanza | NoteCatalog | BeginTask | EndTask | RestoreStaged | Restored
+BackupCommand = (
+    NameStanza | NoteCatalog | BeginTask | EndTask | RestoreStaged | Restored | BeginDamagedRestore | RestoreVerified
+)

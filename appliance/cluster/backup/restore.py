@@ -3,13 +3,15 @@
 from dataclasses import replace
 
 from appliance.cluster import data_loss, elections, operations, synchronous
-from appliance.cluster.backup.commands import Restored, RestoreStaged
+from appliance.cluster.backup.commands import Restored, RestoreStaged, RestoreVerified
 from appliance.cluster.backup.values import Staged, Task
 from appliance.cluster.commands import AdvanceOperation
 from appliance.cluster.config import read_policy
 from appliance.cluster.records import Change, HistoryEntry, Lost, Operation, OperationKind, Phase
 from appliance.cluster.state import HISTORY_LIMIT, ClusterState
 from appliance.cluster.values import UNENDED, LeaseStatus, NodeRole, SyncVersion, Timeline
+
+_REACHED_LIMIT = 1000
 
 
 def start_refused(state: ClusterState, task: Task, ignored: Operation | None = None) -> str | None:
@@ -45,6 +47,8 @@ def staged(state: ClusterState, command: RestoreStaged) -> ClusterState | str:
         return f"timeline.wrong: timeline {operation.task.timeline} was assigned to restore {operation.id}"
     if (moving := state.running_operation()) is not None:
         return f"operation.running: {moving.kind} {moving.id} is in progress ({moving.phase})"
+    if isinstance(command, RestoreVerified):
+        state = replace(state, backups=replace(state.backups, reached=command.reached[:_REACHED_LIMIT]))
     noted = operations.replaced(state, replace(operation, task=replace(operation.task, staged=ready)))
     detail = f"{operation.target} has restored up to {data_loss.shown(ready.fork)}; stopping the cluster"
     return operations.advance(noted, AdvanceOperation(operation.id, Phase.STOPPING, command.at, detail))

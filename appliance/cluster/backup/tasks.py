@@ -7,6 +7,7 @@ from appliance.cluster import operations
 from appliance.cluster.backup import restore
 from appliance.cluster.backup.commands import (
     BackupCommand,
+    BeginDamagedRestore,
     BeginTask,
     EndTask,
     NameStanza,
@@ -88,6 +89,8 @@ def _begin(state: ClusterState, command: BeginTask) -> ClusterState | str:
     backups = _begun(state, kind, task)
     if isinstance(backups, str):
         return backups
+    if kind is OperationKind.RESTORE:
+        backups = replace(backups, damage_allowed=isinstance(command, BeginDamagedRestore), reached="")
     assert state.appointment is not None
     steps = (task.member,) if kind is OperationKind.REINIT else ()
     target = task.member if kind in {OperationKind.REINIT, OperationKind.RESTORE} else ""

@@ -75,6 +75,7 @@ class Target:
     kind: Literal["latest", "time", "lsn", "name"] = "latest"
     unix_s: float = 0.0
     lsn: int = 0
+    """replay stops before it; a time or a name gets one when it is found in the WAL"""
     name: str = ""
     timeline: int = 0
     """0: the cluster's current timeline, or the repository's newest one"""
@@ -168,6 +169,10 @@ class Backups:
     """the timeline of the last restore of the whole cluster; lower ones were written before it (R19)"""
     retired: tuple[RetiredStanza, ...] = ()
     """the stanzas of other major versions; a backup removes them once `backup.keep` has passed (R22)"""
+    damage_allowed: bool = False
+    """the last restore or bootstrap from a backup was requested with --allow-damage"""
+    reached: str = ""
+    """describes the data of the last restore"""
 
     def retiring(self, stanza: str, now_s: float) -> "Backups":
         retired = (*self.retired, RetiredStanza(stanza, now_s))[-_RETIRED_KEPT:]

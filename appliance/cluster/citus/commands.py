@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import ClassVar
 
 from appliance.cluster.citus.values import Facts, Removal
 from appliance.cluster.records import BY_ITSELF, Order
@@ -28,4 +29,12 @@ class NoteRebalance:
     order: Order = BY_ITSELF
 
 
-CitusCommand = NoteGroup | ChangeRemoval | NoteRebalance
+@dataclass(frozen=True, slots=True)
+class AcknowledgeRestores:
+    since_format: ClassVar[int] = 3
+    timelines: Mapping[str, int]
+    """by cluster name"""
+    order: Order = BY_ITSELF
+
+
+CitusCommand = AcknowledgeRestores | NoteGroup | ChangeRemoval | NoteRebalance

@@ -54,6 +54,14 @@ def awaits_cleanup(state: ClusterState) -> bool:
     return state.citus.facts.restored_timeline != state.backups.restored_timeline
 
 
+def lone_restores(state: ClusterState) -> dict[str, int]:
+    """On the coordinator: return the timelines of the groups' restores that are not acknowledged, by cluster name."""
+    links = linked_groups(state).values() if own_group(state) == COORDINATOR else ()
+    restored = {link.peer: link.card.citus.facts.restored_timeline for link in links if link.card and link.card.citus}
+    restored |= {state.name: state.backups.restored_timeline} if restored else {}
+    return {name: n for name, n in sorted(restored.items()) if n and n != state.citus.acknowledged.get(name)}
+
+
 def removal_stage(state: ClusterState, link: str) -> RemovalStage | None:
     removal = state.citus.removal
     return removal.stage if removal is not None and removal.link == link else None

@@ -1,11 +1,18 @@
 """Apply the commands of Citus groups, and check the links and configurations of such a group."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import assert_never
 
-from appliance.cluster.citus.commands import ChangeRemoval, CitusCommand, NoteGroup, NoteRebalance
-from appliance.cluster.citus.groups import MOST_WORKERS, is_listed, linked_groups, own_group, removal_stage
+from appliance.cluster.citus.commands import AcknowledgeRestores, ChangeRemoval, CitusCommand, NoteGroup, NoteRebalance
+from appliance.cluster.citus.groups import (
+    MOST_WORKERS,
+    is_listed,
+    linked_groups,
+    lone_restores,
+    own_group,
+    removal_stage,
+)
 from appliance.cluster.citus.values import COORDINATOR, CitusCard, Facts, RemovalStage
 from appliance.cluster.commands import Command
 from appliance.cluster.config import Policy
@@ -15,6 +22,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.commands import BeginUpgrade
 
 NOT_CONFIGURED = "citus.disabled: this cluster is not a Citus group; set citus.group and citus.database"
+NO_RESTORE = "citus.unknown: no group has a restore to acknowledge; see `appliance citus status`"
 
 
 def step(state: ClusterState, command: CitusCommand) -> ClusterState | str:
@@ -33,8 +41,25 @@ def step(state: ClusterState, command: CitusCommand) -> ClusterState | str:
             return replace(state, citus=replace(state.citus, removal=after))
         case NoteRebalance(jobs):
             return replace(state, citus=replace(state.citus, jobs=jobs))
+        case AcknowledgeRestores(timelines):
+            if not timelines or not timelines.items() <= lone_restores(state).items():
+                return NO_RESTORE
+            return _acknowledged(state, timelines)
         case _:
             assert_never(command)
+
+
+def _acknowledged(state: ClusterState, timelines: Mapping[str, int]) -> ClusterState:
+    return replace(state, citus=replace(state.citus, acknowledged={**state.citus.acknowledged, **timelines}))
+
+
+def after_linking(before: ClusterState, after: ClusterState) -> ClusterState:
+    """A restore splits no transaction if it preceded the group's membership in the Citus cluster."""
+    if after.format < AcknowledgeRestores.since_format or not (restores := lone_restores(after)):
+        return after
+    workers = {*linked_groups(before), *before.citus.facts.registered} - {COORDINATOR}
+    new = {link.peer for number, link in linked_groups(after).items() if number not in workers}
+    return _acknowledged(after, {name: n for name, n in restores.items() if name in new or not workers})
 
 
 def unheld(state: ClusterState, operation: str) -> ClusterState:
@@ -151,5 +176,8 @@ def events_of(command: CitusCommand, after: ClusterState) -> Iterator[Event]:
         case NoteRebalance(jobs, stopped, order) if jobs:
             text = f"the rebalance of {', '.join(sorted(jobs))} is {'stopped' if stopped else 'started'}"
             yield Event(0, order.at, "citus.rebalance", "", text, order.requester, order.reason)
+        case AcknowledgeRestores(timelines, order):
+            text = f"the restore of {', '.join(sorted(timelines))} is acknowledged"
+            yield Event(0, order.at, "citus.acknowledged", "", text, order.requester, order.reason)
         case _:
             return

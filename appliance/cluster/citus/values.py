@@ -78,3 +78,5 @@ class Citus:
     """the switchovers that were requested with --no-hold"""
     jobs: Mapping[str, int] = field(default_factory=dict)
     """by database: the jobs that the last `citus rebalance` has started or stopped"""
+    acknowledged: Mapping[str, int] = field(default_factory=dict)
+    """by cluster name: the timeline of the group's last restore that preceded its link or was acknowledged"""

@@ -6,7 +6,17 @@ import typer
 
 from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Wait, Yes, named, seconds
 from appliance.cli.term.output import Format
-from appliance.features.backup.options import BackupLabel, Latest, Timeline, To, ToLsn, ToName, target_of
+from appliance.features.backup.options import (
+    AllowDamage,
+    BackupLabel,
+    Latest,
+    Timeline,
+    To,
+    ToLsn,
+    ToName,
+    accepted,
+    target_of,
+)
 
 app = typer.Typer(help="Take, list and test backups.", no_args_is_help=True)
 
@@ -87,6 +97,10 @@ def restore(
     delta: Annotated[
         bool, typer.Option("--delta", help="Overwrite that standby's data directory instead of restoring beside it.")
     ] = False,
+    allow_damage: AllowDamage = False,
+    allow_data_loss: Annotated[
+        bool, typer.Option("--allow-data-loss", help="Restore one Citus group, which splits distributed transactions.")
+    ] = False,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -105,6 +119,7 @@ def restore(
 
     target = target_of(to, to_lsn, to_name, timeline, backup, latest=latest)
     body = {"target": target, "member": named("--member", member), "delta": delta, "reason": reason}
+    body |= accepted(allow_damage=allow_damage, allow_data_loss=allow_data_loss)
     change = ChangeRequest(
         "restore", "/api/v1/restores", body, "Replace the data of the whole cluster?", limit_s=REPOSITORY_LIMIT_S
     )

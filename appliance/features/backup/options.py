@@ -22,11 +22,21 @@ ToName = Annotated[
 Latest = Annotated[bool, typer.Option("--latest", help="Restore to the last archived commit.")]
 Timeline = Annotated[
     int | None,
-    typer.Option(metavar="N", min=1, help="Follow the history of this timeline. Default: the newest one."),
+    typer.Option(
+        metavar="N", min=1, help="Follow the history of this timeline. Default: the current one, if unambiguous."
+    ),
 ]
 BackupLabel = Annotated[
     str, typer.Option("--backup", metavar="LABEL", help="Start from this backup. Default: chosen for the target.")
 ]
+AllowDamage = Annotated[
+    bool, typer.Option("--allow-damage", help="Continue although a restored database cannot be opened.")
+]
+
+
+def accepted(**options: bool) -> dict[str, bool]:
+    """Return the options that are set. A node of 0.2.0 refuses their keys."""
+    return {name: value for name, value in options.items() if value}
 
 
 def target_of(to: str, lsn: str, name: str, timeline: int | None, backup: str, *, latest: bool) -> dict[str, object]:

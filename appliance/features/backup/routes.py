@@ -9,7 +9,7 @@ from starlette.responses import JSONResponse
 
 from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import TOKEN, AtDesk, Submission, Submitted, answer, fresh_enough
-from appliance.api.v1.schemas import Body, DryRun, Name, TargetBody, Text
+from appliance.api.v1.schemas import AllowDamage, Body, DryRun, Name, TargetBody, Text
 from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation, expect_backups
 from appliance.cluster.records import Right
 from appliance.features.backup.rules.admission import BackupRequest, CheckRequest, DrillRequest, RestoreRequest
@@ -34,6 +34,8 @@ class RestoreBody(Body):
     target: TargetBody
     member: Annotated[Name, Field(description="The member that restores and becomes the primary.")] = ""
     delta: Annotated[StrictBool, Field(description="Overwrite that standby's data directory to save space.")] = False
+    allow_damage: AllowDamage = False
+    allow_data_loss: Annotated[StrictBool, Field(description="Restore one Citus group without the others.")] = False
     reason: Text = ""
 
 
@@ -70,8 +72,9 @@ async def drill(asked: Submitted, body: DrillBody = DrillBody()) -> JSONResponse
 async def restore(asked: Submitted, body: RestoreBody) -> JSONResponse:
     """Restore the whole cluster to an earlier point. Later commits are given up."""
     asked.expect(Right.ADMIN)
-    wish = RestoreRequest(body.target.value(), body.member, body.delta)
-    return await begin_operation(_supported(asked), wish, body.reason)
+    expect_backups(asked, allow_damage=body.allow_damage)
+    wish = RestoreRequest(body.target.value(), body.member, body.delta, None, body.allow_damage, body.allow_data_loss)
+    return await begin_operation(asked, wish, body.reason)
 
 
 def _supported(asked: Submission) -> Submission:

@@ -56,6 +56,12 @@ def rebalance(reason: str, manner: RunOptions, *, block_writes: bool, stop: bool
     return _show(citus, manner.output, f"✓ the rebalance {'is stopped' if stop else 'has finished'}")
 
 
+def acknowledge_restore(reason: str, manner: RunOptions) -> int:
+    path, question = "/api/v1/citus/acknowledgements", "Accept the data of these groups?"
+    answer = request(connect(), ChangeRequest("citus acknowledge-restore", path, {"reason": reason}, question), manner)
+    return Code.DONE if answer is None else _show(answer.body["citus"], manner.output, "✓ the restore is acknowledged")
+
+
 def remove(name: str, reason: str, manner: RunOptions, *, block_writes: bool, cancel: bool) -> int:
     body = {"name": name, "block_writes": block_writes, "cancel": cancel, "reason": reason}
     question = f"Cancel the removal of {name}?" if cancel else f"Move all shards off {name}, and remove it?"

@@ -65,6 +65,19 @@ def rebalance(
 
 
 @app.command()
+def acknowledge_restore(
+    reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE
+) -> int:
+    """Accept the data of groups that were restored alone.
+
+    Run this at the coordinator, after you have checked the data. It clears the finding and changes no data.
+    """
+    from appliance.features.citus import cli
+
+    return cli.acknowledge_restore(reason, RunOptions(yes, dry_run, True, 0.0, output))
+
+
+@app.command()
 def remove(
     name: Annotated[str, typer.Argument(metavar="NAME", help="The cluster name or number of the worker group.")],
     block_writes: _BlockWrites = False,

@@ -9,9 +9,10 @@ from starlette.responses import JSONResponse
 from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.schemas import Body, Name, Text
-from appliance.api.v1.submission import expect_links
+from appliance.api.v1.submission import expect_format, expect_links
+from appliance.cluster.citus.commands import AcknowledgeRestores
 from appliance.cluster.records import Right
-from appliance.features.citus.rules.admission import RebalanceRequest, RemoveGroupRequest
+from appliance.features.citus.rules.admission import AcknowledgeRequest, RebalanceRequest, RemoveGroupRequest
 
 router = APIRouter(prefix="/api/v1/citus", dependencies=[TOKEN])
 _BlockWrites = Annotated[bool, Field(description="Block writes to each shard while it moves.")]
@@ -28,6 +29,18 @@ class GroupRemovalBody(Body):
     block_writes: _BlockWrites = False
     cancel: Annotated[bool, Field(description="Cancel the removal instead.")] = False
     reason: Text = ""
+
+
+class AcknowledgementBody(Body):
+    reason: Text = ""
+
+
+@router.post("/acknowledgements", response_model=None, responses=ORDERED)
+async def acknowledge_restore(asked: Submitted, body: AcknowledgementBody = AcknowledgementBody()) -> JSONResponse:
+    """Accept the data of the groups that were restored alone."""
+    asked.expect(Right.ADMIN)
+    expect_format(asked, AcknowledgeRestores.since_format, "link.format", "an acknowledgement needs state format 3")
+    return await submit_order(asked, AcknowledgeRequest(), body.reason)
 
 
 @router.post("/rebalances", response_model=None, responses=ORDERED)

@@ -4,7 +4,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from appliance.cluster.addresses import parse_address
-from appliance.cluster.citus.groups import digest, is_removed, linked_groups, open_primary, removal_stage, trusted
+from appliance.cluster.citus.groups import (
+    digest,
+    is_removed,
+    linked_groups,
+    lone_restores,
+    open_primary,
+    removal_stage,
+    trusted,
+)
 from appliance.cluster.citus.steps import difference
 from appliance.cluster.citus.values import COORDINATOR
 from appliance.cluster.links.values import Card
@@ -146,6 +154,10 @@ def citus_findings(present: CurrentStatus) -> Iterator[Finding]:
             yield Finding("citus.prepared", "degraded", "", message, hint)
         if policy.group == COORDINATOR:
             yield from _of_group(present, view)
+    for name in lone_restores(state):
+        message = f"group {name} was restored alone, so distributed transactions and shard moves may be split"
+        hint = "check and repair the data, then run `appliance citus acknowledge-restore`"
+        yield Finding("citus.restored", "degraded", "", message, hint)
     for row in _unlinked_rows(present):
         if row.active and not row.synced:
             message = f"the unlinked group {row.group} is out of sync in {row.database}, so schema changes fail"

@@ -2,7 +2,7 @@
 
 from appliance.cluster import durability
 from appliance.cluster.apply import apply
-from appliance.cluster.commands import BeginBootstrap, BootstrapFromBackup
+from appliance.cluster.commands import BeginBootstrap, BootstrapDamaged, BootstrapFromBackup
 from appliance.cluster.config import read_policy
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
@@ -59,7 +59,11 @@ def bootstrap_checks(request: requests.Bootstrap, context: RequestContext) -> tu
     if code:
         return tuple(checks)
     policy = read_policy(request.document)
-    return (*checks, minimums_check(state, policy), *(absent_checks(policy) if request.stanza else ()))
+    return (
+        *checks,
+        minimums_check(state, policy),
+        *(absent_checks(policy) if request.stanza and state.format < 3 else ()),
+    )
 
 
 def _shown(kind: DirectoryKind) -> str:
@@ -77,4 +81,5 @@ def _initialised(state: ClusterState) -> str:
 
 def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> BeginBootstrap | BootstrapFromBackup:
     begin = BeginBootstrap(request.cluster, request.node, request.document, context.id, order=context.order)
-    return begin if request.plan is None else BootstrapFromBackup(begin, request.plan)
+    restore = BootstrapDamaged if request.allow_damage else BootstrapFromBackup
+    return begin if request.plan is None else restore(begin, request.plan)

@@ -38,6 +38,7 @@ class Bootstrap:
     """set by the Raft leader"""
     standby_of: str = ""
     """copy this linked site instead of running initdb"""
+    allow_damage: bool = False
     kind: Literal["bootstrap"] = "bootstrap"
 
     @property

@@ -62,6 +62,11 @@ class SegmentFile:
         """Return the end of the last consecutive valid page."""
         return self.begin_lsn + self.pages(self.begin_lsn + self.segment_bytes) * self.page_bytes
 
+    def continued_lsn(self) -> int:
+        """Return the end of the record that continues from the previous segment, or the start of this segment."""
+        (continued,) = _CONTINUED.unpack(os.pread(self.descriptor, _CONTINUED.size, 0))
+        return self._after(self.begin_lsn + _FIRST_HEADER_BYTES, continued) if continued else self.begin_lsn
+
     def holds_record(self, lsn: int, limit_lsn: int) -> bool:
         """Return whether a record starts at `lsn` and ends at or before `limit_lsn`, which may be in a later segment.
 

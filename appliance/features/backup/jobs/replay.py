@@ -3,6 +3,7 @@
 Recovery reads exactly the segments of the plan. It reaches its target, or the job fails.
 """
 
+import re
 import shlex
 import signal
 import subprocess
@@ -11,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
 
 from appliance.cluster.backup.policy import ARCHIVE_PARAMETERS
@@ -55,6 +56,9 @@ from appliance.postgres.wal.timeline_history import (
 
 PRIVATE_PORT = 1
 """Only names the socket file; the server does not listen on TCP."""
+SESSION_OPTIONS = "-c statement_timeout=0 -c lock_timeout=0 -c idle_session_timeout=0 -c role=none"
+"""These override the defaults of a database or a role too."""
+_LAST_TRANSACTION = re.compile(r"last completed transaction was at log time (\d{4}-[-\d]+ [\d:.]+\+00)")
 _RECOVERY_SIGNAL = "recovery.signal"
 _STALL_LIMIT_S = 3600.0
 _POLL_S = 0.02
@@ -88,6 +92,7 @@ _PRIVATE = {
     "log_destination": "stderr",
     "log_min_messages": "warning",
     "lc_messages": "C",
+    "timezone": "UTC",
 }
 _TARGETS = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
 
@@ -118,6 +123,15 @@ class Replay:
         if (control.state, control.timeline) != (ControlState.SHUT_DOWN, timeline) or not history:
             raise PostgresError(f"the restored copy is {control.state} on timeline {control.timeline}, not {timeline}")
         return Position(history[-1].timeline, history[-1].switch_lsn)
+
+    def last_commit(self) -> str:
+        """Describe the last commit that `promote` replayed. Raises PostgresError if it is after the target."""
+        found, target = _LAST_TRANSACTION.search(read_text(_file("postgres.log")) or ""), self.plan.target
+        if found is None:
+            return f"the last commit restored is in backup {self.plan.backup.label}"
+        if target.kind == "time" and datetime.fromisoformat(found[1]).timestamp() > target.unix_s:
+            raise PostgresError(f"recovery passed {target_in_words(target)}: it replayed a commit of {found[1]}")
+        return f"the last commit or rollback restored is of {found[1]}"
 
     def catch_up(self) -> None:
         """Replay the whole plan and shut down as a standby."""
@@ -218,7 +232,7 @@ class Replay:
 
     def _await(self, process: subprocess.Popen[bytes], done: Callable[[], bool]) -> None:
         start_lsn, last, moved_s = self.plan.backup.start_lsn, "", time.monotonic()
-        end_lsn = self.plan.target.lsn if self.plan.target.kind == "lsn" else self.plan.end_lsn
+        end_lsn = self.plan.target.lsn or self.plan.end_lsn
         self.progress.phase("replaying WAL")
         while not done():
             if process.poll() is not None:
@@ -242,14 +256,10 @@ class Replay:
 
 
 def _target(plan: RestorePlan) -> dict[str, str]:
-    """Return the settings for the target; none for the end of the window."""
-    target = plan.target
-    if target.kind == "time":
-        moment = datetime.fromtimestamp(target.unix_s, UTC).isoformat(" ", "microseconds")
-        return {"recovery_target_inclusive": "on", "recovery_target_time": moment}
-    if target.kind == "lsn" and target.lsn < plan.end_lsn:
-        return {"recovery_target_inclusive": "off", "recovery_target_lsn": format_lsn(target.lsn)}
-    return {"recovery_target_name": target.name} if target.kind == "name" else {}
+    """Return the settings for a located target; none for the end of the window."""
+    if not 0 < plan.target.lsn < plan.end_lsn:
+        return {}
+    return {"recovery_target_inclusive": "off", "recovery_target_lsn": format_lsn(plan.target.lsn)}
 
 
 def _lines(values: Mapping[str, str]) -> list[str]:

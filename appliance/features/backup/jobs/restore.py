@@ -1,6 +1,8 @@
 """The jobs that restore a backup: for the whole cluster, a standby and a new cluster."""
 
+import itertools
 import json
+import math
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -10,8 +12,11 @@ from appliance.cluster.codec import from_json, to_json
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.values import Position
 from appliance.features.backup import windows
+from appliance.features.backup.jobs import targets
+from appliance.features.backup.jobs.archived_wal import ArchivedWal
 from appliance.features.backup.jobs.files import check_space, restore_files
-from appliance.features.backup.jobs.listing import list_repository
+from appliance.features.backup.jobs.listing import Listed, list_repository
+from appliance.features.backup.jobs.proof import prove
 from appliance.features.backup.jobs.replay import Replay
 from appliance.features.backup.jobs.specs import (
     CreateFirst,
@@ -41,6 +46,8 @@ from appliance.postgres.util.subprocesses import run
 
 _STAGED_FILE = "pgsql_tmp.appliance.staged"
 _SYNC_LIMIT_S = 3600.0
+_LOCATE_LIMIT_S = 45.0
+"""The operator waits for the checks. A longer search of the WAL is left to the restore itself."""
 _ARCHIVE_WAIT_S = 180.0
 
 
@@ -50,6 +57,7 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
     try:
         listed = list_repository(site, binaries, spec.listing)
         plan = windows.resolve(spec.listing.stanza, spec.target, listed.history, listed.catalog)
+        plan, reached = _located(site, binaries, plan, listed, current=spec.listing.forks is not None)
     except TargetError as error:
         return Result(str(error), "restore.target")
     contents = Repository(site, plan.stanza).contents(plan.backup.label)
@@ -59,9 +67,44 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
     except PostgresError as error:
         return Result(str(error), "restore.member", plan=plan)
     try:
-        return Result(check_space(site, plan, contents, delta=spec.delta), plan=plan)
+        return Result(check_space(site, plan, contents, delta=spec.delta), plan=plan, reached=reached)
     except PostgresError as error:
         return Result(str(error), "restore.space", plan=plan)
+
+
+def _located(
+    site: Site, binaries: Binaries, plan: RestorePlan, listed: Listed, *, current: bool
+) -> tuple[RestorePlan, str]:
+    """Return the plan with the position of its target, and a description of where it ends."""
+    if plan.target.kind == "latest" and current:
+        return plan, ""
+    limit_s = math.inf if targets.is_located(plan.target) else _LOCATE_LIMIT_S
+    wal = ArchivedWal(Repository(site, plan.stanza), binaries, limit_s)
+    try:
+        target = targets.locate(wal, plan, current=current)
+    except TimeoutError:
+        return plan, "the target is not located yet; the restore searches the WAL before it changes anything"
+    if target.kind == "name":  # with its position, a newer backup may do
+        plan = windows.resolve(plan.stanza, replace(target, kind="lsn"), listed.history, listed.catalog)
+    last = targets.last_commit(wal, listed.history, target.lsn or plan.end_lsn)
+    return replace(plan, target=target), last and f"the last commit restored is of {last}"
+
+
+def _recover(
+    site: Site, binaries: Binaries, spec: Stage | CreateFirst, place: Path, progress: Progress
+) -> tuple[Path, Position, str]:
+    """Restore, replay and prove an unfinished copy for `place`. Return it, its fork, and what it contains."""
+    plan, notes = spec.plan, list[str]()
+    timeline, delta = (spec.timeline, spec.delta) if isinstance(spec, Stage) else (plan.timeline + 1, False)
+    if not targets.is_located(plan.target):
+        progress.phase("searching the WAL for the target")
+        read = itertools.count(0, plan.segment_bytes)
+        wal = ArchivedWal(Repository(site, plan.stanza), binaries, on_read=lambda: progress.bytes(next(read), 0))
+        plan = replace(plan, target=targets.locate(wal, plan))
+    copy, contents = restore_files(site, binaries, plan, place, progress, delta=delta)
+    replay = Replay(site, binaries, plan, copy, contents, progress)
+    fork = replay.promote(timeline, lambda: notes.extend(prove(replay, allow_damage=spec.allow_damage)))
+    return copy, fork, "; ".join([replay.last_commit(), *notes])
 
 
 def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Result:
@@ -69,16 +112,16 @@ def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Re
     place, began_s = site.restored_dir, time.monotonic()
     noted = json.loads(read_text(place / _STAGED_FILE) or "{}")
     if noted.get("operation") == spec.operation:
-        return Result(staged=from_json(Staged, noted["staged"]))
+        return Result(staged=from_json(Staged, noted["staged"]), reached=noted.get("reached", ""))
     remove_copy(place)
-    copy, contents = restore_files(site, binaries, spec.plan, place, progress, delta=spec.delta)
-    fork = Replay(site, binaries, spec.plan, copy, contents, progress).promote(spec.timeline)
+    copy, fork, reached = _recover(site, binaries, spec, place, progress)
     _sync(binaries, copy, progress)
     staged = Staged(spec.incarnation.id, Position(spec.timeline, read_control(binaries, copy).checkpoint_lsn), fork)
     write_incarnation(copy, spec.incarnation)
-    write_atomically(copy / _STAGED_FILE, json.dumps({"operation": spec.operation, "staged": to_json(staged)}))
+    noted = {"operation": spec.operation, "staged": to_json(staged), "reached": reached}
+    write_atomically(copy / _STAGED_FILE, json.dumps(noted))
     install_copy(place)
-    return Result(seconds=time.monotonic() - began_s, staged=staged)
+    return Result(seconds=time.monotonic() - began_s, staged=staged, reached=reached)
 
 
 def install(site: Site, spec: Install) -> Result:
@@ -147,8 +190,7 @@ def _up_to_slot(site: Site, binaries: Binaries, spec: CreateStandby, progress: P
 
 def create_first(site: Site, binaries: Binaries, spec: CreateFirst, progress: Progress) -> Result:
     def fill(data_dir: Path) -> None:
-        copy, contents = restore_files(site, binaries, spec.plan, data_dir, progress)
-        Replay(site, binaries, spec.plan, copy, contents, progress).promote(spec.plan.timeline + 1)
+        progress.note(_recover(site, binaries, spec, data_dir, progress)[2])
 
     first = bootstrap.decode(spec.initialise)
     assert isinstance(first, bootstrap.Initialise)

@@ -112,6 +112,7 @@ class Stage:
     timeline: int
     incarnation: Incarnation
     delta: bool
+    allow_damage: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +141,7 @@ class CreateFirst:
     plan: RestorePlan
     initialise: str
     """the encoded specification of an ordinary bootstrap, with the new passwords"""
+    allow_damage: bool = False
 
 
 RestoreSpec = Resolve | Drill | Stage | Install | CleanUp | CreateStandby | CreateFirst
@@ -156,6 +158,8 @@ class Result:
     catalog: Catalog | None = None
     plan: RestorePlan | None = None
     staged: Staged | None = None
+    reached: str = ""
+    """describes where a restore ends"""
 
 
 def encode(site: Site, spec: Spec) -> str:

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
 from appliance.cluster.backup import restore as stored
-from appliance.cluster.backup.commands import BeginTask
+from appliance.cluster.backup.commands import BeginDamagedRestore, BeginTask
 from appliance.cluster.backup.values import RestorePlan, Target, Task
+from appliance.cluster.citus.groups import is_removed, linked_groups
 from appliance.cluster.records import OperationKind, Right
 from appliance.cluster.refusal import Refusal
 from appliance.features.backup.rules import restore, schedule
@@ -47,6 +48,8 @@ class RestoreRequest:
     delta: bool = False
     plan: RestorePlan | None = None
     """set by the Raft leader, together with `member`"""
+    allow_damage: bool = False
+    allow_data_loss: bool = False
     kind: Literal["restore"] = "restore"
 
 
@@ -117,7 +120,7 @@ def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[C
         return (Check("access.right", "", False, f"a restore discards data, so it needs the scope {Right.ADMIN}"),)
     if not (enabled := enabled_check(context)).ok:
         return (enabled,)
-    if absent := absent_checks(context.policy):
+    if state.format < 3 and (absent := absent_checks(context.policy)):
         return enabled, *absent
     if not able:
         role = "a standby of a running primary" if request.delta else "a member with PostgreSQL"
@@ -131,13 +134,22 @@ def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[C
     if refused is None and state.primary is None:
         refused = stored.may_still_write(state)
     code, reason = Refusal.parse(refused)
-    return enabled, Check(code or "operation.running", "", refused is None, reason or idle)
+    return enabled, Check(code or "operation.running", "", refused is None, reason or idle), *_citus(request, context)
+
+
+def _citus(request: RestoreRequest, context: RequestContext) -> tuple[Check, ...]:
+    if not linked_groups(context.state) or is_removed(context.state):
+        return ()
+    detail = "only this Citus group is restored, which splits the later distributed transactions and shard moves"
+    remedy = "" if request.allow_data_loss else "; to accept that, pass --allow-data-loss"
+    return (Check("citus.restored", "", request.allow_data_loss, detail + remedy),)
 
 
 def _restore_command(request: RestoreRequest, context: RequestContext) -> BeginTask:
     timeline = free_timeline(context.state, context.reports)
     task = Task(request.member, plan=request.plan, delta=request.delta, timeline=timeline)
-    return BeginTask(context.id, OperationKind.RESTORE, task, context.order)
+    begin = BeginDamagedRestore if request.allow_damage else BeginTask
+    return begin(context.id, OperationKind.RESTORE, task, context.order)
 
 
 BACKUP = OperationSpec(BackupRequest, _backup_checks, _backup_command, schedule.watch)

@@ -62,6 +62,8 @@ class BackupAnswer:
     catalog: Catalog | None = None
     plan: RestorePlan | None = None
     server: Server | None = None
+    reached: str = ""
+    """describes where `plan` ends"""
 
 
 BackupQuestion = ProbeRepository | FlushArchive | ResolveTarget | ServeBackup

@@ -69,7 +69,8 @@ def _await_primary(now: Situation, operation: Operation) -> Plan | None:
         earlier = [t.number for t in state.timelines if t.number < state.backups.restored_timeline]
         opened = [t.number for t in state.timelines if t.number in earlier and t.switch_lsn is not None]
         undo = f"; to undo, run `appliance restore --latest --timeline {opened[-1]}`" if opened else ""
-        return _end(now, operation, Phase.DONE, f"{state.primary} is the primary; the standbys are being rebuilt{undo}")
+        parts = (f"{state.primary} is the primary", state.backups.reached, f"the standbys are being rebuilt{undo}")
+        return _end(now, operation, Phase.DONE, "; ".join(filter(None, parts)))
     if now.leader.waits_s.get(operation.id, 0.0) <= _PROMOTE_LIMIT_S:
         return None
     detail = f"only {operation.target} has the restored data, and it is not promoted: start it, or restore again"

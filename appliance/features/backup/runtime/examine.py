@@ -140,11 +140,12 @@ def _planned(member: str, answer: BackupAnswer, state: ClusterState, space_hint:
     if answer.problem or (plan := answer.plan) is None:
         problem = answer.problem + (space_hint if answer.code == "restore.space" else "")
         return (Check(answer.code or "backup.repository", member, False, problem),)
-    end_lsn = plan.target.lsn if plan.target.kind == "lsn" else plan.end_lsn
+    end_lsn = plan.target.lsn or plan.end_lsn
     wal = f"at most {size(end_lsn - plan.backup.start_lsn)} of WAL on timeline {plan.timeline}"
     what = f"backup {plan.backup.label} ({size(plan.backup.size_bytes)}) and {wal}"
     return (
         Check("restore.target", "", True, f"restores {target_in_words(plan.target)} from {what}"),
+        *([Check("restore.last_commit", "", True, answer.reached)] if answer.reached else []),
         Check("restore.space", member, True, answer.detail),
         Check("restore.duration", "", True, _estimate(plan, state)),
     )

@@ -18,7 +18,8 @@ def _launch(context: ActionContext, kind: str, spec: specs.Spec) -> bool:
 def _restore_first(action: RestoreFirst, context: ActionContext) -> bool:
     prepare(context.local.config)
     first = context.local.first_directory(context.state, context.policy)
-    return _launch(context, "initialise", specs.CreateFirst(action.plan, encode(first)))
+    spec = specs.CreateFirst(action.plan, encode(first), context.state.backups.damage_allowed)
+    return _launch(context, "initialise", spec)
 
 
 def _restore_standby(action: RestoreStandby, context: ActionContext) -> bool:

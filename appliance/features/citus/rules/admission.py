@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from appliance.cluster.citus.commands import ChangeRemoval, NoteRebalance
-from appliance.cluster.citus.groups import linked_groups
-from appliance.cluster.citus.steps import not_coordinator
+from appliance.cluster.citus.commands import AcknowledgeRestores, ChangeRemoval, NoteRebalance
+from appliance.cluster.citus.groups import linked_groups, lone_restores
+from appliance.cluster.citus.steps import NO_RESTORE, not_coordinator
 from appliance.cluster.citus.values import Removal, RemovalStage
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
@@ -41,6 +41,11 @@ class RemoveGroupRequest:
     @property
     def tests_s(self) -> float:
         return EXAMINE_LIMIT_S
+
+
+@dataclass(frozen=True, slots=True)
+class AcknowledgeRequest:
+    kind: Literal["citus_acknowledge"] = "citus_acknowledge"
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +102,16 @@ def _change(request: RemoveGroupRequest, context: RequestContext) -> ChangeRemov
     return ChangeRemoval(state.citus.removal, after, context.order)
 
 
+def _acknowledge_checks(request: AcknowledgeRequest, context: RequestContext) -> tuple[Check, ...]:
+    restored = tuple(Check("citus.restored", name, True, "was restored alone") for name in lone_restores(context.state))
+    return restored or _checked(not_coordinator(context.state) or NO_RESTORE)
+
+
+ACKNOWLEDGE = OperationSpec(
+    AcknowledgeRequest,
+    _acknowledge_checks,
+    lambda _, context: AcknowledgeRestores(lone_restores(context.state), context.order),
+)
 REBALANCE = OperationSpec(
     RebalanceRequest,
     lambda _, context: _checked(not_coordinator(context.state) or _busy(context.state)),

@@ -1,0 +1,142 @@
+"""Read records from the archived WAL with pg_waldump. Downloads go to the current directory, which is the job's."""
+
+import math
+import re
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from functools import cached_property, lru_cache
+from pathlib import Path
+
+from appliance.cluster.lsn import format_lsn, parse_lsn
+from appliance.cluster.values import Position
+from appliance.features.backup.repository import Repository, Stanza
+from appliance.features.backup.windows import History
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.subprocesses import environment
+from appliance.postgres.wal.pages import opened
+from appliance.postgres.wal.segments import segment_name
+from appliance.postgres.wal.timeline_history import parse_history, without_empty
+
+_DUMP_LIMIT_S = 300.0
+_RECORD = re.compile(r"^rmgr: [^\n]*? lsn: (\w+/\w+), prev \w+/\w+, desc: (.*)", re.MULTILINE)
+_TIMED = re.compile(
+    r"(?:(?:COMMIT|ABORT)(?:_PREPARED \d+:)?|PREPARE gid .*:|END_OF_RECOVERY .*? time)"
+    r" (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+) UTC"
+)
+
+
+class UnreadableError(PostgresError):
+    """A segment is missing or damaged."""
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """A record with a time: a commit, a rollback, a prepared transaction or a promotion."""
+
+    lsn: int
+    """where the record starts"""
+    unix_s: float
+    commit: bool = True
+
+
+class ArchivedWal:
+    """Segments are named by their number in a history. Reading raises TimeoutError once `limit_s` has passed."""
+
+    def __init__(
+        self,
+        repository: Repository,
+        binaries: Binaries,
+        limit_s: float = math.inf,
+        on_read: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._repository, self._binaries = repository, binaries
+        self._until_s, self._on_read = time.monotonic() + limit_s, on_read
+        self._content = lru_cache(3)(self._download)
+        self.moments = lru_cache(8)(self._moments)
+
+    @cached_property
+    def stanza(self) -> Stanza:
+        if (found := self._repository.describe()) is None:
+            raise PostgresError(f"stanza {self._repository.stanza} is not in the repository; is it mounted?")
+        return found
+
+    @cached_property
+    def timelines(self) -> dict[History, list[int]]:
+        """The segments that each timeline has archived under its own number."""
+        names, described = self._repository.archived(self.stanza)
+        size, own = self.stanza.segment_bytes, dict[int, list[int]]()
+        for name in sorted(set(names)):
+            own.setdefault(int(name[:8], 16), []).append((int(name[8:16], 16) << 32) // size + int(name[16:], 16))
+        found = {}
+        for timeline, segments in own.items():
+            text = self._repository.history_text(self.stanza, timeline) if timeline in described else ""
+            forks = tuple(Position(each.timeline, each.switch_lsn) for each in without_empty(parse_history(text)))
+            found[History(timeline, forks, size)] = segments
+        return found
+
+    def _moments(self, history: History, segment: int) -> list[Moment]:
+        records = self.records(history, segment, "Transaction")
+        if any(fork.lsn // history.segment_bytes == segment for fork in history.forks):
+            records = sorted(records + self.records(history, segment, "XLOG"))
+        return [
+            Moment(lsn, datetime.fromisoformat(found[1]).replace(tzinfo=UTC).timestamp(), text.startswith("COMMIT"))
+            for lsn, text in records
+            if (found := _TIMED.match(text))
+        ]
+
+    def restore_points(self, history: History, segment: int, name: str) -> list[int]:
+        return [lsn for lsn, text in self.records(history, segment, "XLOG") if text == f"RESTORE_POINT {name}"]
+
+    def records(self, history: History, segment: int, manager: str) -> list[tuple[int, str]]:
+        """Return the position and description of a resource manager's records that start in this segment."""
+        size = history.segment_bytes
+        start_lsn, end_lsn = segment * size, (segment + 1) * size
+        with tempfile.TemporaryDirectory(dir=".") as directory:
+            first_lsn = self._place(history, segment, Path(directory))
+            if first_lsn is None:
+                raise UnreadableError(f"WAL segment {history.file_of(segment)} is missing or damaged")
+            if first_lsn >= end_lsn:
+                return []
+            # The last record may continue in later segments. A WAL switch leaves no valid page at the end.
+            last_lsn, number = end_lsn, segment + 1
+            with opened(_path(history, segment, Path(directory))) as file:
+                full = file is not None and file.has(end_lsn - 1)
+            while full and (continued := self._place(history, number, Path(directory))) is not None:
+                number += 1
+                last_lsn, full = min(continued, number * size), continued > number * size
+            options = (f"--path={directory}", f"--timeline={history.timeline}", f"--rmgr={manager}")
+            span = (f"--start={format_lsn(start_lsn)}", f"--end={format_lsn(last_lsn)}")
+            try:
+                done = subprocess.run(
+                    [self._binaries.tool("pg_waldump"), *options, *span],
+                    capture_output=True, env=environment({"TZ": "UTC"}), timeout=_DUMP_LIMIT_S, check=False,
+                )  # fmt: skip
+            except subprocess.TimeoutExpired as error:
+                raise PostgresError("pg_waldump", None, [f"timed out on {history.file_of(segment)}"]) from error
+        if done.returncode:
+            reason = done.stderr.decode(errors="replace").strip()[-200:]
+            raise UnreadableError(f"WAL segment {history.file_of(segment)} is damaged: {reason}")
+        return [(parse_lsn(lsn), text) for lsn, text in _RECORD.findall(done.stdout.decode(errors="replace"))]
+
+    def _place(self, history: History, segment: int, directory: Path) -> int | None:
+        """Write the segment's file. Return where the record from the previous one ends, or None if it is unreadable."""
+        path = _path(history, segment, directory)
+        path.write_bytes(self._content(history.file_of(segment)))
+        with opened(path) as file:
+            return None if file is None else file.continued_lsn()
+
+    def _download(self, name: str) -> bytes:
+        if time.monotonic() > self._until_s:
+            raise TimeoutError
+        self._on_read()
+        return self._repository.segment(self.stanza, name)
+
+
+def _path(history: History, segment: int, directory: Path) -> Path:
+    """pg_waldump reads the files of one timeline only, so an ancestor's file takes that name too."""
+    return directory / segment_name(history.timeline, segment * history.segment_bytes + 1, history.segment_bytes)
