@@ -96,6 +96,7 @@ def _options(section: BackupSection, secrets: Mapping[str, str], directory: Path
         "expire-auto": "n",
         "start-fast": "y",
         "lock-path": str(directory / "lock"),
+        "spool-path": str(directory / "spool"),  # a restore clears it, and may have no access to the default
         "log-level-file": "off",
         "log-timestamp": "n",
     }.items()

@@ -7,6 +7,7 @@ from appliance.cluster.backup.values import Attempt, Backup, Catalog, Gap, Windo
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import Operation, OperationKind
 from appliance.features.backup.rules.members import archiving_primary
+from appliance.features.backup.versions import NEWEST_TESTED, format_version, parse_version
 from appliance.ha.model.predicates import primary_report
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
@@ -117,6 +118,7 @@ def backup_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]
             remedy = "add the section `backup` to node.yml, and run `appliance config set backup.enabled=true`"
             yield "backup.enabled", present.policy.archives, f"backups are not enabled{own}", remedy
         return
+    yield from _version_checks(present)
     if view.windows and view.backups:
         last, age = view.windows[-1], span(max(0.0, now_s - view.backups[-1].finished_s))
         detail = f"can be restored: {utc(last.start_s)} to {utc(last.end_s)}; the last backup is {age} old"
@@ -128,3 +130,16 @@ def backup_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]
         age_s = max(0.0, now_s - drill.ended_s)
         detail = f"a restore drill passed {span(age_s)} ago; the restore took {span(drill.seconds)}"
         yield "backup.drill", age_s <= _OLD_DRILL_S, detail, "run `appliance backup drill`, and set backup.drill"
+
+
+def _version_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    versions = {
+        name: seen.report.pgbackrest for name, seen in sorted(present.heard().items()) if seen.report.pgbackrest
+    }
+    listed = ", ".join(f"{name} has {version}" for name, version in versions.items())
+    if any(parse_version(version)[:2] > NEWEST_TESTED for version in versions.values()):
+        detail = f"{listed}; the newest tested version is {format_version(NEWEST_TESTED)}"
+        yield "backup.version", False, detail, "test it with `appliance backup check`, `backup now` and `backup drill`"
+    if present.policy.backup.source == "standby" and len(set(versions.values())) > 1:
+        detail = f"{listed}; only a standby with the primary's version takes backups"
+        yield "backup.version", False, detail, "install the same version on all members"

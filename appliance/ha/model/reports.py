@@ -223,6 +223,8 @@ class Report:
     hold: HoldSeen | None = None
     declared: DeclaredReport | None = None
     """of a primary with declared roles or databases; None: not verified lately"""
+    pgbackrest: str = ""
+    """the output of `pgbackrest version` while backups are enabled; empty: unknown"""
 
     @property
     def replay_backlog_bytes(self) -> int:

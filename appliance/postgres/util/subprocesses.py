@@ -39,10 +39,17 @@ def run(argv: Sequence[str], *, limit_s: float, text: str | None = None, with_er
     return done.stdout + done.stderr if with_errors else done.stdout
 
 
-def stream(argv: Sequence[str], on_line: Callable[[str], None], *, silence_limit_s: float) -> None:
+def stream(
+    argv: Sequence[str],
+    on_line: Callable[[str], None],
+    *,
+    silence_limit_s: float,
+    progresses: Callable[[], bool] = lambda: False,
+) -> None:
     """Run a long-running tool and pass each output line to `on_line`. A carriage return also ends a line.
 
     There is no overall timeout, but the tool is killed if it prints nothing for `silence_limit_s` or `on_line` raises.
+    Each time that `progresses` returns True, the tool may stay silent for that long again.
     """
     name = os.path.basename(argv[0])
     last = deque[str](maxlen=LAST_LINES)
@@ -57,7 +64,7 @@ def stream(argv: Sequence[str], on_line: Callable[[str], None], *, silence_limit
     assert process.stdout is not None
     try:
         with process.stdout:
-            if not _forward_lines(process.stdout, forward, silence_limit_s):
+            if not _forward_lines(process.stdout, forward, silence_limit_s, progresses):
                 raise PostgresError(name, None, [*last, f"killed after {silence_limit_s:g} s without output"])
         code = process.wait(silence_limit_s)
     finally:
@@ -67,12 +74,16 @@ def stream(argv: Sequence[str], on_line: Callable[[str], None], *, silence_limit
         raise PostgresError(name, code, tuple(last))
 
 
-def _forward_lines(output: IO[bytes], forward: Callable[[str], None], silence_limit_s: float) -> bool:
+def _forward_lines(
+    output: IO[bytes], forward: Callable[[str], None], silence_limit_s: float, progresses: Callable[[], bool]
+) -> bool:
     """Forward lines until the output ends. Return False if there was no output for `silence_limit_s`."""
     rest = b""
     with selectors.DefaultSelector() as selector:
         selector.register(output, selectors.EVENT_READ)
-        while selector.select(silence_limit_s):
+        while (ready := selector.select(silence_limit_s)) or progresses():
+            if not ready:
+                continue
             read = os.read(output.fileno(), 65536)
             *lines, rest = _LINE_END.split(rest + read)
             for line in lines if read else [*lines, rest]:

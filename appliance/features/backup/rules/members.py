@@ -24,7 +24,9 @@ def archiving_primary(state: ClusterState, reports: Reports) -> str:
 def backup_member(state: ClusterState, reports: Reports, policy: Policy) -> str:
     """Return the standby for `backup.from: standby`; empty if the primary takes the backup."""
     standbys = _current_standbys(state, reports, policy) if policy.backup.source == "standby" else []
-    return next(iter(standbys), "")
+    primary = primary_report(state, reports)
+    version = primary.pgbackrest if primary is not None else ""  # pgBackRest connects only to its own version
+    return next((name for name in standbys if not version or reports[name].report.pgbackrest in {"", version}), "")
 
 
 def drill_member(state: ClusterState, reports: Reports, policy: Policy) -> str:

@@ -48,6 +48,7 @@ class ArchiveWatch:
         self._listed: tuple[object, int] = ((), 0)
         """the occasion and the archived position of the last listing"""
         self._host_problem = self._problem = self._push_problem = ""
+        self.version = ""
 
     @property
     def alerts(self) -> tuple[Alert, ...]:
@@ -82,6 +83,7 @@ class ArchiveWatch:
     def _prepare(self) -> str:
         try:
             prepare(self._context.config)
+            self.version = Repository(self._context.site).version()
         except PostgresError as error:
             return str(error)
         return ""

@@ -13,7 +13,7 @@ from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.features.backup.host import prepare
 from appliance.features.backup.jobs.specs import Listing, Resolve
-from appliance.features.backup.repository import Repository
+from appliance.features.backup.repository import PROBE_PREFIX, QUICK_LIMIT_S, Repository
 from appliance.features.backup.rules.messages import (
     BackupAnswer,
     BackupQuestion,
@@ -37,6 +37,7 @@ from raft import Replica
 
 _IDLE_S = 1.0
 _BUSY_S = 0.1
+_STANZA_PROBE_FORMAT = 3
 
 
 class BackupService:
@@ -91,7 +92,8 @@ class BackupService:
         failures = (
             Alert("backup.service", f"cannot run backup tasks: {text}", "see its log") for text in self._failed()
         )
-        report, job = replace(report, alerts=(*alerts, *failures)), self._tasks.progress
+        report = replace(report, alerts=(*alerts, *failures), pgbackrest=self._archive.version)
+        job = self._tasks.progress
         if job is None or report.progress:
             return report
         return replace(report, progress=progress(job), copying=copying(job), doing=f"{report.doing}; {progress(job)}")
@@ -137,15 +139,17 @@ class BackupService:
             return BackupAnswer(str(error), "backup.repository")
 
     def _probe(self, question: ProbeRepository) -> BackupAnswer:
-        context, repository = self._context, Repository(self._context.site)
+        context = self._context
         if not question.token.isalnum():
             raise ValueError("the name of the test file is invalid")
-        name = f"appliance-check-{question.token}-{question.writer or context.config.name}"
+        repository = Repository(
+            context.site, f"{PROBE_PREFIX}{question.token}-{question.writer or context.config.name}"
+        )
         if question.step == "remove":
-            repository.remove_probe(name)
+            repository.remove(QUICK_LIMIT_S)
             return BackupAnswer()
         if question.step == "read":
-            if not repository.has_probe(name):
+            if not repository.has_probe():
                 raise PostgresError(
                     f"does not see what {question.writer} wrote: the repository is not shared by these two"
                 )
@@ -157,7 +161,7 @@ class BackupService:
             )
         for problem in second_archiver("its node.yml: postgresql.parameters", context.config.postgresql.parameters):
             raise PostgresError(problem)
-        repository.write_probe(name)
+        repository.write_probe(for_old_members=context.shown.state.format < _STANZA_PROBE_FORMAT)
         return BackupAnswer(detail=version, code="" if context.config.tls is not None else "backup.no_tls")
 
     def _flush(self, question: FlushArchive) -> BackupAnswer:

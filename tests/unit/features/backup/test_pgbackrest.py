@@ -1,0 +1,100 @@
+"""The probe with the real pgBackRest, its errors, its versions, and programs that work in silence."""
+
+import sys
+from dataclasses import replace
+
+import pytest
+
+from appliance.features.backup.errors import explain
+from appliance.features.backup.jobs.specs import Site
+from appliance.features.backup.repository import PROBE_PREFIX, Repository
+from appliance.features.backup.rules.members import backup_member
+from appliance.features.backup.stall import Stall, children_read
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.subprocesses import run, stream
+from tests.unit.features.backup.test_status import advice, shown
+
+
+def member(tmp_path, name, passphrase):
+    (home := tmp_path / name).mkdir()
+    cipher = f"repo1-cipher-type=aes-256-cbc\nrepo1-cipher-pass={passphrase}\n" if passphrase else ""
+    options = f"repo1-path={tmp_path}/repository\nlog-level-file=off\nlog-timestamp=n\n"
+    options += "allow-root=y\n" * ("--allow-root" in run(["pgbackrest", "help", "info"], limit_s=30))
+    (home / Site.CONFIG_FILE).write_text(f"[global]\n{options}{cipher}")
+    return Repository(Site("pgbackrest", str(home), "", str(home / "data"), "", "", 1), f"{PROBE_PREFIX}1-pg1.east")
+
+
+@pytest.mark.parametrize("old", [False, True])
+@pytest.mark.parametrize(("ours", "theirs"), [("first", "second"), ("first", ""), ("", "second")])
+def test_a_probe_needs_no_data_directory_and_is_read_only_with_its_passphrase(tmp_path, old, ours, theirs):
+    writer, reader = member(tmp_path, "a", ours), member(tmp_path, "b", ours)
+    assert not reader.has_probe()
+    writer.write_probe(for_old_members=old)
+    assert (reader.has_probe(), reader.stanzas()) == (True, [])
+    with pytest.raises(PostgresError, match="cipher_pass"):
+        member(tmp_path, "c", theirs).has_probe()
+    writer.remove()
+    assert [*tmp_path.glob("repository/*/*"), *tmp_path.glob("a/*")] == [writer.site.config_file]
+
+
+@pytest.mark.parametrize(
+    ("output", "kept", "hint"),
+    [
+        ("ERROR: [095]: unable to verify certificate presented by 's3:443': [20] no issuer", "no issuer", "ca_file"),
+        (
+            "ERROR: [095]: unable to load info file 'backup.info'\nCryptoError: cipher header invalid",
+            "header",
+            "use the cipher_pass",
+        ),
+        ("P00  ERROR: [029]: raised from local-1 protocol: zst error: [-20] corruption", "zst error", "damaged"),
+        (
+            "ERROR: [039]: failed with 403 (Forbidden):\n*** Path ***\n<Code>RequestTimeTooSkewed</Code>",
+            "Skewed",
+            "clock",
+        ),
+        (
+            "P00   WARN: unable to check pg1: expected '2.45' for greeting key 'version'\nERROR: [056]: no primary",
+            "2.45",
+            "same pgBackRest",
+        ),
+    ],
+)
+def test_an_error_keeps_its_text_and_gets_the_hint_for_its_cause(output, kept, hint):
+    text, _, added = explain(output.splitlines()).partition("; ")
+    assert kept in text
+    assert hint in added
+
+
+def installed(**versions):
+    value = shown({"from": "standby"})
+    reports = {
+        name: replace(seen, report=replace(seen.report, pgbackrest=f"pgBackRest {versions.get(name, versions['pg1'])}"))
+        for name, seen in value.reports.items()
+    }
+    return replace(value, reports=reports, report=reports["pg1"].report)
+
+
+@pytest.mark.parametrize(("version", "named"), [("2.45", False), ("2.60.3", False), ("2.61.0", True), ("3.0", True)])
+def test_doctor_names_a_version_that_is_newer_than_the_tested_ones(version, named):
+    assert ("backup.version" in advice(installed(pg1=version))) is named
+
+
+@pytest.mark.parametrize(("others", "chosen"), [({}, "pg2"), ({"pg2": "2.55.1", "pg3": "2.55.1"}, "")])
+def test_only_a_standby_with_the_version_of_the_primary_takes_a_backup(others, chosen):
+    value = installed(pg1="2.45", **others)
+    assert backup_member(value.state, value.reports, value.policy) == chosen
+    assert ("backup.version" in advice(value)) is bool(others)
+
+
+def test_a_silent_program_runs_until_it_stops_reading():
+    code = "import time; open('/dev/zero', 'rb').read(64 << 20); print('read', flush=True); time.sleep(99)"
+    before, lines, measured = children_read(), [], []
+    stall = Stall(lambda: measured.append(children_read()) or measured[-1], 0.1)
+    with pytest.raises(PostgresError, match="killed"):
+        stream(
+            [sys.executable, "-c", code],
+            lines.append,
+            silence_limit_s=0.01,
+            progresses=lambda: not lines or stall.progresses(),
+        )
+    assert measured[-1] >= before + 4
