@@ -4,10 +4,18 @@ import os
 
 import pytest
 
+from tests.suite.defects import raised
+
 LEFT_OUT = pytest.StashKey[list[str]]()
 WHY_CHARACTERS = 1000
 NO_HISTORY = ": needs the git history"
 """The one reason that does not fail a run: no installation can give a source archive its history."""
+
+
+@pytest.fixture(autouse=True)
+def _raised_defects():
+    with raised():
+        yield
 
 
 def pytest_configure(config):

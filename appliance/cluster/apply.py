@@ -79,6 +79,7 @@ from appliance.cluster.commands import (
 )
 from appliance.cluster.config import needing_format_2, read_policy
 from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.defects import COMMAND_FAILED, Defect
 from appliance.cluster.events import chronicled
 from appliance.cluster.links import steps as links
 from appliance.cluster.links.commands import (
@@ -128,9 +129,23 @@ class Applied:
     state: ClusterState
     refused: str | None = None
     """None if the command was applied. Otherwise `code: reason`, and `state` is unchanged."""
+    defect: Defect | None = None
 
 
 def apply(state: ClusterState, command: Command) -> Applied:
+    try:
+        return _apply(state, command)
+    except Exception as error:  # noqa: BLE001  the replicas of all releases refuse an entry that raises
+        defect = Defect(type(command).__name__, error)
+        return Applied(state, f"{COMMAND_FAILED}: {defect}; nothing was changed", defect)
+
+
+def refusal_of(state: ClusterState, command: Command) -> str | None:
+    """Try a command inside a rule. An exception is passed on, so that it is reported as a defect of that rule."""
+    return _apply(state, command).refused
+
+
+def _apply(state: ClusterState, command: Command) -> Applied:
     blocked = adoption.blocks(state, command) or upgrade.blocks(state, command) or sites.blocks(state, command)
     answer = blocked or citus.blocks(state, command) or _step(state, command)
     if isinstance(answer, str):

@@ -63,6 +63,7 @@ from appliance.node.leader.request_handler import RequestHandler
 from appliance.node.membership.join_server import JoinServer
 from appliance.node.routing.router import Router
 from appliance.node.routing.vip import VirtualIp
+from appliance.node.runtime.defect_log import contained
 from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.hooks import Hook
 from appliance.node.runtime.local_state import NotesError
@@ -309,6 +310,7 @@ class _Node:
             amend=self._amend,
             lease_limit_s=self._sites.limit_s,
         )
+        handler.on_defect = self._loop.defects.record
         self._state: ClusterState | None = None
 
     def _observe_upgrade(self, state: ClusterState) -> UpgradeSeen | None:
@@ -327,7 +329,8 @@ class _Node:
         if any(map(zone_of, self._replica.view().state.members.values())):
             report = replace(report, peers=frozenset(p.name for p in self._replica.status().peers if p.connected))
         for part in (self._router, self._slots, self._citus, self._backups, self._declared):
-            report = part.amend(report)
+            with contained(type(part).__name__, self._loop.defects.record):
+                report = part.amend(report)
         return replace(report, passwords_at=self._passwords.rotated_at)
 
     def _sql_metrics(self) -> SqlMetrics | None:
@@ -395,14 +398,18 @@ class _Node:
             self._upgrade.start(step, shown.state)
         self._router.see(shown)
         self._gateway.publish(shown)
-        self._sites.see(shown)
-        self._citus.see(shown)
-        self._passwords.see(shown)
-        self._callbacks.see(shown)
-        self._backups.see(shown)
-        self._slots.see(shown)
-        self._prewarm.see(shown)
-        self._declared.see(shown)
+        for part in (
+            self._sites,
+            self._citus,
+            self._passwords,
+            self._callbacks,
+            self._backups,
+            self._slots,
+            self._prewarm,
+            self._declared,
+        ):
+            with contained(type(part).__name__, self._loop.defects.record):
+                part.see(shown)
 
     def _make_api(self) -> "ApiServer":
         sys.meta_path.insert(0, PinnedSources(Path(appliance.__file__).parent, skipped=("cli", "jobs", "managers")))

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Literal
 
+from appliance.cluster.defects import Defect
 from appliance.cluster.redaction import hidden_message
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
@@ -56,30 +57,35 @@ def findings(present: CurrentStatus) -> tuple[Finding, ...]:
     )
 
 
-def _all(present: CurrentStatus) -> tuple[Finding, ...]:
-    return (
-        *_removal(present),
-        *_contact(present),
-        *_primary(present),
-        *_standbys(present),
-        *_storage(present),
-        *_raft(present),
-        *_certificates(present),
-        *_watchdogs(present),
-        *_clocks(present),
-        *_rejected_tags(present),
-        *slot_findings(present),
-        *logical_findings(present),
-        *_latent_faults(present),
-        *_alerts(present),
-        *backup_findings(present),
-        *upgrade_findings(present),
-        *zone_findings(present),
-        *link_findings(present),
-        *site_findings(present),
-        *citus_findings(present),
-        *declared_findings(present),
-    )
+def _all(present: CurrentStatus) -> Iterator[Finding]:
+    for source in (
+        _removal,
+        _contact,
+        _primary,
+        _standbys,
+        _storage,
+        _raft,
+        _certificates,
+        _watchdogs,
+        _clocks,
+        _rejected_tags,
+        slot_findings,
+        logical_findings,
+        _latent_faults,
+        _alerts,
+        backup_findings,
+        upgrade_findings,
+        zone_findings,
+        link_findings,
+        site_findings,
+        citus_findings,
+        declared_findings,
+    ):
+        try:
+            yield from source(present)
+        except Exception as error:  # noqa: BLE001  the other findings are needed most when something is wrong
+            message = f"the findings are incomplete: {Defect(source.__name__, error)}"
+            yield Finding("node.rule_failed", "degraded", "", message, "report this as a bug")
 
 
 def _removal(present: CurrentStatus) -> Iterator[Finding]:

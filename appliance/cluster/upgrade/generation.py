@@ -7,6 +7,7 @@ from appliance.cluster import elections, synchronous
 from appliance.cluster.backup.restore import may_still_write
 from appliance.cluster.backup.values import Backups
 from appliance.cluster.config import read_policy
+from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.records import Change, Config, HistoryEntry, Lost
 from appliance.cluster.state import CONFIGS_KEPT, HISTORY_LIMIT, ClusterState
 from appliance.cluster.upgrade.commands import RestoreGeneration, SwitchGeneration
@@ -37,6 +38,27 @@ def way_back(state: ClusterState) -> Stopped | None:
         return None
     incarnation = upgrade.previous.kept_incarnation
     return Stopped(incarnation, upgrade.converted.source.checkpoint) if incarnation else None
+
+
+def restored_document(state: ClusterState, previous: Previous) -> Mapping[str, object]:
+    """Return the configuration after a rollback: the present one, with `postgresql` as it was before the upgrade."""
+    document = {key: value for key, value in state.config.document.items() if key != "postgresql"}
+    return document | {key: value for key, value in previous.document.items() if key == "postgresql"}
+
+
+def config_conflict(state: ClusterState, previous: Previous) -> str | None:
+    try:
+        read_policy(restored_document(state, previous))
+    except ConfigError as error:
+        return f"config.invalid: {conflict_message(str(error))}"
+    return None
+
+
+def conflict_message(problem: str) -> str:
+    return (
+        f"a rollback restores the section `postgresql` from before the upgrade, which conflicts with a later change"
+        f" ({problem}); undo the change outside that section with `appliance config set`, then roll back"
+    )
 
 
 def switch(state: ClusterState, upgrade: Upgrade, command: SwitchGeneration) -> ClusterState | str:
@@ -88,13 +110,12 @@ def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -
         return f"upgrade.keep_back: {plan.kept} no longer has the data directory that was kept"
     if state.lease in UNENDED:
         return f"lease.held: {held.node} holds the lease of epoch {held.epoch}"
-    if (refused := may_still_write(state)) is not None:
+    if (refused := may_still_write(state) or config_conflict(state, previous)) is not None:
         return refused
     end, reason = command.kept.checkpoint, f"rolled back to PostgreSQL {plan.old_major}"
     entry = HistoryEntry(at, Change.ROLLBACK, state.epoch + 1, end.timeline, 0, held.node, plan.kept, reason)
     entry = replace(entry, opened_at=at, lost=_lost(state, upgrade))
-    document = {key: value for key, value in state.config.document.items() if key != "postgresql"}
-    document |= {key: value for key, value in previous.document.items() if key == "postgresql"}
+    document = restored_document(state, previous)
     wanted = synchronous.first(read_policy(state.config.document))
     backups = replace(previous.backups, catalog=None, version=previous.backups.version + 1)
     return replace(

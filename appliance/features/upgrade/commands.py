@@ -50,7 +50,7 @@ def postgres(
     """
     from appliance.cli.handlers.config import patch_of
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
-    from appliance.features.upgrade.rules.messages import EXAMINE_LIMIT_S
+    from appliance.features.upgrade.rules.messages import EXAMINE_LIMIT_S, TRIAL_LIMIT_S
 
     if (to is not None) + finish + rollback != 1:
         raise CommandError(Code.USAGE, "give exactly one of --to MAJOR, --finish and --rollback")
@@ -62,7 +62,8 @@ def postgres(
         change = ChangeRequest("upgrade", f"{_PATH}/finish", {"reason": reason}, "Give up the option of a rollback?")
     elif rollback:
         loss = {"allow_data_loss": allow_data_loss, "reason": reason}
-        change = ChangeRequest("rollback", f"{_PATH}/rollback", loss, "Return to the old version of PostgreSQL?")
+        question = "Return to the old version of PostgreSQL?"
+        change = ChangeRequest("rollback", f"{_PATH}/rollback", loss, question, limit_s=TRIAL_LIMIT_S + 60)
     else:
         body = {
             "to": to,

@@ -8,8 +8,10 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from appliance.cluster import member_validation
-from appliance.cluster.commands import Announce, Rebuilt
+from appliance.cluster.commands import Announce, Command, Rebuilt
 from appliance.cluster.config import Policy
+from appliance.cluster.defects import Defect
+from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, NodeRole
 from appliance.features.reload.rules import reload
@@ -38,6 +40,7 @@ from appliance.ha.agent import (
     votes,
 )
 from appliance.ha.agent.startup import REPLACED_KEPT_S
+from appliance.ha.model.abort import abort, abort_handover, running
 from appliance.ha.model.actions import (
     ApplySettings,
     Checkpoint,
@@ -294,15 +297,79 @@ ACTIVE_IN_PAUSE: frozenset[Rule] = frozenset(
 )
 """R17: a pause does not suspend the rules that stop a second primary or a diverged server, nor an undo."""
 
+NEVER_SKIPPED: frozenset[Rule] = frozenset(
+    {
+        fencing.end_stray,
+        wait_for_log,
+        leave_foreign_server,
+        quorum_recovery.stop_strange,
+        quorum_recovery.take_kept,
+        fencing.fence_newer_epoch,
+        fencing.fence_without_lease,
+        fencing.fence_reverted,
+        quorum_recovery.begin_notes,
+        fencing.without_watchdog,
+        pause.settle_guard,
+        quorum_recovery.refuse_strange,
+    }
+)
+"""Later rules are unsafe without these. If one raises, the node process exits, and the guard fences (R4)."""
+
+_OPERATIONS: dict[Rule, OperationKind] = {
+    restore.stop_for_restore: OperationKind.RESTORE,
+    restore.install_restored: OperationKind.RESTORE,
+    restore.yield_directory: OperationKind.RESTORE,
+    upgrade.change_generation: OperationKind.UPGRADE,
+    upgrade.tend_upgrade: OperationKind.UPGRADE,
+}
+_STEPS: dict[Rule, OperationKind] = {
+    operations.rebuild_on_request: OperationKind.REINIT,
+    restore.restore_standby: OperationKind.REINIT,
+    operations.restart: OperationKind.RESTART,
+    reload: OperationKind.RELOAD,
+}
+
 _AT_REST = "at_rest"
 IDLE_RULE_NAMES = frozenset({_AT_REST, watch_server.__name__, slots.advance_slots.__name__})
 """Values of `Decision.rule` that need no prompt follow-up. Slots advance with every WAL segment."""
 
 
 def decide(state: ClusterState, seen: Observation, policy: Policy) -> Decision:
-    """Return the decision of the first rule that applies. Actions that would touch a hung disk are postponed."""
+    """Return the decision of the first rule that applies. Actions that would touch a hung disk are postponed.
+
+    A rule that raises fails its operation, and is skipped. But it may be the rule that protects a stopped data
+    directory, so no later rule starts or replaces that.
+    """
+    defects: dict[Rule, Defect] = {}
+    decision = _first(state, seen, policy, defects)
+    if not defects:
+        return decision
+    commands = (_abort(rule, state, seen, f"{seen.me.name}: {defect}") for rule, defect in defects.items())
+    proposals = (Propose(command) for command in commands if command is not None)
+    return replace(decision, actions=(*proposals, *decision.actions), defects=tuple(defects.values()))
+
+
+def _abort(rule: Rule, state: ClusterState, seen: Observation, reason: str) -> Command | None:
+    if rule is standby_cluster.demote:
+        return abort_handover(state, reason, seen.wall_time)
+    if rule is fencing.hand_over:
+        return abort(state, state.running_operation(), reason)
+    if rule in _STEPS and (found := state.turn(seen.me.name, _STEPS[rule])) is not None:
+        return abort(state, found[0], reason)
+    return abort(state, running(state, _OPERATIONS[rule]), reason) if rule in _OPERATIONS else None
+
+
+def _first(state: ClusterState, seen: Observation, policy: Policy, defects: dict[Rule, Defect]) -> Decision:
     for rule in RULES:
-        decision = rule(state, seen, policy)
+        try:
+            decision = rule(state, seen, policy)
+        except Exception as error:
+            if rule in NEVER_SKIPPED:
+                raise
+            defects[rule] = Defect(rule.__name__, error)
+            if seen.postmaster is None and RULES.index(rule) < RULES.index(startup.start_standby):
+                return Decision(f"not starting PostgreSQL: {defects[rule]}", rule=rule.__name__, halted=True)
+            continue
         if decision is not None:
             named = replace(decision, rule=rule.__name__)
             wanted = named if rule in ACTIVE_IN_PAUSE else pause.held_back(state, seen, named)

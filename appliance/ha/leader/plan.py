@@ -8,9 +8,11 @@ import zlib
 from dataclasses import replace
 
 from appliance.cluster import progress, synchronous
+from appliance.cluster.apply import apply
 from appliance.cluster.commands import (
     AbandonBootstrap,
     ChangeSync,
+    Command,
     NotePosition,
     NoteProgress,
     NoteStandstill,
@@ -21,8 +23,9 @@ from appliance.cluster.commands import (
     SetPause,
     StartOperation,
 )
+from appliance.cluster.defects import Defect
 from appliance.cluster.events import whom
-from appliance.cluster.records import OperationKind, Order, Phase
+from appliance.cluster.records import Operation, OperationKind, Order, Phase
 from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
 from appliance.features.adopt.rules.leader import advance_adoption
 from appliance.features.backup.rules.restore import advance_restore
@@ -39,6 +42,7 @@ from appliance.ha.leader.failover import appoint, depose_silent_primary, drop_ta
 from appliance.ha.leader.operations import take_turns
 from appliance.ha.leader.rolling import begin_scheduled
 from appliance.ha.leader.switchover import advance_operation
+from appliance.ha.model.abort import abort, abort_handover, running
 from appliance.ha.model.checks import refusal
 from appliance.ha.model.situation import Plan, Rule, Situation, fresh, reported_position
 
@@ -224,9 +228,50 @@ RULES: tuple[Rule, ...] = (
 
 
 def plan(now: Situation) -> Plan:
-    """Return the first rule's answer. A plan without commands says what the rule is waiting for."""
+    """Return the first rule's answer. A plan without commands says what the rule is waiting for.
+
+    A rule that raises, or whose command would, fails its operation and is then skipped. That is safe, because `apply`
+    checks the commands of the later rules.
+    """
+    defects: tuple[Defect, ...] = ()
     for rule in RULES:
-        answer = rule(now)
+        answer = _tried(rule, now)
+        if isinstance(answer, Defect):
+            defects, command = (*defects, answer), _abort(rule, now, str(answer))
+            ends = command is not None and apply(now.state, command).refused is None
+            answer = Plan(str(answer), (command,)) if command is not None and ends else None
         if answer is not None:
-            return replace(answer, rule=rule.__name__)
-    return Plan("nothing to do")
+            return replace(answer, rule=rule.__name__, defects=defects)
+    return Plan("nothing to do", defects=defects)
+
+
+def _tried(rule: Rule, now: Situation) -> Plan | Defect | None:
+    try:
+        answer = rule(now)
+    except Exception as error:  # noqa: BLE001  it would stop each Raft leader in turn
+        return Defect(rule.__name__, error)
+    return apply(now.state, answer.commands[0]).defect or answer if answer is not None and answer.commands else answer
+
+
+def _abort(rule: Rule, now: Situation, reason: str) -> Command | None:
+    state = now.state
+    if rule is lead_site:
+        return abort_handover(state, reason, now.wall_time)
+    operations: dict[Rule, Operation | None] = {
+        advance_upgrade: running(state, OperationKind.UPGRADE),
+        advance_operation: state.running_operation(),
+        drop_target: state.running_operation(),
+        advance_restore: running(state, OperationKind.RESTORE),
+    }
+    operation = _raising(rule, now) if rule in {take_turns, begin_scheduled} else operations.get(rule)
+    return abort(state, operation, reason, now.wall_s)
+
+
+def _raising(rule: Rule, now: Situation) -> Operation | None:
+    """Find the operation on which a rule for all operations fails, by adding one after another."""
+    operations = now.state.operations
+    for count, operation in enumerate(operations, 1):
+        state = replace(now.state, operations=(*operations[:count], *(o for o in operations[count:] if o.phase.ended)))
+        if not operation.phase.ended and isinstance(_tried(rule, replace(now, state=state)), Defect):
+            return operation
+    return None

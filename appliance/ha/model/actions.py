@@ -5,6 +5,7 @@ from enum import StrEnum
 from typing import ClassVar
 
 from appliance.cluster.commands import Command
+from appliance.cluster.defects import Defect
 
 
 class StopMode(StrEnum):
@@ -287,3 +288,6 @@ class Decision:
     """the reason, which is logged and shown in `status` as the member's activity; no code parses it"""
     actions: tuple[Action, ...] = ()
     rule: str = ""
+    defects: tuple[Defect, ...] = ()
+    halted: bool = False
+    """a rule has raised while PostgreSQL is stopped, so this node starts nothing and renews no lease"""

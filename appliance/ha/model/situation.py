@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from appliance.cluster.commands import Command
 from appliance.cluster.config import Policy
+from appliance.cluster.defects import Defect
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
 from appliance.ha.model.links import UNLINKED, Linked
@@ -38,6 +39,7 @@ class Plan:
     rule: str = ""
     no_winner: str = ""
     """why no member can win the open election; empty if one can, or if that was not evaluated"""
+    defects: tuple[Defect, ...] = ()
 
 
 Rule = Callable[[Situation], Plan | None]

@@ -42,6 +42,7 @@ from appliance.node.instance.observer import Observer
 from appliance.node.leader.coordinator import Coordinator
 from appliance.node.runtime.clock import boottime_s, wall_s
 from appliance.node.runtime.counters import counted, writable_age_s
+from appliance.node.runtime.defect_log import DefectLog, contained
 from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.local_state import NotesFile
 from appliance.postgres.datadir.directory import postmaster_pid
@@ -142,6 +143,8 @@ class ControlLoop:
         self._amend = amend
         self._keeper = LeaseKeeper(guard, notes, reporter, failsafe, events)
         self._keeper.limit_s = lease_limit_s
+        self.defects = DefectLog(events)
+        coordinator.on_defect = self.defects.record
         executor.between = self.keep_lease
         self._said: tuple[str, str] = ("", "")
         self._report: Report | None = None
@@ -185,11 +188,13 @@ class ControlLoop:
         decision = decide(view.state, seen, policy)
         self._log_decision(decision)
         made = make_report(view.state, seen, policy, self._observer.answer, decision.because, self._certificate())
+        made = replace(made, renew_epoch=None) if decision.halted else made
         if decision.rule == promote.__name__:  # the first lease is requested while the actions run
             self._tell(view, policy, seen, made)
         self._executor.lease, self._executor.index = self._keeper.lease, view.index
-        if self._executor.run(decision, view.state, seen, policy) and decision.rule not in IDLE_RULE_NAMES:
-            self._done_s = boottime_s()
+        with contained(f"an action of {decision.rule}", self.defects.record):
+            if self._executor.run(decision, view.state, seen, policy) and decision.rule not in IDLE_RULE_NAMES:
+                self._done_s = boottime_s()
         if not seen.directory.stray_pid and (seen.adoption is None or view.state.initialised):
             self._local.keep_reserves(seen.storage)
         self._failsafe.tell(view.state, seen, policy)
@@ -211,6 +216,7 @@ class ControlLoop:
         # A new process that has not replayed its log yet requests no lease, but still counts as restarting.
         restarting = self.restarting or behind(view.state, seen) is not None
         measured = vitals(view.index, view.state, self._observer.answer)
+        made = replace(made, alerts=(*made.alerts, *alerts)) if (alerts := self.defects.alerts) else made
         self._report = replace(self._amend(made), ending=self.ending, restarting=restarting, vitals=measured)
         self._reporter.tell(self._report, policy.renew_interval_s)
         return self._report
@@ -321,6 +327,8 @@ class ControlLoop:
 
     def _log_decision(self, decision: Decision) -> None:
         """Log a decision when it changes, not in every iteration."""
+        for defect in decision.defects:
+            self.defects.record(defect)
         if {decision.rule, self._said[0]} <= IDLE_RULE_NAMES:
             return
         current = (decision.rule, decision.because if decision.actions else "")
@@ -356,7 +364,9 @@ class ControlLoop:
         writable_s = writable_age_s(view.state, policy, shown.reports)
         self._meter = counted(self._meter, began_s, taken_s, writable_s=writable_s)
         self._coordinator.saw_writes(writable_s)
-        return replace(shown, meter=self._meter, recent=self._sampler.see(shown))
+        with contained("the status samples", self.defects.record):
+            return replace(shown, meter=self._meter, recent=self._sampler.see(shown))
+        return replace(shown, meter=self._meter)
 
     def _heard(self, state: ClusterState, at_s: float) -> Heard:
         reporter, reports = self._reporter, of_generation(state, self._reporter.reports(at_s))

@@ -15,6 +15,7 @@ from typing import assert_never
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command, Depose, NotePosition, NoteProgress, stamped
 from appliance.cluster.config import Policy
+from appliance.cluster.defects import Defect
 from appliance.cluster.sites.roles import follows, lease_terms
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
@@ -31,6 +32,7 @@ from appliance.node.leader.missed_failovers import MissedFailovers
 from appliance.node.leader.report_relay import ReportRelay
 from appliance.node.runtime.clock import boottime_s, wall_s, wall_time
 from appliance.node.runtime.counters import writable_age_s
+from appliance.node.runtime.defect_log import contained
 from appliance.node.runtime.rpc import ReportAnswer, SendReport
 from raft import Applied, Members, Outcome, Refused, Replica, ReplicaStatus, Unknown, View
 
@@ -134,6 +136,7 @@ class Coordinator:
         self._wake = wake
         self._log = log
         self.linked: Callable[[ClusterState], Linked] = lambda _: UNLINKED
+        self.on_defect: Callable[[Defect], None] = lambda _: None
         self._ledger = LeaseLedger()
         self._received: dict[str, tuple[float, Report]] = {}
         self._relay = ReportRelay()
@@ -238,22 +241,27 @@ class Coordinator:
             self._received = {}  # members now report elsewhere, so in a later term these ages would be wrong
         if not view.is_leader or view.leading_since_s is None:
             return ""
-        consensus = self._replica.status()
-        changing = self._reconcile_members(view, consensus)
+        consensus, changing = self._replica.status(), ""
+        with contained("the Raft membership rules", self.on_defect):
+            changing = self._reconcile_members(view, consensus)
         if not self._last_proposal_settled(view):
             return self._said
         situation = self._situation(view, consensus, policy, view.leading_since_s)
         if view.state.lease is LeaseStatus.HELD:
             self.silence_left_s = _silence_left_s(policy, silence_s(situation.leader))
         answer = plan(situation)
-        self._missed_failovers.watch(situation, acts=bool(answer.commands))
+        for defect in answer.defects:
+            self.on_defect(defect)
+        with contained("explain", self.on_defect):
+            self._missed_failovers.watch(situation, acts=bool(answer.commands))
         if answer.no_winner:
             self._no_winner = (view.state.epoch, situation.leader.election_s, answer.no_winner)
         self._said = answer.because if answer.rule or not changing else changing
         for command in answer.commands:
             self._propose(view, policy, answer, command)
         idle = not changing and not answer.commands
-        self._reconcile_leadership(view, consensus, situation.leader.leading_s, opened_s, idle=idle)
+        with contained("the Raft leadership rules", self.on_defect):
+            self._reconcile_leadership(view, consensus, situation.leader.leading_s, opened_s, idle=idle)
         return self._said
 
     def _reconcile_members(self, view: View[ClusterState], consensus: ReplicaStatus) -> str:

@@ -9,6 +9,7 @@ from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command, RevokeToken
 from appliance.cluster.config import ELECTION_MAX_S, needing_format_2, read_policy
+from appliance.cluster.defects import COMMAND_FAILED, Defect
 from appliance.cluster.records import Order
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
@@ -63,6 +64,7 @@ class RequestHandler:
         self.examine = dict(_EXAMINE)
         """By kind of request: the checks that need other hosts. They may complete the request."""
         self.linked: Callable[[ClusterState], Linked] = lambda _: UNLINKED
+        self.on_defect: Callable[[Defect], None] = lambda _: None
         self.relay: Callable[[OperatorRequest], OperatorAnswer | None] = lambda _: None
         """Returns the answer to a request that a linked cluster handles."""
 
@@ -83,15 +85,12 @@ class RequestHandler:
         started = next((o for o in self._replica.view().state.operations if o.id == request.id), None)
         if started is not None:
             return OperatorAnswer("accepted", started.id, message=f"{started.kind} {started.id} is {started.phase}")
-        shown = self._prospect(wish)
-        context = self._context(request, shown)
-        checks = spec.checks(wish, context)
-        if spec.refused_by(checks) is None:  # only now, as a trial start loads the libraries in the settings
-            checks += self._examined(wish, context.state)
-        if spec.refused_by(checks) is None:
-            examine = self.examine.get(wish.kind, backups.examine)
-            wish, more = examine(wish, context, self._replica)
-            checks += more
+        try:
+            context = self._context(request, shown := self._prospect(wish))
+            wish, checks = self._checked(wish, context)
+        except Exception as error:  # noqa: BLE001  nothing was proposed, so the outcome is not unknown
+            self.on_defect(defect := Defect(f"the checks of {wish.kind}", error))
+            return OperatorAnswer("refused", request.id, COMMAND_FAILED, f"{defect}; nothing was changed")
         failed = spec.refused_by(checks)
         if failed is not None:
             what = f"{failed.candidate}: {failed.detail}" if failed.candidate else failed.detail
@@ -110,6 +109,17 @@ class RequestHandler:
         assert spec.to_command is not None
         answer = self._propose(spec.to_command(wish, context), request, checks)
         return self._left(request, wish, answer) if isinstance(wish, requests.Remove) else answer
+
+    def _checked(self, wish: requests.Request, context: RequestContext) -> tuple[requests.Request, tuple[Check, ...]]:
+        spec = spec_of(wish.kind)
+        checks = spec.checks(wish, context)
+        if spec.refused_by(checks) is None:  # only now, as a trial start loads the libraries in the settings
+            checks += self._examined(wish, context.state)
+        if spec.refused_by(checks) is None:
+            examine = self.examine.get(wish.kind, backups.examine)
+            wish, more = examine(wish, context, self._replica)
+            checks += more
+        return wish, checks
 
     def _context(self, request: OperatorRequest, shown: Prospect | None) -> RequestContext:
         state, status, reports = self._replica.view().state, self._replica.status(), self._reports()
@@ -240,7 +250,7 @@ class RequestHandler:
                 return OperatorAnswer("accepted", request.id, checks=checks)
             case Refused(reason=reason, index=index):
                 code, text = Refusal.parse(reason)
-                if index is None:
+                if index is None and code != COMMAND_FAILED:
                     return OperatorAnswer("no_quorum", request.id, "quorum.none", reason)
                 return OperatorAnswer("refused", request.id, code, text, checks=checks)
             case _:

@@ -69,6 +69,7 @@ CATALOGUE = frozenset(
         "raft.removed",
         "raft.unencrypted",
         "routing.failed",
+        "rule.failed",
         "settings.kept",
         "settings.taken_back",
         "slot.consumer_ahead",

@@ -24,9 +24,15 @@ class ClusterMachine:
         return ClusterState()
 
     def objection(self, state: ClusterState, command: bytes) -> str | None:
-        """Check a command before it enters the log: not malformed, newer than this node or above the cluster format."""
+        """Check a command before it enters the log: not malformed, newer than this node or above the cluster format.
+
+        It must not raise either: a version that has fixed that defect would apply the entry, and the others would not.
+        """
         decoded = self._read(state, command)
-        return decoded.refused if isinstance(decoded, Verdict) else None
+        if isinstance(decoded, Verdict):
+            return decoded.refused
+        tried = self._judge(state, decoded)
+        return None if tried.defect is None else tried.refused
 
     def apply(self, state: ClusterState, command: bytes) -> tuple[ClusterState, Verdict]:
         decoded = self._read(state, command)

@@ -1,5 +1,6 @@
 """What must be true of a whole cluster at all times: told what happened, raises `Violation`."""
 
+import traceback
 from dataclasses import dataclass, field
 
 from appliance.cluster.apply import apply
@@ -39,9 +40,16 @@ class Checks:
     """highest timeline in which anything was acknowledged"""
     last_acknowledged_s: float = 0.0
 
+    def tried(self, state, command):
+        """The replica would turn an exception into a refusal."""
+        try:
+            return apply(state, command)
+        except Exception as error:
+            raise Violation(f"{command} raises: {traceback.format_exc()}") from error
+
     def judge(self, state, command):
         """`apply`, watched: the same answer on every node, so that the first one is noted."""
-        applied = apply(state, command)
+        applied = self.tried(state, command)
         if applied.refused is None and isinstance(command, Appoint):
             limit = read_policy(state.config.document).maximum_lag_on_failover_bytes
             known = state.last_known.lsn - limit if state.last_known is not None else 0

@@ -35,6 +35,7 @@ from appliance.node.instance.watches.senders import SenderWatch
 from appliance.node.instance.watches.upkeep import CrashWatch
 from appliance.node.leader import coordinator
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, Coordinator
+from appliance.node.runtime import defect_log
 from appliance.node.runtime.rpc import AskCredentials, AskPromise, CredentialsAnswer, ReportAnswer, SendReport
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.postgres.config.credentials import Credentials
@@ -48,6 +49,7 @@ from tests.simulation.cluster.server import Server
 from tests.simulation.cluster.wal import Conf, lsn_of
 from tests.simulation.raft.checks import Violation
 from tests.simulation.raft.virtual_disk import Crash
+from tests.suite.defects import raised
 
 LOOK_AGAIN_S = 0.5
 STEP_S = 0.004
@@ -68,7 +70,8 @@ class Clock:
 def lent(clock):
     """The real modules read their time from the simulation, and pass messages as they are, not as JSON."""
     with ExitStack() as stack:
-        for module in (coordinator, executor, failsafe, loop, probe_client, reporter, slots):
+        stack.enter_context(raised())
+        for module in (coordinator, defect_log, executor, failsafe, loop, probe_client, reporter, slots):
             stack.enter_context(patch.object(module, "boottime_s", clock))
         stack.enter_context(patch.object(coordinator, "wall_s", clock))
         stack.enter_context(patch.object(reporter, "clock_reading", lambda: ClockReading(clock(), clock(), "boot")))
@@ -567,7 +570,9 @@ class Node:
         world.clock.host = host
         self._due_s = None
         self._last_s = 0.0
-        self.replica = Replica(world, host, ClusterMachine(judge=world.checks.judge), self.wake, self._on_request)
+        machine = ClusterMachine(judge=world.checks.judge)
+        machine.objection = ClusterMachine(judge=world.checks.tried).objection
+        self.replica = Replica(world, host, machine, self.wake, self._on_request)
         self._guard = GuardPort(world, host)
         notes = NotesOnDisk(host, self._mortal)
         self.local = Local(world, host, self._guard, self._mortal)

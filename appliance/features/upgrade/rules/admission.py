@@ -1,24 +1,27 @@
 """The checks of `appliance upgrade postgres` that need only the cluster state and the reports."""
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from appliance.cluster.apply import apply
-from appliance.cluster.config import read_policy
+from appliance.cluster.config import flat, read_policy
 from appliance.cluster.config_input import changed
+from appliance.cluster.records import Right
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.upgrade.commands import BeginFinish, BeginRollback, BeginUpgrade
-from appliance.cluster.upgrade.values import UpgradePlan
+from appliance.cluster.upgrade.generation import conflict_message, restored_document
+from appliance.cluster.upgrade.values import Previous, Upgrade, UpgradePlan
 from appliance.cluster.values import Member
 from appliance.features.upgrade.rules import leader
-from appliance.features.upgrade.rules.messages import EXAMINE_LIMIT_S
+from appliance.features.upgrade.rules.messages import EXAMINE_LIMIT_S, TRIAL_LIMIT_S
 from appliance.ha.admission.config import config_checks
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.election.sync_selection import may_be_waited_for
-from appliance.ha.model.checks import Check
+from appliance.ha.model.checks import Check, first_failed
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, REPLAY_LIMIT_BYTES
+from appliance.words import size
 
 Action = Literal["start", "finish", "rollback"]
 
@@ -41,7 +44,7 @@ class UpgradeRequest:
 
     @property
     def tests_s(self) -> float:
-        return EXAMINE_LIMIT_S if self.action == "start" else 0.0
+        return {"start": EXAMINE_LIMIT_S, "rollback": TRIAL_LIMIT_S}.get(self.action, 0.0)
 
 
 def plan_of(request: UpgradeRequest, context: RequestContext) -> UpgradePlan:
@@ -95,10 +98,10 @@ def _checks(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ..
         code, message = Refusal.parse(refused)
         return (Check(code, "", False, message),)
     if request.action == "rollback":
-        return (_rollback_check(context),)
+        return tuple(_rollback_checks(context))
     members = tuple(_member_check(context, member) for member in leader.data_members(context.state))
     if request.action == "finish":
-        return members
+        return (*members, _finish_check(context))
     return (*members, *_plan_checks(context, plan_of(request, context)))
 
 
@@ -137,6 +140,7 @@ def _plan_checks(context: RequestContext, plan: UpgradePlan) -> Iterator[Check]:
         problem = ""
     back = f"{plan.kept} stays on PostgreSQL {plan.old_major} for a rollback"
     without = "no standby is kept back, so only a backup can undo the upgrade"
+    without += "" if context.policy.backup.enabled else "; backups are not enabled"
     yield Check("upgrade.keep_back", "", not problem, problem or (back if plan.kept else without))
     if plan.document != state.config.document:
         found = config_checks(state, plan.document, None, context.right, context.election_max_s)
@@ -146,16 +150,50 @@ def _plan_checks(context: RequestContext, plan: UpgradePlan) -> Iterator[Check]:
         yield Check("upgrade.archive", "", False, f"restore_command would fetch WAL of the old version; {remedy}")
 
 
-def _rollback_check(context: RequestContext) -> Check:
+def _finish_check(context: RequestContext) -> Check:
     upgrade = context.state.upgrade
     assert upgrade is not None
+    stanza = upgrade.previous.backups.stanza if upgrade.previous is not None else ""
+    left = f"backup stanza {stanza} stays for backup.keep" if stanza else "the cluster has no backup of it"
+    detail = f"the last data directory of PostgreSQL {upgrade.plan.old_major} is given up, and with it the rollback"
+    return Check("upgrade.keep_back", upgrade.kept, True, f"{detail}; {left}")
+
+
+def _rollback_checks(context: RequestContext) -> Iterator[Check]:
+    state, upgrade = context.state, context.state.upgrade
+    assert upgrade is not None
     if upgrade.previous is None:
-        return Check("upgrade.keep_back", "", True, "nothing has been switched, so nothing is lost")
-    lost = (
-        f"all writes on PostgreSQL {upgrade.plan.new_major} are lost" if upgrade.may_have_writes else "nothing is lost"
-    )
-    obstacle = leader.rollback_obstacle(context.state, context.reports, upgrade)
-    return Check("upgrade.keep_back", upgrade.kept, not obstacle, obstacle or f"becomes the primary; {lost}")
+        yield Check("upgrade.keep_back", "", True, "nothing has been switched, so nothing is lost")
+        return
+    obstacle = leader.rollback_obstacle(state, context.reports, upgrade)
+    outcome = f"becomes the primary; {_loss(context, upgrade)}; unlogged tables are emptied"
+    yield Check("upgrade.keep_back", upgrade.kept, not obstacle, obstacle or outcome)
+    others = f"the other members need PostgreSQL {upgrade.plan.old_major}, and are reinitialized"
+    yield Check("upgrade.member", "", True, f"{others}; each keeps its present data directory for at least an hour")
+    yield from _restored_config_checks(context, upgrade.previous)
+
+
+def _loss(context: RequestContext, upgrade: Upgrade) -> str:
+    if not upgrade.may_have_writes:
+        return "no commit is lost"
+    start, report = context.state.generation.start, primary_report(context.state, context.reports)
+    end = report or context.state.last_known
+    amount = f" (at least {size(max(0, end.lsn - start.lsn))} of WAL)" if start and end else ""
+    return f"all writes on PostgreSQL {upgrade.plan.new_major} are lost{amount}"
+
+
+def _restored_config_checks(context: RequestContext, previous: Previous) -> Iterator[Check]:
+    """Check the configuration like an operator's change. A problem that it had before the upgrade is no obstacle."""
+    state, document = replace(context.state, upgrade=None), restored_document(context.state, previous)
+    present, restored = flat(state.config.document), flat(document)
+    if not (keys := sorted(key for key in present | restored if present.get(key) != restored.get(key))):
+        return
+    before = replace(state, config=replace(state.config, document=previous.document))
+    failed, failed_before = (first_failed(config_checks(each, document, None, Right.ADMIN)) for each in (state, before))
+    if failed is not None and failed_before is not None:
+        yield replace(failed, detail=conflict_message(failed.detail))
+    else:
+        yield Check("config.invalid", "", True, f"restores the values from before the upgrade: {', '.join(keys)}")
 
 
 SPEC = OperationSpec(UpgradeRequest, _checks, _command, leader.await_old_version)

@@ -2,7 +2,8 @@
 
 from collections.abc import Callable, Iterable, Mapping
 
-from appliance.cluster.apply import apply
+from appliance.cluster import elections
+from appliance.cluster.apply import refusal_of
 from appliance.cluster.backup.restore import may_still_write
 from appliance.cluster.commands import AdvanceOperation
 from appliance.cluster.records import Operation, Order, Phase
@@ -15,7 +16,7 @@ from appliance.cluster.upgrade.commands import (
     RestoreGeneration,
     SwitchGeneration,
 )
-from appliance.cluster.upgrade.generation import way_back
+from appliance.cluster.upgrade.generation import config_conflict, way_back
 from appliance.cluster.upgrade.values import OPEN_LIMIT_S, Built, Stage, Stopped, Upgrade
 from appliance.cluster.values import UNENDED, LeaseStatus, Member, NodeRole
 from appliance.ha.election.sync_selection import wanted_next
@@ -55,6 +56,8 @@ def rollback_obstacle(state: ClusterState, reports: Mapping[str, ReportSeen], up
         return f"its node must run, with PostgreSQL {upgrade.plan.old_major} installed and its data directory unchanged"
     if may_still_write(state) and (primary not in reports or reports[primary].age_s > FRESH_S):
         return f"{primary} may still accept writes (failsafe mode or a pause); start its node, or fail over first"
+    if (excluded := elections.excluded(state, upgrade.kept)) is not None:
+        return f"{Refusal.parse(excluded).message}, so it would not be promoted; change that first"
     return ""
 
 
@@ -113,7 +116,7 @@ def _carry(now: Situation, upgrade: Upgrade) -> Plan | None:
         return None
     wanted = wanted_next(state, now.policy, plan.primary, carried)
     command = SwitchGeneration(upgrade.number, tuple(carried.values()), kept, wanted)
-    refused = "upgrade.standby: no standby is upgraded" if names and not carried else apply(state, command).refused
+    refused = "upgrade.standby: no standby is upgraded" if names and not carried else refusal_of(state, command)
     if refused is None:
         return Plan(f"upgrade {upgrade.operation}: switching to PostgreSQL {plan.new_major}", (command,))
     if awaited or (plan.kept and kept is None):
@@ -179,14 +182,18 @@ def _serves(now: Situation, member: Member) -> bool:
 
 
 def _roll_back(now: Situation, upgrade: Upgrade) -> Plan | None:
+    assert upgrade.previous is not None
+    stays = f"PostgreSQL {upgrade.plan.new_major} stays in use"
+    if (conflict := config_conflict(now.state, upgrade.previous)) is not None:
+        return _fail(upgrade, f"{Refusal.parse(conflict).message}; {stays}")
     kept, problem = stopped_directory(now.reports, upgrade.kept), f"{upgrade.kept} is not ready"
     if kept is not None:
         command = RestoreGeneration(upgrade.number, kept, now.wall_s)
-        if (refused := apply(now.state, command).refused) is None:
+        if (refused := refusal_of(now.state, command)) is None:
             return Plan(f"upgrade {upgrade.operation}: returning to PostgreSQL {upgrade.plan.old_major}", (command,))
         problem = Refusal.parse(refused).message
     late = _waited_s(now, upgrade) > upgrade.plan.max_stop_s + now.policy.depose_after_s
-    return _fail(upgrade, f"{problem}; PostgreSQL {upgrade.plan.new_major} stays in use") if late else None
+    return _fail(upgrade, f"{problem}; {stays}") if late else None
 
 
 _RULES: Mapping[Stage, Callable[[Situation, Upgrade], Plan | None]] = {

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from appliance.cluster.upgrade.values import UpgradePlan
 from appliance.ha.model.checks import Check
 
+TRIAL_LIMIT_S = 30.0
 CHECK_LIMIT_S = 300.0
 REHEARSAL_LIMIT_S = 3600.0
 EXAMINE_LIMIT_S = CHECK_LIMIT_S + REHEARSAL_LIMIT_S + 30.0

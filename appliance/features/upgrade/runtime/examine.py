@@ -5,13 +5,14 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from appliance.cluster.state import ClusterState
+from appliance.cluster.upgrade.generation import restored_document
 from appliance.features.upgrade.rules.admission import UpgradeRequest, plan_of
 from appliance.features.upgrade.rules.leader import data_members
-from appliance.features.upgrade.rules.messages import CheckUpgrade, UpgradeChecked
+from appliance.features.upgrade.rules.messages import TRIAL_LIMIT_S, CheckUpgrade, UpgradeChecked
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check, first_failed
 from appliance.ha.model.requests import Request
-from appliance.node.runtime.rpc import MessageError, decode, encode
+from appliance.node.runtime.rpc import Examine, Examined, MessageError, decode, encode
 from raft import Replica, ReplicaError
 
 _AROUND_S = 2.0
@@ -25,8 +26,10 @@ def examine(
     wish: Request, context: RequestContext, replica: Replica[ClusterState]
 ) -> tuple[Request, tuple[Check, ...]]:
     """Return the request with what the members have found, and the checks. Other requests pass unchanged."""
-    if not isinstance(wish, UpgradeRequest) or wish.action != "start":
+    if not isinstance(wish, UpgradeRequest) or wish.action == "finish":
         return wish, ()
+    if wish.action == "rollback":
+        return wish, _try_old_version(context.state, replica)
     plan = plan_of(wish, context)
     answers = _ask(replica, (member.name for member in data_members(context.state)), CheckUpgrade(plan))
     checks = tuple(check for answer in answers.values() for check in answer.checks)
@@ -48,6 +51,21 @@ def examine(
     limit = f"the upgrade is given up after {limit_s:g} s" if fits else f"raise --max-stop, which is {limit_s:g} s"
     stop = Check("upgrade.stop", "", fits, f"reads and writes stop for about {expected_s} s; {limit}")
     return replace(wish, derived_stop_s=limit_s, subscribes=answers[plan.primary].subscribes), (*checks, stop)
+
+
+def _try_old_version(state: ClusterState, replica: Replica[ClusterState]) -> tuple[Check, ...]:
+    """Test the restored settings on the kept member. The old version's libraries may have been removed meanwhile."""
+    upgrade = state.upgrade
+    if upgrade is None or upgrade.previous is None:
+        return ()
+    question, old = Examine(restored_document(state, upgrade.previous), {}), f"PostgreSQL {upgrade.plan.old_major}"
+    try:
+        result: Examined = decode(replica.request(upgrade.kept, encode(question), TRIAL_LIMIT_S).result())
+    except (ReplicaError, MessageError) as error:
+        return (Check("member.unreachable", upgrade.kept, False, f"did not answer: {error}"),)
+    problem = result.untried or "; ".join(result.problems)
+    detail = f"{old} would not start: {problem}" if problem else f"{old} accepts the settings"
+    return (Check("upgrade.parameters", upgrade.kept, not problem, detail),)
 
 
 def _ask(replica: Replica[ClusterState], names: Iterable[str], question: CheckUpgrade) -> dict[str, UpgradeChecked]:
