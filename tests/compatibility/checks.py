@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 
 from appliance import __version__
+from appliance.cluster.state import FORMAT
 from tests.harness.ledger import expect_same_everywhere
 
 
@@ -33,6 +34,7 @@ def expect_upgraded(old, before):
     cluster = old.cluster
     primary = cluster.wait_whole()
     cluster.wait_until(lambda: set(versions(primary).values()) == {__version__}, 30, "all run the new version")
+    cluster.wait_until(lambda: primary.view()["format"] == FORMAT, 30, "the cluster uses the new format")
     after = stored_state(old)
     del after["history"][len(before["history"]) :]
     kept = {number: event for number, event in before["events"].items() if number >= min(after["events"])}

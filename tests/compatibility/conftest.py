@@ -3,12 +3,12 @@
 import pytest
 
 from tests.compatibility import old_cluster
-from tests.compatibility.releases import RELEASES, NoHistoryError, install
+from tests.compatibility.releases import PARAMETERS, NoHistoryError, install
 from tests.harness.cluster import Cluster
 from tests.harness.evidence import pytest_runtest_makereport  # noqa: F401  # pytest finds it here
 
 
-@pytest.fixture(params=RELEASES, ids=lambda release: release.version)
+@pytest.fixture(params=PARAMETERS, ids=lambda release: release.version)
 def old(request):
     try:
         installation = install(request.param)

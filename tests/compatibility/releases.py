@@ -9,6 +9,8 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from tests.harness.installation import Installation
 from tests.harness.sweeper import REPOSITORY
 
@@ -33,6 +35,8 @@ RELEASES = (
     Release("0.1.0", "a0c9a1104396d7d344a96579f2f658e2c5792d3b", state_format=1),
     Release("0.2.0", "15bd8672497e4d36b5d710fc08134e49a3d58fad", state_format=2),
 )
+PARAMETERS = (*(pytest.param(release, marks=pytest.mark.slow) for release in RELEASES[:-1]), RELEASES[-1])
+"""The gate starts clusters of the newest release, and `./dev test compatibility` those of every release."""
 
 
 class NoHistoryError(Exception):

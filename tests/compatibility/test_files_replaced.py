@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from appliance.postgres.jobs.specs import Recover, decode
-from tests.compatibility.releases import RELEASES, NoHistoryError, install
+from tests.compatibility.releases import PARAMETERS, RELEASES, NoHistoryError, install
 from tests.harness.cluster import HEAL_LIMIT_S, Cluster
 from tests.harness.installation import THIS, Installation
 from tests.harness.operating import do
@@ -27,7 +27,7 @@ print(specs.encode(specs.Recover(Binaries(Path("/bin"), "15.1", 15), Path("/data
 """
 
 
-@pytest.fixture(params=RELEASES, ids=lambda release: release.version)
+@pytest.fixture(params=PARAMETERS, ids=lambda release: release.version)
 def installed(request):
     try:
         return install(request.param)
@@ -68,6 +68,7 @@ def test_an_old_node_process_starts_its_guard_probe_and_jobs_from_the_new_files(
         assert ("clone", "done") in second.jobs()
 
 
+@pytest.mark.parametrize("installed", RELEASES[:1], indirect=True, ids=lambda release: release.version)
 def test_a_job_that_only_an_old_release_starts_is_still_understood(installed):
     written = subprocess.run([installed.python, "-I", "-c", SPECS], check=True, capture_output=True, text=True)
     assert isinstance(decode(written.stdout), Recover)

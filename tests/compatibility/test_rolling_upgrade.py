@@ -46,7 +46,7 @@ def test_a_rolling_upgrade_under_a_writer_with_failovers_between_the_versions(ol
             second.name: __version__,
         }
 
-        assert "@" not in primary.sql("SHOW synchronous_standby_names")[0][0]
+        assert ("@" in primary.sql("SHOW synchronous_standby_names")[0][0]) is (old.release.state_format >= 2)
         upgrade(cluster, primary)
         bound = "SELECT count(*) FROM pg_stat_replication WHERE sync_priority > 0 AND application_name LIKE 'n_@%'"
         cluster.wait_until(lambda: cluster.primary().order(bound) == [(2,)], 30, "the names carry the incarnation")
