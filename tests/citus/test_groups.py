@@ -153,7 +153,8 @@ def test_citus_is_enabled_on_a_running_cluster_and_restored_data_drops_no_shard(
         )
         settings = "".join(file.read_text() for file in copy.glob("*.conf"))
         assert ("citus.recover_2pc_interval = '-1'" in settings, "sslcert" in settings) == (True, False)
-        backups.run(coordinator, "restore", "--to-name", "moving", "--yes")
+        backups.run(coordinator, "restore", "--to-name", "moving", "--allow-data-loss", "--yes")
+        do(coordinator, "citus", "acknowledge-restore")
         groups.settled()
         coordinator.order("CALL citus_cleanup_orphaned_resources()", "app")
         assert coordinator.sql("SELECT count(*) FROM accounts") == [(ACCOUNTS,)]

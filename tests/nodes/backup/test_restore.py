@@ -41,7 +41,7 @@ def test_r19_a_restore_is_undone_with_its_timeline(backed_up):
     insert(primary)
     first, lsn = rows(primary), primary.order("SELECT pg_current_wal_lsn()::text")[0][0]
     insert(primary)
-    operation = primary.post("restores", {"target": {"lsn": lsn}}).body["id"]
+    operation = primary.post("restores", {"target": {"lsn": lsn, "timeline": primary.view()["timeline"]}}).body["id"]
     insert(primary)  # while the restore runs: only the primary's shutdown archives it
     everything, timeline = rows(primary), primary.view()["timeline"]
     assert f"--latest --timeline {timeline}`" in run(primary, "operations", "wait", operation, "--timeout", "3min")
@@ -72,8 +72,8 @@ def test_r19_delta_gives_up_one_standby_for_a_restore_point(backed_up):
 def test_a_restore_point_that_does_not_exist_changes_nothing(backed_up):
     primary = backed_up.primary()
     epoch = primary.view()["epoch"]
-    failed = run(primary, "restore", "--to-name", "missing", "--yes", code=1)
-    assert "recovery did not reach restore point 'missing'" in failed
+    failed = run(primary, "restore", "--to-name", "missing", "--yes", code=4)
+    assert "restore point 'missing' is not in the archived WAL" in failed
     assert backed_up.wait_whole().view()["epoch"] == epoch
     backed_up.wait_until(lambda: not list(backed_up.directory.glob("n*/data.restored*")), 30, "the copy is removed")
 
