@@ -45,6 +45,7 @@ from appliance.cluster.commands import (
     BeginBootstrap,
     BeginScheduled,
     BeginStep,
+    BootstrapDamaged,
     BootstrapFromBackup,
     CancelOperation,
     ChangeSync,
@@ -163,7 +164,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return _begin_bootstrap(state, command)
         case BootstrapFromBackup():
             begun = _begin_bootstrap(state, command.begin)
-            return begun if isinstance(begun, str) else replace(begun, bootstrap_plan=command.plan)
+            backups = replace(state.backups, damage_allowed=isinstance(command, BootstrapDamaged))
+            return begun if isinstance(begun, str) else replace(begun, bootstrap_plan=command.plan, backups=backups)
         case AbandonBootstrap():
             return _abandon_bootstrap(state, command)
         case FinishBootstrap():
@@ -254,7 +256,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
         case _ if isinstance(command, StandbyCommand):
             return standby.step(state, command)
         case _ if isinstance(command, LinkCommand):
-            return links.step(state, command, _set_config)
+            linked = links.step(state, command, _set_config)
+            return linked if isinstance(linked, str) else citus.after_linking(state, linked)
         case _ if isinstance(command, SiteCommand):
             return sites.step(state, command)
         case _ if isinstance(command, CitusCommand):

@@ -86,6 +86,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
     sites.FORCE,
     citus.REBALANCE,
     citus.REMOVE_GROUP,
+    citus.ACKNOWLEDGE,
 )
 _BY_KIND = {spec.kind: spec for spec in SPECS}
 

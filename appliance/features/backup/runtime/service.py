@@ -181,4 +181,4 @@ class BackupService:
         result = self._context.query(Resolve(listing, question.target, question.delta), QUERY_LIMIT_S)
         if result.code:
             return BackupAnswer(result.message, result.code, plan=result.plan)
-        return BackupAnswer(detail=result.message, plan=result.plan)
+        return BackupAnswer(detail=result.message, plan=result.plan, reached=result.reached)

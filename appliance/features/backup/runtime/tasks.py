@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from appliance.cluster.backup.commands import BackupCommand, EndTask, RestoreStaged
+from appliance.cluster.backup.commands import BackupCommand, EndTask, RestoreStaged, RestoreVerified
 from appliance.cluster.backup.values import Attempt
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.features.backup.host import prepare
@@ -91,9 +91,8 @@ class TaskRunner:
             return specs.Drill(listing)
         if operation.kind is OperationKind.RESTORE:
             assert task.plan is not None
-            return specs.Stage(
-                operation.id, task.plan, task.timeline, new_incarnation(state.recovery.number), task.delta
-            )
+            incarnation, allowed = new_incarnation(state.recovery.number), state.backups.damage_allowed
+            return specs.Stage(operation.id, task.plan, task.timeline, incarnation, task.delta, allowed)
         keep_days = shown.policy.backup.keep_days
         expired = tuple(old.name for old in state.backups.retired if shown.wall_time - old.since_s > keep_days * 86400)
         spec = specs.TakeBackup(listing, task.key, task.full, keep_days, expired_stanzas=expired)
@@ -120,7 +119,7 @@ class TaskRunner:
             if run.operation is None:
                 self._run, self._leftovers = None, False
             elif seen.ok:
-                run.outcome = _succeeded(run.operation, self._context.result(_JOB))
+                run.outcome = _succeeded(run.operation, self._context.result(_JOB), self._context.shown.state.format)
             else:
                 self._fail(run, seen.error or "no reason was given", seen.seconds)
         if run.outcome is not None and boottime_s() >= run.report_s:
@@ -135,7 +134,9 @@ class TaskRunner:
         run.report_s = boottime_s() + (_GRACE_S if run.operation.kind is OperationKind.BACKUP else 0.0)
 
 
-def _succeeded(operation: Operation, result: specs.Result) -> BackupCommand:
+def _succeeded(operation: Operation, result: specs.Result, state_format: int) -> BackupCommand:
+    if result.staged is not None and state_format >= RestoreVerified.since_format:
+        return RestoreVerified(operation.id, result.staged, reached=result.reached)
     if result.staged is not None:
         return RestoreStaged(operation.id, result.staged)
     attempt = Attempt(True, wall_s(), round(result.seconds, 3), result.message, result.size_bytes)
