@@ -24,12 +24,14 @@ _CLASS = r"(?:\w*command|\w*conninfo|\w+(?:\.\w+)+)"
 """The names of parameters that are commands, connection strings or custom parameters."""
 _PARAMETERS = re.compile(r"(?:^|\.)parameters\w*\.(.+)")
 _SECRET_KEY = re.compile(
-    r"(?:command|conninfo|pre_promote|before_stop|bootstrap\.restore|callbacks\.on_\w+|webhooks\.urls)$"
+    r"(?:command|conninfo|pre_promote|before_stop|post_bootstrap|bootstrap\.restore|callbacks\.on_\w+|webhooks\.urls)$"
 )
 _IN_MESSAGES = tuple(
     re.compile(pattern, re.IGNORECASE | re.MULTILINE)
     for pattern in (
         r"(The failed archive command was: ).*",
+        r"(Failed process was running: ).*",
+        r"(invalid connection string syntax: ).*",
         rf'(parameter "{_CLASS}"(?::| changed to) ").*(?=")',
         r'(command ").*(?=")',
         r"(Connection matched .*?=).*",

@@ -76,16 +76,22 @@ def report(
             metavar="FILE", help="Write to this file. Default: appliance-report-TIME.zip in the current directory."
         ),
     ] = "",
+    with_statements: Annotated[
+        bool,
+        typer.Option(
+            "--with-statements", help="Keep statements and values in PostgreSQL's log. They may contain passwords."
+        ),
+    ] = False,
     output: Output = Format.TABLE,
 ) -> int:
     """Collect diagnostics in a ZIP file for troubleshooting.
 
     The file contains the cluster's state, history, configuration and node logs, and this host's node.yml and PostgreSQL
-    log. Passwords, tokens and keys are left out.
+    log. Passwords, tokens and keys are left out, and so are the statements and values in PostgreSQL's log.
     """
     from appliance.cli.handlers.support_bundle import report
 
-    return report(file, output)
+    return report(file, output, with_statements=with_statements)
 
 
 @app.command()

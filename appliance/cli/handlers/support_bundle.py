@@ -3,6 +3,7 @@
 import json
 import os
 import platform
+import re
 import sys
 import time
 import zipfile
@@ -18,19 +19,34 @@ from appliance.cli.client.node_file import load
 from appliance.cli.client.target import find_target
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, rendered, say
-from appliance.cluster.redaction import hidden_log_fields, hidden_message, hidden_parameter, hidden_setting, redacted
+from appliance.cluster.redaction import (
+    HIDDEN,
+    hidden_log_fields,
+    hidden_message,
+    hidden_parameter,
+    hidden_setting,
+    redacted,
+)
 from appliance.config.model import NodeConfig
 from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.log_redaction import without_statements
 
 _QUESTIONS = (
     "cluster", "members", "explain", "history", "events", "operations",
     "config", "config/history", "raft", "checks", "logs",
 )  # fmt: skip
 _TAIL_BYTES = 2 << 20
+_QUOTED_OUTPUT = re.compile(
+    r"((?:exit code \d+|(?<!by )signal \d+|killed after [\d.]+ s): |post_bootstrap: [^;]*; "
+    r"|(?<![\w.-])(?!pg|postgres|initdb)[\w.-]+ exited with code \d+: "
+    r"|\b(?:LINE \d+|QUERY|STATEMENT|CONTEXT): ).+",
+    re.DOTALL,
+)
+"""Where a message of the node continues with a script's output or with a statement."""
 
 
-def report(file: str, output: Format) -> int:
+def report(file: str, output: Format, *, with_statements: bool = False) -> int:
     """Write the report with mode 0600. Missing parts are noted in it; failed API requests also go to stderr."""
     target = find_target()
     configs = [load(path) for path in target.configs]
@@ -41,11 +57,13 @@ def report(file: str, output: Format) -> int:
         raise CommandError(Code.REFUSED, f"{path} already exists; choose another name with --file")
     packed, names = BytesIO(), []
     with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as bundle:
-        for name, text in (*_from_api(client), *_from_host(configs)):
+        for name, text in (*_from_api(client), *_from_host(configs, with_statements=with_statements)):
             bundle.writestr(name, redacted(text, secrets))
             names.append(name)
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as written:
         written.write(packed.getbuffer())
+    if with_statements:
+        say(sys.stderr, "appliance: the report contains SQL statements, which may have passwords; read it first")
     found = {"file": str(path.absolute()), "contents": names}
     emit(found, Table(["FILE", "PARTS"], [[str(path), str(len(names))]]), output, text=[str(path)])
     return Code.DONE
@@ -70,7 +88,7 @@ def _hidden(value: Any, key: str = "") -> Any:
     if isinstance(value, list):
         return [_hidden(item, key) for item in value]
     if not isinstance(value, Mapping):
-        return hidden_message(value) if isinstance(value, str) else value
+        return _QUOTED_OUTPUT.sub(rf"\1{HIDDEN}", hidden_message(value)) if isinstance(value, str) else value
     match key:
         case "document" | "before" | "after":
             return hidden_setting("", value)
@@ -81,12 +99,13 @@ def _hidden(value: Any, key: str = "") -> Any:
         case "drift" if "value" in value:
             return {**value, "value": hidden_parameter(value["name"], value["value"])}
         case "lines" if "fields" in value:
-            return {**value, "fields": _hidden(hidden_log_fields(value["event"], value["fields"]))}
+            of_query = {"problem": HIDDEN} if value["event"] == "metrics.failed" else {}
+            return {**value, "fields": _hidden(hidden_log_fields(value["event"], value["fields"] | of_query))}
         case _:
             return {name: _hidden(below, name) for name, below in value.items()}
 
 
-def _from_host(configs: Sequence[NodeConfig]) -> Iterator[tuple[str, str]]:
+def _from_host(configs: Sequence[NodeConfig], *, with_statements: bool) -> Iterator[tuple[str, str]]:
     system = [f"appliance {__version__}", f"python {platform.python_version()}", platform.platform()]
     yield "versions.txt", "\n".join(system)
     for config in configs:
@@ -100,22 +119,26 @@ def _from_host(configs: Sequence[NodeConfig]) -> Iterator[tuple[str, str]]:
             "notes.json": directory / "notes.json",
             "appliance.conf": config.postgresql.data_dir / "appliance.conf",
         }.items():
-            yield f"{config.name}/{name}", hidden_message(_tail(path))
+            try:
+                text = _tail(path)
+                text = without_statements(text) if name == "postgres.log" and not with_statements else text
+            except OSError as error:
+                text = f"{path}: {(error.strerror or str(error)).lower()}"
+            yield f"{config.name}/{name}", hidden_message(text)
 
 
 def _tail(path: Path) -> str:
-    try:
-        with path.open("rb") as file:
-            file.seek(max(0, path.stat().st_size - _TAIL_BYTES))
-            return file.read().decode(errors="replace")
-    except OSError as error:
-        return f"{path}: {(error.strerror or str(error)).lower()}"
+    """Leave out a line whose start is cut off, because the start shows whether it has a secret."""
+    with path.open("rb") as file:
+        if file.seek(max(0, path.stat().st_size - _TAIL_BYTES)):
+            file.readline()
+        return file.read().decode(errors="replace")
 
 
 def _secrets(config: NodeConfig) -> Iterator[str]:
     """Yield the node's token and passwords for redaction. Skip files that this user cannot read."""
-    for path in (config.http.token_file, config.application_password_file):
-        if text := _read(path).strip():
+    for path in (config.http.token_file, config.application_password_file, config.webhooks.secret_file):
+        if path and (text := _read(path).strip()):
             yield text
     for line in _read(config.state_dir / "pgpass").splitlines():
         if password := line.rpartition(":")[2]:
@@ -127,6 +150,6 @@ def _secrets(config: NodeConfig) -> Iterator[str]:
 
 def _read(path: Path) -> str:
     try:
-        return path.read_text()
+        return path.read_text(errors="replace")
     except OSError:
         return ""

@@ -17,9 +17,12 @@ _BEGIN = f"LOG:  {_STARTING}"
 _REDIRECTED = ("redirecting log output", "ending log output")
 """The postmaster's last messages on stderr if the logging collector or syslog gets the later ones."""
 _CSV_RECORD = re.compile(r"\n(?=\d{4}-\d\d-\d\d \d\d:)")
-_MESSAGE = re.compile(r"(.*?)\b(LOG|WARNING|ERROR|FATAL|PANIC|DETAIL|HINT|CONTEXT):\s+(.*)")
+_MESSAGE = re.compile(r"(.*?)\b(LOG|WARNING|ERROR|FATAL|PANIC|DETAIL|HINT|CONTEXT|QUERY|STATEMENT):\s+(.*)")
 _SEVERE = frozenset({"WARNING", "ERROR", "FATAL", "PANIC"})
 _EXPLAINS = frozenset({"DETAIL", "HINT", "CONTEXT"})
+_LOGGED_STATEMENT = re.compile(r"(\w{5}: )?(statement: |execute |duration: |AUDIT: )")
+_ROW = re.compile(r"Key |Failing row |COPY |SQL statement ")
+"""Background workers, such as those of a subscription, quote values without a STATEMENT line."""
 _EARLY = re.compile(r"postgres: (.*)")
 """A message that the postmaster prints before logging is set up."""
 _OF_A_CLIENT = re.compile(r"\S@\S* $")
@@ -42,7 +45,7 @@ def last_words(log_file: Path, begin: int = 0, data_dir: Path | None = None) -> 
     read too. Long text is cut at the front, because the cause comes last.
     """
     log = _tail(log_file, begin)
-    messages = _messages((log if begin else log.rpartition(_BEGIN)[2]).splitlines())
+    messages = _messages((log if begin else log.rpartition(_BEGIN)[2]).split("\n"))
     moved = [message for message in messages if message.text.startswith(_REDIRECTED)]
     if moved:
         messages = _from_last(messages, moved[-1].text)
@@ -55,7 +58,7 @@ def last_words(log_file: Path, begin: int = 0, data_dir: Path | None = None) -> 
 
 def last_complaint(log_file: Path, data_dir: Path | None = None) -> str:
     """Return the running server's last warning or error; empty if the tail of the log has none."""
-    messages = (_collected(data_dir) if data_dir is not None else []) or _messages(_tail(log_file).splitlines()[1:])
+    messages = (_collected(data_dir) if data_dir is not None else []) or _messages(_tail(log_file).split("\n"))
     severe = [message.text for message in messages if message.severe]
     return severe[-1][:_LIMIT_CHARACTERS] if severe else ""
 
@@ -64,8 +67,10 @@ def _tail(file: Path, begin: int = 0) -> str:
     try:
         size = file.stat().st_size
         with file.open("rb") as log:
-            log.seek(max(begin if begin <= size else 0, size - _TAIL_BYTES))
-            return log.read(_TAIL_BYTES).decode(errors="replace")
+            begin = begin if begin <= size else 0
+            is_cut = log.seek(max(begin, size - _TAIL_BYTES)) > begin
+            text = log.read(_TAIL_BYTES).decode(errors="replace")
+            return text.partition("\n")[2] if is_cut else text
     except OSError:
         return ""
 
@@ -89,7 +94,7 @@ def _collected(data_dir: Path) -> list[_Message]:
 
 def _json_lines(log: str) -> Iterator[str]:
     for line in log.split("\n"):
-        with suppress(ValueError, KeyError, TypeError, AttributeError):  # the first line may be cut
+        with suppress(ValueError, KeyError, TypeError, AttributeError):  # the last line may be cut
             found = json.loads(line)
             parts = (found.get(key, "") for key in ("message", "detail", "hint"))
             yield from () if found.get("user") else _as_stderr(found["error_severity"], *parts)
@@ -121,17 +126,24 @@ def _complaints(messages: Iterable[_Message]) -> Iterator[str]:
 
 
 def _messages(lines: Iterable[str]) -> list[_Message]:
-    """Parse the server's messages, each with its DETAIL, HINT and CONTEXT lines."""
+    """Parse the server's messages, each with its DETAIL, HINT and CONTEXT lines.
+
+    A message about a statement may quote it, and is left out whatever log_line_prefix is.
+    """
     messages: list[_Message] = []
+    is_open = False
     for line in lines:
         early, match = _EARLY.match(line), _MESSAGE.match(line)
         if early is not None:
             messages.append(_Message(True, _tidy(early[1])))
-        elif match is None or _OF_A_CLIENT.search(match[1]):
+        elif match is None or line.startswith("\t") or _OF_A_CLIENT.search(match[1]):
             continue
+        elif match[2] in {"QUERY", "STATEMENT"}:
+            messages, is_open = messages[:-1] if is_open else messages, False
         elif match[2] not in _EXPLAINS:
-            messages.append(_Message(match[2] in _SEVERE, _tidy(match[3])))
-        elif messages:
+            is_open = not _LOGGED_STATEMENT.match(match[3])
+            messages += [_Message(match[2] in _SEVERE, _tidy(match[3]))] if is_open else []
+        elif is_open and not _ROW.match(match[3]):
             messages[-1].explained.append(_tidy(match[3]))
     return messages
 

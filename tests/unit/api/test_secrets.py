@@ -116,7 +116,11 @@ def test_a_refusal_quotes_no_secret(node, as_scope):
     assert (answer.status_code, "not supported" in answer.text, leaks(answer.text)) == (409, True, False)
 
 
-def test_the_support_bundle_of_an_administrator_has_no_secret(socket_path, tmp_path, monkeypatch):
+def test_the_support_bundle_of_an_administrator_has_no_secret(node, socket_path, tmp_path, monkeypatch):
+    node.lines += (
+        LogLine("pg1", "2026", "error", "action.failed", {"error": "/bin/fence: exit code 1: + login\nFAKE23"}),
+        LogLine("pg1", "2026", "warning", "metrics.failed", {"problem": 'syntax error at or near "FAKE24"'}),
+    )
     monkeypatch.setenv("APPLIANCE_API", "")
     monkeypatch.setenv("APPLIANCE_CONFIG", str(tmp_path / "node.yml"))
     settings = {
@@ -132,7 +136,11 @@ def test_the_support_bundle_of_an_administrator_has_no_secret(socket_path, tmp_p
             "pre_promote": "/bin/fence FAKE17",
             "callbacks": {"on_start": "/bin/tell FAKE18"},
         },
-        "bootstrap": {"config": {"postgresql": POSTGRESQL}, "restore": "/bin/restore FAKE21"},
+        "bootstrap": {
+            "config": {"postgresql": POSTGRESQL},
+            "restore": "/bin/restore FAKE21",
+            "post_bootstrap": "/bin/x FAKE22",
+        },
     }
     (tmp_path / "node.yml").write_text(f"# FAKE19\n{json.dumps(settings)}")
     (tmp_path / "data").mkdir()
@@ -140,6 +148,8 @@ def test_the_support_bundle_of_an_administrator_has_no_secret(socket_path, tmp_p
         f"archive_command = '{COMMAND}'\napp.key = 'FAKE20'\njit = 'off'\n"
     )
     (tmp_path / "postgres.log").write_text(
+        f"[0] STATEMENT:  SELECT '{'LOG:  FAKE25 ' * 200_000}'\n"
+        "[0] STATEMENT:  ALTER ROLE a PASSWORD $$FAKE26$$\n"
         f'[1] LOG:  parameter "archive_command" changed to "{COMMAND}"\n'
         f"[2] DETAIL:  The failed archive command was: {COMMAND}\n"
         '[3] WARNING:  archive_cleanup_command "clean FAKE7": child process exited with exit code 1\n'

@@ -122,3 +122,13 @@ def test_a_command_in_a_message_is_hidden(tmp_path):
         tmp_path, "[2] LOG:  archive command failed\n[2] DETAIL:  The failed archive command was: push FAKE\n"
     )
     assert last_words(log) == "archive command failed (The failed archive command was: [HIDDEN])"
+
+
+def test_no_statement_reaches_the_status_whatever_the_prefix(tmp_path):
+    log = tmp_path / "postgres.log"
+    log.write_text(
+        '[1] ERROR:  syntax error at or near "secret"\n[1] STATEMENT:  SELECT\n\tERROR:  secret\n'
+        "[1] LOG:  execute a: SELECT 'secret', $1\n[1] DETAIL:  parameters: $1 = 'secret'\n"
+        "[2] LOG:  server process was terminated\n[2] DETAIL:  Failed process was running: SELECT 'secret'\n"
+    )
+    assert last_words(log) == "server process was terminated (Failed process was running: [HIDDEN])"
