@@ -107,6 +107,8 @@ class LogicalSeen:
     fetch_s: float = 0.0
     standby_decodes: bool = False
     """this PostgreSQL version serves consumers in recovery too"""
+    undeclared: frozenset[str] = frozenset()
+    """the slots that were created after their name was removed from `slots`"""
 
 
 NO_LOGICAL = LogicalSeen()

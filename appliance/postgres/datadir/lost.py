@@ -47,9 +47,11 @@ def write_record(data_dir: Path, record: LostRecord) -> None:
 def read_record(data_dir: Path) -> LostRecord | None:
     """Return None if there is none. A damaged record is reported without positions, so that it can be dropped."""
     try:
+        written_ns = record_file(data_dir).stat().st_mtime_ns
         text = read_text(record_file(data_dir))
         return None if text is None else LostRecord.from_json(json.loads(text))
     except OSError:
         return None
     except (ValueError, KeyError, TypeError):
-        return LostRecord("unknown", Position(0, 0))
+        # The name is unique, so that an earlier `lost drop` does not cover this directory.
+        return LostRecord(f"unknown-{written_ns}", Position(0, 0))

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from appliance.cluster.commands import StartOperation
+from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import OperationKind, Phase, RestartWish
 from appliance.cluster.slots.commands import CancelReset, ForgetSlots
 from appliance.cluster.slots.values import is_table_sync
@@ -13,6 +14,7 @@ from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.model.checks import Check
 from appliance.ha.model.logical_slots import Readiness
 from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.words import size
 
 _TRIES = 3
 
@@ -73,7 +75,18 @@ def _checks(request: DropSlot, context: RequestContext) -> tuple[Check, ...]:
     if not request.reset and name in context.policy.logical.declared:
         detail = f"it would be created again: remove it with `appliance config set slots.{name}=null`"
         checks.append(Check("slot.declared", "", False, detail))
+    if name in slots.kept:
+        checks.append(Check("slot.unknown", "", True, _unreceived(context, slots.kept[name].id)))
     return tuple(checks)
+
+
+def _unreceived(context: RequestContext, slot: str) -> str:
+    primary = context.reports.get(context.state.primary or "")
+    confirmed_lsn = primary and Elsewhere(context.state, context.reports, "").position(slot, primary.report.timeline)
+    if primary is None or not confirmed_lsn:
+        return "its consumer loses the changes that it has not confirmed; their amount is unknown"
+    behind = size(max(0, primary.report.lsn - confirmed_lsn))
+    return f"its consumer loses the changes in {behind} of WAL after {format_lsn(confirmed_lsn)}"
 
 
 def _command(request: DropSlot, context: RequestContext) -> ForgetSlots | CancelReset:

@@ -41,7 +41,7 @@ def keep_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
     wanted = _wanted(state, seen, policy)
     if lost := _some(instance.lost_slots & wanted):
         return Decision(f"re-creating slots {_names(lost)}: their WAL has been removed", (DropSlots(lost),))
-    if stale := _some((instance.idle_slots & _ours(state, policy)) - wanted):
+    if stale := _some((instance.idle_slots & _ours(state, policy)) - wanted - seen.logical.undeclared):
         return Decision(f"dropping slots {_names(stale)}: no longer needed on this node", (DropSlots(stale),))
     if missing := to_make(state, seen, policy):
         return Decision(f"creating slots {_names(missing)}", (CreateSlots(missing),))
@@ -140,9 +140,13 @@ def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset
     return frozenset((*(slot_name(m.name) for m in here), *policy.slots, *archive, *site))
 
 
+def former_slots(state: ClusterState) -> frozenset[str]:
+    return frozenset(name for config in state.configs for name in permanent_slots(config.document))
+
+
 def _ours(state: ClusterState, policy: Policy) -> frozenset[str]:
     """Return the slots known to be managed: those of current and former members and configuration versions."""
-    former = (name for config in state.configs for name in permanent_slots(config.document))
+    former = former_slots(state)
     named = (*map(slot_name, (*state.members, *state.removed)), *former, *policy.slots, ARCHIVE_SLOT, SITE_SLOT)
     return frozenset() if ANY_SLOT in policy.ignore_slots else frozenset(named) - policy.ignore_slots
 

@@ -16,6 +16,7 @@ from appliance.cluster.state import ClusterState
 from appliance.features.slots.actions import PinCatalog, PrepareSlots
 from appliance.features.slots.rules import hold_back, proof
 from appliance.features.slots.rules.members import STANDBY_DECODING, Elsewhere, is_enabled, keeps_copies, sends_feedback
+from appliance.features.slots.rules.physical import former_slots
 from appliance.features.slots.runtime import sql
 from appliance.features.slots.runtime.files import SlotFetch, Source
 from appliance.features.slots.runtime.marks import slot_directory
@@ -36,6 +37,8 @@ CONSUMER_WAIT_S = 0.2
 """A fast shutdown waits until every consumer has confirmed the last record, which some never do."""
 _UPGRADE_WAIT_S = 15.0
 """pg_upgrade keeps only a slot that was read to the end."""
+_DECLARED_FILE = "appliance.declared"
+"""In a physical slot's directory, which PostgreSQL removes with the slot."""
 _FETCH_HOLDS_S = 30.0
 """Vacuum on the primary does not wait for slots that were fetched and not placed."""
 
@@ -81,6 +84,21 @@ class LogicalWatch:
             found["synchronized_standby_slots"] = ",".join(listed)
         return found
 
+    def _undeclared(self, state: ClusterState, policy: Policy, seen: Observation) -> frozenset[str]:
+        """Mark the declared physical slots, and return the slots that only have the name of a formerly declared one."""
+        assert seen.instance is not None
+        others = seen.instance.slots - {*policy.slots, *policy.logical.declared}
+        others -= set(map(slot_name, (*state.members, *state.removed)))
+        former = others and others & former_slots(state)
+        if may_hang(seen.storage):
+            return former
+        for name in seen.instance.slots.intersection(policy.slots):
+            with suppress(OSError):  # without the mark, the slot is never dropped
+                (slot_directory(self._data_dir, name) / _DECLARED_FILE).touch(0o600, exist_ok=False)
+        return frozenset(
+            n for n in former if not os.access(slot_directory(self._data_dir, n) / _DECLARED_FILE, os.F_OK)
+        )
+
     def observe(
         self,
         state: ClusterState,
@@ -106,6 +124,7 @@ class LogicalWatch:
         unpinned = self._unpinned(state, answer)
         return replace(
             known,
+            undeclared=self._undeclared(state, policy, seen),
             unpinned=unpinned,
             catalog_xmin=proof.oldest_needed(reports, answer.transactions) if unpinned else 0,
             holds_back=holds_back,

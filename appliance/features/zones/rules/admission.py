@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from appliance.cluster import synchronous
+from appliance.cluster.data_loss import shown
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.zones.commands import DropLost, SetZoneOut
 from appliance.cluster.zones.members import members_in
@@ -65,7 +66,12 @@ def _kept(context: RequestContext) -> tuple[str, ...]:
 def _drop_checks(_request: DropLostRequest, context: RequestContext) -> tuple[Check, ...]:
     kept = _kept(context)
     detail = f"the data directories of {', '.join(kept)} will be removed" if kept else "no data directory is kept"
-    return (Check("lost.none", "", bool(kept), detail),)
+    checks = [Check("lost.none", "", bool(kept), detail)]
+    for name in sorted(context.reports):
+        if (lost := context.reports[name].report.lost) is not None and lost.operation in kept:
+            wal = f"from {shown(lost.fork)} to {shown(lost.end)}" if lost.end else "of unknown extent"
+            checks.append(Check("lost.none", name, True, f"REMOVES {lost.path}, with commits in WAL {wal}"))
+    return tuple(checks)
 
 
 ZONE = OperationSpec(ZoneRequest, _zone_checks, lambda asked, context: SetZoneOut(asked.zone, asked.out, context.order))

@@ -120,3 +120,11 @@ def test_ready_slots_rank_after_the_position_and_before_the_priority():
     now = situation(with_members(keeping(base=vacant()), member("pg2", tags={"failover_priority": 9})), PG2_WAITS)
     assert rank(now, vote("pg2", LSN + 1)) > rank(now, vote("pg3")) > rank(now, vote("pg2"))
     assert "slots" in _why_after(now, vote("pg3"), vote("pg2"))
+
+
+def test_the_dry_run_of_a_drop_says_how_much_the_consumer_loses():
+    reports = heard(having("pg1", copy()))
+    report = replace(reports["pg1"].report, lsn=copy().confirmed_lsn + 2048)
+    for known, words in (({"pg1": replace(reports["pg1"], report=report)}, "2.0 kB of WAL"), ({}, "unknown")):
+        context = RequestContext("x1", ORDER, Right.ADMIN, True, KEPT, known, None, NOW_S, 1.0, lambda _: "")
+        assert words in SPEC.checks(DropSlot("cdc"), context)[-1].detail

@@ -1,5 +1,6 @@
 """`zone_failover` acts only if all of its conditions hold, and the WAL that it gives up is kept (R23)."""
 
+import os
 from dataclasses import replace
 
 import pytest
@@ -140,5 +141,8 @@ def test_later_copies_leave_the_kept_directory_alone(tmp_path):
 @pytest.mark.parametrize("text", ["", "[]", '{"operation": "z1"}', '{"operation": "z1", "fork": 1, "end": null}'])
 def test_a_damaged_record_still_keeps_the_directory(tmp_path, text):
     lost.record_file(tmp_path / "data").write_text(text)
-    assert lost.read_record(tmp_path / "data").operation == "unknown"
+    first = lost.read_record(tmp_path / "data").operation
+    assert first.startswith("unknown-")
+    os.utime(lost.record_file(tmp_path / "data"), (1, 1))
+    assert lost.read_record(tmp_path / "data").operation != first  # one `lost drop` does not cover two records
     assert lost.is_claimed(tmp_path / "data")
