@@ -81,6 +81,8 @@ from appliance.cluster.commands import (
 from appliance.cluster.config import needing_format_2, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.defects import COMMAND_FAILED, Defect
+from appliance.cluster.declared import steps as declared
+from appliance.cluster.declared.commands import DeclareDrops, EndDrops
 from appliance.cluster.events import chronicled
 from appliance.cluster.links import steps as links
 from appliance.cluster.links.commands import (
@@ -151,7 +153,7 @@ def _apply(state: ClusterState, command: Command) -> Applied:
     answer = blocked or citus.blocks(state, command) or _step(state, command)
     if isinstance(answer, str):
         return Applied(state, refused=answer)
-    return Applied(chronicled(state, command, sites.settled(state, command, answer)))
+    return Applied(chronicled(state, command, declared.settled(state, sites.settled(state, command, answer))))
 
 
 def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa: C901
@@ -205,6 +207,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return _recovered(state, command)
         case SetConfig():
             return _set_config(state, command)
+        case DeclareDrops() | EndDrops():
+            return declared.step(state, command, lambda change: (done := apply(state, change)).refused or done.state)
         case StartOperation():
             return operations.start(state, command)
         case StartUnheld(start):

@@ -246,7 +246,7 @@ class _Node:
             config, self._binaries.major, self._replica, self._events, lambda: local.logical.fetch_errors
         )
         self._prewarm = PrewarmService(config, self._events, local.database_of)
-        self._declared = DeclaredService(local, self._events, wake)
+        self._declared = DeclaredService(local, self._replica, self._events, wake)
         self._peer_handler = PeerHandler(
             self._coordinator,
             handler,
@@ -261,6 +261,7 @@ class _Node:
             lambda question: survey(question, config, self._binaries, local.parameters),
             self._upgrade.answer,
             self._citus.answer,
+            self._declared.answer,
         )
         self._gateway = NodeGateway(config, self._replica, self._join_server, self._binaries)
         self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, self._events)

@@ -122,6 +122,20 @@ def test_the_config_module_never_sends_standby_cluster(load, monkeypatch, stored
     assert (json.loads(change.call_args.kwargs["data"]), module.warn.called) == ({"ttl": "9s"}, warns)
 
 
+@pytest.mark.parametrize(
+    ("last_run", "exists", "fails"),
+    [("same", True, True), ("same", False, False), ("other", True, False), (None, True, True)],
+)
+def test_the_config_module_does_not_repeat_a_drop(load, monkeypatch, last_run, exists, fails):
+    config, module, settings = load("config"), Mock(), {"databases": {"shop": {"absent": True}}}
+    versions = [{"reason": "", "document": {}}]
+    versions += [{"reason": "ansible", "document": settings if last_run == "same" else {}}] if last_run else []
+    plan = {"checks": [{"detail": "DROPS databases.shop with all its data"}] if exists else []}
+    monkeypatch.setattr(config.cli, "run", Mock(side_effect=[(0, versions, ""), (0, plan, "")]))
+    config.refuse_stale_drops(module, settings)
+    assert module.fail_json.called == fails
+
+
 def test_the_config_module_sees_each_declaration_until_it_is_stored(load):
     config, stored = load("config"), {"databases": {"shop": {"extensions": ["old"]}}}
     wanted = {

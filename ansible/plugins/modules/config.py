@@ -4,6 +4,7 @@ short_description: Change settings in the cluster configuration
 description:
   - Other settings stay unchanged, and null resets a setting. In check mode every member validates them.
   - The section C(standby_cluster) is never changed, because that could demote or promote the cluster.
+  - It fails instead of dropping an object for an C(absent) entry that was meant for an earlier one.
 author: The pg-appliance authors
 options:
   node_file:
@@ -22,6 +23,7 @@ from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
 from ansible_collections.pg_appliance.cluster.plugins.module_utils.discreet import Discreet, secrets
 
 SOURCE = "standby_cluster"
+REASON = "ansible"
 
 
 def differences(document, patch, above=""):
@@ -49,6 +51,37 @@ def role_warning(document, settings):
     return f"{SOURCE} is ignored: this is {role}; remove the setting, or run `appliance {command}-cluster`"
 
 
+def absent_keys(document):
+    declared = {key: document[key] for key in ("roles", "databases") if key in document}
+    given = (key for key, _, value in differences({}, declared) if value)
+    return {key.removesuffix(".absent") for key in given if key.endswith(".absent")}
+
+
+def stale_drops(settings, versions):
+    """Return the `absent` keys that the inventory may have had before their objects existed. Newest version first.
+
+    At the first run, the data may come from a backup or an adoption. A schema is dropped only if it is empty.
+    """
+    new = absent_keys(settings) - absent_keys(versions[0]["document"])
+    last_run = next((each["document"] for each in versions if each["reason"] == REASON), None)
+    return {key for key in new if ".schemas." not in key} if last_run is None else new & absent_keys(last_run)
+
+
+def refuse_stale_drops(module, settings):
+    code, versions, stderr = cli.run(module, "config", "history")
+    if code != 0:
+        module.fail_json(msg=stderr, rc=code)
+    if not (stale := stale_drops(settings, versions)):
+        return
+    code, plan, stderr = cli.run(module, "config", "apply", "-", "--dry-run", data=json.dumps(settings))
+    if code != 0:
+        module.fail_json(msg=stderr, rc=code)
+    for key in sorted(stale):
+        if any(f"{check['detail']} ".startswith(f"DROPS {key} ") for check in plan.get("checks", ())):
+            fix = f"remove it from appliance_config, or drop it with `appliance config set {key}.absent=true`"
+            module.fail_json(msg=f"{key}: the absent entry may be older than the object; {fix}")
+
+
 def main():
     module = Discreet({**cli.OPTIONS, "settings": {"type": "dict", "required": True}}, supports_check_mode=True)
     code, held, stderr = cli.run(module, "config", "show")
@@ -62,7 +95,9 @@ def main():
     if found:
         if settings.keys() & {"backup", "site_failover", "roles", "databases"}:
             cli.wait_for_backup_format(module)
-        held = cli.change(module, "config", "apply", "-", "--reason", "ansible", data=json.dumps(settings))
+        if absent_keys(settings):
+            refuse_stale_drops(module, settings)
+        held = cli.change(module, "config", "apply", "-", "--reason", REASON, data=json.dumps(settings))
     stored = held.get("document", {}) if held else settings
     declares = bool(stored.get("roles") or stored.get("databases"))
     diff = {"before": {key: old for key, old, _ in found}, "after": {key: new for key, _, new in found}}

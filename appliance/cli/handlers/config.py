@@ -22,6 +22,7 @@ from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cluster import config_input
 from appliance.cluster.config import KNOWN_KEYS, OF_A_LEASE, PARAMETER_SECTIONS, flat, unknown_setting
 from appliance.cluster.declared.policy import SETTINGS as DECLARED
+from appliance.cluster.declared.values import ROLLBACK_REASON
 from appliance.cluster.redaction import is_redacted
 from appliance.cluster.standby.policy import SECTION
 from appliance.features.declared import cli as declared
@@ -83,7 +84,9 @@ def diff(old: int | None, new: int | None, output: Format) -> int:
 
 def change(settings: Sequence[str], reason: str, manner: RunOptions) -> int:
     """Apply KEY=VALUE settings. Fail with exit code 7 after a concurrent change, or exit code 4 if refused."""
-    return _change("config set", [(patch_of(settings), False)], reason, manner)
+    patch = patch_of(settings)
+    declared.refuse_repeated_drops(connect(), config_input.convert(patch).document)
+    return _change("config set", [(patch, False)], reason, manner)
 
 
 def apply(file: str, whole: bool, reason: str, manner: RunOptions) -> int:
@@ -102,6 +105,8 @@ def _change(what: str, steps: Sequence[tuple[Mapping[str, object], bool]], reaso
     document = held["document"]
     for given, whole in steps:
         document = _converted(document, given, whole=whole)
+        repeated = declared.repeated_drops(held["document"], config_input.convert(given).document)
+        say(sys.stderr, *(escaped(f"note: {line}") for line in repeated))
     return _propose(what, held, document, reason, manner)
 
 
@@ -123,10 +128,13 @@ def validate(file: str, output: Format) -> int:
 
 
 def rollback(version: int, reason: str, manner: RunOptions) -> int:
-    reason = reason or f"rollback to version {version}"
+    reason = reason or f"{ROLLBACK_REASON}{version}"
     if is_redacted(_version(version)["document"]):  # the node would keep the current secrets, not those of that version
         raise CommandError(Code.NOT_ALLOWED, f"version {version} has hidden values; use a token with scope admin")
-    return _propose("config rollback", _get(), _version(version)["document"], reason, manner)
+    held, earlier = _get(), _version(version)["document"]
+    for key in declared.dropped_by(held["document"], earlier):
+        say(sys.stderr, escaped(f"note: {key}: left out, because a rollback does not repeat a drop"))
+    return _propose("config rollback", held, declared.without_old_drops(held["document"], earlier), reason, manner)
 
 
 def edit(reason: str, manner: RunOptions) -> int:
@@ -136,7 +144,7 @@ def edit(reason: str, manner: RunOptions) -> int:
     held = _get()
     text = yaml.safe_dump(_editable(held["document"]), sort_keys=False, allow_unicode=True) if held["document"] else ""
     head = f"# Version {held['version']}. Omitted keys use defaults; see docs/reference/cluster-configuration.md.\n"
-    edited = _document(lambda: _edited(head + text), "the edited text")
+    edited = _document(lambda: _edited(head + text), "the edited text", may_be_empty=not text)
     return _propose("config edit", held, _converted({}, edited, whole=True), reason, manner)
 
 
@@ -231,13 +239,15 @@ def _read(file: str) -> Mapping[str, object]:
     return _document(lambda: read_stream(sys.stdin.buffer) if file == "-" else read_file(Path(file)), file)
 
 
-def _document(read: Callable[[], bytes], where: str) -> Mapping[str, object]:
+def _document(read: Callable[[], bytes], where: str, *, may_be_empty: bool = False) -> Mapping[str, object]:
     try:
         parsed = read_yaml(read(), text_in=PARAMETER_SECTIONS)
     except (OSError, InputError) as error:
         raise CommandError(Code.USAGE, f"{where}: {getattr(error, 'strerror', None) or error}") from None
-    if parsed is None:
+    if parsed is None and may_be_empty:
         return {}
+    if parsed is None:  # a failed `command > file` leaves an empty file
+        raise CommandError(Code.USAGE, f"{where}: is empty, so nothing was changed; write {{}} for no settings")
     if not isinstance(parsed, dict):
         raise CommandError(Code.USAGE, f"{where}: expected settings in the form KEY: VALUE")
     return parsed

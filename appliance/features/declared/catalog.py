@@ -1,6 +1,9 @@
 """Read roles and databases from PostgreSQL, in the form in which they are declared."""
 
-from appliance.cluster.declared.values import FLAGS, Database, Extension, Role, Schema
+from collections.abc import Callable
+from contextlib import closing
+
+from appliance.cluster.declared.values import FLAGS, Database, Extension, ObjectPath, Role, Schema
 from appliance.postgres.client.primary_session import PrimarySession
 
 _ROLES = """
@@ -23,6 +26,51 @@ SELECT pid FROM pg_stat_activity
 WHERE application_name = current_setting('application_name') AND usename = session_user AND state = 'active'
   AND pid <> pg_backend_pid()
 """
+_IDENTITY = {
+    "roles": "SELECT oid FROM pg_authid WHERE rolname = $1",
+    "member_of": "SELECT roleid FROM pg_auth_members WHERE pg_get_userbyid(roleid) = $1 AND member = $2",
+    "databases": "SELECT oid FROM pg_database WHERE datname = $1",
+    "schemas": "SELECT oid FROM pg_namespace WHERE nspname = $1",
+    "extensions": "SELECT oid FROM pg_extension WHERE extname = $1",
+}
+_DATABASE_SIZE = """
+SELECT pg_size_pretty(pg_database_size(oid)), pg_stat_get_db_numbackends(oid) FROM pg_database WHERE datname = $1
+"""
+_EXTENSION_TABLES = """
+SELECT c.oid::regclass::text FROM pg_extension AS e, pg_depend, pg_class AS c
+WHERE extname = $1 AND (classid, objid, refobjid, deptype, relkind) = (c.tableoid, c.oid, e.oid, 'e', 'r') ORDER BY 1
+"""
+
+Connect = Callable[[str], closing[PrimarySession]]
+
+
+def identity(session: PrimarySession, connect: Connect, path: ObjectPath) -> str:
+    """Return what tells an object from a later one of its name; empty if it does not exist."""
+    outer = "".join(session.column(_IDENTITY[path[0]], path[1]))
+    if not outer or not path[2:]:
+        return outer
+    if path[0] == "roles":
+        inner = session.column(_IDENTITY[path[2]], path[3], outer)
+    elif session.database == path[1]:
+        inner = session.column(_IDENTITY[path[2]], path[3])
+    else:
+        with connect(path[1]) as inside:
+            return identity(inside, connect, path)
+    return f"{outer}/{inner[0]}" if inner else ""
+
+
+def description(session: PrimarySession, connect: Connect, path: ObjectPath) -> str:
+    """Describe what a drop takes with it, in words that follow the object's key."""
+    match path:
+        case ("databases", name):
+            rows = session.ask(_DATABASE_SIZE, name)
+            return "".join(f" with all its data ({size}) once it has no sessions (now {count})" for size, count in rows)
+        case ("databases", name, "extensions", extension):
+            with connect(name) as inside:
+                tables = ", ".join(inside.column(_EXTENSION_TABLES, extension))
+            return f"{tables and f' with the rows of {tables:.300},'} once nothing depends on it"
+        case _:
+            return "" if path[-2] == "member_of" else " once nothing depends on it"
 
 
 def roles(session: PrimarySession) -> dict[str, Role]:

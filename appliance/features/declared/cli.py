@@ -1,15 +1,18 @@
 """The part of `config`, `dsn` and `passwords rotate` that concerns declared roles and databases."""
 
+import copy
 import time
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import Any
 
 from appliance.cli.client.api import Client
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
-from appliance.cluster.declared.policy import SETTINGS, absent_keys
+from appliance.cluster.declared.policy import SETTINGS, absent_in
 from appliance.cluster.declared.values import Role
+from appliance.features.declared.rules import ACTS_ONCE, REDECLARE
 
 _WAIT_S = 60.0
 _POLL_S = 0.1
@@ -30,8 +33,34 @@ def read_declarations(client: Client) -> Policy:
 
 
 def dropped_by(old: Mapping[str, object], new: Mapping[str, object]) -> list[str]:
-    before, after = (set(absent_keys(each.roles, each.databases)) for each in map(_declarations, (old, new)))
-    return sorted(after - before)
+    return sorted(map(".".join, absent_in(new) - absent_in(old)))
+
+
+def without_old_drops(present: Mapping[str, object], earlier: Mapping[str, object]) -> Mapping[str, object]:
+    """Remove the `absent` entries that a rollback would bring back. They were set for the objects of that time."""
+    document = copy.deepcopy(earlier)
+    for path in absent_in(earlier) - absent_in(present):
+        parent: Any = document
+        for part in path[:-2]:
+            parent = parent[part]
+        del parent[path[-2]][path[-1]]
+        if not parent[path[-2]]:
+            del parent[path[-2]]
+    return document
+
+
+def refuse_repeated_drops(client: Client, given: Mapping[str, object]) -> None:
+    """Fail with exit code 4 if these settings ask to drop an object that their existing entry no longer applies to."""
+    keys = set(map(".".join, absent_in(given)))
+    view = client.cluster().get("declared") if keys else None
+    if kept := ", ".join(sorted(keys.intersection((view or {}).get("kept", ())))):
+        raise CommandError(Code.REFUSED, f"{kept}: is already declared absent, and {ACTS_ONCE}; {REDECLARE}")
+
+
+def repeated_drops(present: Mapping[str, object], given: Mapping[str, object]) -> list[str]:
+    """Return a note for each `absent` entry that is given again."""
+    repeated = sorted(map(".".join, absent_in(present) & absent_in(given)))
+    return [f"{key}: is already declared absent, which does not drop a later object of that name" for key in repeated]
 
 
 def outcome(client: Client, old: Mapping[str, object], new: Mapping[str, object], version: int) -> list[str]:
@@ -46,6 +75,10 @@ def outcome(client: Client, old: Mapping[str, object], new: Mapping[str, object]
         match view["declared"] if view and view["config_version"] >= version else {}:
             case None:
                 return []
+            case {"state": "current", "kept": [*kept]} if kept:
+                if missed := ", ".join(key for key in dropped_by(old, new) if key in kept):
+                    raise CommandError(Code.FAILED, f"{stored}, but {missed} was not dropped: {ACTS_ONCE}; {REDECLARE}")
+                return [f"✓ the roles and databases match it, except {', '.join(kept)}: kept, because {ACTS_ONCE}"]
             case {"state": "current"}:
                 return ["✓ the roles and databases match it"]
             case {"state": "suspended", "detail": detail}:

@@ -2,13 +2,14 @@
 
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 
 from appliance.cluster.config import Policy
-from appliance.cluster.declared.values import GENERATED, NO_PASSWORD, Database
+from appliance.cluster.declared.policy import absent_paths
+from appliance.cluster.declared.values import GENERATED, NO_PASSWORD, Database, Drop, ObjectPath
 from appliance.features.declared import catalog, rules
-from appliance.features.declared.rules import Step
+from appliance.features.declared.rules import ACTS_ONCE, REDECLARE, Step
 from appliance.postgres.client.primary_session import PrimarySession, reason
 from appliance.postgres.config.scram import shows, verifier
 from appliance.postgres.util.errors import PostgresError
@@ -35,6 +36,12 @@ class Round:
     on_change: Callable[[Step], None]
     doubtful: frozenset[str] = frozenset()
     """the roles whose stored password may be outdated, and must not replace another"""
+    drops: tuple[Drop, ...] = ()
+    unlogged: dict[ObjectPath, str | None] = field(default_factory=dict)
+    """the identities of further objects to drop, which only this process knows; the round looks up each None"""
+    ended: list[Drop] = field(default_factory=list)
+    kept: set[str] = field(default_factory=set)
+    """the keys with `absent: true` whose object may not be dropped"""
     failures: dict[str, str] = field(default_factory=dict)
     without_password: set[str] = field(default_factory=set)
     """the roles for which the caller has to generate one"""
@@ -49,12 +56,43 @@ class Round:
             with self._connect(citus.databases[0] if citus and not citus.group else own_database) as session:
                 if pids := catalog.earlier_statements(session):
                     raise PostgresError(f"an earlier statement is still running in process {pids[0]}")
+                self._identify(session)
                 self._in_cluster(session)
+                self._verify_drops(session)
         except PostgresError as error:
             self.failures[EVERYTHING] = reason(error)
 
     def _connect(self, database: str) -> closing[PrimarySession]:
         return closing(PrimarySession(database, {**self.target, "application_name": "appliance declared"}, _OPTIONS))
+
+    def _identify(self, session: PrimarySession) -> None:
+        for path in [path for path, identity in self.unlogged.copy().items() if identity is None]:
+            self.unlogged[path] = ""  # a later attempt could find another object
+            self.unlogged[path] = catalog.identity(session, self._connect, path)
+
+    def _verify_drops(self, session: PrimarySession) -> None:
+        self.ended = [drop for drop in self.drops if self._is_gone(session, drop.path, drop.identity)]
+        for path, identity in self.unlogged.copy().items():
+            if identity and self._is_gone(session, path, identity):
+                self.unlogged.pop(path, None)
+
+    def _is_gone(self, session: PrimarySession, path: ObjectPath, identity: str) -> bool:
+        with suppress(PostgresError):  # a database that cannot be opened is among the failures already
+            return catalog.identity(session, self._connect, path) != identity
+        return False
+
+    def _spares(self, session: PrimarySession, step: Step) -> bool:
+        """Check the identity just before each drop, because the statement can only name its object."""
+        found = catalog.identity(session, self._connect, step.drops)
+        if not found:
+            return True
+        if found in {self.unlogged.get(step.drops), *(d.identity for d in self.drops if d.path == step.drops)}:
+            return False
+        if step.drops[-2] == "member_of":  # the role has a privilege that the configuration denies
+            self.failures[step.key] = f"cannot {step.action}: {ACTS_ONCE}; {REDECLARE}"
+        else:
+            self.kept.add(step.key)
+        return True
 
     def _in_cluster(self, session: PrimarySession) -> None:
         roles, databases = self.policy.roles, self.policy.databases
@@ -62,6 +100,7 @@ class Round:
         self._settle(session, lambda: self._password_steps(catalog.verifiers(session)))
         self._settle(session, lambda: rules.membership_steps(roles, catalog.grantors(session)))
         self._settle(session, lambda: rules.database_steps(databases, catalog.databases(session)))
+        self._identify(session)
         for name, found in sorted(catalog.databases(session).items()):
             if name in databases and (databases[name].schemas or databases[name].extensions):
                 try:
@@ -69,21 +108,19 @@ class Round:
                 except PostgresError as error:
                     self.failures.setdefault(f"databases.{name}", reason(error))
         in_use = catalog.databases_in_use(session)
-        self._settle(
-            session, lambda: rules.drop_steps("databases", "database", databases, catalog.databases(session), in_use)
-        )
-        self._settle(session, lambda: rules.drop_steps("roles", "role", roles, catalog.roles(session)))
+        self._settle(session, lambda: rules.drop_steps(("databases",), databases, catalog.databases(session), in_use))
+        self._settle(session, lambda: rules.drop_steps(("roles",), roles, catalog.roles(session)))
         verifiers = catalog.verifiers(session)
         unwanted = (name for name, role in roles.items() if role.absent or role.password == NO_PASSWORD)
         self.password_removed |= {name for name in unwanted if not verifiers.get(name)}
 
     def _in_database(self, name: str, wanted: Database, owner: str) -> None:
-        key = f"databases.{name}"
+        key, path = f"databases.{name}", ("databases", name)
         with self._connect(name) as session:
             self._settle(session, lambda: rules.schema_steps(key, wanted, owner, catalog.schemas(session)))
-            self._settle(session, lambda: rules.extension_steps(key, wanted, catalog.extensions(session)))
+            self._settle(session, lambda: rules.extension_steps(path, wanted, catalog.extensions(session)))
             self._settle(
-                session, lambda: rules.drop_steps(f"{key}.schemas", "schema", wanted.schemas, catalog.schemas(session))
+                session, lambda: rules.drop_steps((*path, "schemas"), wanted.schemas, catalog.schemas(session))
             )
 
     def _password_steps(self, verifiers: Mapping[str, str]) -> Iterator[Step]:
@@ -118,6 +155,8 @@ class Round:
         while True:
             failures, before = dict[str, str](), set(done)
             for step in list(plan()):
+                if step.drops and self._spares(session, step):
+                    continue
                 repeats = "the statement had no lasting effect" if (step.key, step.action) in before else ""
                 if error := step.obstacle or repeats or self._execute(session, step):
                     failures[step.key] = f"cannot {step.action}: {error}"
@@ -136,5 +175,7 @@ class Round:
             if session.wire.closed:
                 raise PostgresError(f"cannot {step.action} ({step.key}): {reason(error)}") from error
             return reason(error)
+        if name := step.creates_database:  # it has only what its template has, such as the schema public
+            self.unlogged |= dict.fromkeys(absent_paths({}, {name: self.policy.databases[name]}))
         self.on_change(step)
         return ""

@@ -3,10 +3,21 @@
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from appliance.cluster.declared.values import Database, Extension, Role, Schema
+from appliance.cluster.declared.policy import absent_in
+from appliance.cluster.declared.values import (
+    DROPS_SINCE_FORMAT,
+    ROLLBACK_REASON,
+    Database,
+    Extension,
+    ObjectPath,
+    Role,
+    Schema,
+)
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 
+ACTS_ONCE = "`absent: true` acts once, on the object that existed when it was set"
+REDECLARE = "remove the entry, and set it again only if the present object is to be dropped"
 _INVALID = -2
 """The connection limit of a database after an interrupted DROP DATABASE."""
 
@@ -18,7 +29,9 @@ class Step:
     """completes "cannot …" in a message"""
     sql: str = field(default="", repr=False)
     obstacle: str = ""
-    """why there is no statement"""
+    """why no statement can run"""
+    drops: ObjectPath = ()
+    creates_database: str = ""
 
 
 def suspended(state: ClusterState) -> str:
@@ -30,6 +43,16 @@ def suspended(state: ClusterState) -> str:
     kinds = (each.kind for each in state.operations if not each.phase.ended)
     busy = next((kind for kind in kinds if kind in {OperationKind.RESTORE, OperationKind.UPGRADE}), None)
     return f"the {busy} is in progress" if busy else ""
+
+
+def unlogged_drops(before: ClusterState, after: ClusterState) -> frozenset[ObjectPath]:
+    """Return the entries whose objects a primary that has just seen this change identifies itself.
+
+    Before format 3, the log cannot record them.
+    """
+    if after.format >= DROPS_SINCE_FORMAT or suspended(after) or after.config.reason.startswith(ROLLBACK_REASON):
+        return frozenset()
+    return absent_in(after.config.document) - absent_in(before.config.document)
 
 
 def quoted(name: str) -> str:
@@ -68,7 +91,8 @@ def membership_steps(wanted: Mapping[str, Role], grantors: Mapping[tuple[str, st
             key, granted = f"roles.{name}.member_of.{group}", grantors.get((name, group), ())
             for grantor in granted if membership.absent else ():
                 by = f" GRANTED BY {quoted(grantor)}" if grantor else ""
-                revokes.append(Step(key, "revoke the membership", f"REVOKE {quoted(group)} FROM {quoted(name)}{by}"))
+                sql = f"REVOKE {quoted(group)} FROM {quoted(name)}{by}"
+                revokes.append(Step(key, "revoke the membership", sql, drops=("roles", name, "member_of", group)))
             if not membership.absent and not granted:
                 grants.append(Step(key, "grant the membership", f"GRANT {quoted(group)} TO {quoted(name)}"))
     return revokes + grants
@@ -83,7 +107,8 @@ def database_steps(wanted: Mapping[str, Database], found: Mapping[str, Database]
             options = "".join(f" {word} {_literal(value)}" for word, value in fixed.items() if value)
             options += " TEMPLATE template0" if options else ""
             options += f" OWNER {quoted(database.owner)}" if database.owner else ""
-            yield Step(f"databases.{name}", "create the database", f"CREATE DATABASE {quoted(name)}{options}")
+            sql = f"CREATE DATABASE {quoted(name)}{options}"
+            yield Step(f"databases.{name}", "create the database", sql, creates_database=name)
 
 
 def _altered(name: str, wanted: Database, found: Database) -> Iterator[Step]:
@@ -115,12 +140,12 @@ def schema_steps(key: str, database: Database, owner: str, found: Mapping[str, S
             yield Step(own, "change the owner", f"ALTER {what} OWNER TO {quoted(schema.owner)}")
 
 
-def extension_steps(key: str, database: Database, found: Mapping[str, Extension]) -> Iterator[Step]:
+def extension_steps(above: ObjectPath, database: Database, found: Mapping[str, Extension]) -> Iterator[Step]:
     """With CASCADE, PostgreSQL also creates the required extensions, and prefers an extension's own schema."""
     for name, wanted in database.extensions.items():
-        own, what = f"{key}.extensions.{name}", f"EXTENSION {quoted(name)}"
+        own, what = ".".join((*above, "extensions", name)), f"EXTENSION {quoted(name)}"
         if wanted.absent:
-            yield from [Step(own, "drop the extension", f"DROP {what}")] if name in found else []
+            yield from drop_steps((*above, "extensions"), {name: wanted}, found)
         elif name not in found:
             options = f"SCHEMA {quoted(wanted.schema or 'public')}"
             options += f" VERSION {_literal(wanted.version)}" if wanted.version else ""
@@ -132,17 +157,13 @@ def extension_steps(key: str, database: Database, found: Mapping[str, Extension]
 
 
 def drop_steps(
-    key: str,
-    kind: str,
-    wanted: Mapping[str, Role | Database | Schema],
+    above: ObjectPath,
+    wanted: Mapping[str, Role | Database | Schema | Extension],
     found: Collection[str],
     in_use: Collection[str] = (),
 ) -> Iterator[Step]:
     """No statement has CASCADE or FORCE. A DROP DATABASE that waits for sessions would block new ones meanwhile."""
     for name in (name for name, each in wanted.items() if each.absent and name in found):
-        if name in in_use:
-            yield Step(
-                f"{key}.{name}", f"drop the {kind}", obstacle="it has sessions, and is dropped when they have ended"
-            )
-        else:
-            yield Step(f"{key}.{name}", f"drop the {kind}", f"DROP {kind.upper()} {quoted(name)}")
+        path, kind = (*above, name), above[-1].removesuffix("s")
+        obstacle = "it has sessions, and is dropped when they have ended" if name in in_use else ""
+        yield Step(".".join(path), f"drop the {kind}", f"DROP {kind.upper()} {quoted(name)}", obstacle, path)

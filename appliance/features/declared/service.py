@@ -1,13 +1,19 @@
 """Start a round on the primary after each change and at an interval, and store the passwords that it asks for."""
 
+import secrets
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from appliance.cluster.declared.values import GENERATED
+from appliance.cluster.codec import encode_command
+from appliance.cluster.declared.commands import EndDrops
+from appliance.cluster.declared.policy import absent_in
+from appliance.cluster.declared.values import GENERATED, ObjectPath
+from appliance.cluster.state import ClusterState
 from appliance.features.declared.converge import EVERYTHING, OutdatedError, Round
-from appliance.features.declared.rules import suspended
-from appliance.ha.model.declared import DeclaredReport, Failure
+from appliance.features.declared.examine import find_objects
+from appliance.features.declared.rules import suspended, unlogged_drops
+from appliance.ha.model.declared import AskObjects, DeclaredReport, Failure, FoundObjects
 from appliance.ha.model.reports import Report
 from appliance.node.instance.manager import LocalPostgres
 from appliance.node.runtime.clock import boottime_s
@@ -16,16 +22,19 @@ from appliance.postgres.config.credentials import Credentials, new_password
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
+from raft import Applied, Replica
 
 EVERY_S = 30.0
 _RETRY_S = 10.0
 _RESULT_LASTS_S = 3 * EVERY_S
+_PROPOSE_LIMIT_S = 5.0
 _FAILURES_REPORTED = 10
 
 
 @dataclass(frozen=True, slots=True)
 class _Inputs:
     epoch: int
+    recovery: int
     config_version: int
     passwords_at: str
     lacking: tuple[str, ...]
@@ -34,8 +43,13 @@ class _Inputs:
 class DeclaredService:
     """`see` and `amend` are for the control loop, and never wait for SQL. Failover depends on nothing here."""
 
-    def __init__(self, local: LocalPostgres, events: EventLog, wake: Callable[[], None]) -> None:
-        self._local, self._events, self._wake = local, events, wake
+    def __init__(
+        self, local: LocalPostgres, replica: Replica[ClusterState], events: EventLog, wake: Callable[[], None]
+    ) -> None:
+        self._local, self._replica, self._events, self._wake = local, replica, events, wake
+        self._ran_bootstrap = False
+        self._previous: NodeSnapshot | None = None
+        self._unlogged: dict[ObjectPath, str | None] = {}
         self._inputs: _Inputs | None = None
         self._started_with: _Inputs | None = None
         self._thread = threading.Thread()
@@ -51,7 +65,32 @@ class DeclaredService:
             return report
         return replace(report, declared=self._report)
 
+    def answer(self, question: AskObjects) -> FoundObjects:
+        """Callable from any thread."""
+        return find_objects(question, self._target(), self._local.monitor.database)
+
+    def _target(self) -> dict[str, str]:
+        section = self._local.config.postgresql
+        return {"host": str(section.socket_dir), "port": str(section.port)}
+
+    def _track_unlogged(self, previous: NodeSnapshot, shown: NodeSnapshot) -> None:
+        """Note the drops that the log does not record. They end with the epoch or with this process."""
+        before, after = previous.state, shown.state
+        self._ran_bootstrap |= after.bootstrap is not None and shown.seen.job is not None
+        if (before.epoch, before.recovery) != (after.epoch, after.recovery) or after.standby is not None:
+            restored = before.bootstrap_plan or self._local.config.bootstrap.restore or after.standby
+            is_new = self._ran_bootstrap and before.bootstrap is not None and after.epoch == 1 and not restored
+            self._unlogged = dict.fromkeys(absent_in(after.config.document) if is_new else ())
+        elif before.config.version != after.config.version:
+            unchanged = absent_in(before.config.document) & absent_in(after.config.document)
+            for path in self._unlogged.copy().keys() - unchanged:
+                self._unlogged.pop(path, None)
+            if CurrentStatus(previous, 0.0).writable:
+                self._unlogged |= dict.fromkeys(unlogged_drops(before, after))
+
     def see(self, shown: NodeSnapshot) -> None:
+        self._track_unlogged(self._previous or shown, shown)
+        self._previous = shown
         for name, password in self._local.credentials.roles.items() if self._local.credentials else ():
             role = shown.policy.roles.get(name)
             if shown.state.standby is not None or role is None or role.password != GENERATED:
@@ -82,7 +121,7 @@ class DeclaredService:
         times = {sender.member: "" for sender in shown.report.senders if sender.streaming and sender.member}
         times |= {name: r.passwords_at for name, r in heard.items() if r.streaming or r.passwords_at > own}
         lacking = sorted(name for name, at in times.items() if at != own and name != shown.node)
-        return _Inputs(state.appointment.epoch, state.config.version, own, tuple(lacking))
+        return _Inputs(state.appointment.epoch, state.recovery.number, state.config.version, own, tuple(lacking))
 
     def _start(self, shown: NodeSnapshot, inputs: _Inputs) -> None:
         config, credentials = self._local.config, self._local.credentials
@@ -91,13 +130,15 @@ class DeclaredService:
         doubtful = [name for name, password in credentials.roles.items() if self._doubtful.get(name) == password]
         doubtful += [application.user] if application and credentials.application else []
         work = Round(
-            {"host": str(config.postgresql.socket_dir), "port": str(config.postgresql.port)},
+            self._target(),
             shown.policy,
             credentials.by_role(application.user if application else None),
             inputs.lacking,
             lambda: self._inputs == inputs,
             lambda step: self._events.emit("declared.changed", setting=step.key, action=step.action),
             frozenset(doubtful),
+            shown.state.drops,
+            self._unlogged,
         )
         self._is_repeat = inputs == self._started_with
         self._started_with, self._due_s = inputs, boottime_s() + _RETRY_S
@@ -109,6 +150,11 @@ class DeclaredService:
             work.run(self._local.monitor.database)
         except OutdatedError:
             return
+        if work.ended:
+            command = encode_command(EndDrops(tuple(work.ended)))
+            outcome = self._replica.propose(command, secrets.token_hex(8), _PROPOSE_LIMIT_S).result()
+            if not isinstance(outcome, Applied):
+                return  # the next round proposes it again
         self._finished = work
         self._wake()
 
@@ -127,7 +173,8 @@ class DeclaredService:
         for failure in failures:
             if self._report is None or failure not in self._report.failures:
                 self._events.emit("declared.failed", "warning", setting=failure.key, error=failure.error)
-        self._report = DeclaredReport(inputs.epoch, inputs.config_version, len(work.failures), failures)
+        kept = tuple(sorted(work.kept))[:_FAILURES_REPORTED]
+        self._report = DeclaredReport(inputs.epoch, inputs.config_version, len(work.failures), failures, kept)
         self._read_s = boottime_s()
 
     def _store_passwords(self, work: Round) -> None:

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from typing import Literal
 
 from appliance.cluster.declared.policy import absent_keys
-from appliance.features.declared.rules import suspended
+from appliance.cluster.declared.values import DROPS_SINCE_FORMAT
+from appliance.features.declared.rules import ACTS_ONCE, REDECLARE, suspended
 from appliance.ha.model.declared import Failure
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
@@ -20,6 +21,8 @@ class DeclaredView:
     failed: int = 0
     failures: tuple[Failure, ...] = ()
     """the first ten"""
+    kept: tuple[str, ...] = ()
+    """the first ten keys with `absent: true` whose object is not dropped, because the entry was not set for it"""
 
 
 def declared_view(present: CurrentStatus) -> DeclaredView | None:
@@ -33,7 +36,7 @@ def declared_view(present: CurrentStatus) -> DeclaredView | None:
     if report is None or (report.epoch, report.config_version) != (state.epoch, state.config.version):
         why = f"{state.primary} has not verified them yet" if state.primary else "there is no primary"
         return DeclaredView("pending", why)
-    return DeclaredView("failed" if report.failed else "current", "", report.failed, report.failures)
+    return DeclaredView("failed" if report.failed else "current", "", report.failed, report.failures, report.kept)
 
 
 def declared_findings(present: CurrentStatus) -> Iterator[Finding]:
@@ -42,13 +45,16 @@ def declared_findings(present: CurrentStatus) -> Iterator[Finding]:
     messages += [f"{more} more declarations have failed"] if (more := view.failed - len(messages)) else []
     for message in messages:
         yield Finding("declared.failed", "degraded", "", message, "fix the cause or the setting; the primary retries")
-    if present.state.standby is not None and (absent := ", ".join(absent_keys({}, present.policy.databases))):
-        message = f"{absent}: has absent: true, and would be dropped after a promotion"
+    may_drop = present.state.standby is not None and present.state.format < DROPS_SINCE_FORMAT
+    if may_drop and (absent := ", ".join(absent_keys({}, present.policy.databases))):
+        message = f"{absent}: has absent: true, and a member on 0.2.0 would drop it after a promotion"
         yield Finding("declared.absent", "degraded", "", message, "remove the entry; drop objects in the source only")
 
 
 def declared_notices(present: CurrentStatus) -> Iterator[Finding]:
     view = declared_view(present)
+    for key in view.kept if view is not None else ():
+        yield Finding("declared.kept", "advice", "", f"{key}: exists and is kept, because {ACTS_ONCE}", REDECLARE)
     if view is not None and view.detail and present.state.standby is None:
         message = f"the roles and databases may differ from the configuration: {view.detail}"
         yield Finding("declared.pending", "advice", "", message, "if this lasts, see the primary's log")

@@ -10,6 +10,7 @@ from appliance.cluster.commands import (
 )
 from appliance.cluster.config import ELECTION_MAX_S, Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.declared.commands import DeclareDrops
 from appliance.cluster.declared.policy import absent_keys
 from appliance.cluster.defaults import REPLICATION_PLACES
 from appliance.cluster.records import Right
@@ -72,7 +73,25 @@ def config_checks(
     if problem:
         return checks
     before, policy = read_policy(state.config.document), read_policy(document)
-    return (*_right_checks(before, policy, right), *checks, minimums_check(state, policy, before))
+    return (
+        *_right_checks(before, policy, right),
+        *checks,
+        minimums_check(state, policy, before),
+        *_losses(before, policy),
+    )
+
+
+def _losses(before: Policy, policy: Policy) -> Iterator[Check]:
+    """Name what is given up by leaving out a setting, which the list of changed keys does not make clear."""
+    for name in sorted({*before.slots, *before.logical.declared} - {*policy.slots, *policy.logical.declared}):
+        detail = f"DROPS slots.{name} once it is idle; its consumer loses what it has not received"
+        yield Check("config.gives_up", "", True, detail)
+    was, now = before.backup, policy.backup
+    if was.enabled and not now.enabled:
+        yield Check("config.gives_up", "", True, "STOPS backups and WAL archiving; later commits cannot be restored")
+    elif was.enabled and now.keep_days < was.keep_days:
+        detail = f"SHORTENS backup.keep from {was.keep_days} to {now.keep_days} days; older recovery points expire"
+        yield Check("config.gives_up", "", True, detail)
 
 
 def _unreadable(document: Mapping[str, object], election_max_s: float) -> str:
@@ -182,6 +201,9 @@ def check_configure(request: requests.Configure, context: RequestContext) -> tup
     return config_checks(context.state, document, request.version, context.right, context.election_max_s)
 
 
-def configure_command(request: requests.Configure, context: RequestContext) -> SetConfig:
+def configure_command(request: requests.Configure, context: RequestContext) -> SetConfig | DeclareDrops:
     present, order = context.state.config, context.order
-    return SetConfig(present.version, request.document(present.document), order.at, order.requester, order.reason)
+    document = request.document(present.document)
+    if request.drops:
+        return DeclareDrops(present.version, document, context.state.epoch, request.drops, order)
+    return SetConfig(present.version, document, order.at, order.requester, order.reason)

@@ -17,6 +17,7 @@ from appliance.cluster.values import NodeRole
 from appliance.config.tags import problem_of
 from appliance.features.adopt.runtime import examine as adoption
 from appliance.features.backup.runtime import examine as backups
+from appliance.features.declared import examine as declared
 from appliance.features.upgrade.runtime import examine as upgrade
 from appliance.ha.admission.members import never_announced
 from appliance.ha.admission.spec import RequestContext
@@ -118,7 +119,8 @@ class RequestHandler:
         if spec.refused_by(checks) is None:
             examine = self.examine.get(wish.kind, backups.examine)
             wish, more = examine(wish, context, self._replica)
-            checks += more
+            wish, drops = declared.examine(wish, context, self._replica)
+            checks += more + drops
         return wish, checks
 
     def _context(self, request: OperatorRequest, shown: Prospect | None) -> RequestContext:

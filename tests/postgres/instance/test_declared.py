@@ -4,7 +4,11 @@ import psycopg
 import pytest
 
 from appliance.cluster.config import read_policy
+from appliance.cluster.declared.policy import absent_in
+from appliance.cluster.declared.values import Drop
 from appliance.features.declared.converge import EVERYTHING, OutdatedError, Round
+from appliance.features.declared.examine import find_objects
+from appliance.ha.model.declared import AskObjects
 
 NAMES = ['a"; DROP DATABASE postgres; --', "it's $1 %s\\", "host=x dbname=y", "Größe", "user", "A.b", "x" * 63]
 SHOP = {
@@ -32,11 +36,18 @@ def one(copies):
     return member
 
 
-def converge(member, document, passwords=None, lacking=(), is_current=lambda: True):
-    """Return the round, and the keys that it has changed."""
+def found(member, document):
+    question = AskObjects(tuple(sorted(absent_in(document))))
+    return find_objects(question, {"host": str(member.root), "port": str(member.port)}, "postgres").objects
+
+
+def converge(member, document, passwords=None, lacking=(), is_current=lambda: True, objects=None):
+    """Return the round, and the keys that it has changed. By default, the drops are declared just before it."""
     target, changed = {"host": str(member.root), "port": str(member.port)}, []
     passwords = {"shop": "first"} if passwords is None else passwords
     work = Round(target, read_policy(document), passwords, lacking, is_current, lambda step: changed.append(step.key))
+    objects = found(member, document) if objects is None else objects
+    work.drops = tuple(Drop(each.path, each.identity, 1) for each in objects)
     work.run("postgres")
     return work, changed
 
@@ -113,6 +124,35 @@ def test_a_drop_takes_nothing_else_with_it(one):
     one.until(lambda _: not one.sql("SELECT pid FROM pg_stat_activity WHERE datname = 'shop'"))
     work, changed = converge(one, whole)
     assert (changed, work.failures, work.password_removed) == (["databases.shop", "roles.shop"], {}, {"shop"})
+
+
+def test_a_drop_spares_a_renamed_object_and_a_later_one_of_its_name(one):
+    absent = {"absent": True}
+    inner = {"schemas": {"s": absent}, "extensions": {"citext": absent}}
+    document = {"roles": {"r": absent, "u": {"member_of": {"r": absent}}}, "databases": {"d": absent, "app": inner}}
+    present = {"roles": {"r": {}, "u": {"member_of": ["r"]}}}
+    present["databases"] = {"d": {}, "app": {"schemas": ["s"], "extensions": ["citext"]}}
+    settled(one, present)
+    with connect(one, "app") as app:
+        app.execute("CREATE TABLE jobs (); ALTER EXTENSION citext ADD TABLE jobs")
+        earlier = found(one, document)
+        app.execute("ALTER SCHEMA s RENAME TO s2; DROP EXTENSION citext; ALTER ROLE r RENAME TO r2")
+        app.execute("ALTER DATABASE d RENAME TO d2")
+    assert "with the rows of public.jobs" in earlier[0].description
+    settled(one, present)
+
+    for objects in (earlier, ()):
+        work, changed = converge(one, document, objects=objects)
+        assert (changed, len(work.ended)) == ([], len(objects))
+        assert (len(work.kept), list(work.failures)) == (4, ["roles.u.member_of.r"])
+    work, changed = converge(one, document)
+    assert (len(changed), len(work.ended), work.kept, work.failures) == (5, 5, set(), {})
+
+
+def test_a_new_database_starts_without_the_absent_objects_of_its_template(one):
+    document = {"databases": {"app": {"schemas": {"public": {"absent": True}}}}}
+    work, changed = converge(one, document)
+    assert (changed, work.unlogged) == (["databases.app", "databases.app.schemas.public"], {})
 
 
 def test_a_membership_is_revoked_from_every_grantor(one):

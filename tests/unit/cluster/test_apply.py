@@ -38,6 +38,7 @@ from appliance.cluster.commands import (
     StartUnheld,
 )
 from appliance.cluster.config import read_policy
+from appliance.cluster.declared.commands import DropCommand
 from appliance.cluster.links.commands import LinkCommand
 from appliance.cluster.records import Change, Config, OperationKind
 from appliance.cluster.sites.commands import SiteCommand
@@ -233,7 +234,7 @@ def test_random_walks_get_everywhere_and_break_no_promise():
     bootstraps = {BeginBootstrap, BootstrapFromBackup, AbandonBootstrap, FinishBootstrap}
     assert applied_kinds == set(get_args(Command)) - bootstraps - set(
         get_args(AdoptionCommand | UpgradeCommand | ZoneCommand | StandbyCommand | LinkCommand | SiteCommand)
-    ) - set(get_args(CitusCommand | StartUnheld))
+    ) - set(get_args(CitusCommand | StartUnheld | DropCommand))
 
 
 def test_random_walks_through_citus_groups_apply_every_command_and_keep_the_invariants():

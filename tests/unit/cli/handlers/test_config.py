@@ -1,5 +1,6 @@
 """`appliance config`: what it shows, what it asks for, and the exit code of every refusal."""
 
+import io
 import json
 from dataclasses import replace
 
@@ -180,3 +181,37 @@ def test_the_document_is_edited_as_text(appliance, node, config, tmp_path, monke
     assert (failed.code, len(node.requests)) == (1, 1)
     monkeypatch.setenv("EDITOR", "no-such-editor")
     assert "no such file" in appliance("config", "edit", "--yes", "--config", config).err.lower()
+
+
+EMPTY = (b"", b" \r\n\n", b"# nothing\n", b"null", b"~\n", b"---\n...\n", b"\xef\xbb\xbf", b"\xff\xfe")
+
+
+@pytest.mark.parametrize("empty", EMPTY)
+def test_an_empty_input_changes_nothing(appliance, node, config, tmp_path, monkeypatch, empty):
+    file = tmp_path / "cluster.yml"
+    file.write_bytes(empty)
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(empty)))
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setenv("VISUAL", f"cp {file}")
+    for words in (
+        ("config", "apply", file, "--replace", "--yes"),
+        ("config", "apply", "-", "--yes"),
+        ("config", "validate", file),
+        ("config", "edit", "--yes"),
+        ("edit-config", "--replace", file, "--force"),
+    ):
+        found = appliance(*words, "--config", config)
+        assert (found.code, "is empty" in found.err, node.requests) == (2, True, []), found.err
+
+
+def test_empty_braces_remove_every_setting(appliance, node, config, tmp_path):
+    (tmp_path / "none.yml").write_text("{}\n")
+    assert appliance("config", "apply", tmp_path / "none.yml", "--replace", "--yes", "--config", config).code == 0
+    assert sent(node).wish == Configure({}, 3, whole=True)
+
+
+def test_a_rollback_does_not_repeat_a_drop(appliance, node, config):
+    old = Config(1, {"ttl": "9s", "databases": {"a.b": {"absent": True}}})
+    node.value = replace(node.value, state=replace(node.value.state, configs=(old,)))
+    done = appliance("config", "rollback", "1", "--reason", "undo", "--dry-run", "--config", config)
+    assert (sent(node).wish.patch, "databases.a.b: left out" in done.err) == ({"ttl": "9s"}, True)

@@ -1,0 +1,96 @@
+"""Identify the objects that a change of the configuration drops. The Raft leader asks, and the primary answers."""
+
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from dataclasses import replace
+
+from appliance.cluster.config import read_policy
+from appliance.cluster.declared.policy import absent_in
+from appliance.cluster.declared.values import DROPS_SINCE_FORMAT, ROLLBACK_REASON, Drop, ObjectPath
+from appliance.cluster.state import ClusterState
+from appliance.features.declared import catalog
+from appliance.features.declared.rules import suspended
+from appliance.ha.admission.spec import RequestContext
+from appliance.ha.model import requests
+from appliance.ha.model.checks import Check
+from appliance.ha.model.declared import AskObjects, FoundObject, FoundObjects
+from appliance.node.runtime.rpc import MessageError, decode, encode
+from appliance.postgres.client.primary_session import PrimarySession, reason
+from appliance.postgres.util.errors import PostgresError
+from raft import Replica, ReplicaError
+
+_ASK_LIMIT_S = 10.0
+_OPTIONS = ("statement_timeout=2s",)
+
+
+def examine(
+    request: requests.Request, context: RequestContext, replica: Replica[ClusterState]
+) -> tuple[requests.Request, tuple[Check, ...]]:
+    """Return the request with its drops, and a check for each new `absent` entry. Other requests pass unchanged."""
+    if not isinstance(request, requests.Configure):
+        return request, ()
+    state, request = context.state, replace(request, drops=())
+    document = request.document(state.config.document)
+    new = tuple(sorted(absent_in(document) - absent_in(state.config.document)))
+    if not new:
+        return request, ()
+    if state.standby is not None or read_policy(document).source is not None:
+        return request, tuple(_nothing(path, "this is a standby cluster") for path in new)
+    if context.order.reason.startswith(ROLLBACK_REASON):  # the command line of 0.2.0 sends the old entries
+        return request, tuple(_nothing(path, "it was declared for an earlier version") for path in new)
+    if state.format < DROPS_SINCE_FORMAT:
+        if why := suspended(state) if state.primary else "there is no primary":
+            return request, _unverified(f"{why}, and not every member runs 0.3.0 yet")
+        return request, tuple(Check("declared.drop", "", True, f"DROPS {'.'.join(p)} if it exists") for p in new)
+    answer = _ask(replica, state.primary, AskObjects(new))
+    if answer.problem:
+        return request, _unverified(answer.problem)
+    found = {each.path: each for each in answer.objects}
+    checks = (
+        Check("declared.drop", "", True, f"DROPS {'.'.join(path)}{found[path].description}")
+        if path in found
+        else _nothing(path, "it does not exist")
+        for path in new
+    )
+    drops = (Drop(each.path, each.identity, state.config.version + 1) for each in answer.objects)
+    return replace(request, drops=tuple(drops)), tuple(checks)
+
+
+def _unverified(why: str) -> tuple[Check, ...]:
+    detail = f"cannot identify the objects to drop: {why}; try again later, or leave out the new absent entries"
+    return (Check("declared.unverified", "", False, detail),)
+
+
+def _nothing(path: ObjectPath, why: str) -> Check:
+    return Check("declared.absent", "", True, f"{'.'.join(path)}: drops nothing, because {why}")
+
+
+def _ask(replica: Replica[ClusterState], primary: str | None, question: AskObjects) -> FoundObjects:
+    if primary is None:
+        return FoundObjects(problem="there is no primary")
+    try:
+        answer = decode(replica.request(primary, encode(question), _ASK_LIMIT_S).result())
+    except (ReplicaError, MessageError) as error:
+        return FoundObjects(problem=f"{primary}: {error}")
+    return answer if isinstance(answer, FoundObjects) else FoundObjects(problem=f"{primary}: unexpected response")
+
+
+def find_objects(question: AskObjects, target: Mapping[str, str], own_database: str) -> FoundObjects:
+    """Look the objects up in the local primary."""
+
+    def connect(database: str) -> closing[PrimarySession]:
+        return closing(PrimarySession(database, target, _OPTIONS))
+
+    try:
+        with connect(own_database) as session:
+            return FoundObjects(tuple(filter(None, (_find(session, connect, path) for path in question.paths))))
+    except PostgresError as error:
+        return FoundObjects(problem=reason(error))
+
+
+def _find(session: PrimarySession, connect: catalog.Connect, path: ObjectPath) -> FoundObject | None:
+    if not (identity := catalog.identity(session, connect, path)):
+        return None
+    with suppress(PostgresError):  # the size of a large or damaged database must not prevent its drop
+        return FoundObject(path, identity, catalog.description(session, connect, path))
+    return FoundObject(path, identity)
