@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Literal
 
 from appliance.cluster.lsn import format_lsn
+from appliance.cluster.slots.lost import is_lost
 from appliance.cluster.slots.steps import KEPT_LIMIT
 from appliance.cluster.slots.values import KeptSlot, SlotSpec, is_table_sync
 from appliance.cluster.values import Position
@@ -78,7 +79,7 @@ class LogicalSlotView:
     held_back: bool
     """the primary sends a commit only once the synchronous standbys have it"""
     lost: bool
-    """every member has reported, and none has a valid copy"""
+    """no member has a valid copy"""
     members: tuple[CopyView, ...]
 
 
@@ -103,7 +104,7 @@ def logical_views(present: CurrentStatus) -> Iterator[LogicalSlotView]:
         found = {
             m: (report, copies[kept.id]) for m, (report, copies) in reported.items() if report and kept.id in copies
         }
-        lost = len(found) == len(reported) and not any(copy.exists for _, copy in found.values())
+        lost = is_lost(kept) or (len(found) == len(reported) and not any(copy.exists for _, copy in found.values()))
         members = tuple(_copy_view(member, found.get(member), lost=lost) for member in reported)
         confirmed = (Position(report.timeline, copy.confirmed_lsn) for report, copy in found.values())
         lsn = max((shared_lsn(state, position, state.appointment.timeline) for position in confirmed), default=0)
