@@ -19,6 +19,7 @@ from appliance.features.link import routes as link
 from appliance.features.reload import routes as reload
 from appliance.features.sites import routes as sites
 from appliance.features.slots import routes as slots
+from appliance.features.standby import routes as standby
 from appliance.features.upgrade import routes as upgrade
 from appliance.features.zones import routes as zones
 
@@ -32,6 +33,7 @@ ROUTERS = (
     slots.router,
     upgrade.router,
     zones.router,
+    standby.router,
     link.router,
     sites.router,
     citus.router,

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from urllib.parse import urlencode
 
 from appliance.cli.client.api import Document, connect
@@ -15,23 +16,63 @@ from appliance.cluster.standby.policy import SECTION
 from appliance.features.standby.lines import source_words
 
 _PATH = "/api/v1/config"
+_FORCE_PATH = "/api/v1/standby/force-promotion"
+_RECHECK_S = 10.0
+"""The standby leader notices within this time that a source has been repaired."""
 
 
-def promote(reason: str, manner: RunOptions) -> int:
+def promote(reason: str, manner: RunOptions, *, allow_data_loss: bool = False) -> int:
     view, held = connect().cluster(), connect().read(_PATH)
     _expect_no_link("promote-cluster", view)
     standby, section = view.get("standby"), held["document"].get(SECTION)
     if standby is None and not view["epoch"]:
         raise CommandError(Code.REFUSED, "promote-cluster refused: the cluster is not initialized")
-    if standby is not None and section:
-        question = " ".join((*_warnings(standby, section), f"Make cluster {view['name']} writable?"))
+    warnings = _warnings(standby, section) if standby is not None and section else []
+    question = " ".join((*warnings, f"Make cluster {view['name']} writable?"))
+    force = ChangeRequest("promote-cluster", _FORCE_PATH, {"reason": reason}, f"Unreadable WAL is lost. {question}")
+    if standby is not None and section and not allow_data_loss:
+        with suppress(CommandError):  # the request is then refused, with the reason
+            wait_until("the source", lambda now: not _missing(now), replace(manner, timeout_s=_RECHECK_S))
         if not _change("promote-cluster", held, None, question, reason, manner):
             return Code.DONE
-    view = wait_until("the promotion", is_writable, manner)
+    elif standby is not None and section:
+        if request(connect(), force, manner) is None:
+            return Code.DONE
+        manner = replace(manner, yes=True)
+    view, lost = wait_until("the promotion", lambda now: is_writable(now) or _is_stalled(now), manner), []
+    if _is_stalled(view):
+        if not allow_data_loss:
+            _await_repair(view, manner)
+        elif request(connect(), force, manner) is None:
+            return Code.DONE
+        else:
+            lost = [f"! data loss was accepted: {_missing(view)}"]
+        view = wait_until("the promotion", is_writable, manner)
+    lost += [f"! {problem['message']}" for problem in view["problems"] if problem["code"] == "slot.lost"]
     state = "accepts writes" if standby is not None else "is not a standby cluster, so nothing was changed"
     line = f"✓ cluster {view['name']} {state}: primary {view['primary']}, timeline {view['timeline']}"
-    emit(view, Table(["CLUSTER", "PRIMARY"], [[view["name"], view["primary"]]]), manner.output, text=[line])
+    emit(view, Table(["CLUSTER", "PRIMARY"], [[view["name"], view["primary"]]]), manner.output, text=[line, *lost])
     return Code.DONE
+
+
+def _missing(view: Document) -> str:
+    return (view.get("standby") or {}).get("missing") or ""
+
+
+def _is_stalled(view: Document) -> bool:
+    return any(problem["code"] == "standby.incomplete" for problem in view["problems"])
+
+
+def _await_repair(view: Document, manner: RunOptions) -> None:
+    try:
+        wait_until("the source", lambda now: not _is_stalled(now), replace(manner, timeout_s=_RECHECK_S))
+    except CommandError as error:
+        choices = [
+            "It continues by itself once that is corrected.",
+            "To accept the loss, run `appliance promote-cluster --allow-data-loss`.",
+            f"To cancel it, restore {SECTION} with `appliance config rollback`.",
+        ]
+        raise CommandError(Code.UNKNOWN, f"the promotion is waiting: {_missing(view)}", choices) from error
 
 
 def _expect_no_link(what: str, view: Document) -> None:
@@ -78,7 +119,10 @@ def demote(section: Mapping[str, str], reason: str, manner: RunOptions) -> int:
 
 
 def _is_following(view: Document) -> bool:
+    """Without a host, the other cluster can get this one's last commits only from the archive."""
     standby = view.get("standby")
+    if standby and not standby["sources"] and any(p["code"] == "archive.failing" for p in view["problems"]):
+        return False
     return standby is not None and standby["stage"] == "following" and standby["receiving"] in {"stream", "archive"}
 
 

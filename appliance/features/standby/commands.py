@@ -13,6 +13,9 @@ app = typer.Typer()
 @app.command("promote-cluster")
 def promote_cluster(
     _cluster: Cluster = "",
+    allow_data_loss: Annotated[
+        bool, typer.Option("--allow-data-loss", help="Promote even if the source has WAL that cannot be fetched.")
+    ] = False,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -21,12 +24,15 @@ def promote_cluster(
 ) -> int:
     """Make a standby cluster writable.
 
-    The standby leader fetches the WAL that is still available, and the member with the most WAL becomes the primary.
+    The standby leader fetches the source's remaining WAL, and the member with the most WAL becomes the primary.
+    If that WAL cannot be read, the promotion is refused or waits.
     This does not stop the source: stop or demote it first.
     """
     from appliance.features.standby import cli
 
-    return cli.promote(reason, RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output))
+    return cli.promote(
+        reason, RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output), allow_data_loss=allow_data_loss
+    )
 
 
 @app.command("demote-cluster")

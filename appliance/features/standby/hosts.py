@@ -1,10 +1,11 @@
 """Ask the hosts of a source over replication connections, which need no other privilege."""
 
+import re
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from appliance.cluster.lsn import parse_lsn
 from appliance.features.standby.login import Login
@@ -15,6 +16,15 @@ from appliance.postgres.wal.timeline_history import TimelineSwitch, parse_histor
 _ASK_LIMIT_S = 4.0
 _READ_LIMIT_S = 120.0
 _REMOVED = "has already been removed"
+_ABSENT = re.compile(
+    "Is the server running|timed out|could not translate host name|server closed the connection|SSL SYSCALL"
+    "|has system identifier|runs PostgreSQL"
+)
+"""After any other failure, a server of the source is running at that address."""
+
+
+class SourceRefused(PostgresUnreachable):
+    """No host is usable, and one of them is running: it has refused the login, for example."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +36,8 @@ class Server:
     lsn: int | None = None
     writable: bool | None = None
     system_identifier: str = ""
+    refusal: str = ""
+    """of a standby: why another running host, which may have more WAL, could not be asked"""
 
 
 def _connected(login: Login, address: str, until_s: float) -> closing[SqlConnection]:
@@ -58,11 +70,13 @@ def choose(login: Login, addresses: Sequence[str], system_identifier: str, curre
     with ThreadPoolExecutor(len(addresses)) as pool:
         found = list(pool.map(lambda address: _identify(login, address, system_identifier), addresses))
     servers = [server for server in found if isinstance(server, Server)]
+    refusal = "; ".join(failure for failure in found if isinstance(failure, str) and not _ABSENT.search(failure))
     if not servers:
-        raise PostgresUnreachable("; ".join(map(str, found)))
+        raise (SourceRefused if refusal else PostgresUnreachable)("; ".join(map(str, found)))
     if len({server.system_identifier for server in servers}) > 1:
         raise PostgresError(f"{', '.join(server.address for server in servers)} have different system identifiers")
-    return max(servers, key=lambda s: (s.timeline, s.writable, s.address == current, s.lsn))
+    best = max(servers, key=lambda s: (s.timeline, s.writable, s.address == current, s.lsn))
+    return best if best.writable else replace(best, refusal=refusal)
 
 
 def create_slot(login: Login, address: str, slot: str) -> None:

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from appliance.cluster.standby.values import StandbyStage
+from appliance.ha.model.source import ACCEPT_LOSS
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 
@@ -28,6 +29,8 @@ class StandbyView:
     """that server is a primary; null if unknown"""
     lag_bytes: int | None
     """the WAL that the source had and the standby leader lacked, measured every few seconds; null if unknown"""
+    missing: str | None = None
+    """why the source may have WAL that cannot be fetched; null if no reason is known"""
 
 
 def standby_view(present: CurrentStatus) -> StandbyView | None:
@@ -46,6 +49,7 @@ def standby_view(present: CurrentStatus) -> StandbyView | None:
         source=source.address or None,
         source_writable=source.writable,
         lag_bytes=report.source_lag_bytes,
+        missing=source.missing or None,
     )
 
 
@@ -59,9 +63,12 @@ def standby_findings(present: CurrentStatus) -> Iterator[Finding]:
     assert view is not None
     name, seen = view.leader or "", present.heard().get(view.leader or "")
     doing = "check its node process" if seen is None else seen.report.progress or seen.report.doing
+    stalled = seen is not None and seen.report.source is not None and seen.report.source.stalled
     if view.stage == StandbyStage.DEMOTING:
         hint = "this is usually brief" + ("" if present.state.site else "; `appliance promote-cluster` cancels it")
         yield Finding("standby.demoting", "critical", "", "the primary is stopping for a demotion", hint)
+    elif view.stage == StandbyStage.DRAINING and stalled and present.state.site is None:
+        yield Finding("standby.incomplete", "critical", name, f"the promotion is waiting: {view.missing}", ACCEPT_LOSS)
     elif view.stage == StandbyStage.DRAINING:
         message = f"the cluster is being promoted: {name} is fetching the source's remaining WAL"
         yield Finding("standby.promoting", "critical", name, message, doing or "wait for the election")

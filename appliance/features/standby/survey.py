@@ -10,6 +10,7 @@ from appliance.features.standby import archive, hosts
 from appliance.features.standby.hosts import Server
 from appliance.features.standby.login import Login
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.wal.archive_reader import Archive
 from appliance.postgres.wal.segments import segment_name
 from appliance.postgres.wal.timeline_history import TimelineSwitch, read_history, without_empty
 
@@ -33,6 +34,12 @@ class Question:
     streaming: bool
     thorough: bool
     draining: bool = False
+    checks_archive: bool = True
+
+    @property
+    def archive(self) -> Archive:
+        known = self.known
+        return Archive(self.source.restore_command, self.data_dir, self.segment_bytes, known.timeline, known.history)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,23 +49,38 @@ class Survey:
     foreign: bool = False
     """the source has other WAL than this member under the same timeline number"""
     wal_removed: bool = False
-    exhausted: bool = False
-    """in a promotion: the archive has no WAL that this member lacks"""
+    refusal: str = ""
+    """why the position of a source that may be running is unknown"""
     delivers: bool | None = None
-    """the archive has the last replayed WAL; None: not asked"""
+    """the archive can be read from the replay position on; None: not asked"""
+    archive_problem: str = ""
+    replayed_lsn: int = 0
+    unreplayed: str = ""
+    """the archive's first segment with WAL beyond `replayed_lsn`"""
     unarchived: str = ""
     """why the last segment before the demotion is not in this cluster's own archive"""
+
+    @property
+    def exhausted(self) -> bool:
+        return bool(self.delivers) and not self.unreplayed
 
 
 def survey(asked: Question) -> Survey:
     """Raises PostgresError, OSError or ValueError if the source's state is unknown."""
-    found, command = _follow(asked), asked.source.restore_command
-    if not command or asked.own is None or asked.streaming:
+    found = _follow(asked)
+    if not asked.source.restore_command or asked.own is None or found.archive_problem:
         return found
-    where = (command, asked.data_dir, asked.known, asked.own, asked.segment_bytes)
-    if asked.draining:
-        return replace(found, exhausted=archive.is_exhausted(*where))
-    return replace(found, delivers=archive.delivers(*where)) if asked.thorough else found
+    # Only a primary is known to have all that the archive has.
+    if asked.streaming and (not asked.draining or (found.server is not None and found.server.writable)):
+        return found
+    if not (asked.checks_archive or asked.thorough):
+        return found
+    try:
+        lsn = asked.archive.unreplayed(asked.own.lsn, thorough=asked.thorough, final=asked.draining)
+    except PostgresError as error:
+        return replace(found, delivers=False, archive_problem=str(error))
+    unreplayed = "" if lsn is None else asked.archive.name(lsn)
+    return replace(found, delivers=True, replayed_lsn=asked.own.lsn, unreplayed=unreplayed)
 
 
 def after_archiving(asked: Question, archive_command: str, end: Position) -> Survey:
@@ -75,19 +97,23 @@ def _follow(asked: Question) -> Survey:
     try:
         if source.addresses:
             current = "" if asked.draining else asked.current  # a promotion needs the standby with the most WAL
-            found = Survey(hosts.choose(asked.login, source.addresses, asked.system_identifier, current))
+            chosen = hosts.choose(asked.login, source.addresses, asked.system_identifier, current)
+            found = Survey(chosen, refusal=chosen.refusal)
     except PostgresError as error:
-        found = Survey(problem=str(error))
+        found = Survey(problem=str(error), refusal=str(error) if isinstance(error, hosts.SourceRefused) else "")
     # A first history is taken from the archive only if there are no hosts, because it may be incomplete.
     if found.server is None and source.restore_command and asked.own and (asked.adopted or not source.addresses):
-        newest = archive.newest_timeline(source.restore_command, asked.data_dir, asked.known, thorough=asked.thorough)
-        found = replace(found, server=newest)
+        try:
+            newest = asked.archive.newest(thorough=asked.thorough)
+        except PostgresError as error:
+            return replace(found, delivers=False, archive_problem=str(error))
+        found = replace(found, server=Server("", newest.timeline, newest.history))
     server = found.server
     if server is None or (asked.streaming and asked.adopted and server.timeline == asked.known.timeline):
         return found
     if _lags(asked, server):
         problem = f"{server.address} is on timeline {server.timeline}, but this cluster is on {asked.known.timeline}"
-        return Survey(problem=problem)
+        return Survey(problem=problem, refusal=found.refusal)
     if server.address and source.slot:
         hosts.create_slot(asked.login, server.address, source.slot)
     if asked.own is None:
@@ -165,7 +191,7 @@ def _their_wal(
 ) -> bytes | None:
     wal = hosts.read_wal(asked.login, server.address, timeline, lsn, size) if server.address else None
     for name in _names(asked, timelines, timeline, lsn) if wal is None and asked.source.restore_command else ():
-        if (segment := archive.fetch(asked.source.restore_command, asked.data_dir, name)) is not None:
+        if (segment := asked.archive.fetch(name)) is not None:
             return segment[lsn % asked.segment_bytes :][:size]
     return wal
 

@@ -16,6 +16,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent
 from appliance.cluster.values import NodeRole, Position
 from appliance.config.model import NodeConfig
+from appliance.features.standby.drain import Drain
 from appliance.features.standby.hosts import Server
 from appliance.features.standby.login import Login, linked_login, login_of, refresh_passwords
 from appliance.features.standby.survey import Question, Survey, after_archiving, survey
@@ -32,12 +33,10 @@ from appliance.postgres.wal.timeline_history import TimelineSwitch, read_history
 _EVERY_S = 3.0
 _WAITING_EVERY_S = 0.5
 """Between surveys while the source's hosts deliver no WAL."""
+_ARCHIVE_EVERY_S = 15.0
+"""Each check of the archive fetches a segment."""
 _THOROUGH_EVERY_S = 60.0
 _ASTRAY_S = 10.0
-_ARCHIVE_GIVE_UP_S = 60.0
-"""A promotion waits this long for replay to advance while the archive has more WAL, which may be damaged."""
-_GIVE_UP_S = 5.0
-"""A promotion waits this long for a stream that does not start."""
 
 
 class SourceWatch:
@@ -55,10 +54,11 @@ class SourceWatch:
         self._running: tuple[object, Future[Survey]] | None = None
         self._result: Survey | None = None
         self._lag_bytes: int | None = None
-        self._due_s = self._thorough_s = self._passwords_s = 0.0
+        self._due_s = self._archive_s = self._thorough_s = self._passwords_s = 0.0
         self._problem = self._login_problem = ""
-        self._drain_lsn: int | None = None
-        self._still = (0, 0.0)
+        self._drain = Drain()
+        self._drain_source: object = None
+        self._draining = False
         self._astray_since_s = math.inf
         self._archive_delivers: bool | None = None
 
@@ -76,14 +76,18 @@ class SourceWatch:
         if not leads:
             self.address, self.alerts, self._key, self._result, self._problem = "", (), None, None, ""
             self._archive_delivers = None
+        if (source := standby and (standby.source.addresses, standby.source.restore_command)) != self._drain_source:
+            self._drain, self._drain_source, self._archive_delivers = Drain(), source, None
         if standby is None or seen.me.role is NodeRole.WITNESS:
             return NO_SOURCE
         if not self.login.linked:
             self._refresh_passwords(seen)
         may_rewind = bool(self.login.rewind_user) or state.last_primary is not None
         if not leads:
-            self.alerts = self._alerts()
             leader = primary_report(state, reports)
+            if leader is not None and leader.source is not None and standby.adopted:
+                self._drain = Drain(leader.source)
+            self.alerts = self._alerts()
             ready = standby.adopted and leader is not None and not leader.wants_rebuild
             astray = self._is_astray(state, seen, leader.source if leader is not None else None)
             return SourceSeen(may_copy=ready, may_rewind=may_rewind, astray=astray)
@@ -160,6 +164,7 @@ class SourceWatch:
             or not (standby.adopted and self._archive_delivers)
             or standby.stage is StandbyStage.DRAINING,
             draining=standby.stage is StandbyStage.DRAINING,
+            checks_archive=boottime_s() >= self._archive_s,
         )
 
     def _collect(self, key: object, seen: Observation) -> None:
@@ -172,11 +177,9 @@ class SourceWatch:
             return
         self._result = result = future.result()
         self._problem, instance, server = result.problem, seen.instance, result.server
-        if result.delivers is not None or (instance is not None and instance.streaming):
-            self._archive_delivers = result.delivers
         self._lag_bytes = max(0, server.lsn - instance.lsn) if server and server.lsn and instance else None
         receives = instance is not None and (instance.streaming or (instance.restoring and not result.problem))
-        self._due_s = boottime_s() + (_EVERY_S if receives and self._drain_lsn is None else _WAITING_EVERY_S)
+        self._due_s = boottime_s() + (_EVERY_S if receives and not self._draining else _WAITING_EVERY_S)
 
     def _start(self, asked: Question, archive_command: str, end: Position | None) -> None:
         future = Future[Survey]()
@@ -185,12 +188,14 @@ class SourceWatch:
             try:
                 future.set_result(survey(asked) if end is None else after_archiving(asked, archive_command, end))
             except (PostgresError, OSError, ValueError) as error:
-                future.set_result(Survey(problem=str(error)))
+                future.set_result(Survey(problem=str(error), refusal=str(error)))
             finally:
                 if not future.done():
-                    future.set_result(Survey(problem="the survey of the source failed; see the node's log"))
+                    problem = "the survey of the source failed; see the node's log"
+                    future.set_result(Survey(problem=problem, refusal=problem))
 
         self._thorough_s = boottime_s() + _THOROUGH_EVERY_S if asked.thorough else self._thorough_s
+        self._archive_s = boottime_s() + _ARCHIVE_EVERY_S if asked.checks_archive else self._archive_s
         self._running = (self._key, future)
         threading.Thread(target=work, name="source", daemon=True).start()
 
@@ -210,30 +215,17 @@ class SourceWatch:
             self.address = ""
         if result is not None and adopt is None and ((server is not None and server.address) or not asked.streaming):
             self.address = server.address if server is not None else ""
-        draining = standby.stage is StandbyStage.DRAINING
+        self._draining = draining = standby.stage is StandbyStage.DRAINING
         if draining and adopt is None and result is not None:
             adopt = _own_history(state, asked)
-        drained = self._drained(standby, seen, result) if draining and result is not None else False
-        self._drain_lsn = self._drain_lsn if draining else None
-        usable = needs_rebuild(state, seen) is None
-        writable, drained = server.writable if server else None, drained and usable and adopt is None
-        report = SourceReport(self.address, writable, current, drained, self._archive_delivers)
+        self._drain.observe(result, seen.instance, boottime_s(), draining=draining)
+        report = SourceReport(self.address, server.writable if server else None, current)
+        report = self._drain.amend(report, seen.instance, boottime_s(), linked=state.site is not None)
+        if adopt is not None or needs_rebuild(state, seen) is not None:
+            report = replace(report, drained=False, stalled=False)
+        self._archive_delivers = report.archive_delivers
         removed = result is not None and result.wal_removed and current
         return SourceSeen(report, self._lag_bytes, adopt, removed, may_copy=current and bool(self.address))
-
-    def _drained(self, standby: StandbyCluster, seen: Observation, result: Survey) -> bool:
-        """Require the WAL that a reachable source had when the promotion began, or else all that the archive has."""
-        instance, server, now_s = seen.instance, result.server, boottime_s()
-        if self._drain_lsn is None:
-            self._drain_lsn, self._still = (server.lsn or 0) if server is not None else 0, (0, now_s)
-        if instance is None:
-            return False
-        if instance.lsn != self._still[0]:
-            self._still = (instance.lsn, now_s)
-        still_s = now_s - self._still[1]
-        if not instance.streaming and standby.source.restore_command and not result.exhausted:
-            return still_s >= _ARCHIVE_GIVE_UP_S
-        return instance.lsn >= self._drain_lsn or still_s >= _GIVE_UP_S
 
     def _alerts(self) -> tuple[Alert, ...]:
         if self._login_problem:
@@ -241,11 +233,11 @@ class SourceWatch:
         if self._result is not None and self._result.unarchived and not self._problem:
             hint = "correct archive_command; a cluster that is promoted from this archive would lack the last commits"
             return (Alert("archive.failing", self._result.unarchived, hint),)
-        if self._archive_delivers is False and not (self._problem or self.address):
-            message = (
-                "restore_command does not deliver the last replayed WAL segment, so the archive may be unavailable"
+        if self._archive_delivers is False:
+            hint = "check the archive, and run restore_command as the user postgres on this member"
+            return (
+                Alert("source.unusable", "; ".join(filter(None, (self._drain.archive_problem, self._problem))), hint),
             )
-            return (Alert("source.unusable", message, "run the command as the user postgres on this member"),)
         where = "`appliance link status`" if self.login.linked else "standby_cluster in the configuration"
         hint = f"check the source, and {where}; the standby leader keeps trying"
         return (Alert("source.unusable", f"cannot follow the source: {self._problem}", hint),) if self._problem else ()

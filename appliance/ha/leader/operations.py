@@ -10,6 +10,7 @@ from appliance.features.link.rules import admission as link
 from appliance.features.reload import rules as reload
 from appliance.features.sites.rules import admission as sites
 from appliance.features.slots.rules import leader as slots
+from appliance.features.standby.rules import admission as standby
 from appliance.features.upgrade.rules import admission as upgrade
 from appliance.features.zones.rules import admission as zones
 from appliance.ha.admission import api_tokens, bootstrap, config, maintenance, members, primary_change, restart
@@ -79,6 +80,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
     upgrade.SPEC,
     zones.ZONE,
     zones.DROP_LOST,
+    standby.FORCE,
     link.INVITE,
     link.ACCEPT,
     link.REMOVE,

@@ -3,6 +3,9 @@
 from dataclasses import dataclass
 
 from appliance.cluster.standby.commands import AdoptHistory
+from appliance.cluster.values import Position
+
+ACCEPT_LOSS = "correct that, or accept the loss with `appliance promote-cluster --allow-data-loss`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,9 +19,17 @@ class SourceReport:
     current: bool = False
     """the source has just shown the timeline history that the cluster has"""
     drained: bool = False
-    """in a promotion: no more WAL is to be had"""
+    """in a promotion: it has reached the end of the source's WAL"""
     archive_delivers: bool | None = None
-    """restore_command has delivered the last replayed segment; None: unknown"""
+    """the archive can be read from the replay position on; None: unknown"""
+    missing: str = ""
+    """why the source may have WAL that cannot be fetched"""
+    stalled: bool = False
+    """in a promotion: it has all that can be fetched, so only a repair or an accepted loss helps"""
+    owed: Position | None = None
+    """while it does not stream: a position that the source has shown, and that it has not reached"""
+    refusal: str = ""
+    """how the source refused the last connection that reached it"""
 
 
 @dataclass(frozen=True, slots=True)

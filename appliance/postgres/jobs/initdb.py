@@ -16,7 +16,6 @@ from appliance.postgres.datadir.incarnation import write_incarnation
 from appliance.postgres.datadir.swap import begin_copy, discard_attempt, install_copy, own_name
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.progress import Progress
-from appliance.postgres.jobs.restore import restore
 from appliance.postgres.jobs.specs import Initialise
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
@@ -60,6 +59,8 @@ def initialise(spec: Initialise, progress: Progress, fill: Callable[[Path], None
 
 def _create(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Progress) -> None:
     if spec.restore:
+        from appliance.postgres.jobs.restore import restore  # slow to import
+
         restore(spec, growing, wal_dir, progress)
     else:
         progress.phase("initdb")

@@ -1,8 +1,10 @@
 """Restore the first data directory from a backup, and recover it to a new timeline without client access."""
 
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 
+from appliance.cluster.lsn import format_lsn
 from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.include import INCLUDE_FILE, include_last
 from appliance.postgres.config.settings import CONTROLLED, HBA_FILE, STANDBY_SIGNAL, needed
@@ -12,6 +14,8 @@ from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.specs import Initialise
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
+from appliance.postgres.wal.archive_reader import Archive
+from appliance.postgres.wal.timeline_history import read_history
 
 _LIMIT_S = 7 * 86400.0
 _ALONE = {
@@ -22,6 +26,7 @@ _ALONE = {
     "hot_standby": "off",  # so that it reports "ready" only after recovery has finished
     "recovery_target_action": "promote",
 }
+_TARGETS = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
 _ARCHIVING = {"archive_mode", "archive_command", "archive_library"}
 """These would point at the archive of the cluster from which the backup was taken."""
 
@@ -60,4 +65,40 @@ def _recover(spec: Initialise, growing: Path) -> None:
     if (named := run([*postgres, "-C", "data_directory"], limit_s=60.0).strip()) != str(growing):
         raise PostgresError(f"bootstrap.restore: the restored settings set data_directory to {named}; remove that line")
     options = {**_ALONE, "hba_file": str(growing / HBA_FILE)}
+    verify_end = _end_check(spec, growing, lambda name: run([*postgres, "-C", name], limit_s=60.0).strip())
     run_once([*postgres, *(f"--{name}={value}" for name, value in options.items())], growing, _LIMIT_S)
+    verify_end()
+
+
+def _end_check(spec: Initialise, growing: Path, setting: Callable[[str], str]) -> Callable[[], None]:
+    """Return the check that recovery has replayed all that the archive has now. Its source may still be adding WAL.
+
+    Without a target, PostgreSQL takes the first segment or record that it cannot read for the end.
+    """
+    command = setting("restore_command")
+    if command == "false" or any(map(setting, _TARGETS)):
+        return lambda: None
+    control, wanted = read_control(spec.binaries, growing), setting("recovery_target_timeline")
+    archive = Archive(command, growing, control.wal_segment_bytes, control.timeline)
+    if wanted == "latest":
+        archive = archive.newest(thorough=True)
+    elif wanted != "current":
+        archive = archive.on(int(wanted, 16 if "x" in wanted else 10)) or archive
+    last_lsn = archive.last_segment(control.checkpoint_lsn)
+
+    def verify() -> None:
+        *_, end = read_history(growing / "pg_wal", read_control(spec.binaries, growing).timeline)
+        try:
+            lsn = archive.unreplayed(end.switch_lsn, thorough=True, final=True, latest=wanted == "latest")
+            due = lsn is not None and (last_lsn is None or archive.name(lsn) <= archive.name(last_lsn))
+            problem = f"the archive has more WAL in {archive.name(lsn or 0)}, which may be damaged" if due else ""
+        except PostgresError as error:
+            problem = str(error)
+        if end.timeline < archive.timeline:
+            behind = f"it has not reached timeline {archive.timeline}, which recovery_target_timeline may have to name"
+            problem = "; ".join(filter(None, (problem, behind)))
+        if problem:
+            hint = "correct that, or accept the loss by setting a recovery target in postgresql.auto.conf"
+            raise PostgresError(f"bootstrap.restore: recovery ended at {format_lsn(end.switch_lsn)}: {problem}; {hint}")
+
+    return verify

@@ -10,11 +10,9 @@ from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.standby.policy import SETTINGS
 from appliance.cluster.standby.values import Source
 from appliance.cluster.values import Position
-from appliance.features.standby import archive
 from appliance.features.standby.hosts import Server
 from appliance.features.standby.login import parse_passfile
 from appliance.features.standby.survey import Question, after_archiving
-from appliance.postgres.wal.timeline_history import TimelineSwitch
 
 SEGMENT = 1 << 20
 
@@ -105,37 +103,6 @@ def store(tmp_path):
     (tmp_path / "pg_wal").mkdir()
     (tmp_path / "archive").mkdir()
     return tmp_path
-
-
-def test_the_newest_timeline_is_found_beyond_skipped_numbers(store):
-    (store / "archive" / "00000005.history").write_text("1\t0/3000000\tno recovery target specified\n")
-    known, command = Server("", 1, ()), "cp archive/%f %p"
-    assert archive.newest_timeline(command, store, known, thorough=False) == known
-    assert archive.newest_timeline(command, store, known, thorough=True) == Server(
-        "", 5, (TimelineSwitch(1, 0x3000000),)
-    )
-
-
-def test_an_idle_archive_is_told_from_a_broken_command(store):
-    (store / "archive" / "000000010000000000000002").write_text("whole")
-    where = (store, Server("", 1, ()), Position(1, 3 * SEGMENT), SEGMENT)
-    assert archive.delivers("cp archive/%f %p", *where)
-    assert not archive.delivers("cp elsewhere/%f %p", *where)
-
-
-def test_the_archive_is_exhausted_only_when_every_segment_has_been_restored(store):
-    def exhausted():
-        known = Server("", 2, (TimelineSwitch(1, 4 * SEGMENT),))
-        return archive.is_exhausted("cp archive/%f %p", store, known, Position(1, 3 * SEGMENT + 40), SEGMENT)
-
-    assert exhausted()
-    for name in ("000000010000000000000003", "000000020000000000000004"):
-        (store / "archive" / name).write_text("whole")
-        assert not exhausted()
-        (store / "pg_wal" / name).write_text("part")
-        assert not exhausted()
-        (store / "pg_wal" / name).write_text("whole")
-        assert exhausted()
 
 
 def test_a_failing_archive_command_does_not_keep_a_demoted_cluster_from_following(store):

@@ -1,0 +1,28 @@
+"""`/api/v1/standby`: the promotion that accepts a loss. An ordinary one is a change of the configuration."""
+
+from fastapi import APIRouter
+from starlette.responses import JSONResponse
+
+from appliance.api.v1.dependencies import TOKEN, Submitted, answer
+from appliance.api.v1.schemas import Body, DryRun, Text
+from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.cluster.records import Right
+from appliance.features.standby.rules.admission import ForcePromotion
+
+router = APIRouter(prefix="/api/v1", dependencies=[TOKEN])
+
+
+class ForcePromotionBody(Body):
+    reason: Text = ""
+
+
+@router.post("/standby/force-promotion", response_model=DryRun, responses=REFUSALS)
+async def force_promotion(asked: Submitted, body: ForcePromotionBody = ForcePromotionBody()) -> JSONResponse:
+    """Promote a standby cluster although WAL of its source is missing.
+
+    The first request starts the promotion, which fetches all readable WAL. If the status then reports
+    `standby.incomplete`, a second request gives up the rest.
+    """
+    asked.expect(Right.ADMIN)
+    reply = await accepted(asked.dispatcher, asked.for_(ForcePromotion(), body.reason))
+    return answer(DryRun(reply.message or "the request is recorded", reply.checks))

@@ -1,0 +1,188 @@
+"""Read a WAL archive through the operator's restore_command, and prove where it ends (R24).
+
+Such a command cannot list files, and usually fails in the same way for a missing file and for a missing archive. So
+the end counts only while the archive delivers an earlier file, and no later one.
+"""
+
+import re
+import shlex
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Self
+
+from appliance.cluster.elections import TIMELINE_LEAP
+from appliance.cluster.lsn import format_lsn
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.user_scripts import run_program
+from appliance.postgres.wal.segments import segment_name
+from appliance.postgres.wal.timeline_history import TimelineSwitch, parse_history, without_empty
+
+_LIMIT_S = 120.0
+_TARGET = "pg_wal/RECOVERYSOURCE"
+_UNUSED_TIMELINE = "7FFFFFFF"
+_DISTANCES = (*range(1, 33), 64, 128, 256, 512, 1024)
+"""How many segments before and after the end are requested."""
+_FAULT = re.compile(
+    r"denied|forbidden|input/output|is a directory|stale file|no space|timed out|refused|corrupt|unexpected end|not in"
+    r" \w+ format",
+    re.IGNORECASE,
+)
+_PAGE = struct.Struct("=8xQI4x")
+"""A page's address, and the remaining length of a record that continues on it (access/xlog_internal.h)."""
+_FIRST_PAGE = struct.Struct("=8xQ20xI")
+"""The address of a segment's first page, and the page size."""
+
+
+def run_command(command: str, directory: Path, name: str, path: str) -> tuple[str, str]:
+    """Return why the command failed, if it did, and its output. As in PostgreSQL, `path` is relative to `directory`."""
+    values = {"f": name, "p": path, "r": "0" * 24, "%": "%"}
+    expanded = re.sub(r"%([fpr%])", lambda found: values[found[1]], command)
+    return run_program(["sh", "-c", f"cd {shlex.quote(str(directory))} || exit; {expanded}"], _LIMIT_S)
+
+
+@dataclass(frozen=True, slots=True)
+class Archive:
+    """One timeline history in an archive. Every method raises PostgresError if its answer is unknown."""
+
+    command: str
+    data_dir: Path
+    segment_bytes: int
+    timeline: int
+    history: tuple[TimelineSwitch, ...] = ()
+
+    def fetch(self, name: str) -> bytes | None:
+        """Return the content, or None if the command fails as it does for a file that cannot exist."""
+        content, failure, output = self._run(name)
+        if content:
+            return content
+        symptoms = (failure, _FAULT.findall(output))
+        if symptoms == ("exit code 1", []) or (not failure and name.endswith(".history")):
+            return None  # a power failure can empty a placeholder
+        if not failure.startswith(("killed", "signal")):
+            _, usual, usual_output = self._run(_UNUSED_TIMELINE + name[8:])
+            if symptoms == (usual, _FAULT.findall(usual_output)):
+                return None
+        raise PostgresError(f"restore_command cannot read {name} ({failure or 'it is empty'})", None, _last(output))
+
+    def _run(self, name: str) -> tuple[bytes, str, str]:
+        target = self.data_dir / _TARGET
+        target.unlink(missing_ok=True)
+        try:
+            failure, output = run_command(self.command, self.data_dir, name, _TARGET)
+            return b"" if failure or not target.exists() else target.read_bytes(), failure, output
+        finally:
+            target.unlink(missing_ok=True)
+
+    def on(self, timeline: int) -> Self | None:
+        """Return another timeline, or None if it has no history file. A placeholder has an empty history."""
+        name = f"{timeline:08X}.history"
+        if (text := self.fetch(name)) is None:
+            return None
+        try:
+            return replace(self, timeline=timeline, history=without_empty(parse_history(text.decode(errors="replace"))))
+        except ValueError as error:
+            raise PostgresError(f"the archive has a damaged history file {name}: {error!s:.200}") from error
+
+    def newest(self, *, thorough: bool) -> Self:
+        """Return the newest timeline. `thorough` also searches beyond skipped numbers."""
+        newest, number, misses = self, self.timeline, 0
+        while misses <= (TIMELINE_LEAP if thorough else 0):
+            number += 1
+            found = self.on(number)
+            misses = misses + 1 if found is None else 0
+            newest = found if found is not None and found.history else newest
+        return newest
+
+    def name(self, lsn: int) -> str:
+        """Return the segment that recovery reads `lsn` from. A timeline's last segment comes from its child."""
+        number = lsn // self.segment_bytes
+        later = (switch.timeline for switch in self.history if number < switch.switch_lsn // self.segment_bytes)
+        return segment_name(next(later, self.timeline), lsn + 1, self.segment_bytes)
+
+    def last_segment(self, lsn: int) -> int | None:
+        """Return a position in the last segment from `lsn` on, by binary search. It may stop at a gap or pass one."""
+        if not self.fetch(self.name(lsn)):
+            return None
+        step = self.segment_bytes
+        while step < 1 << 48 and self.fetch(self.name(lsn + step)):
+            lsn, step = lsn + step, 2 * step
+        while (step := step // 2) >= self.segment_bytes:
+            lsn += step if self.fetch(self.name(lsn + step)) else 0
+        return lsn
+
+    def unreplayed(self, replayed_lsn: int, *, thorough: bool, final: bool = False, latest: bool = True) -> int | None:
+        """Return a position in the first segment with WAL beyond `replayed_lsn`, or None at the archive's end.
+
+        `thorough` also searches behind a gap, and with `latest` on later timelines. `final` also counts WAL that
+        the source would still archive if it were running.
+        """
+        lsn = replayed_lsn
+        while wal := self.fetch(self.name(lsn)):
+            if len(wal) != self.segment_bytes or has_records_after(wal, lsn):
+                return lsn
+            lsn += self.segment_bytes - lsn % self.segment_bytes
+        known = self._known_segment(lsn)
+        if not thorough:
+            return None
+        later = next(filter(self.fetch, self._later_names(lsn, latest=latest)), None)
+        partial = self._run(f"{self.name(lsn)}.partial")[0] if final else b""
+        if self.fetch(self.name(lsn)):  # archived meanwhile
+            return lsn
+        if later is not None:
+            missing = f"a usable {later[:8]}.history" if int(later[:8], 16) > self.timeline else self.name(lsn)
+            raise PostgresError(f"the archive has {later}, but recovery cannot reach it without {missing}")
+        if partial and has_records_after(partial.ljust(self.segment_bytes, b"\0"), lsn):
+            raise PostgresError(f"the archive has more WAL in {self.name(lsn)}.partial, which recovery does not read")
+        if final and self.history and replayed_lsn < (fork_lsn := self.history[-1].switch_lsn):
+            begins = f"timeline {self.timeline} begins at {format_lsn(fork_lsn)}"
+            raise PostgresError(f"{begins}, but the archive lacks {self.name(lsn)}")
+        if not self.fetch(known):
+            raise self._unavailable(known)
+        return None
+
+    def _known_segment(self, lsn: int) -> str:
+        """Return an earlier segment that the archive delivers. A member that has streamed can be ahead of it."""
+        names = [self.name(max(0, lsn - distance * self.segment_bytes)) for distance in _DISTANCES]
+        if (found := next(filter(self.fetch, dict.fromkeys(names)), None)) is None:
+            raise self._unavailable(names[0])
+        return found
+
+    def _unavailable(self, name: str) -> PostgresError:
+        problem = f"the archive may be unavailable, because restore_command does not deliver the replayed {name}"
+        return PostgresError(problem, None, _last(self._run(name)[2]))
+
+    def _later_names(self, lsn: int, *, latest: bool) -> Iterator[str]:
+        yield from (self.name(lsn + distance * self.segment_bytes) for distance in _DISTANCES)
+        for timeline in range(self.timeline + 1, self.timeline + TIMELINE_LEAP + 2) if latest else ():
+            for place in (lsn, max(0, lsn - self.segment_bytes)):
+                yield segment_name(timeline, place + 1, self.segment_bytes)
+
+
+def _last(output: str) -> list[str]:
+    return output.splitlines()[-1:]
+
+
+def has_records_after(wal: bytes, lsn: int) -> bool:
+    """Return whether a segment has anything from `lsn` on, intact or not, except a record that continues beyond it."""
+    offset = lsn % len(wal)
+    address, page_bytes = _FIRST_PAGE.unpack_from(wal)
+    if address != lsn - offset or page_bytes < _FIRST_PAGE.size or len(wal) % page_bytes:
+        return True
+    continues = False
+    for page in range(offset - offset % page_bytes, len(wal), page_bytes):
+        page_address, left = _PAGE.unpack_from(wal, page)
+        if page_address != address + page:  # never written, or left over in a recycled file
+            if continues:
+                return True
+            continue
+        rest = wal[max(offset, page + (_PAGE if page else _FIRST_PAGE).size) : page + page_bytes]
+        if page > offset and not (continues and left):
+            return True
+        if page < offset or not left:
+            (left,) = struct.unpack("=I", rest[:4].ljust(4, b"\0"))
+        continues = left > len(rest)
+        if not continues and (left or any(rest)):
+            return True
+    return False
