@@ -74,18 +74,23 @@ def _remote_neighbours(state: ClusterState, name: str) -> list[str]:
     return [] if primary_zone(state) in {"", zone} else sorted(members_in(state, zone) - {name})
 
 
-def donor(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> str:
+def donor(
+    state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str, damaged: tuple[str, ...] = ()
+) -> str:
     """Return the standby to take a base backup from. An empty string means the primary.
 
     This is the standby that the operator named, provided that it can be copied now. Otherwise a standby in the
-    member's own zone is preferred to a copy between zones, and one tagged `clonefrom` to the others.
+    member's own zone is preferred to a copy between zones, and one tagged `clonefrom` to the others. The members
+    in `damaged` come last, in that order.
     """
     turn = state.turn(name, OperationKind.REINIT)
     tagged = sorted(m.name for m in state.members.values() if m.tags.get("clonefrom") is True and m.name != name)
     near = _remote_neighbours(state, name)
     ranked = sorted({*tagged, *near}, key=lambda other: (other not in near, other not in tagged, other))
-    wanted = [turn[0].source] if turn is not None and turn[0].source else ranked
-    return next((member for member in wanted if can_be_copied(state, reports, policy, member)), "")
+    leader, named = state.leader or "", turn[0].source if turn is not None else ""
+    wanted = [named] if named else [*ranked, *((leader, *sorted(state.members.keys() - {name})) if damaged else ())]
+    able = (m for m in wanted if (damaged and m == leader) or can_be_copied(state, reports, policy, m))
+    return min(able, key=lambda member: damaged.index(member) if member in damaged else -1, default="")
 
 
 def can_be_copied(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, standby: str) -> bool:

@@ -9,8 +9,10 @@ from dataclasses import dataclass
 
 from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginStep, EndStep, StartOperation
 from appliance.cluster.records import NOTHING, Operation, OperationKind, Phase, Step
+from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.ha.admission.restart import chosen, order, restart_checks, rolls
+from appliance.ha.election.cascade import donor
 from appliance.ha.election.eligibility import describe, switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.model.checks import first_failed, refusal
@@ -40,6 +42,8 @@ class Rollout:
     """whether the member has nothing to replace, and would not get it without this operation"""
     stops_server: bool = True
     late: str = "has not come back"
+    failure: Callable[[Situation, Report], str] = lambda _now, _report: ""
+    """why the member cannot complete its step, or empty"""
 
     def advance(self, now: Situation, operation: Operation) -> Plan | None:
         if operation.step is not None:
@@ -63,6 +67,16 @@ def _has_no_own_directory(state: ClusterState, report: Report) -> bool:
     return foreign or report.damaged or report.directory in {DirectoryKind.MISSING, DirectoryKind.EMPTY}
 
 
+def _no_intact_source(now: Situation, report: Report) -> str:
+    state, name, damaged = now.state, report.node, report.notes.damaged_sources
+    source = SOURCE if state.standby_leader == name else donor(state, now.reports, now.policy, name, damaged)
+    if (source or state.leader) not in damaged or now.leader.leading_s <= now.policy.failure_timeout_s:
+        return ""
+    then = "continues with its existing data" if report.notes.clone_optional else "keeps trying"
+    hint = "repair the source, or accept the damage with no-verify-checksums in postgresql.basebackup"
+    return f"no intact copy from {' or '.join(damaged)}: {report.notes.damage}; {name} {then}; {hint}"
+
+
 RESTART = Rollout(
     done="restarted",
     current=lambda report: report.postmaster_start if report.running else "",
@@ -74,6 +88,7 @@ REINIT = Rollout(
     current=lambda report: report.incarnation,
     limit_s=lambda _now, _operation, _unchanged: None,
     absent=_has_no_own_directory,
+    failure=_no_intact_source,
 )
 
 
@@ -147,6 +162,8 @@ def _watch(rollout: Rollout, now: Situation, operation: Operation, step: Step) -
         waited_s = now.leader.waits_s.get(operation.id, 0.0)
         command = EndStep(operation.id, step.member, now.wall_time, f"{step.member} is back after {waited_s:.1f} s")
         return Plan(f"{operation.kind} {operation.id}: {step.member} is back", (command,))
+    if seen is not None and (failure := rollout.failure(now, seen.report)):
+        return _end(now, operation, Phase.FAILED, failure)
     if step.by_switchover:
         return _switch_over(now, operation, step)
     unmoved = seen is not None and rollout.current(seen.report) == step.replaces

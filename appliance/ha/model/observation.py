@@ -357,6 +357,12 @@ class Notes:
     unguarded_epoch: int = 0
     """the epoch in which its primary runs without a deadline (R17). The log records this too, but a node process that
     has just started may not have read it"""
+    clone_optional: bool = False
+    """only an operator's request has caused `needs_clone`, so the directory is still usable (R12)"""
+    damaged_sources: tuple[str, ...] = ()
+    """the servers whose base backups had damaged pages in this rebuild, the latest last"""
+    damage: str = ""
+    """the error of that last base backup"""
 
 
 @dataclass(frozen=True, slots=True)

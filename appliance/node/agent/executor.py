@@ -24,7 +24,7 @@ from appliance.features.upgrade.runtime import handlers as upgrade
 from appliance.features.zones import runtime as zones
 from appliance.guard.client import Deadline, GuardClient
 from appliance.guard.connection import GuardError
-from appliance.ha.agent import upstream
+from appliance.ha.agent import damaged_copy, upstream
 from appliance.ha.agent.startup import automatic_loss, keeps_present
 from appliance.ha.agent.sync_apply import to_load
 from appliance.ha.model.actions import (
@@ -128,7 +128,7 @@ class Executor:
         """by command type: the time before which it is not proposed again, unless the state differs from this one"""
         self._settled_index = 0
         self._asked: Future[bytes] | None = None
-        self._failure = ""
+        self._failure = self._cloned_from = ""
         self._done: set[tuple[str, str]] = set()
         """the previous iteration's actions, so that an action repeated in every iteration is logged once"""
         self.lease = Lease(0, 0.0)
@@ -218,7 +218,7 @@ class Executor:
             case NoteFenced(epoch):
                 self._notes.end_epoch(epoch)
             case NoteNeedsClone(needed):
-                self._notes.write(replace(self._notes.value, needs_clone=needed))
+                self._notes.write(damaged_copy.marked(self._notes.value, state, seen, needed=needed))
             case BeginNotes(recovery, keep):
                 self._begin_notes(recovery, keep=keep)
             case MarkDirectory(incarnation, recovery):
@@ -226,6 +226,7 @@ class Executor:
             case Initialise():
                 self._local.initialise(state, policy)
             case Clone(source):
+                self._cloned_from = source
                 # Use the age of the files only: a restart of this process must not reset it.
                 kept = keeps_present(state, seen, self._local.replaced_kept_s() or 0.0)
                 loss = automatic_loss(state, seen)
@@ -434,7 +435,9 @@ class Executor:
             return
         notes = self._notes.value
         if not job.failed and job.kind != "discard":
-            self._notes.write(replace(notes, needs_clone=False, rewinds_failed=0))
+            self._notes.write(replace(damaged_copy.unmarked(notes), rewinds_failed=0))
+        elif job.kind == "clone":
+            self._notes.write(damaged_copy.after_failure(notes, self._cloned_from, job.error))
         elif job.kind == "rewind":
             # An unreachable source is not this directory's fault, so a rewind is tried with the next primary too.
             failed = notes.rewinds_failed + (0 if job.source_away else 1)

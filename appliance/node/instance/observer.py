@@ -223,7 +223,7 @@ class Observer:
             source_oldest_lsn=primary.oldest_lsn if primary is not None else 0,
             not_promoted=self._not_promoted(now_s),
             relay=self._relay.look(state, policy, reports, instance, now_s),
-            donor=donor(state, reports, policy, self.me.name),
+            donor=donor(state, reports, policy, self.me.name, notes.damaged_sources),
             slots_there=needed_from(state, primary, reports),
             drift=self._faults.drift,
             sync=self._pending_actions.sync,

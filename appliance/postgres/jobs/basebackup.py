@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from stat import S_ISDIR
 
+from appliance.ha.model.damage import DAMAGED_PAGES
 from appliance.postgres.client.connection import ask
 from appliance.postgres.client.status_query import COPY_NAME
 from appliance.postgres.config.auto_conf import clean_auto_conf
@@ -28,6 +29,7 @@ from appliance.postgres.datadir.swap import (
     surplus_copy,
 )
 from appliance.postgres.jobs.flush import flush
+from appliance.postgres.jobs.page_headers import verify_pages
 from appliance.postgres.jobs.placement import Placement, move_in, plan, tablespace_link
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.source import Source, read_replication_source, read_source, unreadable
@@ -97,10 +99,14 @@ def _grow(spec: Clone, growing: Path, source: Source, placement: Placement, prog
     except PostgresError as error:
         if any(_UNREADABLE.search(line) for line in error.lines):
             raise unreadable(error) from error
+        if copying.damage:
+            raise PostgresError(DAMAGED_PAGES, None, copying.damage) from error
         raise
     progress.phase("verifying")
     verify_links(growing, placement.written, spec.binaries.major)
     verify_files(spec.binaries, growing, copying.total_bytes, progress, _Watch(progress, "verifying").said)
+    if "--no-verify-checksums" not in spec.arguments:
+        verify_pages(spec.binaries, growing, progress)
     progress.phase("installing the copy")
     flush(spec.binaries, growing)
 
@@ -220,6 +226,7 @@ class _Watch:
         self._phase = phase
         self._begun = False
         self.total_bytes = 0
+        self.damage: list[str] = []
 
     def said(self, line: str) -> None:
         # A skipped directory is missing from the manifest too, so no later check would notice.
@@ -229,6 +236,8 @@ class _Watch:
                 f"{skipped[1]} on the source is a symbolic link or special file, which pg_basebackup skips; "
                 "replace it there with what it points to, or copy from another member"
             )
+        if ("checksum verification failed" in line or "checksum error occurred" in line) and len(self.damage) < 5:
+            self.damage.append(line)
         match = _PROGRESS.search(line)
         if match is None:
             return

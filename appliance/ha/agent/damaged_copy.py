@@ -1,0 +1,44 @@
+"""A member whose base backup had damaged pages tries the other sources, and then returns to its old data (R12)."""
+
+from dataclasses import replace
+
+from appliance.cluster.records import OperationKind
+from appliance.cluster.state import ClusterState
+from appliance.ha.model.actions import Decision, RenewIncarnation
+from appliance.ha.model.damage import DAMAGED_PAGES
+from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.observation import Notes, Observation
+from appliance.ha.model.predicates import needs_rebuild, same_cluster
+
+
+def marked(notes: Notes, state: ClusterState, seen: Observation, *, needed: bool) -> Notes:
+    """Set or clear the mark for a clone. Record whether an operator's request is its only cause."""
+    turn = state.turn(seen.me.name, OperationKind.REINIT)
+    optional = needed and turn is not None and turn[0].task is None and needs_rebuild(state, seen) is None
+    return replace(unmarked(notes), needs_clone=needed, clone_optional=optional)
+
+
+def unmarked(notes: Notes) -> Notes:
+    return replace(notes, needs_clone=False, clone_optional=False, damaged_sources=(), damage="")
+
+
+def after_failure(notes: Notes, source: str, error: str) -> Notes:
+    if not error.startswith(DAMAGED_PAGES):
+        return notes
+    others = (name for name in notes.damaged_sources if name != source)
+    return replace(notes, damaged_sources=(*others, source), damage=error)
+
+
+def instead_of_clone(state: ClusterState, seen: Observation, donor: str) -> Decision | None:
+    """Wait until the request has failed, so that the old directory's new ID is not taken for its success (R13)."""
+    notes, directory, name = seen.notes, seen.directory, seen.me.name
+    if not notes.damaged_sources:
+        return None
+    reason = f"the base backup from {notes.damaged_sources[-1]} failed: {notes.damage}"
+    if state.turn(name, OperationKind.REINIT) is not None:
+        return Decision(reason) if donor in notes.damaged_sources else None
+    intact = directory.kind is DirectoryKind.CLUSTER and not (directory.problem or directory.half_rewound)
+    superseded = name in state.reclone or directory.timeline < state.backups.restored_timeline
+    if notes.clone_optional and intact and same_cluster(state, seen) and not superseded:
+        return Decision(f"{reason}; continuing with the existing data", (RenewIncarnation(),))
+    return None
