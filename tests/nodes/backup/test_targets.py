@@ -30,7 +30,7 @@ def node(_alone):
 
 
 def choices(refusal):
-    return [choice.split() for choice in re.findall(r"`(--to-lsn \S+ --timeline \d+)`", refusal)]
+    return [choice.split() for choice in dict.fromkeys(re.findall(r"`(--to-lsn \S+ --timeline \d+)`", refusal))]
 
 
 def test_a_moment_just_before_drop_database_has_the_database(node):
