@@ -84,6 +84,15 @@ def lacking(timelines: tuple[Timeline, ...], known: Position, kept: Position) ->
     return None
 
 
+def fork_of(timelines: tuple[Timeline, ...], one: int, other: int) -> Position | None:
+    """Return where the histories of two different timelines part, or None if that is unknown."""
+    unlimited = 1 << 64
+    ours, theirs = (_ancestry(timelines, Position(number, unlimited)) for number in (one, other))
+    common = max(ours.keys() & theirs.keys(), default=0)
+    lsn = min(ours.get(common) or 0, theirs.get(common) or 0)
+    return Position(common, lsn) if 0 < lsn < unlimited else None
+
+
 def _ancestry(timelines: tuple[Timeline, ...], position: Position) -> dict[int, int | None]:
     """Map each timeline in this position's history, newest first, to the LSN at which the history leaves it."""
     by_number = {t.number: t for t in timelines}

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 
 from appliance.cluster.config import WAITS_FOR_THE_DISK, Policy
 
+SPLITS = "a loss in one Citus group can split distributed transactions"
 _NAME = "synchronous_commit"
 
 
@@ -25,7 +26,9 @@ def enforced(policy: Policy, parameters: Mapping[str, str]) -> Mapping[str, str]
 
 
 def problems(policy: Policy) -> Iterator[str]:
-    """Check the role-specific parameters. `read_policy` cannot: it must accept every document that 0.1.0 stored."""
+    """Check what `read_policy` cannot, because it must accept every document that an earlier release stored."""
+    if policy.citus is not None and policy.zone_failover is not None:
+        yield f"zone_failover: {SPLITS}; remove it, and accept each loss with `appliance failover --allow-data-loss`"
     for role, parameters in (("primary", policy.parameters_primary), ("standby", policy.parameters_standby)):
         if (value := weak_commit(policy, parameters)) is not None:
             yield (

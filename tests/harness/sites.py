@@ -190,9 +190,13 @@ def two_sites():
 
 
 @contextmanager
-def small_sites(size=1):
-    """Yield two sites on loopback, before their start."""
-    with Cluster(size, name="east") as east, Cluster(size, name="west", first=4) as west, Cluster(1) as spare:
+def small_sites(size=1, west_size=None, settings=None):
+    """Yield two sites on loopback, before their start. `settings` are for east."""
+    with (
+        Cluster(size, name="east", settings=settings) as east,
+        Cluster(west_size or size, name="west", first=4) as west,
+        Cluster(1) as spare,
+    ):
         arbiter = Arbiter(west.directory / "n7", spare["n1"].place)
         try:
             yield Sites(east, west, arbiter)

@@ -112,6 +112,8 @@ def prospect_lines(prospect: Document) -> Iterator[str]:
     yield from _table(prospect).lines()
     yield ""
     yield _given_up(prospect)
+    for warning in prospect.get("warnings", ()):  # a node of 0.2.0 does not send the field
+        yield f"Warning: {warning}."
     if prospect["may_write"]:
         yield ""
         yield _may_write(prospect)

@@ -1,9 +1,10 @@
 """The log commands that move the primary role between sites. They are part of appliance.cluster.commands.Command."""
 
 from dataclasses import dataclass
+from typing import ClassVar
 
 from appliance.cluster.records import BY_ITSELF, Order
-from appliance.cluster.sites.values import Term
+from appliance.cluster.sites.values import FACTS_SINCE_FORMAT, SettingsCopy, Term
 from appliance.cluster.values import Position
 
 
@@ -57,4 +58,13 @@ class EndWait:
     order: Order = BY_ITSELF
 
 
-SiteCommand = BeginHandover | CancelHandover | HandOverSite | TakeTerm | ForceTerm | EndWait
+@dataclass(frozen=True, slots=True)
+class NoteSettings:
+    """Record the primary site's roles, databases, logical slots and backup retention."""
+
+    since_format: ClassVar[int] = FACTS_SINCE_FORMAT
+    copy: SettingsCopy
+    order: Order = BY_ITSELF
+
+
+SiteCommand = BeginHandover | CancelHandover | HandOverSite | TakeTerm | ForceTerm | EndWait | NoteSettings

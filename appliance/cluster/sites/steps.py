@@ -6,9 +6,11 @@ from typing import assert_never
 
 from appliance.cluster import operations
 from appliance.cluster.backup.commands import BeginTask
-from appliance.cluster.commands import AdvanceOperation, BootstrapFromBackup, Command, SetGuarded
+from appliance.cluster.commands import AdvanceOperation, Appoint, BootstrapFromBackup, Command, SetGuarded
 from appliance.cluster.config import policy_in_force
+from appliance.cluster.links.values import LinkKind
 from appliance.cluster.records import Event, Phase
+from appliance.cluster.sites import settings
 from appliance.cluster.sites.card import wanted
 from appliance.cluster.sites.commands import (
     BeginHandover,
@@ -16,15 +18,16 @@ from appliance.cluster.sites.commands import (
     EndWait,
     ForceTerm,
     HandOverSite,
+    NoteSettings,
     SiteCommand,
     TakeTerm,
 )
-from appliance.cluster.sites.roles import bound, follows, peer_card, peer_source, yields
-from appliance.cluster.sites.values import Cause, FailedHandover, Site, Term
+from appliance.cluster.sites.roles import bound, follows, link_of, peer_card, peer_source, yields
+from appliance.cluster.sites.values import FACTS_SINCE_FORMAT, Cause, FailedHandover, SettingsCopy, Site, Term
 from appliance.cluster.standby import steps as standby
 from appliance.cluster.standby.commands import AdoptHistory, NameStandbyLeader
 from appliance.cluster.standby.values import StandbyCluster, StandbyStage
-from appliance.cluster.state import ClusterState
+from appliance.cluster.state import TIMELINES_KEPT, ClusterState
 from appliance.cluster.upgrade.commands import BeginUpgrade
 from appliance.cluster.values import LeaseStatus, Position
 from appliance.cluster.zones.values import ZoneLoss
@@ -41,6 +44,10 @@ def step(state: ClusterState, command: SiteCommand) -> ClusterState | str:
         return f"site.moved: the term is now {site.term.number}, not {command.term}"
     if isinstance(command, CancelHandover | HandOverSite) and not command.id == site.handover != "":
         return f"site.moved: site switchover {command.id} is not in progress"
+    return _step(state, site, command)
+
+
+def _step(state: ClusterState, site: Site, command: SiteCommand) -> ClusterState | str:
     match command:
         case BeginHandover():
             return _begin_handover(state, site, command.id)
@@ -55,6 +62,8 @@ def step(state: ClusterState, command: SiteCommand) -> ClusterState | str:
         case EndWait():
             promoted = _promoted(replace(state, site=replace(site, waits=False)))
             return promoted if site.waits else "site.moved: the site is not waiting for the other one"
+        case NoteSettings():
+            return _note_settings(state, site, command.copy)
         case _:
             assert_never(command)
 
@@ -70,6 +79,14 @@ def blocks(state: ClusterState, command: Command) -> str | None:
     if isinstance(command, SetGuarded) and not command.guarded and bound(state) is not None:
         return f"site.bound: the primary keeps its deadline until site {state.site.peer} has seen the pause"
     return None
+
+
+def _note_settings(state: ClusterState, site: Site, copy: SettingsCopy) -> ClusterState | str:
+    if state.format < FACTS_SINCE_FORMAT or not follows(state) or copy.version[:1] != (site.term.number,):
+        return f"site.moved: this site takes no settings from {site.peer} for that term"
+    if site.copy is not None and copy.version <= site.copy.version:
+        return f"link.old: newer settings of {site.peer} are already recorded"
+    return replace(state, site=replace(site, copy=copy))
 
 
 def _failed(site: Site, reason: str) -> Site:
@@ -178,7 +195,36 @@ def settled(before: ClusterState, command: Command, after: ClusterState) -> Clus
         site = replace(site, doubt=False, gave_up=False)
     if site.gave_up and isinstance(command, AdoptHistory) and (loss := _loss(before, command, site)) is not None:
         site, after = replace(site, gave_up=False), replace(after, zones=replace(after.zones, loss=loss))
-    return after if site == after.site else replace(after, site=site)
+    after = after if site == after.site else replace(after, site=site)
+    return _with_facts(before, command, after) if after.format >= FACTS_SINCE_FORMAT else after
+
+
+def _with_facts(before: ClusterState, command: Command, after: ClusterState) -> ClusterState:
+    """Record a lossless failover. Compare the other site's settings, and apply them when this site takes the term."""
+    site, earlier = after.site, before.site
+    assert site is not None
+    if isinstance(command, Appoint) and _is_lossless(before, after):
+        return replace(after, site=replace(site, lossless=(*site.lossless, command.timeline)[-TIMELINES_KEPT:]))
+    if site.copy is None or earlier is None:
+        return after
+    if isinstance(command, SiteCommand) and not follows(after):
+        after = settings.inherited(after, command.order)
+    link = link_of(before, LinkKind.SITE)
+    if not follows(after) or link is None or link.id not in after.links:
+        return replace(after, site=replace(site, copy=None, differing=(), unusable=False))
+    changed = site.copy != earlier.copy or after.config.version != before.config.version
+    return replace(after, site=settings.compared(before, site, after.config.document)) if changed else after
+
+
+def _is_lossless(before: ClusterState, after: ClusterState) -> bool:
+    """Return whether the standbys' votes alone prove that WAL beyond the new fork was never acknowledged (R7).
+
+    If the old primary has voted or stopped cleanly, any WAL beyond the fork is WAL that it has lost (R12).
+    """
+    old, entry = before.last_primary, after.history[-1]
+    if old is None or not old.opened or old.ended is not None or old.node in entry.votes:
+        return False
+    return before.synchronous and entry.lost is None and entry.votes[entry.primary].timeline == old.timeline
 
 
 def _loss(before: ClusterState, command: AdoptHistory, site: Site) -> ZoneLoss | None:
@@ -198,6 +244,8 @@ def events_of(command: SiteCommand, after: ClusterState) -> Iterator[Event]:
     assert site is not None
     term = site.term
     match command:
+        case NoteSettings():
+            return
         case BeginHandover():
             kind, text = "site.switchover", f"site switchover {command.id} to {site.peer} has started"
         case CancelHandover():

@@ -6,6 +6,9 @@ from enum import StrEnum
 
 from appliance.cluster.values import Position
 
+FACTS_SINCE_FORMAT = 3
+"""From this state format on, a site records its lossless failovers and the other site's settings."""
+
 
 class Cause(StrEnum):
     LINK = "link"
@@ -48,6 +51,15 @@ class FailedHandover:
 
 
 @dataclass(frozen=True, slots=True)
+class SettingsCopy:
+    """The primary site's settings that describe the data (appliance.cluster.sites.settings)."""
+
+    version: tuple[int, ...]
+    """the sender's term, quorum recovery and configuration version"""
+    document: Mapping[str, object]
+
+
+@dataclass(frozen=True, slots=True)
 class Site:
     peer: str
     term: Term
@@ -66,6 +78,14 @@ class Site:
     """counts the changes of `agreed`"""
     waived: bool = False
     """after a statement, this site needs no site lease until the other one follows it"""
+    lossless: tuple[int, ...] = ()
+    """this site's timelines whose parent has no acknowledged commit beyond the fork (R7)"""
+    copy: SettingsCopy | None = None
+    """while this site follows: the last one that the present link has delivered"""
+    differing: tuple[str, ...] = ()
+    """the keys that were set here to something else than the copy"""
+    unusable: bool = False
+    """the copy and this site's other settings make no valid configuration"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,8 @@ from appliance.status.snapshot import OperatorAnswer
 
 VERSION = 1
 """Raised only for a change that an older peer would misread. A release also speaks the version before its own."""
+SETTINGS = "settings"
+"""A capability: the site sends and logs the settings that follow the term's owner."""
 
 
 class LinkError(Exception):
@@ -42,6 +44,10 @@ class Watch:
     """the primary's, for the arbiter"""
     takes_over: bool = False
     """asks the arbiter for the next term"""
+    capabilities: tuple[str, ...] = ()
+    """what every member of the sender supports; unknown names are ignored"""
+    copied: tuple[int, ...] = ()
+    """the version of the receiver's settings that the sender has logged"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +64,7 @@ class Answer:
     arbitration: Arbitration | None = None
     groups: tuple[GroupView, ...] = ()
     """a Citus worker's own status; from the coordinator, that of all groups"""
+    capabilities: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -57,7 +57,7 @@ class LinkService:
         wake: Callable[[], None],
         major: Callable[[], int],
     ) -> None:
-        self._config, self._replica, self._events, self._wake, self._major = config, replica, events, wake, major
+        self._config, self._replica, self._events, self._wake, self.major = config, replica, events, wake, major
         self._own = Identity(config.tls.cert, config.tls.key) if config.tls is not None else None
         self.server = LinkServer(self._own, self._find, self._handle, self._log)
         self.parts: dict[LinkKind, Part] = {}
@@ -182,7 +182,7 @@ class LinkService:
         assert context.linked.authorities is not None
         own = card_of(replace(context.state, authorities=context.linked.authorities), self._replica.view().index, "")
         versions = {seen.report.server_version // 10000 for seen in context.reports.values()} - {0}
-        major = min(versions, default=self._major())
+        major = min(versions, default=self.major())
         if major and request.major not in {0, major}:
             detail = f"{request.card.cluster} runs PostgreSQL {request.major}, but this cluster has {major}"
             return request, (Check("link.version", "", False, detail),)

@@ -19,7 +19,11 @@ _LIMIT_S = 30.0
 def switchover(to: str, reason: str, manner: RunOptions) -> int:
     name, question = secrets.token_hex(8), f"Stop writes for about two seconds and make {to} the primary site?"
     change = ChangeRequest("site switchover", "/api/v1/site/switchover", {"to": to, "reason": reason}, question)
-    if request(connect(), replace(change, limit_s=_LIMIT_S), manner, name) is None:
+    client, change = connect(), replace(change, limit_s=_LIMIT_S)
+    if manner.yes and not manner.dry_run:
+        checks = change.send(client, dry_run=True).body.get("checks", [])
+        say(sys.stderr, *(f"note: {check['detail']}" for check in checks if check["code"] == "site.settings"))
+    if request(client, change, manner, name) is None:
         return Code.DONE
 
     def has_ended(view: Document) -> bool:

@@ -10,7 +10,7 @@ from appliance.cluster.sites.roles import bound, follows
 from appliance.cluster.sites.values import Term
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
-from appliance.features.link.messages import Answer, Watch
+from appliance.features.link.messages import SETTINGS, Answer, Watch
 from appliance.ha.agent.sites import Evidence
 from appliance.ha.model.links import Arbitration, Progress, SiteSeen
 from appliance.ha.model.observation import Observation
@@ -47,6 +47,7 @@ class Memory:
     """the term that the log had at the last contact with the quorum, and that time"""
     _statement_s: float = -math.inf
     _confirmed_peer_s: float = -math.inf
+    _shares_settings: bool = False
 
     def heard(self, kind: LinkKind, watch: Watch, sent_s: float, answer: Answer) -> None:
         own, theirs, arbitration = watch.card.site, answer.card.site, answer.arbitration
@@ -59,13 +60,19 @@ class Memory:
                 if term is not None and term.owner == arbitration.holder != watch.card.cluster:
                     self._note(term.number, None, arbitration.position, sent_s - arbitration.silence_s)
             elif kind is LinkKind.SITE and theirs is not None and answer.progress is not None:
-                self._note(theirs.term.number, answer.progress, answer.progress.position, sent_s)
+                self._shares_settings = SETTINGS in watch.capabilities and SETTINGS in answer.capabilities
+                is_standby = theirs.term.owner == watch.card.cluster
+                # A site that is still yielding reports the WAL of its own primary.
+                position = answer.progress.furthest if theirs.stopped or not is_standby else None
+                self._note(theirs.term.number, answer.progress, position, sent_s, may_fall=is_standby)
 
-    def _note(self, term: int, progress: Progress | None, position: Position | None, at_s: float) -> None:
+    def _note(
+        self, term: int, progress: Progress | None, position: Position | None, at_s: float, *, may_fall: bool = False
+    ) -> None:
         known = self._of_term if term <= self._of_term.term else _OfTerm(term)
         if term < known.term:
             return
-        if position is not None and (known.known is None or position >= known.known):
+        if position is not None and (may_fall or known.known is None or position >= known.known):
             known = replace(known, known=position, known_s=max(at_s, known.known_s))
         self._of_term = replace(known, progress=progress or known.progress)
 
@@ -114,7 +121,12 @@ class Memory:
         said = said if said.term == term else _OfTerm()
         age_s = now_s - said.known_s if said.known is not None else None
         return SiteSeen(
-            peer=said.progress, known=said.known, known_age_s=age_s, arbiter=self._arbitration, silence_s=silence_s
+            peer=said.progress,
+            known=said.known,
+            known_age_s=age_s,
+            arbiter=self._arbitration,
+            silence_s=silence_s,
+            shares_settings=self._shares_settings,
         )
 
 

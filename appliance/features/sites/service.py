@@ -8,19 +8,23 @@ from typing import Protocol
 
 from appliance.cluster.config import Policy
 from appliance.cluster.links.values import Link, LinkKind
-from appliance.cluster.sites.roles import follows, link_of, yields
+from appliance.cluster.sites.roles import follows, link_of, peer_source, yields
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
+from appliance.config.model import NodeConfig
 from appliance.features.link.client import Watcher
 from appliance.features.link.messages import Answer, AskPasswords, AskSwitchover, LinkError, Passwords, Watch
 from appliance.features.link.service import LinkService
+from appliance.features.sites import facts
 from appliance.features.sites.evidence import Memory
 from appliance.features.sites.passwords import PasswordFetch
+from appliance.features.sites.probe import PrimaryProbe
 from appliance.features.sites.rules.admission import SiteSwitchover
 from appliance.features.sites.rules.progress import progress_of
 from appliance.features.sites.rules.takeover import armed, takes_over, unable
+from appliance.features.standby.login import linked_login
 from appliance.ha.agent.sites import permitted_s
-from appliance.ha.model.links import UNLINKED, Linked
+from appliance.ha.model.links import DOWN_S, UNLINKED, Linked
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.reports import ReportSeen
 from appliance.node.leader.coordinator import Watch as Age
@@ -34,6 +38,7 @@ _RELAY_LIMIT_S = 8.0
 
 
 class Local(Protocol):
+    config: NodeConfig
     credentials: Credentials | None
 
     def keep_credentials(self, credentials: Credentials) -> None: ...
@@ -56,7 +61,7 @@ class SiteService:
         self._submit, self._wake = submit, wake
         links.parts |= dict.fromkeys((LinkKind.SITE, LinkKind.ARBITER), self)
         self._memory, self._passwords = Memory(), PasswordFetch()
-        self._link = ""
+        self._link, self._probe = "", PrimaryProbe()
         self._armed, self._stage = Age(), Age()
         self._shown: NodeSnapshot | None = None
         self._policy = Policy()
@@ -85,8 +90,13 @@ class SiteService:
     def see(self, shown: NodeSnapshot) -> None:
         self._shown, self._policy, state = shown, shown.policy, shown.state
         own = progress_of(state, self._reports()) if state.site is not None and shown.raft.role == "leader" else None
-        self._links.see(state, own and (own.confirms, own.objection, own.passwords_at))
+        news = own and (own.confirms, own.objection, own.passwords_at, state.config.version, facts.copied(state))
+        self._links.see(state, news)
         watcher, peer = self._watcher(state), shown.seen.linked.site.peer
+        is_down = watcher is not None and watcher.seen().silent_s > DOWN_S
+        if is_down and shown.seen.me.role is not NodeRole.WITNESS and (source := peer_source(state)) is not None:
+            login = linked_login(self._local.config, self._links.major())
+            self._probe.step(login, source.addresses, state.system_identifier)
         if watcher is None or not follows(state) or shown.seen.me.role is NodeRole.WITNESS:
             self._passwords.problem = ""
             return
@@ -121,6 +131,7 @@ class SiteService:
             self._memory.seen(number, now_s, leading_s),
             left_s=permitted_s(state, self._policy, evidence),
             higher=higher,
+            peer_primary="" if peer is None or peer.up else self._probe.address,
             armed_s=self._armed.peek_s(state.site.round, now_s),
             stage_s=self._stage.peek_s(_stage_key(state), now_s),
         )
@@ -138,9 +149,9 @@ class SiteService:
         present = CurrentStatus.at(shown, boottime_s())
         watch = replace(watch, current=present.in_contact(shown.policy.ttl_s))
         if link.kind is not LinkKind.ARBITER:
-            return watch
+            return facts.in_watch(view.state, watch)
         if not follows(view.state):
-            return replace(watch, position=progress_of(shown.state, present.heard()).position)
+            return replace(watch, position=progress_of(shown.state, present.heard()).furthest)
         return replace(
             watch, takes_over=view.is_leader and takes_over(view.state, self._reports(), self._linked(view.state))
         )
@@ -165,7 +176,7 @@ class SiteService:
             reports = self._reports()
             why = unable(state, reports, self._linked(state)) if follows(state) else ""
             progress = replace(progress_of(state, reports), no_takeover=why and f"is not ready: {why}")
-            return replace(answer, confirmed=confirmed, progress=progress)
+            return facts.in_answer(state, watch, replace(answer, confirmed=confirmed, progress=progress))
 
         return complete
 

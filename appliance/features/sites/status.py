@@ -6,6 +6,7 @@ from typing import Literal
 
 from appliance.cluster.addresses import parse_address
 from appliance.cluster.links.values import Addresses, LinkKind
+from appliance.cluster.sites import settings
 from appliance.cluster.sites.card import site_card
 from appliance.cluster.sites.roles import bound, follows, link_of, peer_card, yields
 from appliance.cluster.sites.values import FailedHandover
@@ -13,6 +14,7 @@ from appliance.cluster.zones.members import zone_of
 from appliance.features.sites.rules.progress import lacking_bytes, progress_of
 from appliance.features.sites.rules.takeover import not_agreed, unable
 from appliance.ha.agent.sites import heard_card, is_up, unconfirmed
+from appliance.ha.election.other_site import reached_primary
 from appliance.status.current import CurrentStatus
 from appliance.status.notices import is_loopback
 from appliance.status.snapshot import Finding
@@ -117,6 +119,9 @@ def site_findings(present: CurrentStatus) -> Iterator[Finding]:
     if view is None:
         return
     peer = view.peer
+    if _has_primary(present) and not view.change and (other := _second_primary(present)):
+        hint = "stop one of the sites now, or repair the link; the site with the lower term then gives up its commits"
+        yield Finding("site.two_primaries", "critical", "", f"site {peer} also accepts writes: {other}", hint)
     if view.change == "waiting":
         hint = f"if it stays unreachable, power it off and run `appliance site promote` with --stopped {peer}"
         yield Finding("site.waiting", "critical", "", f"the promotion waits until {peer} has stopped its primary", hint)
@@ -137,6 +142,11 @@ def site_findings(present: CurrentStatus) -> Iterator[Finding]:
     if place := _arbiters_site(present):
         message = f"the arbiter shares a host or a zone with site {place}, so it may be lost together with that site"
         yield Finding("site.arbiter_misplaced", "degraded", "", message, "move the arbiter to a third place")
+
+
+def _second_primary(present: CurrentStatus) -> str:
+    """Skip the last report of a former standby leader, which describes the time before the promotion."""
+    return reached_primary({name: seen for name, seen in present.heard().items() if seen.report.source is None})
 
 
 def _has_primary(present: CurrentStatus) -> bool:
@@ -165,5 +175,10 @@ def site_notices(present: CurrentStatus) -> Iterator[Finding]:
         hint = "link a second site and an arbiter; see `appliance link invite`"
         yield Finding("site.unlinked", "advice", "", "site_failover is set, but no other site is linked", hint)
     if site is not None and (names := ", ".join(_differences(present))):
-        hint = "configuration is not shared; set the same values in both sites before a site switchover"
+        hint = "parameters are not shared; set the same values in both sites before a site switchover"
         yield Finding("site.parameters", "advice", "", f"{names}: not the same as in site {site.peer}", hint)
+    linked = present.published.seen.linked
+    peer = linked.site.peer if is_up(present.state, linked) else None
+    if conflict := settings.conflict(present.state) or (peer.conflict if peer is not None else ""):
+        hint = "make the change in the primary site, or remove it in the standby site"
+        yield Finding("site.settings", "advice", "", conflict, hint)

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Literal
 
+from appliance.cluster.durability import SPLITS
 from appliance.cluster.elections import excluded
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.refusal import Refusal
@@ -86,9 +87,12 @@ def _without_primary(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> 
     if present.policy.synchronous_mode_strict and sum(confirms(state.members[name]) for name in left) < 2:
         return "manual", "commits block, because synchronous_mode_strict is on and no standby would be left"
     accepts = present.policy.zone_failover
+    if accepts is not None and present.policy.citus is not None:
+        return "manual", f"an operator must accept data loss, because {SPLITS}"
     refused = failover_refused(state, max(positions), Position(held.timeline, present.primary_lsn))
     if accepts is not None and refused is None:
-        return "lossy", f"failover after {accepts.after_s:g} s, which loses the commits that no other zone has received"
+        detail = f"failover after {accepts.after_s:g} s, which loses the commits that no other zone has received"
+        return "lossy", detail if state.site is None else f"{detail}; it waits if site {state.site.peer} has more WAL"
     why = "the other zones may lack commits" if accepts is None else Refusal.parse(refused).message
     return "manual", f"an operator must accept data loss, because {why}"
 

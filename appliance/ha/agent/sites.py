@@ -86,7 +86,8 @@ def site_report(state: ClusterState, seen: Observation) -> SiteReport | None:
     usable = standby is not None and standby.adopted and standby.stage is StandbyStage.FOLLOWING
     has_end = end and instance and instance.timeline == end.timeline and instance.replayed_lsn > end.lsn
     confirms = end if usable and has_end and needs_rebuild(state, seen) is None else None
-    return SiteReport(*lease_terms(state), seen.linked.site.higher, confirms)
+    known = seen.linked.site
+    return SiteReport(*lease_terms(state), known.higher, confirms, is_up(state, seen.linked), known.peer_primary)
 
 
 def is_up(state: ClusterState, linked: Linked, kind: LinkKind = LinkKind.SITE) -> bool:

@@ -7,6 +7,7 @@ from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, Position
 from appliance.cluster.zones.values import ZoneLoss
+from appliance.ha.agent.site_forks import awaits_explanation, fork_loss
 from appliance.ha.agent.upstream import source
 from appliance.ha.model.actions import (
     Action,
@@ -212,6 +213,8 @@ def rebuild(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
 
 def _must_stay(state: ClusterState, seen: Observation) -> str | None:
     """Return why the directory has WAL that no rebuild could keep, or None (R12)."""
+    if awaits_explanation(state, seen):
+        return "it has diverged; waiting for the other site to report whether that WAL has acknowledged commits"
     if (loss := automatic_loss(state, seen)) and seen.lost is not None and seen.lost.operation != loss.operation:
         return "it has WAL that was given up, and so has an earlier directory; both stay until `appliance lost drop`"
     return None if seen.notes.needs_clone else orphaned_wal(state, seen)
@@ -265,6 +268,8 @@ def was_given_up(state: ClusterState, seen: Observation) -> bool:
     held, timeline = state.appointment, seen.directory.timeline
     if held is None:
         return False
+    if fork_loss(state, seen) is not None:
+        return True
     loss = state.zones.unreviewed
     if 0 < timeline < max(state.backups.restored_timeline, loss.timeline if loss is not None and not loss.zone else 0):
         return True
@@ -277,7 +282,7 @@ def automatic_loss(state: ClusterState, seen: Observation) -> ZoneLoss | None:
     """Return the automatic failover whose lost commits this directory may hold, until an operator drops them (R23)."""
     loss = state.zones.unreviewed
     holds = loss is not None and 0 < seen.directory.timeline < loss.timeline and was_given_up(state, seen)
-    return loss if holds and seen.directory.kind is DirectoryKind.CLUSTER else None
+    return loss if holds and seen.directory.kind is DirectoryKind.CLUSTER else fork_loss(state, seen)
 
 
 def keeps_present(state: ClusterState, seen: Observation, replaced_s: float) -> bool:

@@ -4,7 +4,7 @@ This simulates an election with the votes that the reporting members could cast 
 one.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from appliance.cluster import data_loss, elections, progress, synchronous
@@ -14,8 +14,10 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import UNENDED, Election, LeaseStatus, Member, NodeRole, Position, Vote
 from appliance.ha.election.eligibility import can_vote, has_data, reachable, tags, watchdog
+from appliance.ha.election.other_site import has_more, standby_position
 from appliance.ha.election.ranking import counted_votes, rank, would_appoint
 from appliance.ha.model.checks import Check, first_failed
+from appliance.ha.model.links import DOWN_S, UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, LeaderSeen, ReportSeen
 from appliance.ha.model.situation import Situation
 from appliance.ha.model.storage import NO_ROOM, level, places
@@ -93,6 +95,8 @@ class Prospect:
     """why the target cannot be elected automatically; empty if it can"""
     may_write: str = ""
     """why the last primary may still be writable, so that it must be declared stopped; empty if the votes fence it"""
+    warnings: tuple[str, ...] = ()
+    """what the failover means for a linked site or for other Citus groups"""
 
 
 def field(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy) -> Field:
@@ -139,7 +143,12 @@ def _votes_check(state: ClusterState, votes: tuple[Vote, ...]) -> Check:
 
 
 def prospect(
-    state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, target: str, noted_s: float | None
+    state: ClusterState,
+    reports: Mapping[str, ReportSeen],
+    policy: Policy,
+    target: str,
+    noted_s: float | None,
+    linked: Linked = UNLINKED,
 ) -> Prospect:
     """Work out what a failover to `target` would lose. `noted_s` is the age of `state.last_known`, if known."""
     found, held = field(state, reports, policy), state.appointment
@@ -148,8 +157,9 @@ def prospect(
     known, age_s = last_known(state, reports, noted_s)
     obstacle = found.votes if found.votes is not None and not found.votes.ok else None
     obstacle = obstacle or (chosen.objection if chosen is not None else None)
-    furthest = found.furthest
+    furthest = elections.latest(found.furthest, standby_position(state, linked))
     lacks = data_loss.lacking(state.timelines, furthest, position) if furthest and position else None
+    lossless = state.synchronous and obstacle is None
     return Prospect(
         target=target,
         primary=held.node if held is not None else "",
@@ -157,10 +167,29 @@ def prospect(
         known_age_s=age_s,
         candidates=tuple(c for c in found.candidates if state.members[c.member].role is not NodeRole.WITNESS),
         accepts=AcceptedLoss(position, furthest) if position is not None and furthest is not None else None,
-        lost_bytes=0 if state.synchronous and obstacle is None else lacks,
+        lost_bytes=0 if lossless else lacks,
         objection=f"{obstacle.code}: {obstacle.detail}" if obstacle is not None else "",
         may_write=_may_write(state, reports, policy),
+        warnings=() if lossless else tuple(_warnings(state, policy, linked, target, position)),
     )
+
+
+def _warnings(
+    state: ClusterState, policy: Policy, linked: Linked, target: str, position: Position | None
+) -> Iterator[str]:
+    if policy.citus is not None:
+        yield "the other Citus groups keep their parts of the lost commits, so distributed transactions may be split"
+    if state.site is None or state.last_primary is None or position is None:
+        return
+    peer, age_s = state.site.peer, linked.site.known_age_s
+    if more := has_more(state, linked, target, position):
+        yield f"as of {age_s or 0:.0f} s ago, {more}"
+    elif age_s is None or age_s > DOWN_S:
+        since = "" if age_s is None else f" for {age_s:.0f} s"
+        yield (
+            f"site {peer} has reported no position{since}, and may have more WAL than {target}; compare with"
+            f" `appliance site promote --dry-run` in {peer}"
+        )
 
 
 def _may_write(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from appliance.cluster.links.values import Authorities, Card
-from appliance.cluster.sites.values import Term
+from appliance.cluster.sites.values import SettingsCopy, Term
 from appliance.cluster.values import Position
 from appliance.ha.model.citus import GroupView
 
@@ -48,6 +48,20 @@ class Progress:
     """when the primary's passwords were rotated; None without a primary"""
     no_takeover: str = ""
     """why this standby site would not take over automatically"""
+    received: Position | None = None
+    """the end of the WAL on any member, replayed or not"""
+    lossless: tuple[int, ...] = ()
+    """`Site.lossless`; every other fork counts as a loss"""
+    settings: SettingsCopy | None = None
+    """the primary site's, if the asking site lacks them"""
+    copied: tuple[int, ...] = ()
+    """the version of the standby site's copy of those"""
+    conflict: str = ""
+    """how the standby site's own settings conflict with that copy"""
+
+    @property
+    def furthest(self) -> Position | None:
+        return max(filter(None, (self.position, self.received)), default=None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +87,7 @@ class SiteSeen:
     peer: Progress | None = None
     """the last one that the other site has sent in this term"""
     known: Position | None = None
-    """the highest position that the other site is known to have had in this term"""
+    """the highest position that the other site is known to have had in this term; of a standby site, the last"""
     known_age_s: float | None = None
     arbiter: Arbitration | None = None
     silence_s: float = 0.0
@@ -82,6 +96,10 @@ class SiteSeen:
     """since this node first heard that the other site needs a site lease under the agreed settings"""
     stage_s: float = 0.0
     """since the term, the stage or the lease status last changed"""
+    shares_settings: bool = False
+    """both sites have announced that they copy the owner's settings"""
+    peer_primary: str = ""
+    """while the link is down: the address of a primary in the other site that this node has just reached"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,3 +122,5 @@ class SiteReport:
     """with `term`: the conditions that this node applies to its lease"""
     higher: Term | None = None
     confirms: Position | None = None
+    link_up: bool = False
+    peer_primary: str = ""

@@ -205,7 +205,8 @@ class RequestHandler:
         until_s = time.monotonic() + POSITION_LIMIT_S
         while (state := self._replica.view().state).initialised:
             noted_s = seconds_between(state.last_known_at, wall_time())
-            shown = prospect(state, self._reports(), read_policy(state.config.document), wish.to, noted_s)
+            policy = read_policy(state.config.document)
+            shown = prospect(state, self._reports(), policy, wish.to, noted_s, self.linked(state))
             if shown.accepts is not None or wish.to not in state.members or time.monotonic() > until_s:
                 return shown
             time.sleep(HEAR_LOOK_S)

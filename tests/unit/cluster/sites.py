@@ -5,8 +5,16 @@ from dataclasses import replace
 from appliance.cluster.commands import Release, SetConfig
 from appliance.cluster.links.commands import BeginLink, EndLink, InviteLink, NoteCard, SetAuthorities, UseInvitation
 from appliance.cluster.links.values import Addresses, Authorities, Card, Link, LinkKind
-from appliance.cluster.sites.commands import BeginHandover, CancelHandover, EndWait, ForceTerm, HandOverSite, TakeTerm
-from appliance.cluster.sites.values import Cause, SiteCard, SiteFailover, Term
+from appliance.cluster.sites.commands import (
+    BeginHandover,
+    CancelHandover,
+    EndWait,
+    ForceTerm,
+    HandOverSite,
+    NoteSettings,
+    TakeTerm,
+)
+from appliance.cluster.sites.values import Cause, SettingsCopy, SiteCard, SiteFailover, Term
 from appliance.cluster.standby.commands import ElectAfterDrain
 from appliance.cluster.values import Position
 from tests.unit.cluster import standbys
@@ -81,6 +89,9 @@ def phases():
 
 def next_step(present, tape):
     number = present.site.term.number if present.site else 1
+    if present.format >= NoteSettings.since_format and tape.pick(True, False, False):
+        document = tape.pick({}, {"roles": ["app"]}, {"databases": {"shop": {"absent": True}}}, {"roles": 1})
+        return NoteSettings(SettingsCopy((number, 0, tape.byte()), document))
     term = Term(number + tape.pick(0, 1, 1, 2), tape.pick("east", "west"), tape.pick(*Cause), tape.pick(None, END))
     link, agreed = tape.pick(SITE, SITE, ARBITER), tape.pick(None, TERMS)
     own = tape.pick(

@@ -11,6 +11,7 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.sites.roles import bound
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.agent.sites import is_up
+from appliance.ha.election.other_site import still_runs
 from appliance.ha.model.checks import Check
 
 
@@ -103,6 +104,8 @@ def _remove_checks(request: RemoveRequest, context: RequestContext) -> tuple[Che
         return (Check("site.stopped", "", False, f"--stopped names {request.stopped}, but the peer is {link.peer}"),)
     if request.stopped and seen is not None and seen.up:
         return (Check("site.stopped", "", False, f"{link.peer} is not stopped: it still answers"),)
+    if request.stopped and link.kind is LinkKind.SITE and (runs := still_runs(context.reports)):
+        return (Check("site.stopped", "", False, f"{link.peer} is not stopped: {runs}"),)
     if (
         link.kind is LinkKind.ARBITER
         and link.card

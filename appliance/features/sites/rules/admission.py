@@ -7,15 +7,18 @@ from typing import Literal
 from appliance.cluster import data_loss
 from appliance.cluster.links.values import LinkKind
 from appliance.cluster.refusal import Refusal
+from appliance.cluster.sites import settings
 from appliance.cluster.sites.commands import BeginHandover, ForceTerm
 from appliance.cluster.sites.roles import peer_card
 from appliance.cluster.sites.steps import NOT_LINKED
 from appliance.cluster.sites.values import Site
-from appliance.cluster.values import Position
+from appliance.cluster.values import NodeRole, Position
 from appliance.features.link.rules.admission import applies
 from appliance.features.sites.rules.progress import best_position, lacking_bytes, progress_of
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.agent.sites import ANSWER_TTLS, heard_card, is_up
+from appliance.ha.election.eligibility import voters
+from appliance.ha.election.other_site import reached_primary, still_runs
 from appliance.ha.model.checks import Check
 from appliance.ha.model.reports import REPLAY_LIMIT_BYTES
 
@@ -72,6 +75,12 @@ def _peer_checks(context: RequestContext, site: Site) -> Iterator[Check]:
         detail = f"{site.peer} has {'an unknown amount' if lag is None else f'{lag} bytes'} of WAL to replay"
         ok = lag is not None and lag <= REPLAY_LIMIT_BYTES
         yield Check("site.lagging", "", ok, detail if ok else f"{detail}; wait until it is below {REPLAY_LIMIT_BYTES}")
+        if notice := peer.conflict if context.linked.site.shares_settings else _not_copied(site.peer):
+            yield Check("site.settings", "", True, notice)
+
+
+def _not_copied(name: str) -> str:
+    return f"{name} has no copy of the other site's roles, databases, slots and backup.keep, and will use its own"
 
 
 def _force(request: ForceRequest, context: RequestContext) -> ForceTerm:
@@ -110,6 +119,8 @@ def _stopped_check(request: ForceRequest, context: RequestContext, site: Site) -
         )
     elif up and not (site.waits and theirs is not None and theirs.stopped):
         problem = f"{site.peer} is not stopped: it still answers, so leave out --stopped"
+    elif runs := (reached_primary if up else still_runs)(context.reports):
+        problem = f"{site.peer} is not stopped: {runs}; power it off, or repair the link and leave out --stopped"
     elif heard_by_arbiter and is_up(state, linked, LinkKind.ARBITER):
         problem = f"{site.peer} is not stopped: it still reaches the arbiter"
     elif linked.site.silence_s < needed_s and not up:
@@ -132,6 +143,13 @@ def _loss_checks(context: RequestContext, site: Site) -> Iterator[Check]:
         return
     yield Check("site.position", "", True, f"this site has WAL up to {data_loss.shown(own)}")
     yield Check("site.loss", "", True, _loss(context, site, seen.known, own))
+    state = context.state
+    data = {member.name for member in state.members.values() if member.role is not NodeRole.WITNESS}
+    if missing := ", ".join(sorted(data - set(voters(state, context.reports)))):
+        yield Check("site.position", "", True, f"{missing}: cannot vote now, and may have more WAL")
+    uncopied = site.copy is None and site.term.owner == site.peer
+    if notice := _not_copied(state.authorities.cluster) if uncopied else settings.conflict(state):
+        yield Check("site.settings", "", True, notice)
 
 
 def _loss(context: RequestContext, site: Site, known: Position | None, own: Position) -> str:

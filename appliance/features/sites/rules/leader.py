@@ -3,9 +3,10 @@
 from dataclasses import replace
 
 from appliance.cluster.apply import apply
-from appliance.cluster.commands import Command
+from appliance.cluster.commands import Command, NotePosition
 from appliance.cluster.records import Order
-from appliance.cluster.sites.commands import CancelHandover, EndWait, HandOverSite, TakeTerm
+from appliance.cluster.sites import settings
+from appliance.cluster.sites.commands import CancelHandover, EndWait, HandOverSite, NoteSettings, TakeTerm
 from appliance.cluster.sites.roles import awaited_end, follows, yields
 from appliance.cluster.sites.values import Cause, Site
 from appliance.cluster.standby.commands import ElectAfterDrain, NameStandbyLeader
@@ -13,9 +14,10 @@ from appliance.cluster.standby.steps import has_stopped
 from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.values import LeaseStatus, NodeRole, Position
 from appliance.cluster.zones.commands import DropLost
-from appliance.features.sites.rules.progress import best_position, lacking_bytes
+from appliance.features.sites.rules.progress import best_position, lacking_bytes, progress_of
 from appliance.features.sites.rules.takeover import has_been_silent
 from appliance.ha.agent.sites import heard_card
+from appliance.ha.election.other_site import reached_primary, standby_position
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.situation import Plan, Situation, fresh
 
@@ -55,8 +57,10 @@ def take_term(now: Situation) -> Plan | None:
 
 def lead_site(now: Situation) -> Plan | None:
     state, site, held = now.state, now.state.site, now.state.appointment
-    if site is None or state.standby is None or held is None:
+    if site is None or held is None:
         return None
+    if state.standby is None:
+        return _note_received(now, site)
     if site.handover:
         return _hand_over(now, site)
     if yields(state) and held.unguarded and state.lease is LeaseStatus.HELD:
@@ -64,7 +68,26 @@ def lead_site(now: Situation) -> Plan | None:
         return Plan(f"waiting for {held.node}, which has no lease deadline, to stop") if waits else None
     if site.waits:
         return _end_wait(now, site)
-    return None if follows(state) or state.last_primary is not None else _promote(now, site)
+    if follows(state):
+        return _note_settings(now, site)
+    return None if state.last_primary is not None else _promote(now, site)
+
+
+def _note_received(now: Situation, site: Site) -> Plan | None:
+    """Log WAL of the lost primary that only the other site has, so that R10 and the recorded loss count it."""
+    state, held, theirs = now.state, now.state.last_primary, standby_position(now.state, now.linked)
+    if state.election is None or held is None or held.ended is not None or theirs is None:
+        return None
+    if any(own is not None and theirs <= own for own in (state.last_known, progress_of(state, now.reports).received)):
+        return None
+    return _if_applied(now, f"recording the WAL that {site.peer} has received", NotePosition(held.epoch, theirs, ""))
+
+
+def _note_settings(now: Situation, site: Site) -> Plan | None:
+    peer = now.linked.site.peer
+    if peer is None or peer.settings is None:
+        return None
+    return _if_applied(now, f"recording the settings of {site.peer}", NoteSettings(peer.settings))
 
 
 def _hand_over(now: Situation, site: Site) -> Plan | None:
@@ -72,9 +95,10 @@ def _hand_over(now: Situation, site: Site) -> Plan | None:
     assert held is not None
     if state.lease is LeaseStatus.HELD:
         return None
+    least_copy = settings.version_of(state) if now.linked.site.shares_settings else ()
     if held.ended is None or not has_stopped(state):
         reason = f"{held.node} did not shut down cleanly"
-    elif peer is not None and peer.confirms == held.ended:
+    elif peer is not None and peer.confirms == held.ended and peer.copied >= least_copy:
         reason = f"{site.peer} has all WAL of {held.node}"
         return Plan(reason, (HandOverSite(site.handover, held.ended, _order(now, reason)),))
     elif now.linked.site.stage_s > HANDOVER_LIMIT_S:
@@ -89,7 +113,11 @@ def _end_wait(now: Situation, site: Site) -> Plan | None:
     card = heard_card(now.state, now.linked)
     if card is not None and card.fenced:
         reason = f"{site.peer} has stopped its primary"
-    elif site.term.cause is Cause.FAILOVER and has_been_silent(now.state, now.linked):
+    elif (
+        site.term.cause is Cause.FAILOVER
+        and has_been_silent(now.state, now.linked)
+        and not reached_primary(now.reports)
+    ):
         reason = f"the site lease of {site.peer} has run out"
     else:
         return None

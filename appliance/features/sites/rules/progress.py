@@ -1,6 +1,7 @@
 """Summarize the members' reports for the other site, and compare the two sites' positions."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from appliance.cluster import data_loss
 from appliance.cluster.sites.roles import follows
@@ -14,6 +15,20 @@ from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
 
 def progress_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Progress:
     fresh = {name: seen for name, seen in reports.items() if seen.age_s <= FRESH_S}
+    progress = _of_leader(state, fresh)
+    if state.site is not None and state.site.gave_up and state.standby is not None and not state.standby.adopted:
+        return replace(progress, position=None)  # it may be that of this site's own last primary
+    return replace(progress, received=_received(state, fresh))
+
+
+def _received(state: ClusterState, fresh: Mapping[str, ReportSeen]) -> Position | None:
+    """Return the highest position on the cluster's timeline. Any member counts, also while the site has no leader."""
+    timeline = state.appointment.timeline if state.appointment is not None else None
+    usable = (seen.report for seen in fresh.values() if not seen.report.wants_rebuild)
+    return max((Position(r.timeline, r.lsn) for r in usable if r.lsn and r.timeline == timeline), default=None)
+
+
+def _of_leader(state: ClusterState, fresh: Mapping[str, ReportSeen]) -> Progress:
     leader = primary_report(state, fresh)
     if leader is None or leader.wants_rebuild:
         missing = "has no standby leader with usable data" if state.last_primary is None else "has no primary"

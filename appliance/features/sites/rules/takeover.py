@@ -10,6 +10,7 @@ from appliance.cluster.sites.values import SiteFailover
 from appliance.cluster.state import ClusterState
 from appliance.features.sites.rules.progress import best_position, lacking_bytes
 from appliance.ha.agent.sites import is_up
+from appliance.ha.election.other_site import reached_primary
 from appliance.ha.model.links import Linked
 from appliance.ha.model.reports import ReportSeen
 
@@ -74,6 +75,8 @@ def takes_over(state: ClusterState, reports: Mapping[str, ReportSeen], linked: L
     """Ask for the next term only with the arbiter's last word on the position, which may be much newer."""
     arbitration = linked.site.arbiter
     if arbitration is None or not is_up(state, linked, LinkKind.ARBITER) or not has_been_silent(state, linked):
+        return False
+    if reached_primary(reports):
         return False
     terms = armed(state, linked)
     return terms is not None and arbitration.silence_s >= terms.after_s / 2 and not unable(state, reports, linked)

@@ -3,11 +3,13 @@
 from dataclasses import replace
 
 from appliance.cluster import data_loss, elections
+from appliance.cluster.durability import SPLITS
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Vote
 from appliance.cluster.zones.commands import BeginZoneFailover
 from appliance.cluster.zones.members import members_in, primary_zone
 from appliance.cluster.zones.steps import failover_refused
+from appliance.ha.election.other_site import has_more
 from appliance.ha.election.ranking import awaited, counted_votes, may_be_forced, rank
 from appliance.ha.leader.failover import VOTES_WAIT_S, appoint
 from appliance.ha.model.situation import Plan, Situation
@@ -23,6 +25,8 @@ def fail_over_zone(now: Situation) -> Plan | None:
     zone, votes = primary_zone(state), counted_votes(now)
     if not zone or any(elections.winner_refused(state, vote, votes) is None for vote in votes):
         return None
+    if now.policy.citus is not None:
+        return _waiting(now, SPLITS)
     name = f"zone-{state.election.number}-"
     tried = sum(operation.id.startswith(name) for operation in state.operations)
     silent_s = min(_silence_s(now, member) for member in members_in(state, zone))
@@ -33,6 +37,8 @@ def fail_over_zone(now: Situation) -> Plan | None:
         return _waiting(now, f"{bridge} is still connected to zone {zone}")
     if winner is None or _lacks_votes(now, votes) or tried >= _ATTEMPTS:
         return _waiting(now, f"it has failed {tried} times" if tried >= _ATTEMPTS else "it is waiting for votes")
+    if more := has_more(state, now.linked, winner.node, winner.position):
+        return _waiting(now, more)
     known = elections.latest(state.last_known, *(vote.position for vote in votes)) or winner.position
     if (refused := failover_refused(state, winner.position, known)) is not None:
         return _waiting(now, Refusal.parse(refused).message)

@@ -152,7 +152,7 @@ def test_a_standby_site_without_its_link_is_an_ordinary_standby_cluster():
 def test_random_walks_apply_every_command_and_elect_only_in_the_owning_site():
     kinds = set()
     for seed, start in enumerate(sites.phases() * 30):
-        present, tape = start, Tape(Random(seed).randbytes(400))
+        present, tape = replace(start, format=2 + seed % 2), Tape(Random(seed).randbytes(400))
         while tape.left > 0:
             command = sites.next_step(present, tape)
             applied = apply(present, command)
