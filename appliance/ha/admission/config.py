@@ -19,6 +19,7 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.admission.spec import RequestContext
+from appliance.ha.admission.standby_cluster import role_checks
 from appliance.ha.election.eligibility import initialised_check
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check
@@ -198,7 +199,8 @@ def _too_little(state: ClusterState, policy: Policy) -> Iterator[str]:
 
 def check_configure(request: requests.Configure, context: RequestContext) -> tuple[Check, ...]:
     document = request.document(context.state.config.document)
-    return config_checks(context.state, document, request.version, context.right, context.election_max_s)
+    checks = config_checks(context.state, document, request.version, context.right, context.election_max_s)
+    return (*checks, *role_checks(context, read_policy(document))) if all(check.ok for check in checks) else checks
 
 
 def configure_command(request: requests.Configure, context: RequestContext) -> SetConfig | DeclareDrops:
