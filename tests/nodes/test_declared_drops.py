@@ -3,7 +3,7 @@
 import psycopg
 import pytest
 
-from tests.harness.cluster import Cluster
+from tests.harness.cluster import APPLICATION, Cluster
 from tests.harness.operating import do
 from tests.harness.sites import small_sites
 from tests.nodes.test_declared import LIMIT_S, dsn, wait_for
@@ -54,7 +54,8 @@ def test_a_waiting_drop_survives_a_failover_and_then_never_acts_again():
 
 def test_a_bootstrap_drops_what_initdb_has_made_and_a_removed_slot_is_dropped_once():
     first = {"databases": {"postgres": {"extensions": {"plpgsql": {"absent": True}}}}, "slots": {"far": {}, "next": {}}}
-    with Cluster(1, config={"bootstrap": {"config": first}}) as cluster:
+    application = {"user": APPLICATION, "database": APPLICATION}
+    with Cluster(1, config={"bootstrap": {"config": first, "application": application}}) as cluster:
         node = cluster.up().primary()
         wait_for(cluster, node, "current")
         assert node.view()["declared"].get("kept", []) == []

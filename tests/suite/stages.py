@@ -120,7 +120,12 @@ AREAS = {
         *("unit/features/citus", "unit/api/test_citus.py", "unit/cli/test_citus.py", "model/test_citus.py"),
         *("nodes/citus", "ui/test_citus.py", "citus"),
     ),
-    "declared": ("unit/features/declared", "postgres/instance/test_declared.py", "nodes/test_declared.py"),
+    "declared": (
+        "unit/features/declared",
+        "postgres/instance/test_declared.py",
+        "nodes/test_declared.py",
+        "nodes/test_declared_drops.py",
+    ),
     "api": (
         *("unit/api", "unit/status"),
         *("compatibility/test_stable_names.py", "nodes/test_check_patroni.py", "nodes/test_haproxy.py"),

@@ -140,6 +140,18 @@ def absent_in(document: Mapping[str, object]) -> frozenset[ObjectPath]:
     return frozenset(absent_paths(**parsed))
 
 
+def newly_absent(old: Mapping[str, object], new: Mapping[str, object]) -> frozenset[ObjectPath]:
+    """Return the `absent` entries that a change adds. One that was ignored below an absent parent is not new."""
+
+    def was_set(path: ObjectPath) -> bool:
+        entry: object = old
+        for part in (*path, "absent"):
+            entry = entry.get(part) if isinstance(entry, Mapping) else None
+        return entry is True
+
+    return frozenset(path for path in absent_in(new) - absent_in(old) if not was_set(path))
+
+
 def contradictions(
     roles: Mapping[str, Role], databases: Mapping[str, Database], citus: CitusPolicy | None
 ) -> Iterator[str]:

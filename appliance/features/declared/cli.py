@@ -10,7 +10,7 @@ from appliance.cli.client.api import Client
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
-from appliance.cluster.declared.policy import SETTINGS, absent_in
+from appliance.cluster.declared.policy import SETTINGS, absent_in, newly_absent
 from appliance.cluster.declared.values import Role
 from appliance.features.declared.rules import ACTS_ONCE, REDECLARE
 
@@ -33,13 +33,13 @@ def read_declarations(client: Client) -> Policy:
 
 
 def dropped_by(old: Mapping[str, object], new: Mapping[str, object]) -> list[str]:
-    return sorted(map(".".join, absent_in(new) - absent_in(old)))
+    return sorted(map(".".join, newly_absent(old, new)))
 
 
 def without_old_drops(present: Mapping[str, object], earlier: Mapping[str, object]) -> Mapping[str, object]:
     """Remove the `absent` entries that a rollback would bring back. They were set for the objects of that time."""
     document = copy.deepcopy(earlier)
-    for path in absent_in(earlier) - absent_in(present):
+    for path in newly_absent(present, earlier):
         parent: Any = document
         for part in path[:-2]:
             parent = parent[part]

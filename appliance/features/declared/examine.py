@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 from dataclasses import replace
 
 from appliance.cluster.config import read_policy
-from appliance.cluster.declared.policy import absent_in
+from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import DROPS_SINCE_FORMAT, ROLLBACK_REASON, Drop, ObjectPath
 from appliance.cluster.state import ClusterState
 from appliance.features.declared import catalog
@@ -31,7 +31,7 @@ def examine(
         return request, ()
     state, request = context.state, replace(request, drops=())
     document = request.document(state.config.document)
-    new = tuple(sorted(absent_in(document) - absent_in(state.config.document)))
+    new = tuple(sorted(newly_absent(state.config.document, document)))
     if not new:
         return request, ()
     if state.standby is not None or read_policy(document).source is not None:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from appliance.cluster.declared.policy import absent_in
+from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import (
     DROPS_SINCE_FORMAT,
     ROLLBACK_REASON,
@@ -52,7 +52,7 @@ def unlogged_drops(before: ClusterState, after: ClusterState) -> frozenset[Objec
     """
     if after.format >= DROPS_SINCE_FORMAT or suspended(after) or after.config.reason.startswith(ROLLBACK_REASON):
         return frozenset()
-    return absent_in(after.config.document) - absent_in(before.config.document)
+    return newly_absent(before.config.document, after.config.document)
 
 
 def quoted(name: str) -> str:

@@ -9,6 +9,7 @@ import pytest
 from appliance.cluster.backup.commands import Restored
 from appliance.cluster.commands import Recovered, SetConfig
 from appliance.cluster.declared.commands import DeclareDrops, EndDrops
+from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import Drop
 from appliance.cluster.records import Config, Order, Right
 from appliance.features.declared.examine import examine
@@ -80,6 +81,11 @@ def test_a_drop_is_refused_while_its_object_is_unknown(case):
 def test_a_withdrawn_drop_does_not_return_with_its_entry():
     assert configured(pending(), {**ABSENT, "ttl": "9s"}).drops == (DROP,)
     assert configured(configured(pending(), {}), ABSENT).drops == ()
+
+
+def test_withdrawing_the_drop_of_a_database_does_not_renew_the_entries_below_it():
+    shop = {"extensions": {"pg_cron": {"absent": True}}}
+    assert not newly_absent({"databases": {"shop": {**shop, "absent": True}}}, {"databases": {"shop": shop}})
 
 
 def test_a_synchronous_failover_keeps_a_drop_and_an_asynchronous_one_cancels_it():
