@@ -477,9 +477,12 @@ class Observer:
                 stopping=pending_actions.stop_s is not None,
             ),
         )
-        seen = self._with_wal_end(seen, state, now_s)
+        seen = self._with_features(self._with_wal_end(seen, state, now_s), state, policy, reports)
         self._local.admits = admits(state, seen)
         return replace(seen, settings_changed=instance is not None and self._differ(state, notes, instance))
+
+    def _with_features(self, seen, state, policy, reports):
+        return seen
 
     def _replay_still_s(self, state, server, instance):
         """As the real observer, watch the startup process only without SQL and before a promotion."""
@@ -565,6 +568,8 @@ class Loop(ControlLoop):
 
 
 class Node:
+    make_local, make_observer = Local, Observer
+
     def __init__(self, world, host):
         self.world, self.host, self.alive = world, host, True
         world.clock.host = host
@@ -575,7 +580,7 @@ class Node:
         self.replica = Replica(world, host, machine, self.wake, self._on_request)
         self._guard = GuardPort(world, host)
         notes = NotesOnDisk(host, self._mortal)
-        self.local = Local(world, host, self._guard, self._mortal)
+        self.local = self.make_local(world, host, self._guard, self._mortal)
         pending_actions = PendingActions()
         events = SimpleNamespace(emit=self._emit)
         executor = Executor(host.name, self.replica, self.local, self._guard, notes, pending_actions, events, self.wake)
@@ -590,7 +595,7 @@ class Node:
             guard=self._guard,
             local=self.local,
             notes=notes,
-            observer=Observer(world, host, self.local, pending_actions, self._probe),
+            observer=self.make_observer(world, host, self.local, pending_actions, self._probe),
             executor=executor,
             reporter=self.reporter,
             failsafe=self.failsafe,

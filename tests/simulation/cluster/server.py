@@ -333,6 +333,8 @@ class Server:
     def _can_stream(self, source):
         if source is None or not source.answers or not self.world.reach(self.host.name, source.host.name):
             return False
+        if source.directory.system_identifier != self.directory.system_identifier:
+            return False
         if any(link.slot == slot_name(self.host.name) for link in source.links):
             return False  # the slot is active for another process
         mine, theirs, count = self.wal.timeline, source.wal.timeline, len(self.wal.records)

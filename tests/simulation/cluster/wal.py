@@ -133,6 +133,7 @@ class Directory:
     needs: tuple[int, int] | None = None
     """of a rewound one: timeline and number of the last record that its pages come from"""
     system_identifier: str = SYSTEM
+    major: int = 14
 
     def snapshot(self):
         """Return what a crash-consistent snapshot of the disk would hold."""
@@ -181,6 +182,7 @@ class Directory:
         A rewind copies the WAL before it asks how far the source is: it may be `short` of some that its pages need.
         """
         self.kind, self.incarnation, self.torn = DirectoryKind.CLUSTER, incarnation, False
+        self.system_identifier, self.major = source.system_identifier, source.major
         self.wal = source.wal.copy(max(1, count - short))
         self.needs = (source.wal.records[count - 1].timeline, count) if short else None
         self.control_timeline, self.opened_timeline = source.control_timeline, 0

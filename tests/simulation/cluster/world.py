@@ -115,6 +115,8 @@ class Result:
 
 
 class World:
+    make_node = Node
+
     def __init__(self, seed, profile_name, *, profile=None, full_story=False):
         """`profile`: this very one, whatever the name would draw."""
         self.seed, self.profile_name = seed, profile_name
@@ -260,7 +262,7 @@ class World:
         if host.node is not None:
             return
         host.off = False
-        host.node = Node(self, host)
+        host.node = self.make_node(self, host)
         self.tell(name, "node process starts")
         try:
             host.node.begin()

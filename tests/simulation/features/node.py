@@ -1,0 +1,139 @@
+"""A simulated node process with the features that `node/daemon.py` wires into a real one."""
+
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from appliance.cluster.sites.roles import peer_source
+from appliance.cluster.standby.values import SOURCE
+from appliance.features.backup.actions import InstallRestored
+from appliance.features.link import client
+from appliance.features.link import service as links
+from appliance.features.sites import service as sites
+from appliance.features.standby import watch
+from appliance.ha.model.archiving import Archived
+from appliance.ha.model.reports import CertificateSeen
+from appliance.node.agent import executor
+from appliance.node.leader import coordinator, request_handler
+from appliance.status.findings import findings
+from tests.simulation.cluster import node as core
+from tests.simulation.features import remote, services
+
+SERVICES_S = 0.5
+
+
+@contextmanager
+def lent(world):
+    clock = world.clock
+    wall = {"wall_s": lambda: world.now_s, "wall_time": lambda *_: "2026-01-01T00:00:00.000Z"}
+    replacements = {
+        coordinator: wall,
+        request_handler: {**wall, "time": SimpleNamespace(monotonic=lambda: world.now_s, sleep=world.wait)},
+        links: {**wall, "boottime_s": clock, "Watcher": remote.Watcher},
+        client: {"boottime_s": clock, "accept": world.operator.present_token},
+        sites: {"boottime_s": clock},
+        sites.PasswordFetch: {"step": lambda *_: None},
+        watch: {
+            "boottime_s": clock,
+            "login_of": lambda *_: SimpleNamespace(linked=True, rewind_user="rewinds"),
+            "read_history": lambda _, timeline: remote.history_of(clock.host.directory.wal, timeline),
+            "real_histories": lambda _, above: {n for n in clock.host.directory.wal.parents if n > above},
+        },
+    }
+    with core.lent(clock), ExitStack() as stack, patch.dict(executor.HANDLERS, {InstallRestored: _install}):
+        for target, names in replacements.items():
+            stack.enter_context(patch.multiple(target, **names))
+        yield
+
+
+def _install(action, context):
+    host = context.local.host
+    services.install(host, host.staged[action.incarnation])
+    return True
+
+
+class Local(core.Local):
+    def __init__(self, world, host, guard, mortal):
+        super().__init__(world, host, guard, mortal)
+        self.source = remote.SourceWatch(host)
+
+    def _named(self, source):
+        return remote.name_at(self.source.address) if source == SOURCE else source
+
+    def conf(self, state, source):
+        return super().conf(state, self._named(source))
+
+    def initialise(self, state, policy):
+        if (source := peer_source(state)) is None:
+            super().initialise(state, policy)
+        elif (server := remote.best_server(self.host, source.addresses)) is not None:
+            self._begin("clone", server.host.name)
+
+    def _begin(self, kind, source, timeline=0):
+        super()._begin(kind, self._named(source), timeline)
+
+    def create_slot(self, name):
+        self.world.slots |= {name}
+
+    def advance_slots(self, targets):
+        """Simulated servers remove no WAL."""
+
+
+class Observer(core.Observer):
+    def _with_features(self, seen, state, policy, reports):
+        node, wal, server = self.host.node, self.host.directory.wal, self.host.server
+        seen = replace(
+            seen,
+            upgrade=node.upgrades.observe(),
+            archived=Archived(wal.timeline, wal.end_lsn) if policy.backup.enabled else None,
+            postmaster=seen.postmaster and replace(seen.postmaster, started=str(server.pid) if server else ""),
+        )
+        source = self._local.source.observe(state, policy, seen, reports, 16 << 20, "")
+        return replace(seen, source=source, linked=node.sites.observe(state, seen, reports))
+
+
+class Node(core.Node):
+    make_local, make_observer = Local, Observer
+
+    def __init__(self, world, host):
+        super().__init__(world, host)
+        self.upgrades = services.Upgrades(self)
+        self.links = remote.Links(self, SimpleNamespace(emit=self._emit))
+        self.sites = sites.SiteService(self.links, self.replica, self.local, self.coordinator.reports, None, self.wake)
+        self.coordinator.linked, self.loop._keeper.limit_s = self.sites.planned, self.sites.limit_s
+        self.loop._amend, self.loop._publish = self._amend, self._start_step
+        self.findings = ()
+        self.later(SERVICES_S, self._serve)
+
+    def later(self, delay_s, action, *arguments):
+        """Run the action as a thread of this process."""
+
+        def run():
+            if self.alive and self.world.now_s < self.host.agent_stands_until_s:
+                self.later(SERVICES_S, action, *arguments)
+            elif self.alive:
+                self.world.clock.host = self.host
+                action(*arguments)
+
+        self.world.schedule.after(delay_s, run)
+
+    def _amend(self, report):
+        server = self.host.server if report.in_recovery is not None else None
+        known = {"server_version": server.directory.major * 10000, "postmaster_start": str(server.pid)} if server else {}
+        return replace(report, certificate=CertificateSeen("2099-01-01T00:00:00Z"), **known)
+
+    def _start_step(self, _):
+        step, self._pending_actions.upgrade_step = self._pending_actions.upgrade_step, None
+        if step is not None:
+            self.upgrades.start(step, self.loop._round[1].state)
+
+    def _serve(self):
+        self.later(SERVICES_S, self._serve)
+        if (present := self.loop.present(self.host.clock())) is None:
+            return
+        self.sites.see(present.published)
+        self.findings = findings(present)
+        for service in (services.backups, services.declarations, services.logical_slots) if present.in_contact() else ():
+            for command in service(self, present.published):
+                self.world.propose(self.replica, command)
