@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from dataclasses import replace
 
+from appliance.cluster.apply import refusal_of
 from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command, RevokeToken
@@ -49,6 +50,8 @@ Examiner = Callable[
     [requests.Request, RequestContext, Replica[ClusterState]], tuple[requests.Request, tuple[Check, ...]]
 ]
 _EXAMINE: Mapping[str, Examiner] = {"adopt": adoption.examine, "upgrade": upgrade.examine}
+_PLANNED_ONLY = frozenset({"adopt", "citus_rebalance"})
+"""Their dry runs show a plan, and leave out steps on which the command depends."""
 
 Reports = Callable[[], Mapping[str, ReportSeen]]
 
@@ -121,6 +124,8 @@ class RequestHandler:
             wish, more = examine(wish, context, self._replica)
             wish, drops = declared.examine(wish, context, self._replica)
             checks += more + drops
+        if spec.refused_by(checks) is None and context.dry_run:
+            checks += _tried(wish, context)
         return wish, checks
 
     def _context(self, request: OperatorRequest, shown: Prospect | None) -> RequestContext:
@@ -258,6 +263,16 @@ class RequestHandler:
                 return OperatorAnswer("refused", request.id, code, text, checks=checks)
             case _:
                 return OperatorAnswer("unknown", request.id, "outcome.unknown", outcome.reason)
+
+
+def _tried(request: requests.Request, context: RequestContext) -> tuple[Check, ...]:
+    """Let a dry run fail if the log would refuse the request's command."""
+    to_command = spec_of(request.kind).to_command
+    unlogged = isinstance(request, requests.Remove) and never_announced(request.member, context)
+    if to_command is None or unlogged or request.kind in _PLANNED_ONLY:
+        return ()
+    code, message = Refusal.parse(refusal_of(context.state, to_command(request, context)))
+    return (Check(code, "", False, message),) if code else ()
 
 
 def _examination(name: str, asked: Future[bytes]) -> Check:

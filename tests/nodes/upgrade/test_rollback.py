@@ -88,3 +88,17 @@ def test_a_new_version_that_starts_nowhere_is_rolled_back_without_a_loss():
         assert (result["phase"], "no primary has started" in result["message"]) == ("failed", True)
         ledger.wait_for_writes(LIMIT_S)
         assert not ledger.audit(cluster.wait_clean(OLD)).lost
+
+
+def test_a_rollback_is_refused_if_the_old_version_would_not_start():
+    with UpgradeCluster(OLD, NEW) as cluster:
+        primary, library = cluster.up().primary(), cluster.directory / "auto_explain.so"
+        ((directory,),) = primary.order("SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")
+        library.symlink_to(f"{directory}/auto_explain.so")
+        key = "postgresql.parameters.shared_preload_libraries"
+        assert primary.command("config", "set", f"{key}={library}", "--yes").returncode == 0
+        cluster.upgrade("--set", f"{key}=null")
+        assert "unlogged tables are emptied" in cluster.run("--rollback", "--allow-data-loss", "--dry-run")
+        library.unlink()
+        assert f"PostgreSQL {OLD} would not start" in cluster.run("--rollback", "--allow-data-loss", code=4)
+        assert primary.writable()

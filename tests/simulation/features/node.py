@@ -76,6 +76,9 @@ class Local(core.Local):
     def create_slot(self, name):
         self.world.slots |= {name}
 
+    def mend_roles(self, credentials):
+        """Simulated servers have no roles."""
+
     def advance_slots(self, targets):
         """Simulated servers remove no WAL."""
 
@@ -120,7 +123,9 @@ class Node(core.Node):
 
     def _amend(self, report):
         server = self.host.server if report.in_recovery is not None else None
-        known = {"server_version": server.directory.major * 10000, "postmaster_start": str(server.pid)} if server else {}
+        known = (
+            {"server_version": server.directory.major * 10000, "postmaster_start": str(server.pid)} if server else {}
+        )
         return replace(report, certificate=CertificateSeen("2099-01-01T00:00:00Z"), **known)
 
     def _start_step(self, _):
@@ -134,6 +139,8 @@ class Node(core.Node):
             return
         self.sites.see(present.published)
         self.findings = findings(present)
-        for service in (services.backups, services.declarations, services.logical_slots) if present.in_contact() else ():
+        for service in (
+            (services.backups, services.declarations, services.logical_slots) if present.in_contact() else ()
+        ):
             for command in service(self, present.published):
                 self.world.propose(self.replica, command)

@@ -31,7 +31,10 @@ def parameters(**values):
 
 BACKUPS = {"backup": {"enabled": True}, **parameters(archive_timeout=None)}
 NO_BACKUPS = {"backup": None, **parameters(archive_timeout="60s")}
-SLOT = {"slots": {"feed": {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}, **parameters(wal_level="logical")}
+SLOT = {
+    "slots": {"feed": {"type": "logical", "database": "postgres", "plugin": "pgoutput"}},
+    **parameters(wal_level="logical"),
+}
 NO_SLOT = {"slots": None, **parameters(wal_level=None)}
 PATCHES = (
     BACKUPS,
@@ -86,7 +89,7 @@ class Operator:
     def next_id(self):
         return f"r{self._number + 1}"
 
-    def ask(self, request, site=None):
+    def ask(self, request, site=None, *, dry_run=False):
         world, site, name = self.world, site or self.world.active, self.next_id
         self._number += 1
         world.until(site.leader, "there is no Raft leader")
@@ -94,7 +97,7 @@ class Operator:
         handler = RequestHandler(Waiting(world, node.replica), node.coordinator.reports)
         handler.linked, handler.examine["link_accept"] = node.sites.linked, node.links.accept
         handler.on_defect, world.clock.host = node.loop.defects.record, node.host
-        answer = handler.handle(OperatorRequest(name, "operator", request))
+        answer = handler.handle(OperatorRequest(name, "operator", request, dry_run=dry_run))
         world.tell("operator", f"{name} at {site.name}: {request!s:.200}: {answer.outcome} {answer.message}")
         world.count(f"{answer.outcome} {request.kind}")
         return answer

@@ -24,6 +24,7 @@ MODULE = "import pytest\npytest.skip('no such module', allow_module_level=True)\
 
 def run(directory, *options, ci):
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST", "CI"))} | {"CI": ci}
+    environment["PYTHONPATH"] = str(CONFTEST.parents[1])
     plugins = ["--disable-plugin-autoload", "-p", "xdist", "-p", "no:cacheprovider"]
     command = [sys.executable, "-m", "pytest", "-q", *plugins, "--rootdir", directory, *options, "."]
     return subprocess.run(

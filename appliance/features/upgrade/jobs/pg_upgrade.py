@@ -8,6 +8,7 @@ from contextlib import chdir, contextmanager
 from pathlib import Path
 
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
+from appliance.postgres.client.conninfo import SESSION_DEFAULTS
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import stream
@@ -22,6 +23,15 @@ _ISOLATED = (
     "idle_session_timeout=0", "logging_collector=off", "log_destination=stderr", "ssl=off", "statement_timeout=0",
     "synchronous_standby_names=", "jit=off",
 )  # fmt: skip
+_TRANSACTION_TIMEOUT_SINCE = 17
+
+
+def session_options(major: int) -> str:
+    """Override the defaults of the server, its databases and its roles. A dump keeps its database's encoding."""
+    settings = [each for each in SESSION_DEFAULTS if not each.startswith("client_encoding=")]
+    settings += ["synchronous_commit=local", "temp_file_limit=-1", "exit_on_error=off"]
+    settings += ["transaction_timeout=0"] if major >= _TRANSACTION_TIMEOUT_SINCE else []
+    return " ".join(f"-c {each}" for each in settings)
 
 
 @contextmanager
@@ -51,6 +61,7 @@ def pg_upgrade(spec: UpgradeSpec, old: Path, new: Path, owner: str, progress: Pr
         settings = shlex.join(isolated(private))
         own = f"{settings} -c {shlex.quote(f'data_directory={old}')}"  # whatever postgresql.conf says
         argv = [
+            "env", f"PGOPTIONS={session_options(spec.old.major)}",
             spec.new.tool("pg_upgrade"), "--link", "--no-sync", f"--jobs={JOBS}", f"--username={owner}",
             f"--old-bindir={spec.old.directory}", f"--old-datadir={old}", f"--old-options={own}",
             f"--new-bindir={spec.new.directory}", f"--new-datadir={new}", f"--new-options={settings}",

@@ -6,18 +6,14 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from appliance.features.upgrade.jobs.pg_upgrade import isolated, private_directory
+from appliance.features.upgrade.jobs.pg_upgrade import isolated, private_directory, session_options
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.config.settings import SUPERUSER, directory_options
 from appliance.postgres.config.trial_start import run_once
-from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.binaries import Binaries, major_of
 
-SESSION = (
-    "-c statement_timeout=0 -c default_transaction_read_only=off -c search_path=pg_catalog -c synchronous_commit=local"
-    " -c role=none"
-)
 _LIMIT_S = 900.0
 _START_LIMIT_S = 60.0
 
@@ -26,11 +22,12 @@ _START_LIMIT_S = 60.0
 class Server:
     socket_dir: Path
     port: int
+    major: int
     user: str = SUPERUSER
 
     def conninfo(self, database: str = "postgres", settings: str = "") -> str:
         place = {"host": str(self.socket_dir), "port": str(self.port), "user": self.user, "dbname": database}
-        return keywords({**place, "options": f"{SESSION} {settings}", "client_encoding": "UTF8"})
+        return keywords({**place, "options": f"{session_options(self.major)} {settings}", "client_encoding": "UTF8"})
 
     def ask(self, sql: str, database: str = "postgres", parameters: Sequence[str] = ()) -> list[tuple[str, ...]]:
         """Return the rows, with NULL as an empty string. Raises PostgresError."""
@@ -53,7 +50,7 @@ class Server:
 
 
 def own_server(spec: UpgradeSpec) -> Server:
-    return Server(spec.settings.unix_socket_dir, spec.settings.port)
+    return Server(spec.settings.unix_socket_dir, spec.settings.port, major_of(spec.data_dir))
 
 
 def with_server(
@@ -64,4 +61,6 @@ def with_server(
         small = ["-c", "shared_buffers=32MB", "-c", "huge_pages=off"]
         place = ["-h", "", "-k", str(private), "-p", str(spec.settings.port)]
         argv = [binaries.tool("postgres"), *directory_options(data_dir), *isolated(private), *small, *place]
-        run_once(argv, data_dir, _START_LIMIT_S, lambda: use(Server(private, spec.settings.port, owner)))
+        run_once(
+            argv, data_dir, _START_LIMIT_S, lambda: use(Server(private, spec.settings.port, binaries.major, owner))
+        )

@@ -125,7 +125,8 @@ class UpgradeService:
                 self._work.set_aside()
             case Step.ANALYZE:
                 if state.generation.major < statistics.KEPT_SINCE:
-                    statistics.analyze_minimally(Server(section.socket_dir, section.port), lambda: self._cancelled)
+                    server = Server(section.socket_dir, section.port, state.generation.major)
+                    statistics.analyze_minimally(server, lambda: self._cancelled)
             case _:
                 return self._run_job(step, state, record)
         return None
