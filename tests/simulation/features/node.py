@@ -2,6 +2,7 @@
 
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from threading import Thread
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -10,6 +11,7 @@ from appliance.cluster.standby.values import SOURCE
 from appliance.features.backup.actions import InstallRestored
 from appliance.features.link import client
 from appliance.features.link import service as links
+from appliance.features.sites import probe
 from appliance.features.sites import service as sites
 from appliance.features.standby import watch
 from appliance.ha.model.archiving import Archived
@@ -19,6 +21,7 @@ from appliance.node.leader import coordinator, request_handler
 from appliance.status.findings import findings
 from tests.simulation.cluster import node as core
 from tests.simulation.features import remote, services
+from tests.simulation.raft.checks import Violation
 
 SERVICES_S = 0.5
 
@@ -32,7 +35,9 @@ def lent(world):
         request_handler: {**wall, "time": SimpleNamespace(monotonic=lambda: world.now_s, sleep=world.wait)},
         links: {**wall, "boottime_s": clock, "Watcher": remote.Watcher},
         client: {"boottime_s": clock, "accept": world.operator.present_token},
-        sites: {"boottime_s": clock},
+        Thread: {"start": _no_thread},
+        sites: {"boottime_s": clock, "linked_login": lambda *_: clock.host, "PrimaryProbe": remote.PrimaryProbe},
+        probe: {"boottime_s": clock},
         sites.PasswordFetch: {"step": lambda *_: None},
         watch: {
             "boottime_s": clock,
@@ -47,6 +52,10 @@ def lent(world):
         yield
 
 
+def _no_thread(thread):
+    raise Violation(f"the thread {thread.name} would leave the simulation")
+
+
 def _install(action, context):
     host = context.local.host
     services.install(host, host.staged[action.incarnation])
@@ -54,6 +63,8 @@ def _install(action, context):
 
 
 class Local(core.Local):
+    config = None
+
     def __init__(self, world, host, guard, mortal):
         super().__init__(world, host, guard, mortal)
         self.source = remote.SourceWatch(host)

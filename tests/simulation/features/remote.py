@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 from appliance.cluster.links.values import Authorities
 from appliance.features.link import client, service
+from appliance.features.sites import probe
 from appliance.features.standby import hosts, survey, watch
 from appliance.postgres.wal.timeline_history import TimelineSwitch
 from tests.simulation.cluster.replica import is_applied
@@ -63,6 +64,12 @@ class Watcher(client.Watcher):
             self._on_answer(question, sent_s, answer)
 
 
+class PrimaryProbe(probe.PrimaryProbe):
+    def step(self, host, addresses, system_identifier):
+        server = best_server(host, addresses)
+        self._found = host.world.address(server.host.name) if server and server.writable else "", host.clock()
+
+
 class SourceWatch(watch.SourceWatch):
     def __init__(self, host):
         super().__init__(SimpleNamespace(postgresql=SimpleNamespace(data_dir=Path())), 0)
@@ -79,7 +86,9 @@ class SourceWatch(watch.SourceWatch):
         if source is None or source.directory.system_identifier != asked.system_identifier:
             return survey.Survey(problem="no host answers")
         wal, address = source.wal, source.world.address(source.host.name)
-        server = hosts.Server(address, wal.timeline, history_of(wal, wal.timeline), lsn_of(source.sendable), source.writable)
+        server = hosts.Server(
+            address, wal.timeline, history_of(wal, wal.timeline), lsn_of(source.sendable), source.writable
+        )
         if survey._lags(asked, server):
             return survey.Survey(problem=f"{address} is on an older timeline")
         pairs = zip(self._host.directory.wal.records, wal.records, strict=False)

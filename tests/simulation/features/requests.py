@@ -129,6 +129,7 @@ class Operator:
             self.end_upgrade: 0.2 if state.upgrade is None else 5,
             self.link: 2 * (state.site is None and state.upgrade is None),
             self.change_site: 5 * (state.site is not None),
+            self.lose_site: 1 * (state.site is not None),
             self.unlink: 2 * (not alone),
             self.migrate: 6 * (not alone and state.site is None),
         }
@@ -226,13 +227,24 @@ class Operator:
         elif self.ask(ForceRequest(promote=True), other).outcome in {"accepted", "unknown"}:
             world.checks.forced = other
 
+    def lose_site(self):
+        world = self.world
+        world.settle()
+        old, new = world.active, world.other
+        old.shut_off()
+        world.checks.forced = new
+        self.insist(lambda: new.state.site.term.owner == new.name, ForceRequest(True, old.name), new)
+        world.until(lambda: world.active is new, f"{new.name} accepts no writes")
+        old.switch_on()
+
     def unlink(self):
         """Make the other site an ordinary standby cluster, or give that up."""
         world = self.world
         world.settle()
         own, other = world.active, world.other
         if own.state.site is None:
-            world.remove_site(other)
+            world.sites.remove(other)
+            other.shut_off()
             return
         self.insist(lambda: "backup" not in other.state.config.document, requests.Configure(NO_BACKUPS), other)
         self.insist(lambda: other.state.site is None, RemoveRequest(own.name), other)

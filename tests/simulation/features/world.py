@@ -56,7 +56,7 @@ class Site(core.World):
         for shared in ("schedule", "clock", "network", "checks", "random", "count", "tell"):
             setattr(self, shared, getattr(world, shared))
         self.name, self.slots, self._number, self._newest = f"site{first}", frozenset(), 0, (0, ClusterState())
-        self.bundles, self.targets, self.removed = {}, {}, False
+        self.bundles, self.targets, self._off = {}, {}, False
         addresses = {f"n{number}": member_of(f"n{number}").raft for number in range(first, first + 3)}
         self.hosts, self.faults = Members(world.hosts), Faults(self, self.fork_random())
         for name in addresses:
@@ -69,17 +69,31 @@ class Site(core.World):
         return self._newest[1]
 
     def start(self, name):
-        if not self.removed:
+        if not self._off:
             super().start(name)
+
+    def switch_on(self):
+        self._off = False
+        for name in self.hosts:
+            self.start(name)
+
+    def shut_off(self):
+        self._off = True
+        for host in self.hosts.values():
+            self.power_off(host, restart=False)
 
     def problem(self):
         state = self.state
         if state.under_way or state.pause or (state.site and (state.site.handover or state.site.waits)):
             return f"{self.name} is busy: {state.under_way or state.pause or state.site}"
         for name, host in self.hosts.items():
-            works = host.server is not None and (host.server.receiver or (host.server.writable and name == state.primary))
+            works = host.server is not None and (
+                host.server.receiver or (host.server.writable and name == state.primary)
+            )
             if host.node is None or not (works or (state.upgrade and state.upgrade.kept == name)):
-                return f"{name} does not stream: {host.node and host.node.loop._report and host.node.loop._report.doing}"
+                return (
+                    f"{name} does not stream: {host.node and host.node.loop._report and host.node.loop._report.doing}"
+                )
         return ""
 
 
@@ -128,7 +142,9 @@ class World:
             violation = str(error)
         except Exception:
             violation = f"an exception: {traceback.format_exc()}"
-        return core.Result(self.seed, PROFILE.name, "", violation, self.now_s, self.digest, self.counts, tuple(self.story))
+        return core.Result(
+            self.seed, PROFILE.name, "", violation, self.now_s, self.digest, self.counts, tuple(self.story)
+        )
 
     def _strike(self, kind, long_s):
         site = self._faults.choice(self.sites)
@@ -143,16 +159,9 @@ class World:
 
     def add_site(self):
         self.sites.append(site := Site(self, len(self.hosts) + 1))
-        for name in site.hosts:
-            site.start(name)
+        site.switch_on()
         self.until(lambda: (len(site.state.members), site.state.format) == (3, self.format), "no cluster forms")
         return site
-
-    def remove_site(self, site):
-        self.sites.remove(site)
-        site.removed = True
-        for host in site.hosts.values():
-            site.power_off(host, restart=False)
 
     def wait(self, seconds):
         host = self.clock.host

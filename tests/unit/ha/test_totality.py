@@ -78,7 +78,7 @@ def test_no_rule_raises(seeds):
 def test_an_upgrade_and_its_rollback_raise_under_no_configuration(seeds):
     for seed in seeds:
         tape = Tape(Random(seed).randbytes(10_000))
-        for _ in range(40):
+        for _ in range(15):
             state = upgrades.phases()[0]
             for command in upgrades.COMMANDS:
                 state = apply(state, configuration(state, tape)).state

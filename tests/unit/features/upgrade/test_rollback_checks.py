@@ -52,7 +52,11 @@ def checks(state, action="rollback"):
     [
         (parameters(archive_timeout="60s"), BACKUPS, "archive_timeout"),
         ({"synchronous_mode": "off", **parameters(synchronous_commit="local")}, {}, "synchronous_commit"),
-        ({"synchronous_mode": "off", **parameters(fsync="off")}, {}, "fsync"),
+        (
+            {"synchronous_mode": "off", "postgresql": {"parameters_primary": {"synchronous_commit": "off"}}},
+            {},
+            "_primary",
+        ),
         ({}, SLOT | parameters(wal_level="logical"), "wal_level"),
         (parameters(max_replication_slots=3), {"slots": {"a": {"type": "physical"}}}, "max_replication_slots"),
     ],
