@@ -126,7 +126,7 @@ class Operator:
             self.routine: 3,
             self.restore: 2,
             self.upgrade: 4 * (alone and state.upgrade is None),
-            self.end_upgrade: 0.2 if state.upgrade is None else 5,
+            self.end_upgrade: 0.2 if state.upgrade is None else 12,
             self.link: 2 * (state.site is None and state.upgrade is None),
             self.change_site: 5 * (state.site is not None),
             self.lose_site: 1 * (state.site is not None),
@@ -186,7 +186,10 @@ class Operator:
         self.ask(UpgradeRequest("start", major + 1, kept, patch=self._random.choice(({}, parameters(jit="off")))))
 
     def end_upgrade(self):
-        if self._random.random() < 0.3:
+        if self._random.random() < 0.6:
+            self.world.settle()
+            self._random.choice((self.change_config, self.declare, self.routine))()
+        if self._random.random() < 0.25:
             self.ask(UpgradeRequest("finish"))
         else:
             self.roll_back(allow_data_loss=self._random.random() < 0.7)

@@ -179,5 +179,6 @@ class World:
 
     def _problem(self):
         if self.checks.acknowledged_s <= max(self._calm_s, self.now_s - 0.5) or not self.checks.writer.writable:
-            return f"no write is acknowledged: {[s.leader() and s.leader().host.node.coordinator._said for s in self.sites]}"
+            plans = [site.leader() and site.leader().host.node.coordinator._said for site in self.sites]
+            return f"no write is acknowledged: {plans}"
         return next(filter(None, (site.problem() for site in self.sites)), "")
