@@ -93,7 +93,7 @@ AREAS = {
     "raft": ("unit/raft", "raft", "simulation/raft", "netns/test_replicas.py", "nodes/test_raft_leadership.py"),
     "ha": (
         *("unit/ha", "unit/features", "unit/cluster", "unit/chaos"),
-        *("simulation/cluster", "model", "nodes", "netns", "compatibility"),
+        *("simulation/cluster", "simulation/features", "model", "nodes", "netns", "compatibility"),
     ),
     "node": (
         *("unit/node", "unit/guard", "unit/config", "unit/input", "unit/features"),
@@ -109,7 +109,12 @@ AREAS = {
         *("unit/features/slots", "unit/cluster/test_logical_slots.py", "model/test_delivery.py"),
         *("nodes/slots", "nodes/test_slots.py", "netns/test_consumers.py"),
     ),
-    "upgrade": ("unit/features/upgrade", "model/test_upgrade.py", "nodes/upgrade"),
+    "upgrade": (
+        "unit/features/upgrade",
+        "model/test_upgrade.py",
+        "nodes/upgrade",
+        "compatibility/test_stuck_rollback.py",
+    ),
     "zones": ("unit/features/zones", "model/test_zones.py", "netns/test_zones.py", "netns/test_zone_failover.py"),
     "standby": ("unit/features/standby", "model/test_standby.py", "nodes/standby"),
     "sites": (
