@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from appliance.cluster import data_loss
+from appliance.cluster.config import read_policy
 from appliance.cluster.links.values import LinkKind
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.sites import settings
@@ -12,6 +13,7 @@ from appliance.cluster.sites.commands import BeginHandover, ForceTerm
 from appliance.cluster.sites.roles import peer_card
 from appliance.cluster.sites.steps import NOT_LINKED
 from appliance.cluster.sites.values import Site
+from appliance.cluster.slots.lost import SLOTS_LOST
 from appliance.cluster.values import NodeRole, Position
 from appliance.features.link.rules.admission import applies
 from appliance.features.sites.rules.progress import best_position, lacking_bytes, progress_of
@@ -147,6 +149,8 @@ def _loss_checks(context: RequestContext, site: Site) -> Iterator[Check]:
     data = {member.name for member in state.members.values() if member.role is not NodeRole.WITNESS}
     if missing := ", ".join(sorted(data - set(voters(state, context.reports)))):
         yield Check("site.position", "", True, f"{missing}: cannot vote now, and may have more WAL")
+    if declared := read_policy(settings.inherited(state, context.order).config.document).logical.declared:
+        yield Check("slot.lost", "", True, SLOTS_LOST.format(", ".join(sorted(declared))))
     uncopied = site.copy is None and site.term.owner == site.peer
     if notice := _not_copied(state.authorities.cluster) if uncopied else settings.conflict(state):
         yield Check("site.settings", "", True, notice)

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from appliance.cluster.apply import apply
+from appliance.cluster.apply import apply, refusal_of
 from appliance.cluster.commands import Command, NotePosition
 from appliance.cluster.records import Order
 from appliance.cluster.sites import settings
@@ -27,7 +27,7 @@ HANDOVER_LIMIT_S = 10.0
 
 def _if_applied(now: Situation, because: str, command: Command) -> Plan | None:
     """A refused command must not keep the later rules from running."""
-    return Plan(because, (command,)) if apply(now.state, command).refused is None else None
+    return Plan(because, (command,)) if refusal_of(now.state, command) is None else None
 
 
 def _order(now: Situation, reason: str) -> Order:

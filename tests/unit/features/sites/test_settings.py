@@ -14,13 +14,17 @@ from appliance.cluster.records import Config
 from appliance.cluster.sites import settings
 from appliance.cluster.sites.commands import ForceTerm, HandOverSite, NoteSettings, TakeTerm
 from appliance.cluster.sites.values import Cause, SettingsCopy, Term
+from appliance.cluster.slots.lost import is_lost
+from appliance.cluster.standby.commands import ElectAfterDrain
 from appliance.features.link.messages import Answer, Watch, decode, encode
 from appliance.features.sites import facts
+from appliance.features.sites.rules.admission import ForceRequest
 from appliance.ha.leader.plan import plan
 from appliance.ha.model.links import Progress
-from tests.unit.cluster import sites
+from tests.unit.cluster import sites, standbys
 from tests.unit.cluster.zones import after
 from tests.unit.features.sites.building import now
+from tests.unit.features.sites.test_facts import checks
 
 CDC = {"type": "logical", "database": "shop", "plugin": "pgoutput"}
 PROMOTE = ForceTerm(2, stopped=True)
@@ -119,3 +123,11 @@ def test_a_switchover_waits_until_the_last_change_is_copied():
     for copied, kinds in (((), []), (settings.version_of(sites.stopped()), [HandOverSite])):
         known = now(sites.stopped(), peer=Progress(confirms=sites.END, copied=copied), shares_settings=True)
         assert [type(command) for command in plan(known).commands] == kinds
+
+
+def test_a_slot_that_only_the_owner_has_declared_is_announced_and_recorded_as_lost():
+    noted = after(standby_site({}), note({"slots": {"cdc": CDC}}))
+    (notice,) = (check for check in checks(ForceRequest(promote=True), noted) if check.code == "slot.lost")
+    assert notice.detail.endswith(": cdc")
+    electing = after(noted, PROMOTE, ElectAfterDrain(5))
+    assert is_lost(after(electing, standbys.elect(electing)).logical_slots.kept["cdc"])
