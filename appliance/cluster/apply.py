@@ -80,9 +80,9 @@ from appliance.cluster.commands import (
 )
 from appliance.cluster.config import needing_format_2, read_policy
 from appliance.cluster.config_parsers import ConfigError
-from appliance.cluster.defects import COMMAND_FAILED, Defect
 from appliance.cluster.declared import steps as declared
 from appliance.cluster.declared.commands import DeclareDrops, EndDrops
+from appliance.cluster.defects import COMMAND_FAILED, Defect
 from appliance.cluster.events import chronicled
 from appliance.cluster.links import steps as links
 from appliance.cluster.links.commands import (
@@ -94,6 +94,7 @@ from appliance.cluster.sites.commands import (
     SiteCommand,
 )
 from appliance.cluster.sites.roles import peer_source
+from appliance.cluster.slots import lost as lost_slots
 from appliance.cluster.slots import steps as slots
 from appliance.cluster.slots.commands import SlotCommand
 from appliance.cluster.standby import steps as standby
@@ -153,7 +154,8 @@ def _apply(state: ClusterState, command: Command) -> Applied:
     answer = blocked or citus.blocks(state, command) or _step(state, command)
     if isinstance(answer, str):
         return Applied(state, refused=answer)
-    return Applied(chronicled(state, command, declared.settled(state, sites.settled(state, command, answer))))
+    answer = declared.settled(state, sites.settled(state, command, answer))
+    return Applied(chronicled(state, command, lost_slots.settled(state, answer)))
 
 
 def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa: C901

@@ -7,6 +7,7 @@ from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, Position
 from appliance.cluster.zones.values import ZoneLoss
+from appliance.ha.agent.damaged_copy import instead_of_clone
 from appliance.ha.agent.site_forks import awaits_explanation, fork_loss
 from appliance.ha.agent.upstream import source
 from appliance.ha.model.actions import (
@@ -208,7 +209,8 @@ def rebuild(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     elif _rewindable(state, seen, policy) and not promoted_by_hand(state, seen):
         return Decision(f"{reason}: running pg_rewind against {there}", (Rewind(there, held.timeline),))
     donor = there if there == SOURCE else seen.donor or there
-    return Decision(f"{reason}: taking a base backup from {donor}", (Clone(donor),))
+    clone = Decision(f"{reason}: taking a base backup from {donor}", (Clone(donor),))
+    return instead_of_clone(state, seen, donor) or clone
 
 
 def _must_stay(state: ClusterState, seen: Observation) -> str | None:
