@@ -437,7 +437,7 @@ def test_the_schema_is_complete(http):
         "links", "links/invitations", "links/removals", "lost/drop", "members",
         "raft/leader", "reinits",
         "reloads", "removals", "restarts", "restores", "site/promote", "site/resume", "site/switchover",
-        "slots/{name}/drop", "slots/{name}/reset", "switchovers",
+        "slots/{name}/drop", "slots/{name}/reset", "standby/force-promotion", "switchovers",
         "tokens", "upgrades", "upgrades/finish", "upgrades/rollback", "zones/{zone}/in", "zones/{zone}/out",
     )  # fmt: skip
     posts = [f"/api/v1/{name}" for name in named]
