@@ -46,6 +46,7 @@ def write_record(data_dir: Path, record: LostRecord) -> None:
 
 def read_record(data_dir: Path) -> LostRecord | None:
     """Return None if there is none. A damaged record is reported without positions, so that it can be dropped."""
+    written_ns = 0
     try:
         written_ns = record_file(data_dir).stat().st_mtime_ns
         text = read_text(record_file(data_dir))
