@@ -70,7 +70,9 @@ class Replica:
     def status(self):
         facts, connected = self._engine.facts, self.world.network.connected
         peers = [
-            SimpleNamespace(name=name, connected=connected(self.name, name), match_index=facts.match_index.get(name), problem="")
+            SimpleNamespace(
+                name=name, connected=connected(self.name, name), match_index=facts.match_index.get(name), problem=""
+            )
             for name in sorted(self.targets)
         ]
         return SimpleNamespace(

@@ -79,7 +79,12 @@ class Upgrades:
         return ""
 
     def _build(self, state):
-        host, old, converted, bundles = self._host, self._host.directory, state.upgrade.converted, self._node.world.bundles
+        host, old, converted, bundles = (
+            self._host,
+            self._host.directory,
+            state.upgrade.converted,
+            self._node.world.bundles,
+        )
         source = Stopped(old.incarnation, Position(old.control_timeline, old.checkpoint_lsn))
         end = state.appointment.ended if converted is None else converted.source.checkpoint
         if not old.shut_down or source != Stopped(host.record.source, end):
@@ -104,7 +109,11 @@ def backups(node, shown):
     listed = Catalog(state.appointment.timeline, node.world.now_s)
     if state.backups.catalog is None and state.primary == host.name:
         yield NoteCatalog(state.backups.stanza, state.backups.version, listed)
-    if operation is None or operation.phase is not Phase.RUNNING or (operation.task.member or state.primary) != host.name:
+    if (
+        operation is None
+        or operation.phase is not Phase.RUNNING
+        or (operation.task.member or state.primary) != host.name
+    ):
         return
     attempt = Attempt(host.random.random() > FAILURES, node.world.now_s, 1.0, "")
     if operation.kind is not OperationKind.RESTORE or not attempt.ok:
