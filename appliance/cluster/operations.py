@@ -21,7 +21,7 @@ from appliance.cluster.values import Appointment, LeaseStatus, NodeRole
 
 SCHEDULED_LIMIT = 20
 _ORDER = tuple(Phase)
-_TASKS = frozenset({OperationKind.BACKUP, OperationKind.DRILL, OperationKind.RESTORE})
+_TASKS = frozenset({OperationKind.BACKUP, OperationKind.DRILL, OperationKind.RESTORE, OperationKind.EXPIRE})
 
 
 def start(state: ClusterState, command: StartOperation, task: Task | None = None) -> ClusterState | str:

@@ -20,6 +20,7 @@ class OperationKind(StrEnum):
     DRILL = "drill"
     RESTORE = "restore"
     UPGRADE = "upgrade"
+    EXPIRE = "expire"
 
     @property
     def moves_primary(self) -> bool:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import ClassVar
 
-from appliance.cluster.backup.values import Attempt, Catalog, Staged, Task
+from appliance.cluster.backup.values import Attempt, Catalog, Damage, Staged, Task
 from appliance.cluster.records import OperationKind, Order
 
 
@@ -24,6 +24,14 @@ class NoteCatalog:
 
 
 @dataclass(frozen=True, slots=True)
+class NoteAssessedCatalog(NoteCatalog):
+    """Also record the damaged backups and segments."""
+
+    since_format: ClassVar[int] = 3
+    damage: tuple[Damage, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class BeginTask:
     """Start a backup, a drill, a restore, or a reinitialization from the repository."""
 
@@ -36,6 +44,13 @@ class BeginTask:
 @dataclass(frozen=True, slots=True)
 class BeginDamagedRestore(BeginTask):
     """Start a restore that goes on although a restored database cannot be opened."""
+
+    since_format: ClassVar[int] = 3
+
+
+@dataclass(frozen=True, slots=True)
+class BeginExpiry(BeginTask):
+    """Start an operation of the kind `expire`."""
 
     since_format: ClassVar[int] = 3
 
@@ -77,5 +92,14 @@ class Restored:
 
 
 BackupCommand = (
-    NameStanza | NoteCatalog | BeginTask | EndTask | RestoreStaged | Restored | BeginDamagedRestore | RestoreVerified
+    NameStanza
+    | NoteCatalog
+    | BeginTask
+    | EndTask
+    | RestoreStaged
+    | Restored
+    | BeginDamagedRestore
+    | RestoreVerified
+    | NoteAssessedCatalog
+    | BeginExpiry
 )

@@ -8,9 +8,11 @@ from appliance.cluster.backup import restore
 from appliance.cluster.backup.commands import (
     BackupCommand,
     BeginDamagedRestore,
+    BeginExpiry,
     BeginTask,
     EndTask,
     NameStanza,
+    NoteAssessedCatalog,
     NoteCatalog,
     Restored,
     RestoreStaged,
@@ -22,7 +24,7 @@ from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 
 _MESSAGE_LIMIT = 1000
-_YIELDING = frozenset({OperationKind.BACKUP, OperationKind.DRILL})
+_YIELDING = frozenset({OperationKind.BACKUP, OperationKind.DRILL, OperationKind.EXPIRE})
 """A restore is urgent, so it cancels these. So does disabling backups."""
 
 
@@ -35,7 +37,9 @@ def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:
         case NoteCatalog():
             if (command.stanza, command.version) != (state.backups.stanza, state.backups.version):
                 return "backup.catalog: a newer listing of the repository is already recorded"
-            return _not_enabled(state) or replace(state, backups=_listed(state.backups, command.catalog))
+            damage = command.damage if isinstance(command, NoteAssessedCatalog) else state.backups.damage
+            backups = replace(_listed(state.backups, command.catalog), damage=damage)
+            return _not_enabled(state) or replace(state, backups=backups)
         case BeginTask():
             return _not_enabled(state) or _begin(state, command)
         case EndTask():
@@ -50,7 +54,7 @@ def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:
 
 def disabled(state: ClusterState, at: str) -> ClusterState | str:
     """Forget the catalog, and cancel a backup or a drill. The stanza is used again when backups are enabled again."""
-    state = replace(state, backups=replace(state.backups, catalog=None, version=0, retry=None, failures=0))
+    state = replace(state, backups=replace(state.backups, catalog=None, version=0, retry=None, failures=0, damage=()))
     if (running := state.running_task()) is None:
         return state
     if running.kind not in _YIELDING:
@@ -86,7 +90,8 @@ def _begin(state: ClusterState, command: BeginTask) -> ClusterState | str:
         return cancelled if isinstance(cancelled, str) else _begin(cancelled, command)
     if running is not None:
         return f"operation.running: {running.kind} {running.id} is using the repository; wait for it or cancel it"
-    backups = _begun(state, kind, task)
+    expires = isinstance(command, BeginExpiry) and kind is OperationKind.EXPIRE and task.member in state.members
+    backups = state.backups if expires else _begun(state, kind, task)
     if isinstance(backups, str):
         return backups
     if kind is OperationKind.RESTORE:

@@ -69,6 +69,16 @@ class Catalog:
 
 
 @dataclass(frozen=True, slots=True)
+class Damage:
+    """A backup or an archived segment that no recovery window relies on."""
+
+    name: str
+    """the backup's label, or the segment's name for the kind `wal`"""
+    kind: Literal["pages", "files", "drill", "wal"]
+    detail: str
+
+
+@dataclass(frozen=True, slots=True)
 class Target:
     """The point that an operator wants to restore."""
 
@@ -117,7 +127,7 @@ class Task:
     """the member that does the work; empty for a backup that the current primary takes"""
     full: bool = False
     key: str = ""
-    """identifies a backup across retries, so that it is taken once"""
+    """identifies a backup across retries, so that it is taken once; for an expiry, the label to remove"""
     due_s: float = 0.0
     """the scheduled time that it is started for; 0 if it is not scheduled"""
     plan: RestorePlan | None = None
@@ -173,6 +183,8 @@ class Backups:
     """the last restore or bootstrap from a backup was requested with --allow-damage"""
     reached: str = ""
     """describes the data of the last restore"""
+    damage: tuple[Damage, ...] = ()
+    """as of the last listing; recorded from format 3 on"""
 
     def retiring(self, stanza: str, now_s: float) -> "Backups":
         retired = (*self.retired, RetiredStanza(stanza, now_s))[-_RETIRED_KEPT:]

@@ -31,7 +31,8 @@ def listed(output: Format) -> int:
     table = Table(["BACKUP", "TYPE", "FINISHED", "TOOK", "TIMELINE", "SIZE", "STORED"], rows)
     ranges = [(window["start_lsn"], f"can be restored: {_range(window)}") for window in view["windows"]]
     ranges += [(gap["start_lsn"], f"gap in the WAL archive: {_lsns(gap)}") for gap in view["gaps"]]
-    text = [f"stanza {view['stanza']}", *table.lines(), *(line for _, line in sorted(ranges)), *_drill(view)]
+    damage = (f"damaged: {each['name']}: {each['detail']}" for each in view.get("damage", ()))
+    text = [f"stanza {view['stanza']}", *table.lines(), *damage, *(line for _, line in sorted(ranges)), *_drill(view)]
     emit(view, table, output, text=text)
     return Code.DONE
 
@@ -47,6 +48,8 @@ def status_lines(view: Document | None) -> list[str]:
         return []
     lines = [f"can be restored: {utc(w['start_s'])} to {utc(w['end_s'])}" for w in view["windows"][-3:]]
     last = f"last backup {_ago(view['backups'][-1]['finished_s'])}" if view["backups"] else "no backup yet"
+    if any(each["name"] == newest["label"] for each in view.get("damage", ()) for newest in view["backups"][-1:]):
+        last += " (damaged)"
     lines.append(" · ".join((last, *_drill(view))))
     if (running := view["running"]) is not None:
         lines.append(f"{running['kind']} {running['id']}: {view['progress'] or running['phase']}")

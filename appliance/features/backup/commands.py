@@ -5,6 +5,7 @@ from typing import Annotated
 import typer
 
 from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Wait, Yes, named, seconds
+from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 from appliance.features.backup.options import (
     AllowDamage,
@@ -18,7 +19,7 @@ from appliance.features.backup.options import (
     target_of,
 )
 
-app = typer.Typer(help="Take, list and test backups.", no_args_is_help=True)
+app = typer.Typer(help="Take, list, test and remove backups.", no_args_is_help=True)
 
 
 @app.command()
@@ -53,8 +54,8 @@ def listed(output: Output = Format.TABLE) -> int:
 def check(output: Output = Format.TABLE) -> int:
     """Test the repository and WAL archiving.
 
-    Every member writes and reads a test file, the primary archives a WAL segment, and the recovery windows are
-    computed again. A failed check gives exit code 4.
+    Every member writes and reads a test file, and the primary archives a WAL segment. It then reads the stored files
+    for up to 20 s, and computes the recovery windows again. A failed check gives exit code 4.
     """
     from appliance.features.backup.cli import check
 
@@ -70,7 +71,7 @@ def drill(
     timeout: Timeout = "24h",
     output: Output = Format.TABLE,
 ) -> int:
-    """Prove that the newest backup can be restored.
+    """Prove that the newest sound backup can be restored.
 
     A standby restores it beside its data directory, replays the archived WAL, runs pg_amcheck and removes the copy. The
     cluster is not affected. The result includes the measured restore time.
@@ -79,6 +80,35 @@ def drill(
 
     change = ChangeRequest("drill", "/api/v1/drills", {"reason": reason}, "")
     return carry_out(change, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
+
+
+@app.command()
+def expire(
+    label: Annotated[
+        str | None, typer.Argument(metavar="LABEL", help="Remove this backup and those that build on it.")
+    ] = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    wait: Wait = True,
+    timeout: Timeout = "24h",
+    output: Output = Format.TABLE,
+) -> int:
+    """Remove backups and their WAL, also from a full repository.
+
+    Without LABEL, it removes those that backup.keep no longer needs. It first shows what can no longer be restored,
+    and verifies the repository. The last sound backup is never removed.
+    """
+    from appliance.cli.client.api import REPOSITORY_LIMIT_S
+    from appliance.cli.handlers.operation import ChangeRequest, carry_out
+
+    if label is not None and not label.strip():
+        raise CommandError(Code.USAGE, "LABEL is blank; see `appliance backup list`")
+    body = {"label": label, "reason": reason}
+    change = ChangeRequest(
+        "backup expire", "/api/v1/backups/expire", body, "Remove them for good?", limit_s=REPOSITORY_LIMIT_S
+    )
+    return carry_out(change, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))
 
 
 def restore(

@@ -2,6 +2,7 @@
 
 from appliance.api.http.prometheus import Page
 from appliance.features.backup.status import backup_view
+from appliance.features.backup.windows import sound
 from appliance.status.current import CurrentStatus
 
 
@@ -11,10 +12,11 @@ def backup_metrics(page: Page, present: CurrentStatus) -> None:
     if view is None:
         return
     window, drill = view.windows[-1] if view.windows else None, view.passed_drill
+    usable = sound(view.backups, view.damage)
     for name, text, value in (
         ("window_start", "Start of the newest recovery window.", window.start_s if window else None),
         ("window_end", "Last archived commit in the newest recovery window.", window.end_s if window else None),
-        ("last_success", "End of the newest backup.", view.backups[-1].finished_s if view.backups else None),
+        ("last_success", "End of the newest sound backup.", usable[-1].finished_s if usable else None),
         ("last_drill", "End of the last restore drill that passed.", drill.ended_s if drill else None),
     ):
         page.gauge(f"appliance_backup_{name}_timestamp_seconds", text, value)

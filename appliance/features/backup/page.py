@@ -11,7 +11,7 @@ from appliance.cluster.backup.values import Backup
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import Operation, OperationKind
 from appliance.features.backup.status import BackupView
-from appliance.features.backup.windows import target_in_words
+from appliance.features.backup.windows import damage_in_words, target_in_words, unreplaced
 from appliance.words import counted, size, span, utc
 
 
@@ -47,7 +47,9 @@ def backups_shown(view: BackupView | None) -> BackupsShown | None:
     windows = (
         BackupPeriod("window", w.start_s, w.end_s, f"can be restored up to {utc(w.end_s)}") for w in view.windows
     )
-    periods = sorted((*map(_backup, view.backups), *windows, *_gaps(view)), key=lambda period: period.start_s)
+    periods = sorted(
+        (*(_backup(each, view) for each in view.backups), *windows, *_gaps(view)), key=lambda period: period.start_s
+    )
     facts = (_restorable(view), _last_backup(view), _last_drill(view), _next(view))
     return BackupsShown(view.stanza, facts, tuple(periods))
 
@@ -59,17 +61,20 @@ def task_title(operation: Operation, member: str) -> str:
     if operation.kind is OperationKind.BACKUP:
         # Without `full` it is incremental only if the repository has a full backup to build on.
         return f"{'full ' * task.full}backup{where}"
+    if operation.kind is OperationKind.EXPIRE:
+        return f"expiry of backups{where}"
     if operation.kind is OperationKind.DRILL:
         return f"restore drill{where}"
     return f"restore{f' to {target_in_words(task.plan.target)}' if task.plan else ''}{where}"
 
 
-def _backup(backup: Backup) -> BackupPeriod:
+def _backup(backup: Backup, view: BackupView) -> BackupPeriod:
     kind: Literal["full", "incremental"] = "full" if backup.full else "incremental"
     text = (
         f"{kind} backup {backup.label}: {size(backup.size_bytes)}, {size(backup.stored_bytes)} stored,"
         f" took {span(backup.finished_s - backup.started_s)}"
     )
+    text += "".join(f"; damaged: {each.detail}" for each in view.damage if each.name == backup.label)
     if backup.abandoned:
         text = f"{text}; on the abandoned timeline {backup.timeline}"
     return BackupPeriod("abandoned" if backup.abandoned else kind, backup.started_s, backup.finished_s, text)
@@ -97,6 +102,8 @@ def _restorable(view: BackupView) -> BackupFact:
 def _last_backup(view: BackupView) -> BackupFact:
     if (attempt := view.last_backup) is not None and not attempt.ok:
         return BackupFact("Last backup", f"{utc(attempt.ended_s)}, failed: {attempt.message}", failed=True)
+    if damage := unreplaced(view.backups, view.damage):
+        return BackupFact("Last backup", damage_in_words(damage), failed=True)
     last = next((backup for backup in reversed(view.backups) if not backup.abandoned), None)
     if last is None:
         return BackupFact("Last backup", "none yet")

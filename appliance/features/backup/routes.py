@@ -10,9 +10,16 @@ from starlette.responses import JSONResponse
 from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import TOKEN, AtDesk, Submission, Submitted, answer, fresh_enough
 from appliance.api.v1.schemas import AllowDamage, Body, DryRun, Name, TargetBody, Text
-from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation, expect_backups
+from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation, expect_backups, expect_format
+from appliance.cluster.backup.commands import BeginExpiry
 from appliance.cluster.records import Right
-from appliance.features.backup.rules.admission import BackupRequest, CheckRequest, DrillRequest, RestoreRequest
+from appliance.features.backup.rules.admission import (
+    BackupRequest,
+    CheckRequest,
+    DrillRequest,
+    ExpireRequest,
+    RestoreRequest,
+)
 from appliance.features.backup.status import BackupView, backup_view
 from appliance.status.current import CurrentStatus
 
@@ -27,6 +34,13 @@ class BackupBody(Body):
 
 
 class DrillBody(Body):
+    reason: Text = ""
+
+
+class ExpireBody(Body):
+    label: Annotated[
+        str | None, Field(min_length=1, max_length=100, description="The backup to remove. Default: all outdated ones.")
+    ] = None
     reason: Text = ""
 
 
@@ -60,6 +74,14 @@ async def check(asked: Submitted) -> JSONResponse:
     """Test every member's access to the repository, archive a WAL segment, and list the repository again."""
     request = replace(_supported(asked).for_(CheckRequest()), dry_run=True)
     return answer(DryRun("all checks passed", (await accepted(asked.dispatcher, request)).checks))
+
+
+@router.post("/backups/expire", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
+async def expire(asked: Submitted, body: ExpireBody = ExpireBody()) -> JSONResponse:
+    """Remove backups and their WAL. A dry run names what can no longer be restored."""
+    asked.expect(Right.ADMIN)
+    expect_format(asked, BeginExpiry.since_format, "backup.format", "`backup expire` needs state format 3")
+    return await begin_operation(asked, ExpireRequest(body.label or ""), body.reason)
 
 
 @router.post("/drills", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])

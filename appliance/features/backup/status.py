@@ -3,11 +3,12 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from appliance.cluster.backup.values import Attempt, Backup, Catalog, Gap, Window
+from appliance.cluster.backup.values import Attempt, Backup, Catalog, Damage, Gap, Window
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import Operation, OperationKind
 from appliance.features.backup.rules.members import archiving_primary
 from appliance.features.backup.versions import NEWEST_TESTED, format_version, parse_version
+from appliance.features.backup.windows import damage_in_words, remedy, sound, unreplaced
 from appliance.ha.model.predicates import primary_report
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
@@ -41,6 +42,8 @@ class BackupView:
     running: Operation | None
     progress: str
     """of the running operation"""
+    damage: tuple[Damage, ...] = ()
+    """the backups and WAL segments that no window relies on"""
 
 
 def backup_view(present: CurrentStatus) -> BackupView | None:
@@ -68,6 +71,7 @@ def backup_view(present: CurrentStatus) -> BackupView | None:
         next_drill_s=policy.drill.next_s(now_s),
         running=running,
         progress=worker.report.progress if worker is not None else "",
+        damage=tuple(d for d in backups.damage if d.kind == "wal" or any(b.label == d.name for b in catalog.backups)),
     )
 
 
@@ -82,6 +86,8 @@ def backup_findings(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("backup.not_archiving", "degraded", "", message, "run `appliance restart --pending --rolling`")
     else:
         yield from _catalog_findings(present)
+    if damage := unreplaced((backups.catalog or _EMPTY).backups, backups.damage):
+        yield Finding("backup.damaged", "degraded", "", damage_in_words(damage), remedy(damage))
     if backups.last_backup is not None and not backups.last_backup.ok:
         hint = "fix the cause; the backup is retried automatically, or run `appliance backup now`"
         yield Finding("backup.failed", "degraded", "", f"the last backup failed: {backups.last_backup.message}", hint)
@@ -119,8 +125,11 @@ def backup_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]
             yield "backup.enabled", present.policy.archives, f"backups are not enabled{own}", remedy
         return
     yield from _version_checks(present)
-    if view.windows and view.backups:
-        last, age = view.windows[-1], span(max(0.0, now_s - view.backups[-1].finished_s))
+    if view.damage and unreplaced(view.backups, view.damage) is None:
+        hint = "see what can be restored with `appliance backup list`"
+        yield "backup.damaged", False, damage_in_words(view.damage[-1]), hint
+    if view.windows and (usable := sound(view.backups, view.damage)):
+        last, age = view.windows[-1], span(max(0.0, now_s - usable[-1].finished_s))
         detail = f"can be restored: {utc(last.start_s)} to {utc(last.end_s)}; the last backup is {age} old"
         yield "backup.window", view.next_backup_s is not None, detail, "set backup.full or backup.incremental"
     drill = view.passed_drill

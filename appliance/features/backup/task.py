@@ -3,12 +3,14 @@
 import json
 import os
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import assert_never
 
 from appliance.cluster.codec import to_json
 from appliance.features.backup import windows
 from appliance.features.backup.jobs import specs
+from appliance.features.backup.jobs.damage import damage_of, noting_damage
 from appliance.features.backup.jobs.listing import list_repository
 from appliance.features.backup.jobs.specs import Result, Site
 from appliance.features.backup.repository import Repository
@@ -37,10 +39,11 @@ def main(directory: Path) -> int:
 def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progress) -> Result:
     match spec:
         case specs.ListRepository():
-            repository = Repository(site, spec.listing.stanza)
-            if spec.create and repository.describe() is None:  # creating takes the lock that a backup needs
-                repository.create()
-            return Result(catalog=windows.shortened(list_repository(site, binaries, spec.listing).catalog))
+            return _list(site, binaries, spec)
+        case specs.Expire():
+            from appliance.features.backup.jobs.expire import expire
+
+            return expire(site, binaries, spec, progress)
         case specs.TakeBackup():
             from appliance.features.backup.jobs.backup import take_backup
 
@@ -52,22 +55,37 @@ def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progres
             return _restore(site, binaries, spec, progress)
 
 
+def _list(site: Site, binaries: Binaries, spec: specs.ListRepository) -> Result:
+    repository = Repository(site, spec.listing.stanza)
+    if spec.create and repository.describe() is None:  # creating takes the lock that a backup needs
+        repository.create()
+    listed = list_repository(site, binaries, spec.listing, verify_s=spec.verify_s)
+    read = "every file was read" if listed.verified else "the sizes of all files were checked, but not all were read"
+    damage = listed.catalog.damage[-2 * windows.BACKUPS_KEPT :]
+    return Result(read, catalog=windows.shortened(listed.catalog), damage=damage)
+
+
 def _restore(site: Site, binaries: Binaries, spec: specs.RestoreSpec, progress: Progress) -> Result:
     from appliance.features.backup.jobs import drill, restore
 
     match spec:
         case specs.Resolve():
-            return restore.resolve(site, binaries, spec)
+            result = restore.resolve(site, binaries, spec)
+            return (
+                replace(result, damage=damage_of(site, result.plan)) if result.plan and spec.target.backup else result
+            )
         case specs.Drill():
             return drill.drill(site, binaries, spec, progress)
         case specs.Stage():
-            return restore.stage(site, binaries, spec, progress)
+            with noting_damage(site, spec.plan):
+                return restore.stage(site, binaries, spec, progress)
         case specs.Install():
             return restore.install(site, spec)
         case specs.CleanUp():
             return restore.clean_up(site)
         case specs.CreateStandby():
-            return restore.create_standby(site, binaries, spec, progress)
+            with noting_damage(site, spec.plan):
+                return restore.create_standby(site, binaries, spec, progress)
         case specs.CreateFirst():
             return restore.create_first(site, binaries, spec, progress)
         case _:

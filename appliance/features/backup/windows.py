@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
-from appliance.cluster.backup.values import Backup, Catalog, Gap, RestorePlan, Target, Window
+from appliance.cluster.backup.values import Backup, Catalog, Damage, Gap, RestorePlan, Target, Window
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.values import Position
 from appliance.postgres.wal.segments import segment_name
@@ -18,7 +18,7 @@ from appliance.words import utc
 BACKUPS_KEPT = 100
 RANGES_KEPT = 20
 """These limit the catalog in the cluster state. A restore sees the whole repository."""
-_ROUNDING_S = 1.0
+ROUNDING_S = 1.0
 """pgBackRest records whole seconds."""
 
 
@@ -44,6 +44,51 @@ class History:
         return timeline == self.timeline or any(fork.timeline == timeline and lsn <= fork.lsn for fork in self.forks)
 
 
+@dataclass(frozen=True, slots=True)
+class Assessed(Catalog):
+    """A catalog with the known damage. Its windows rely on sound backups only. `shortened` gives the stored form."""
+
+    damage: tuple[Damage, ...] = ()
+    despite_damage: Catalog | None = None
+    """as it would be if every backup were sound; None if they are"""
+
+    @property
+    def restorable(self) -> list[Backup]:
+        """The sound backups of this history that have their WAL."""
+        ours = (backup for backup in sound(self.backups, self.damage) if not backup.abandoned)
+        return [b for b in ours if any(w.start_lsn <= b.stop_lsn <= w.end_lsn for w in self.windows)]
+
+
+def sound(backups: Iterable[Backup], damage: Iterable[Damage]) -> list[Backup]:
+    damaged = {each.name for each in damage}
+    return [backup for backup in backups if backup.label not in damaged]
+
+
+def unreplaced(backups: Sequence[Backup], damage: Iterable[Damage]) -> Damage | None:
+    """Return the damage of the newest backup of the listed history."""
+    newest = next((backup.label for backup in reversed(backups) if not backup.abandoned), "")
+    return next((each for each in damage if each.name == newest), None)
+
+
+def damage_in_words(damage: Damage) -> str:
+    return f"{'WAL segment' if damage.kind == 'wal' else 'backup'} {damage.name} is damaged: {damage.detail}"
+
+
+def remedy(damage: Damage) -> str:
+    first = (
+        "check the repository's storage"
+        if damage.kind in {"files", "wal"}
+        else "repair the database or switch over to a sound member"
+    )
+    return f"{first}, then run `appliance backup now --full`"
+
+
+def numbered(names: Iterable[str], segment_bytes: int) -> list[tuple[int, int]]:
+    """Return the timeline and the number of each segment."""
+    per_id = (1 << 32) // segment_bytes
+    return [(int(name[:8], 16), int(name[8:16], 16) * per_id + int(name[16:], 16)) for name in names]
+
+
 def runs(history: History, files: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
     """Return the unbroken LSN ranges of the history among `files`, which are pairs of timeline and segment number."""
     found: list[list[int]] = []
@@ -62,12 +107,13 @@ def catalog(
     last_commit_s: Callable[[int, int], float],
     listed_s: float,
     settled_lsn: int | None,
-) -> Catalog:
+    damage: tuple[Damage, ...] = (),
+) -> Assessed:
     """Build the catalog. WAL from `settled_lsn` on is still to be archived, so its absence is no gap."""
-    windows = []
+    windows, usable = [], sound(backups, damage)
     for start_lsn, end_lsn in archived:
-        if first := next(iter(_within(history, backups, start_lsn, end_lsn)), None):
-            start_s = first.finished_s + _ROUNDING_S
+        if first := next(iter(_within(history, usable, start_lsn, end_lsn)), None):
+            start_s = first.finished_s + ROUNDING_S
             end_s = max(start_s, last_commit_s(first.stop_lsn, end_lsn))
             windows.append(Window(start_s, end_s, first.stop_lsn, end_lsn))
     holes = [(before[1], after[0]) for before, after in pairwise(archived)]
@@ -75,9 +121,17 @@ def catalog(
         limit_lsn = settled_lsn - settled_lsn % history.segment_bytes
         holes = [(start, min(end, limit_lsn)) for start, end in (*holes, (archived[-1][1], limit_lsn))]
     gaps = (Gap(start, end) for start, end in holes if windows and windows[0].start_lsn <= start < end)
-    archived_lsn = archived[-1][1] if archived else 0
+    corrupt = runs(history, numbered((each.name for each in damage if each.kind == "wal"), history.segment_bytes))
+    archived_lsn = max((end_lsn for _, end_lsn in (*archived, *corrupt)), default=0)  # unreadable is not the end
     marked = (replace(b, abandoned=not history.contains(b.timeline, b.stop_lsn)) for b in backups)
-    return Catalog(history.timeline, listed_s, archived_lsn, tuple(marked), tuple(windows), tuple(gaps))
+    despite = None
+    if len(usable) < len(backups):
+        despite = replace(
+            catalog(history, backups, archived, last_commit_s, listed_s, settled_lsn), archived_lsn=archived_lsn
+        )
+    return Assessed(
+        history.timeline, listed_s, archived_lsn, tuple(marked), tuple(windows), tuple(gaps), damage, despite
+    )
 
 
 def shortened(whole: Catalog) -> Catalog:
@@ -92,7 +146,27 @@ def _within(history: History, backups: Iterable[Backup], start_lsn: int, end_lsn
 
 
 def resolve(stanza: str, target: Target, history: History, found: Catalog) -> RestorePlan:
-    """Choose the backup and the WAL for a target. Raises TargetError."""
+    """Choose the backup and the WAL for a target; a damaged backup only if the target names it. Raises TargetError."""
+    if not isinstance(found, Assessed) or found.despite_damage is None:
+        return _resolve(stanza, target, history, found)
+    damage = {each.name: each for each in found.damage}
+    if target.backup in damage:
+        return _resolve(stanza, target, history, found.despite_damage)
+    try:
+        return _resolve(stanza, target, history, replace(found, backups=tuple(sound(found.backups, found.damage))))
+    except TargetError as error:
+        try:
+            other = damage[_resolve(stanza, target, history, found.despite_damage).backup.label]
+        except (TargetError, KeyError):
+            raise error from None
+        raise TargetError(f"{error}; {override(other)}") from None
+
+
+def override(damage: Damage) -> str:
+    return f"{damage_in_words(damage)}; `restore` and `bootstrap` try it with --backup {damage.name} --allow-damage"
+
+
+def _resolve(stanza: str, target: Target, history: History, found: Catalog) -> RestorePlan:
     if not found.windows:
         raise TargetError(f"stanza {stanza} has no backup that can be restored on timeline {history.timeline}")
     window = _window(target, found)
@@ -110,12 +184,13 @@ def resolve(stanza: str, target: Target, history: History, found: Catalog) -> Re
 
 def _precedes(backup: Backup, target: Target) -> bool:
     if target.kind == "time":
-        return backup.finished_s + _ROUNDING_S <= target.unix_s
+        return backup.finished_s + ROUNDING_S <= target.unix_s
     return target.kind != "lsn" or backup.stop_lsn <= target.lsn
 
 
 def _window(target: Target, found: Catalog) -> Window:
     last = found.windows[-1]
+    written_lsn = max([found.archived_lsn, *(backup.stop_lsn for backup in found.backups if not backup.abandoned)])
     if target.kind == "time":
         # PostgreSQL recognizes a time only by a later commit.
         window = next((w for w in found.windows if w.start_s <= target.unix_s < w.end_s), None)
@@ -124,7 +199,7 @@ def _window(target: Target, found: Catalog) -> Window:
         window = next((w for w in found.windows if w.start_lsn <= target.lsn <= w.end_lsn), None)
         shown = [f"{format_lsn(w.start_lsn)} to {format_lsn(w.end_lsn)}" for w in found.windows]
         asked = format_lsn(target.lsn)
-    elif target.kind == "latest" and (found.archived_lsn > last.end_lsn or found.open_gap is not None):
+    elif target.kind == "latest" and (written_lsn > last.end_lsn or found.open_gap is not None):
         end = format_lsn(last.end_lsn)
         raise TargetError(
             f"the WAL archive has a gap at {end}, so later commits cannot be restored; take a new backup, or restore"

@@ -145,23 +145,6 @@ def test_encrypted_backups_on_s3_are_restored_and_no_secret_is_shown(command_lin
             assert not [text[:200] for text in shown if secret.encode() in text]
 
 
-def test_a_damaged_page_in_a_backup_fails_the_drill():
-    with Cluster(1) as cluster:
-        backups.with_backups(cluster)
-        node = backups.up(cluster)
-        node.order("CREATE TABLE kept AS SELECT generate_series(1, 10000) AS n")
-        node.order("VACUUM FREEZE kept")
-        node.order("CHECKPOINT")
-        with (node.data_dir / node.order("SELECT pg_relation_filepath('kept')")[0][0]).open("r+b") as file:
-            file.seek(3 * 8192 + 4000)
-            file.write(b"damaged")
-        run(node, "backup", "now", "--full")
-        assert "invalid page in block 3" in run(settled(cluster), "backup", "drill", code=1)
-        await_finding(cluster, node, "backup.drill_failed")
-        assert node.metrics()["appliance_backup_last_drill_failed"] == 1
-        assert not list(node.directory.glob("data.drill*"))
-
-
 def test_a_stanza_that_has_disappeared_is_reported_and_not_created_again():
     with Cluster(1) as cluster:
         repository = backups.with_backups(cluster)

@@ -2,11 +2,14 @@
 
 import time
 from contextlib import suppress
+from dataclasses import replace
 
 from appliance.cluster.backup.values import Backup
 from appliance.features.backup import windows
+from appliance.features.backup.errors import NO_SPACE
+from appliance.features.backup.jobs.expire import remove_expired
 from appliance.features.backup.jobs.listing import list_repository
-from appliance.features.backup.jobs.specs import Result, Site, TakeBackup
+from appliance.features.backup.jobs.specs import Expire, Result, Site, TakeBackup
 from appliance.features.backup.repository import Repository
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
@@ -18,28 +21,43 @@ def take_backup(site: Site, binaries: Binaries, spec: TakeBackup, progress: Prog
     """An earlier attempt may have finished without reporting it. Its backup then counts."""
     repository, began_s = Repository(site, spec.listing.stanza), time.monotonic()
     progress.phase("reading the repository")
-    stanza = repository.describe()
-    earlier = stanza is not None and any(backup.key == spec.key for backup in stanza.backups)
-    if not earlier or _restorable(site, binaries, spec) is None:
+    expiry = Expire(spec.listing, spec.keep_days, spec.expired_stanzas)
+    found = list_repository(site, binaries, spec.listing, commit_times=False).catalog
+    if not any(backup.key == spec.key for backup in found.restorable):
         progress.phase("copying")
-        repository.back_up(spec, progress.bytes)
-    if _restorable(site, binaries, spec) is None:
-        raise PostgresError(
-            "the backup was written, but its WAL is not part of the cluster's history in the repository"
-        )
-    progress.phase("expiring old backups")
-    repository.expire(spec.keep_days)
-    for name in spec.expired_stanzas:
-        with suppress(PostgresError):  # the backup is complete, and the next one tries again
-            Repository(site, name).remove()
+        try:
+            repository.back_up(replace(spec, full=_is_full(spec, found)), progress.bytes)
+        except PostgresError as error:
+            if NO_SPACE.search(str(error)):  # make space for WAL and for the next attempt
+                with suppress(PostgresError, OSError):
+                    remove_expired(site, binaries, expiry, progress, free_space=True)
+            raise
+    try:
+        remove_expired(site, binaries, expiry, progress)
+    except PostgresError as error:
+        raise PostgresError(f"the backup was written, but the expiry of old ones failed: {error}") from None
     found = list_repository(site, binaries, spec.listing).catalog
-    backup = next(backup for backup in reversed(found.backups) if backup.key == spec.key)
+    backup = _proven(repository, spec, found)
     kind = "full" if backup.full else "incremental"
     message = f"{kind} backup {backup.label}: {size(backup.size_bytes)}, of which {size(backup.stored_bytes)} stored"
     return Result(message, "", time.monotonic() - began_s, backup.size_bytes, windows.shortened(found))
 
 
-def _restorable(site: Site, binaries: Binaries, spec: TakeBackup) -> Backup | None:
-    listed = list_repository(site, binaries, spec.listing, commit_times=False)
-    ours = (b for b in listed.catalog.backups if b.key == spec.key and not b.abandoned)
-    return next((b for b in ours if any(w.start_lsn <= b.stop_lsn <= w.end_lsn for w in listed.catalog.windows)), None)
+def _is_full(spec: TakeBackup, found: windows.Assessed) -> bool:
+    """Never build on damaged files. While the database itself is damaged, a retry does not copy all of it again."""
+    damage = next((each for each in found.damage for newest in found.backups[-1:] if each.name == newest.label), None)
+    if damage is None:
+        return spec.full
+    return damage.kind != "pages" or (spec.full and all(backup.key != spec.key for backup in found.backups))
+
+
+def _proven(repository: Repository, spec: TakeBackup, found: windows.Assessed) -> Backup:
+    if ours := [backup for backup in found.restorable if backup.key == spec.key]:
+        return ours[-1]
+    damage = windows.unreplaced([backup for backup in found.backups if backup.key == spec.key], found.damage)
+    if damage is None:
+        raise PostgresError(
+            "the backup was written, but its WAL is not part of the cluster's history in the repository"
+        )
+    files = ", ".join(repository.invalid_pages(damage.name)[:5]) if damage.kind == "pages" else ""
+    raise PostgresError(f"{windows.damage_in_words(damage)}{files and f' in {files}'}; {windows.remedy(damage)}")

@@ -1,20 +1,25 @@
 """The drill: restore a backup beside the data directory, check it and remove it."""
 
+import math
 import os
+import re
 import time
+from contextlib import suppress
 
 from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.features.backup import windows
-from appliance.features.backup.jobs.files import restore_files
+from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED, UNFINISHED
+from appliance.features.backup.jobs.files import check_space, restore_files
 from appliance.features.backup.jobs.listing import list_repository
 from appliance.features.backup.jobs.replay import PRIVATE_PORT, Replay
 from appliance.features.backup.jobs.restore import remove_copy
 from appliance.features.backup.jobs.specs import (
     Drill,
-    Listing,
     Result,
     Site,
 )
+from appliance.features.backup.repository import Repository, session_options
+from appliance.features.backup.stall import POLL_S, Stall
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
@@ -22,15 +27,51 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import stream
 from appliance.words import size, span
 
-_CHECK_SILENCE_S = 6 * 3600.0
-"""pg_amcheck prints nothing while it checks one large table."""
+_CORRUPTION = re.compile(
+    r"invalid page in block|could not read block|WAL contains references to invalid pages"
+    r'|could not open file "(?:base|global|pg_tblspc)/'
+)
+_REPORTED = 2
+"""The exit code of pg_amcheck for a relation that is corrupt, or that it could not check."""
+_HOST_FAULT = re.compile(r"could not (?:access file|load library)|out of memory|No space left|canceling|connection")
 
 
 def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Result:
-    """Restore the newest backup up to the end of its window, check every table and B-tree index, and remove it."""
+    """Restore the newest sound backup to the end of its window, check it, and record the result with the backup."""
     if not os.access(binaries.tool("pg_amcheck"), os.X_OK):
         raise PostgresError(f"{binaries.tool('pg_amcheck')} is not installed; install PostgreSQL's client and contrib")
-    plan, began_s, restored_s = _newest(site, binaries, spec.listing), time.monotonic(), 0.0
+    listed = list_repository(site, binaries, spec.listing, commit_times=False)
+    end_lsn = listed.catalog.windows[-1].end_lsn if listed.catalog.windows else 0
+    plan = windows.resolve(spec.listing.stanza, Target("lsn", lsn=end_lsn), listed.history, listed.catalog)
+    repository = Repository(site, plan.stanza)
+    remove_copy(site.drill_dir)
+    check_space(site, plan, repository.contents(plan.backup.label), delta=False)  # says nothing about the backup
+    try:
+        restored_s = _restore_and_check(site, binaries, plan, progress)
+    except PostgresError as error:
+        corrupt = _CORRUPTION.search(str(error)) or (
+            error.exit_code == _REPORTED and not _HOST_FAULT.search(str(error))
+        )
+        with suppress(PostgresError):
+            repository.annotate(plan.backup.label, DRILL_NOTE, str(error)[:300] if corrupt else UNFINISHED)
+            if not corrupt:
+                progress.phase("verifying the repository")
+                list_repository(site, binaries, spec.listing, commit_times=False, verify_s=math.inf)
+        raise
+    restored = f"backup {plan.backup.label} ({size(plan.backup.size_bytes)}) was restored in {span(restored_s)}"
+    notes = [f"{restored}, and pg_amcheck found no corruption"]
+    if newer := windows.unreplaced(listed.catalog.backups, listed.catalog.damage):
+        notes.append(f"the newer {windows.damage_in_words(newer)}")
+    try:
+        repository.annotate(plan.backup.label, DRILL_NOTE, PASSED)
+    except PostgresError as error:
+        notes.append(f"this is not recorded in the repository: {error}")
+    return Result("; ".join(notes), "", restored_s, plan.backup.size_bytes)
+
+
+def _restore_and_check(site: Site, binaries: Binaries, plan: RestorePlan, progress: Progress) -> float:
+    """Check every table and B-tree index of a restored copy. Return the seconds that the restore took."""
+    began_s, restored_s = time.monotonic(), 0.0
 
     def check() -> None:
         nonlocal restored_s
@@ -38,18 +79,15 @@ def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Re
         progress.phase("running pg_amcheck")
         server = (f"--host={site.socket_dir}", f"--port={PRIVATE_PORT}", f"--username={SUPERUSER}", "--no-password")
         argv = [binaries.tool("pg_amcheck"), *server, "--all", "--install-missing"]
-        stream(argv, lambda _: None, silence_limit_s=_CHECK_SILENCE_S)
+        session = ["env", f"PGOPTIONS={session_options(binaries.major)}"]
+        try:
+            stream([*session, *argv], lambda _: None, silence_limit_s=POLL_S, progresses=Stall().progresses)
+        except PostgresError as error:
+            raise PostgresError("pg_amcheck", error.exit_code, error.lines) from None
 
     try:
         copy, contents = restore_files(site, binaries, plan, site.drill_dir, progress)
         Replay(site, binaries, plan, copy, contents, progress).promote(plan.timeline + 1, check)
     finally:
         remove_copy(site.drill_dir)
-    restored = f"backup {plan.backup.label} ({size(plan.backup.size_bytes)}) was restored in {span(restored_s)}"
-    return Result(f"{restored}, and pg_amcheck found no corruption", "", restored_s, plan.backup.size_bytes)
-
-
-def _newest(site: Site, binaries: Binaries, listing: Listing) -> RestorePlan:
-    listed = list_repository(site, binaries, listing, commit_times=False)
-    end_lsn = listed.catalog.windows[-1].end_lsn if listed.catalog.windows else 0
-    return windows.resolve(listing.stanza, Target("lsn", lsn=end_lsn), listed.history, listed.catalog)
+    return restored_s

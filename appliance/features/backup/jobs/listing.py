@@ -8,12 +8,13 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from appliance.cluster.backup.values import Catalog
+from appliance.cluster.backup.values import Catalog, Damage
 from appliance.cluster.values import Position
 from appliance.features.backup import windows
+from appliance.features.backup.jobs.damage import damaged_backups, verified
 from appliance.features.backup.jobs.specs import Listing, Site
 from appliance.features.backup.repository import Repository, Stanza
-from appliance.features.backup.windows import History, TargetError
+from appliance.features.backup.windows import Assessed, History, TargetError
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import environment
@@ -28,11 +29,19 @@ _TRANSACTION_END = re.compile(rb"desc: (?:COMMIT|ABORT)(?:_PREPARED \d+:)? (\d{4
 @dataclass(frozen=True, slots=True)
 class Listed:
     history: History
-    catalog: Catalog
+    catalog: Assessed
+    stanza: Stanza
+    verified: bool = False
+    """every file was read"""
 
 
-def list_repository(site: Site, binaries: Binaries, listing: Listing, *, commit_times: bool = True) -> Listed:
-    """Raises PostgresError if the repository cannot be read, and TargetError for an unknown timeline."""
+def list_repository(
+    site: Site, binaries: Binaries, listing: Listing, *, commit_times: bool = True, verify_s: float = 0.0
+) -> Listed:
+    """Raises PostgresError if the repository cannot be read, and TargetError for an unknown timeline.
+
+    The content of the files is checked for up to `verify_s`.
+    """
     repository, listed_s = Repository(site, listing.stanza), time.time()
     stanza = repository.describe()
     if stanza is None:
@@ -43,18 +52,20 @@ def list_repository(site: Site, binaries: Binaries, listing: Listing, *, commit_
             f"stanza {listing.stanza} is of PostgreSQL {stanza.major}, but this host runs {binaries.version};"
             f" set postgresql.bin_dir to PostgreSQL {stanza.major}"
         )
-    names, histories = repository.archived(stanza)
-    history = _history(repository, stanza, listing, histories)
-    per_id = (1 << 32) // stanza.segment_bytes
-    files = ((int(name[:8], 16), int(name[8:16], 16) * per_id + int(name[16:], 16)) for name in names)
+    stanza, complete = verified(repository, stanza, verify_s) if verify_s and stanza.backups else (stanza, False)
+    names, histories, corrupt = repository.archive(stanza)
+    history = read_history(repository, stanza, listing, histories)
+    files = windows.numbered(names, stanza.segment_bytes)
+    segments = (Damage(name, "wal", "its file is empty or corrupt") for name in corrupt)
+    damage = (*segments, *damaged_backups(repository, stanza))
     last_s = _Commits(repository, stanza, binaries, history, listing.known).last_s if commit_times else lambda *_: 0.0
     found = windows.catalog(
-        history, stanza.backups, windows.runs(history, files), last_s, listed_s, listing.settled_lsn
+        history, stanza.backups, windows.runs(history, files), last_s, listed_s, listing.settled_lsn, damage
     )
-    return Listed(history, found)
+    return Listed(history, found, stanza, complete)
 
 
-def _history(repository: Repository, stanza: Stanza, listing: Listing, archived: list[int]) -> History:
+def read_history(repository: Repository, stanza: Stanza, listing: Listing, archived: list[int]) -> History:
     """Read the history of the requested timeline, or of the newest one. A placeholder file names no ancestor."""
     wanted = [listing.timeline] if listing.timeline else reversed(archived)
     for timeline in (number for number in wanted if number in archived):

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar, get_args
 
-from appliance.cluster.backup.values import Catalog, RestorePlan, Staged, Target
+from appliance.cluster.backup.values import Catalog, Damage, RestorePlan, Staged, Target
 from appliance.cluster.codec import from_json, to_json
 from appliance.cluster.values import Position
 from appliance.features.backup.rules.messages import Server
@@ -63,6 +63,8 @@ class ListRepository:
     listing: Listing
     create: bool = False
     """create the stanza if it does not exist"""
+    verify_s: float = 0.0
+    """check the content of the files for this long"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +85,17 @@ class TakeBackup:
     client: tuple[str, ...] = ()
     """this member's certificate and key, for `server`"""
     expired_stanzas: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Expire:
+    listing: Listing
+    keep_days: int
+    stanzas: tuple[str, ...] = ()
+    """those that were retired more than `keep_days` ago"""
+    label: str = ""
+    """remove this backup instead of the outdated ones"""
+    dry_run: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +158,7 @@ class CreateFirst:
 
 
 RestoreSpec = Resolve | Drill | Stage | Install | CleanUp | CreateStandby | CreateFirst
-Spec = ListRepository | TakeBackup | Serve | RestoreSpec
+Spec = ListRepository | TakeBackup | Expire | Serve | RestoreSpec
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,6 +173,8 @@ class Result:
     staged: Staged | None = None
     reached: str = ""
     """describes where a restore ends"""
+    damage: tuple[Damage, ...] = ()
+    """in `catalog`, or of the backup of `plan`"""
 
 
 def encode(site: Site, spec: Spec) -> str:

@@ -7,13 +7,19 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
 from appliance.cluster.backup import restore as stored
-from appliance.cluster.backup.commands import BeginDamagedRestore, BeginTask
+from appliance.cluster.backup.commands import BeginDamagedRestore, BeginExpiry, BeginTask
 from appliance.cluster.backup.values import RestorePlan, Target, Task
 from appliance.cluster.citus.groups import is_removed, linked_groups
 from appliance.cluster.records import OperationKind, Right
 from appliance.cluster.refusal import Refusal
 from appliance.features.backup.rules import restore, schedule
-from appliance.features.backup.rules.members import archiving_primary, backup_member, drill_member, restore_members
+from appliance.features.backup.rules.members import (
+    archiving_primary,
+    backup_member,
+    drill_member,
+    expiry_member,
+    restore_members,
+)
 from appliance.ha.admission.config import absent_checks
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.model.checks import Check
@@ -37,6 +43,14 @@ class CheckRequest:
 
     reads_repository: ClassVar[bool] = True
     kind: Literal["backup_check"] = "backup_check"
+
+
+@dataclass(frozen=True, slots=True)
+class ExpireRequest:
+    reads_repository: ClassVar[bool] = True
+    label: str = ""
+    """empty: the backups that `backup.keep` no longer needs"""
+    kind: Literal["expire"] = "expire"
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +121,19 @@ def _drill_command(request: DrillRequest, context: RequestContext) -> BeginTask:
     return BeginTask(context.id, OperationKind.DRILL, task, context.order)
 
 
+def _expire_checks(request: ExpireRequest, context: RequestContext) -> tuple[Check, ...]:
+    if context.right is not Right.ADMIN:
+        return (Check("access.right", "", False, f"an expiry removes backups, so it needs the scope {Right.ADMIN}"),)
+    member = expiry_member(context.state, context.reports)
+    where = "will verify the repository before it removes a backup" if member else "no data member is reporting"
+    return enabled_check(context), _idle_check(context), Check("member.unreachable", member, bool(member), where)
+
+
+def _expire_command(request: ExpireRequest, context: RequestContext) -> BeginExpiry:
+    task = Task(expiry_member(context.state, context.reports), key=request.label)
+    return BeginExpiry(context.id, OperationKind.EXPIRE, task, context.order)
+
+
 def candidates(request: RestoreRequest, context: RequestContext) -> list[str]:
     """Return the members that may restore, best first. `--delta` needs a standby and a primary that stays."""
     primary = context.state.primary
@@ -127,7 +154,7 @@ def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[C
         detail = f"a restore needs {role} that is reporting, not in maintenance and not tagged nofailover"
         return enabled, Check("restore.member", request.member, False, detail)
     running = state.running_task()
-    yields = running is not None and running.kind in {OperationKind.BACKUP, OperationKind.DRILL}
+    yields = running is not None and running.kind in {OperationKind.BACKUP, OperationKind.DRILL, OperationKind.EXPIRE}
     idle = f"{running.kind} {running.id} will be cancelled" if running is not None else "no operation is in progress"
     task = Task(able[0], timeline=state.highest_timeline + 1)
     refused = stored.start_refused(state, task, ignored=running if yields else None)
@@ -156,4 +183,5 @@ BACKUP = OperationSpec(BackupRequest, _backup_checks, _backup_command, schedule.
 DRILL = OperationSpec(DrillRequest, _drill_checks, _drill_command, schedule.watch)
 CHECK = OperationSpec(CheckRequest, lambda _, context: (enabled_check(context), _archiving_check(context)), None)
 RESTORE = OperationSpec(RestoreRequest, _restore_checks, _restore_command, restore.advance, target=None)
-SPECS: tuple[OperationSpec[Any], ...] = (BACKUP, DRILL, CHECK, RESTORE)
+EXPIRE = OperationSpec(ExpireRequest, _expire_checks, _expire_command, schedule.watch)
+SPECS: tuple[OperationSpec[Any], ...] = (BACKUP, DRILL, CHECK, EXPIRE, RESTORE)

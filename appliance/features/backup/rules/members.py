@@ -35,6 +35,13 @@ def drill_member(state: ClusterState, reports: Reports, policy: Policy) -> str:
     return max(standbys, key=lambda name: _free_bytes(reports[name]), default=state.primary or "")
 
 
+def expiry_member(state: ClusterState, reports: Reports) -> str:
+    """Return the primary, or else any data member that reports. PostgreSQL need not run."""
+    names = (name for name, member in sorted(state.members.items()) if member.role is not NodeRole.WITNESS)
+    reporting = (name for name in names if name in reports and reports[name].age_s <= FRESH_S)
+    return max(reporting, key=lambda name: name == state.primary, default="")
+
+
 def restore_members(state: ClusterState, reports: Reports) -> list[str]:
     """Return the members that can become the restored primary: standbys first, then by free disk space."""
     held = state.appointment

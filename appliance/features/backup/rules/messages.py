@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Literal
 
-from appliance.cluster.backup.values import Catalog, RestorePlan, Target
+from appliance.cluster.backup.values import Catalog, Damage, RestorePlan, Target
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +30,13 @@ class ResolveTarget:
     stanza: str
     target: Target
     delta: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class PlanExpiry:
+    """Asks a member what `backup expire` would remove."""
+
+    label: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +71,8 @@ class BackupAnswer:
     server: Server | None = None
     reached: str = ""
     """describes where `plan` ends"""
+    damage: tuple[Damage, ...] = ()
+    """in `catalog`, or of the backup of `plan`"""
 
 
-BackupQuestion = ProbeRepository | FlushArchive | ResolveTarget | ServeBackup
+BackupQuestion = ProbeRepository | FlushArchive | ResolveTarget | ServeBackup | PlanExpiry

@@ -15,6 +15,8 @@ LOST_S = 60.0
 _COPY_WAIT_S = 60.0
 _FIRST_RETRY_S = 15.0
 _LONGEST_RETRY_S = 3600.0
+_INVALID_PAGES_RETRY_S = 6 * 3600.0
+"""Each attempt stores another damaged backup until an operator repairs the database."""
 
 
 def name_stanza(now: Situation) -> Plan | None:
@@ -56,14 +58,19 @@ def _due_backup(backups: Backups, policy: BackupPolicy, now_s: float) -> tuple[T
         return Task(full=True, key=f"full-{due_s:.0f}", due_s=due_s), "scheduled"
     if (due_s := policy.incremental.last_s(now_s)) > backups.backup_due_s:
         return Task(key=f"incremental-{due_s:.0f}", due_s=due_s), "scheduled"
+    newest = [backup.label for backup in backups.catalog.backups[-1:] if not backup.abandoned]
+    damage = next((each.kind for each in backups.damage if each.name in newest), "")
     if backups.failures and backups.last_backup is not None:
         pause_s = min(_FIRST_RETRY_S * 2 ** min(backups.failures - 1, 10), _LONGEST_RETRY_S)
+        pause_s = _INVALID_PAGES_RETRY_S if damage == "pages" else pause_s
         if abs(now_s - backups.last_backup.ended_s) < pause_s:  # that member's clock may have been ahead
             return None
     if backups.retry is not None:
         return backups.retry, "the last attempt failed"
     if not backups.catalog.windows:
         return Task(full=True, key=f"first-{now_s:.0f}"), "no backup can be restored"
+    if damage:
+        return Task(full=True, key=f"damage-{now_s:.0f}"), "the newest backup is damaged"
     if backups.catalog.open_gap is not None:
         return Task(key=f"gap-{now_s:.0f}"), "the WAL archive has a gap"
     if backups.catalog.backups[-1].abandoned:  # a plain `pgbackrest restore` would choose it

@@ -6,11 +6,12 @@ import time
 from contextlib import closing
 from dataclasses import replace
 
-from appliance.cluster.backup.commands import NoteCatalog
+from appliance.cluster.backup.commands import NoteAssessedCatalog, NoteCatalog
 from appliance.cluster.backup.values import Catalog, Gap
 from appliance.cluster.lsn import format_lsn
+from appliance.cluster.records import Phase
 from appliance.features.backup.host import prepare
-from appliance.features.backup.jobs.specs import ListRepository
+from appliance.features.backup.jobs.specs import ListRepository, Result
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
 from appliance.features.backup.windows import History
@@ -93,7 +94,8 @@ class ArchiveWatch:
         catalog, age_s = backups.catalog, now_s - self._checked_s
         if listing.settled_lsn is None or (self._problem and age_s < _RETRY_S):
             return
-        occasion = (backups.stanza, listing.timeline, backups.last_backup)
+        failed = [each.id for each in shown.state.operations if each.task is not None and each.phase is Phase.FAILED]
+        occasion = (backups.stanza, listing.timeline, backups.last_backup, failed[-1:])  # it may have found damage
         moved = listing.settled_lsn != self._listed[1]
         unsettled = (
             catalog is None or self._problem or catalog.open_gap is not None or catalog.timeline != listing.timeline
@@ -124,16 +126,18 @@ class ArchiveWatch:
         found = stanza in Repository(self._context.site).stanzas()
         self._problem = "" if found else f"stanza {stanza} is not in the repository; is it mounted and shared?"
 
-    def relist(self, limit_s: float) -> Catalog:
+    def relist(self, limit_s: float, verify_s: float = 0.0) -> Result:
         """List the repository and record the result. Only the primary calls this."""
         shown = self._context.shown
         backups = shown.state.backups
         # A stanza that has disappeared is not created again: its path may be an empty mount point.
-        spec = ListRepository(listing_of(shown.state, shown.reports), create=backups.version == 0)
-        catalog = self._context.query(spec, limit_s).catalog
-        assert catalog is not None
-        self._context.propose(NoteCatalog(backups.stanza, backups.version, catalog))
-        return catalog
+        spec = ListRepository(listing_of(shown.state, shown.reports), backups.version == 0, verify_s)
+        result = self._context.query(spec, limit_s)
+        assert result.catalog is not None
+        listed = backups.stanza, backups.version, result.catalog
+        assessed = shown.state.format >= NoteAssessedCatalog.since_format
+        self._context.propose(NoteAssessedCatalog(*listed, result.damage) if assessed else NoteCatalog(*listed))
+        return result
 
     def flush(self, *, strict: bool = True) -> str:
         """Archive a new commit, so that every earlier moment can be restored. Return the segment's name."""
@@ -164,6 +168,7 @@ class ArchiveWatch:
             return
         self._pushed_s, size = now_s, control.wal_segment_bytes
         history, present = History(listing.timeline, listing.forks or (), size), set(os.listdir(self._context.wal_dir))
+        present -= {each.name for each in shown.state.backups.damage}  # pgBackRest replaces no file
         numbers = (
             n for gap in catalog.gaps for n in range(gap.start_lsn // size, min(gap.end_lsn, instance.lsn) // size)
         )

@@ -10,12 +10,24 @@ from appliance.cluster.config import read_policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
-from appliance.features.backup.rules.admission import CheckRequest, RestoreRequest, candidates, enabled_check
-from appliance.features.backup.rules.members import archiving_primary
-from appliance.features.backup.rules.messages import BackupAnswer, FlushArchive, ProbeRepository, ResolveTarget
+from appliance.features.backup.rules.admission import (
+    CheckRequest,
+    ExpireRequest,
+    RestoreRequest,
+    candidates,
+    enabled_check,
+)
+from appliance.features.backup.rules.members import archiving_primary, expiry_member
+from appliance.features.backup.rules.messages import (
+    BackupAnswer,
+    FlushArchive,
+    PlanExpiry,
+    ProbeRepository,
+    ResolveTarget,
+)
 from appliance.features.backup.runtime.archive import FLUSH_LIMIT_S
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
-from appliance.features.backup.windows import target_in_words
+from appliance.features.backup.windows import damage_in_words, override, remedy, target_in_words, unreplaced
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check
@@ -28,6 +40,7 @@ _RESOLVE_LIMIT_S = QUERY_LIMIT_S + 2
 _NEXT_MEMBER_S = requests.REPOSITORY_WAIT_S - _RESOLVE_LIMIT_S
 """No further member is asked after this time, so that the operator gets an answer."""
 
+_DAMAGE_SHOWN = 5
 _DELTA_HINT = ", or give up a standby's data directory with --delta"
 
 Examined = tuple[requests.Request, tuple[Check, ...]]
@@ -46,6 +59,10 @@ def examine(wish: requests.Request, context: RequestContext, replica: Replica[Cl
             return _reinit(wish, context, replica)
         case RestoreRequest():
             return _restore(wish, context, replica)
+        case ExpireRequest():
+            member = expiry_member(context.state, context.reports)
+            answer = ask(replica, (member,), PlanExpiry(wish.label), _RESOLVE_LIMIT_S)[member]
+            return wish, (_check("backup.expire", member, answer),)
         case CheckRequest():
             shared = _shared(context, replica, needs_tls=context.policy.backup.source == "standby")
             return wish, (*shared, *_archive(context, replica))
@@ -85,6 +102,11 @@ def _archive(context: RequestContext, replica: Replica[ClusterState]) -> Iterato
     yield _check("archive.failing", primary, answer)
     if (catalog := answer.catalog) is None:
         return
+    newest = unreplaced(catalog.backups, answer.damage)
+    if newest is not None:
+        yield Check("backup.damaged", "", False, f"{damage_in_words(newest)}; {remedy(newest)}")
+    for damage in [each for each in answer.damage if each != newest][-_DAMAGE_SHOWN:]:
+        yield Check("backup.damaged", "", True, f"{damage_in_words(damage)}; no window relies on it")
     ranges = ", ".join(f"{utc(window.start_s)} to {utc(window.end_s)}" for window in catalog.windows)
     none = "no backup can be restored yet: run `appliance backup now`"
     yield Check("backup.none", "", bool(ranges), f"can be restored: {ranges}" if ranges else none)
@@ -99,7 +121,11 @@ def _bootstrap(wish: requests.Bootstrap, context: RequestContext, replica: Repli
     if not wish.stanza:
         return replace(wish, plan=None), checks
     answer = ask(replica, (wish.node,), ResolveTarget(wish.stanza, wish.target), _RESOLVE_LIMIT_S)[wish.node]
-    return replace(wish, plan=answer.plan), (*checks, *_planned(wish.node, answer, context.state))
+    return replace(wish, plan=answer.plan), (
+        *checks,
+        *_planned(wish.node, answer, context.state),
+        *_damaged(answer, allowed=wish.allow_damage),
+    )
 
 
 def _reinit(wish: requests.Reinit, context: RequestContext, replica: Replica[ClusterState]) -> Examined:
@@ -120,11 +146,21 @@ def _restore(wish: RestoreRequest, context: RequestContext, replica: Replica[Clu
         checks = _planned(member, answer, state, "" if wish.delta else _DELTA_HINT)
         if answer.plan is not None and not answer.problem:
             loss = Check("restore.loss", "", True, _given_up(answer.plan, state, member, delta=wish.delta))
-            return replace(wish, member=member, plan=answer.plan), (flushed, *checks, loss)
+            return replace(wish, member=member, plan=answer.plan), (
+                flushed,
+                *checks,
+                *_damaged(answer, allowed=wish.allow_damage),
+                loss,
+            )
         refusals += checks
         if answer.code == "restore.target" or time.monotonic() > until_s:
             break
     return wish, (*refusals, flushed)
+
+
+def _damaged(answer: BackupAnswer, *, allowed: bool) -> Iterator[Check]:
+    for damage in answer.damage:
+        yield Check("backup.damaged", "", allowed, damage_in_words(damage) if allowed else override(damage))
 
 
 def _flushed(context: RequestContext, replica: Replica[ClusterState]) -> Check:

@@ -18,6 +18,7 @@ from appliance.features.backup.rules.messages import (
     BackupAnswer,
     BackupQuestion,
     FlushArchive,
+    PlanExpiry,
     ProbeRepository,
     ResolveTarget,
     ServeBackup,
@@ -25,7 +26,7 @@ from appliance.features.backup.rules.messages import (
 from appliance.features.backup.runtime.archive import ArchiveWatch, drop_wal, is_primary
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
 from appliance.features.backup.runtime.server import BackupServer
-from appliance.features.backup.runtime.tasks import TaskRunner
+from appliance.features.backup.runtime.tasks import TaskRunner, expiry_of
 from appliance.ha.agent.startup import copying, progress
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report
@@ -37,6 +38,7 @@ from raft import Replica
 
 _IDLE_S = 1.0
 _BUSY_S = 0.1
+_CHECK_READS_S = 20.0
 _STANZA_PROBE_FORMAT = 3
 
 
@@ -131,6 +133,14 @@ class BackupService:
                     return self._flush(question)
                 case ResolveTarget():
                     return self._resolve(question)
+                case PlanExpiry(label):
+                    spec = replace(expiry_of(self._context.shown, label), dry_run=True)
+                    result = self._context.query(spec, QUERY_LIMIT_S)
+                    return (
+                        BackupAnswer(result.message, result.code)
+                        if result.code
+                        else BackupAnswer(detail=result.message)
+                    )
                 case ServeBackup(operation):
                     return BackupAnswer(server=self._server.start(operation, peer))
                 case _:
@@ -171,7 +181,11 @@ class BackupService:
             detail = f"archived segment {self._archive.flush()}"
         except PostgresError as error:
             return BackupAnswer(str(error), "archive.failing")
-        return BackupAnswer(detail=detail, catalog=self._archive.relist(QUERY_LIMIT_S) if question.relist else None)
+        if not question.relist:
+            return BackupAnswer(detail=detail)
+        idle = self._context.shown.state.running_task() is None  # a task may be writing or removing files
+        found = self._archive.relist(QUERY_LIMIT_S, _CHECK_READS_S if idle else 0.0)
+        return BackupAnswer(detail=f"{detail}; {found.message}", catalog=found.catalog, damage=found.damage)
 
     def _resolve(self, question: ResolveTarget) -> BackupAnswer:
         shown, wanted = self._context.shown, question.target.timeline
@@ -181,4 +195,4 @@ class BackupService:
         result = self._context.query(Resolve(listing, question.target, question.delta), QUERY_LIMIT_S)
         if result.code:
             return BackupAnswer(result.message, result.code, plan=result.plan)
-        return BackupAnswer(detail=result.message, plan=result.plan, reached=result.reached)
+        return BackupAnswer(detail=result.message, plan=result.plan, reached=result.reached, damage=result.damage)

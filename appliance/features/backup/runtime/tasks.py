@@ -93,9 +93,10 @@ class TaskRunner:
             assert task.plan is not None
             incarnation, allowed = new_incarnation(state.recovery.number), state.backups.damage_allowed
             return specs.Stage(operation.id, task.plan, task.timeline, incarnation, task.delta, allowed)
-        keep_days = shown.policy.backup.keep_days
-        expired = tuple(old.name for old in state.backups.retired if shown.wall_time - old.since_s > keep_days * 86400)
-        spec = specs.TakeBackup(listing, task.key, task.full, keep_days, expired_stanzas=expired)
+        if operation.kind is OperationKind.EXPIRE:
+            return expiry_of(shown, task.key)
+        expiry = expiry_of(shown)
+        spec = specs.TakeBackup(listing, task.key, task.full, expiry.keep_days, expired_stanzas=expiry.stanzas)
         if state.primary == shown.node:
             return spec
         tls = self._context.config.tls
@@ -132,6 +133,12 @@ class TaskRunner:
         attempt = Attempt(False, wall_s(), seconds, f"{self._context.config.name}: {error}{untouched}")
         run.outcome = EndTask(run.operation.id, attempt)
         run.report_s = boottime_s() + (_GRACE_S if run.operation.kind is OperationKind.BACKUP else 0.0)
+
+
+def expiry_of(shown: NodeSnapshot, label: str = "") -> specs.Expire:
+    keep_days, retired = shown.policy.backup.keep_days, shown.state.backups.retired
+    stanzas = tuple(old.name for old in retired if shown.wall_time - old.since_s > keep_days * 86400)
+    return specs.Expire(listing_of(shown.state, shown.reports), keep_days, stanzas, label)
 
 
 def _succeeded(operation: Operation, result: specs.Result, state_format: int) -> BackupCommand:

@@ -1,11 +1,10 @@
 """Recovery windows and restore targets, against a reference that follows the WAL segment by segment."""
 
-from dataclasses import replace
 from random import Random
 
 import pytest
 
-from appliance.cluster.backup.values import Backup, Gap, Target
+from appliance.cluster.backup.values import Backup, Catalog, Gap, Target
 from appliance.cluster.values import Position
 from appliance.features.backup import windows
 from appliance.features.backup.windows import History, TargetError
@@ -152,5 +151,5 @@ def test_100000_segments_are_listed_exactly_and_the_state_gets_only_the_newest_e
     backups = [taken(min(n // 1000 + 1, 51), n * SIZE + 1, n * SIZE + 9) for n in range(0, 100_000, 500)]
     whole = listed(history, reversed(files), backups)
     assert (len(whole.windows), len(whole.gaps), whole.archived_lsn) == (100, 99, 99_999 * SIZE)
-    newest = replace(whole, backups=whole.backups[100:], windows=whole.windows[80:], gaps=whole.gaps[79:])
+    newest = Catalog(51, 0.0, whole.archived_lsn, whole.backups[100:], whole.windows[80:], whole.gaps[79:])
     assert windows.shortened(whole) == newest

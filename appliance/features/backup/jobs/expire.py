@@ -1,0 +1,114 @@
+"""Remove backups, their WAL and retired stanzas, after the files that remain have been read."""
+
+import math
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from appliance.cluster.backup.policy import DAY_S
+from appliance.cluster.backup.values import Backup
+from appliance.features.backup import windows
+from appliance.features.backup.errors import NO_SPACE
+from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED
+from appliance.features.backup.jobs.listing import Listed, list_repository, read_history
+from appliance.features.backup.jobs.specs import Expire, Listing, Result, Site
+from appliance.features.backup.repository import Repository
+from appliance.features.backup.retention import ExpiryError, Retention
+from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.words import counted, size
+
+_LABELS_SHOWN = 5
+
+
+@dataclass(frozen=True, slots=True)
+class _Plan:
+    backups: Sequence[Backup]
+    stanzas: Sequence[str]
+    text: str
+
+
+def expire(site: Site, binaries: Binaries, spec: Expire, progress: Progress) -> Result:
+    """Run `backup expire`, or only describe it."""
+    repository, began_s = Repository(site, spec.listing.stanza), time.monotonic()
+    if spec.dry_run:
+        try:
+            return Result(_plan(repository, spec, list_repository(site, binaries, spec.listing)).text)
+        except ExpiryError as error:
+            return Result(str(error), "backup.expire")
+    message = remove_expired(site, binaries, spec, progress, free_space=True)
+    catalog = windows.shortened(list_repository(site, binaries, spec.listing).catalog)
+    return Result(message, "", time.monotonic() - began_s, catalog=catalog)
+
+
+def remove_expired(
+    site: Site, binaries: Binaries, spec: Expire, progress: Progress, *, free_space: bool = False
+) -> str:
+    """Return what was removed. `free_space` also removes what interrupted backups and expiries have left."""
+    repository = Repository(site, spec.listing.stanza)
+    listed = list_repository(site, binaries, spec.listing, commit_times=False)
+    plan = _plan(repository, spec, listed)
+    if plan.backups or plan.stanzas:
+        progress.phase("verifying the repository")
+        plan = _plan(repository, spec, list_repository(site, binaries, spec.listing, verify_s=math.inf))
+    progress.phase("expiring old backups")
+    for name in plan.stanzas:
+        Repository(site, name).remove()
+    if free_space:
+        repository.remove_unfinished(keep=listed.stanza.details.keys())
+    labels = [backup.label for backup in plan.backups]
+    for label in (each for each in labels if not set(listed.stanza.details[each].chain[:-1]) & set(labels)):
+        try:
+            repository.expire(label)
+        except PostgresError as error:
+            if not NO_SPACE.search(str(error)):
+                raise
+            # pgBackRest removes the manifests, and then must write its index before it removes the files.
+            repository.remove_unfinished(keep=listed.stanza.details.keys() - labels)
+            repository.expire(label)
+    if labels or free_space or any(backup.finished_s < _cutoff_s(spec) for backup in listed.catalog.backups):
+        repository.expire_wal()
+    if left := set(labels).intersection(repository.stored_sizes() if labels else ()):
+        raise PostgresError(f"backup {min(left)} is still in the repository; run `appliance backup expire` again")
+    return plan.text
+
+
+def _cutoff_s(spec: Expire) -> float:
+    return time.time() - spec.keep_days * DAY_S
+
+
+def _plan(repository: Repository, spec: Expire, listed: Listed) -> _Plan:
+    details = listed.stanza.details.items()
+    drills = {label: each.notes[DRILL_NOTE] == PASSED for label, each in details if DRILL_NOTE in each.notes}
+    retention = Retention(listed.catalog, {label: each.chain for label, each in details}, drills)
+    backups = retention.named(spec.label) if spec.label else retention.outdated(_cutoff_s(spec))
+    replaced = spec.stanzas and listed.catalog.restorable and not retention.in_doubt and not spec.label
+    stanzas = sorted(set(spec.stanzas).intersection(repository.stanzas()) - {repository.stanza}) if replaced else []
+    if not backups and not stanzas:
+        why = (
+            "until a drill passes again"
+            if retention.in_doubt
+            else f"to restore the last {counted(spec.keep_days, 'day')}"
+        )
+        return _Plan((), (), f"no backup expires: all are kept {why}; name one to remove it")
+    lost = [*retention.losses(backups), *_lost_timelines(repository, listed, backups)]
+    lost += [f"all of the retired stanza {name}" for name in stanzas]
+    labels = ", ".join(b.label for b in backups[:_LABELS_SHOWN]) + ", ..." * (len(backups) > _LABELS_SHOWN)
+    what = f"{counted(len(backups), 'backup')} ({labels}; {size(sum(b.stored_bytes for b in backups))})"
+    loss = f"can no longer be restored: {', '.join(lost)}" if lost else "the recovery windows stay as they are"
+    return _Plan(backups, stanzas, f"expiry of {what if backups else counted(len(stanzas), 'stanza')}; {loss}")
+
+
+def _lost_timelines(repository: Repository, listed: Listed, removed: Sequence[Backup]) -> Iterator[str]:
+    """Name the timelines whose commits beyond the cluster's history lose their oldest backup, as an undo needs it."""
+    names, histories = repository.archived(listed.stanza)
+    files, damaged = windows.numbered(names, listed.stanza.segment_bytes), {d.name for d in listed.catalog.damage}
+    others = {timeline for timeline, segment in files if listed.history.timeline_of(segment) != timeline}
+    for timeline in sorted(others & {1, *histories}):
+        history = read_history(repository, listed.stanza, Listing(repository.stanza, timeline, ()), histories)
+        sound = (b for b in listed.catalog.backups if b.label not in damaged)
+        bases = [b for b in sound if history.contains(b.timeline, b.stop_lsn)]
+        left = [b for b in bases if b not in removed]
+        if bases and bases[0] in removed and (not left or left[0].abandoned):
+            yield f"the commits given up on timeline {timeline}{f' before backup {left[0].label}' if left else ''}"
