@@ -74,7 +74,7 @@ class TargetBody(Body):
         return target if self.name is None else replace(target, kind="name", name=self.name)
 
 
-AllowDamage = Annotated[StrictBool, Field(description="Continue although a restored database cannot be opened.")]
+AllowDamage = Annotated[StrictBool, Field(description="Accept a damaged backup, or an unusable database.")]
 
 
 class FromBackupBody(Body):

@@ -30,7 +30,7 @@ BackupLabel = Annotated[
     str, typer.Option("--backup", metavar="LABEL", help="Start from this backup. Default: chosen for the target.")
 ]
 AllowDamage = Annotated[
-    bool, typer.Option("--allow-damage", help="Continue although a restored database cannot be opened.")
+    bool, typer.Option("--allow-damage", help="Accept a damaged --backup, or a database that cannot be opened.")
 ]
 
 

@@ -432,7 +432,8 @@ def test_the_schema_is_complete(http):
     schema = http.get("/openapi.json").json()
     assert schema["openapi"].startswith("3.1")
     named = (
-        "adoption", "backups", "backups/check", "bootstrap", "citus/rebalances", "citus/removals",
+        "adoption", "backups", "backups/check", "backups/expire",
+        "bootstrap", "citus/rebalances", "citus/removals",
         "drills", "failovers",
         "links", "links/invitations", "links/removals", "lost/drop", "members",
         "raft/leader", "reinits",
