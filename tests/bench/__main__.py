@@ -32,7 +32,7 @@ from pathlib import Path
 from tests.bench.adopt import adopt
 from tests.bench.against import patroni
 from tests.bench.backup.failover import failover
-from tests.bench.backup.speed import speed
+from tests.bench.backup.speed import against_release, speed
 from tests.bench.backup.window import window
 from tests.bench.citus import citus
 from tests.bench.compare import compare
@@ -61,6 +61,7 @@ ON_REQUEST = (
     "load",
     "scale",
     "backup",
+    "restore",
     "adopt",
     "slots",
     "routes",
@@ -105,6 +106,8 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
             cluster.up()
             yield from repeated(cluster, lambda: host_lost(cluster), runs, HOST_LOST_FAST)
     yield from scale(runs) if "scale" in wanted else ()
+    if "restore" in wanted:
+        yield against_release(runs, options.megabytes)
     if "backup" in wanted:
         yield from speed(runs, options.megabytes)
         yield from failover(runs)
@@ -173,7 +176,7 @@ def main() -> int:
     parser.add_argument("--only", nargs="*", default=[], choices=[*NAMES, "loaded"])
     parser.add_argument("--mode", choices=["quorum", "on", "off"], default="quorum", help="synchronous_mode")
     parser.add_argument("--minutes", type=float, default=30.0, help="of the loads, which run only when named")
-    parser.add_argument("--megabytes", type=int, default=2048, help="of data for `backup` and `adopt` (default 2048)")
+    parser.add_argument("--megabytes", type=int, default=2048, help="of data for backup, restore, adopt (default 2048)")
     parser.add_argument("-o", "--output", choices=["table", "json"], default="table")
     parser.add_argument("--clear", action="store_true", help="nodes without certificates: nothing is encrypted")
     parser.add_argument(

@@ -12,6 +12,7 @@ from datetime import datetime
 from functools import partial
 
 from tests.bench.result import Result, alternate, ratio
+from tests.compatibility.releases import RELEASES, install
 from tests.harness import backups
 from tests.harness.cluster import Cluster
 from tests.harness.node import Node
@@ -46,6 +47,37 @@ def speed(runs: int, megabytes: int) -> Iterator[Result]:
         sides = (partial(_restore_s, cluster, node, rows), partial(_plain_restore_s, cluster, node, rows))
         what = f"restore with {replayed_mb} MB of WAL, against pgbackrest restore and recovery"
         yield ratio("restore", what, *alternate(sides, runs), limit=LIMIT)
+
+
+def against_release(runs: int, megabytes: int) -> Result:
+    """Time the whole command `restore --to`, in this version and in the last release."""
+    with Cluster(1, on_disk=True) as ours, Cluster(1, on_disk=True) as theirs:
+        theirs["n1"].installation = install(RELEASES[-1])
+        sides = [partial(_restore_to_s, cluster, *_with_target(cluster, megabytes)) for cluster in (ours, theirs)]
+        what = f"restore --to of {megabytes} MB, against {RELEASES[-1].version}"
+        return ratio("restore-to", what, *alternate(sides, runs), limit=1.05)
+
+
+def _with_target(cluster: Cluster, megabytes: int) -> tuple[str, object]:
+    """Back up that much data and add more. Return a time after that, and its row count."""
+    backups.with_backups(cluster)
+    node = backups.up(cluster)
+    node.order(_SEED)
+    _fill(cluster, node, megabytes)
+    _backup_s(cluster, node)
+    _fill(cluster, backups.settled(cluster), round(megabytes * REPLAYED_SHARE))
+    rows, moment = node.order(_SIZE), node.order("SELECT clock_timestamp()::text")[0][0]
+    node.order("DROP TABLE filler")
+    return moment, rows
+
+
+def _restore_to_s(cluster: Cluster, moment: str, rows: object) -> float:
+    began_s = _quiet(cluster, cluster["n1"])
+    done = cluster["n1"].command("restore", "--to", moment, "--timeline", "1", "--yes", limit_s=WAIT_S)
+    took_s = time.time() - began_s
+    assert done.returncode == 0, done
+    assert cluster.wait_whole(WAIT_S).order(_SIZE) == rows
+    return took_s
 
 
 def _fill(cluster: Cluster, node: Node, megabytes: int) -> int:
