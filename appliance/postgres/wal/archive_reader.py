@@ -25,8 +25,8 @@ _UNUSED_TIMELINE = "7FFFFFFF"
 _DISTANCES = (*range(1, 33), 64, 128, 256, 512, 1024)
 """How many segments before and after the end are requested."""
 _FAULT = re.compile(
-    r"denied|forbidden|input/output|is a directory|stale file|no space|timed out|refused|corrupt|unexpected end|not in"
-    r" \w+ format",
+    r"(?:permission |access ?)denied|forbidden|input/output error|is a directory|stale file|no space|timed out"
+    r"|connection refused|corrupt|unexpected end|not in gzip format",
     re.IGNORECASE,
 )
 _PAGE = struct.Struct("=8xQI4x")
@@ -64,7 +64,7 @@ class Archive:
             _, usual, usual_output = self._run(_UNUSED_TIMELINE + name[8:])
             if symptoms == (usual, _FAULT.findall(usual_output)):
                 return None
-        raise PostgresError(f"restore_command cannot read {name} ({failure or 'it is empty'})", None, _last(output))
+        raise PostgresError(f"restore_command cannot read {name} ({failure or 'it is empty'})", None, _causes(output))
 
     def _run(self, name: str) -> tuple[bytes, str, str]:
         target = self.data_dir / _TARGET
@@ -151,7 +151,7 @@ class Archive:
 
     def _unavailable(self, name: str) -> PostgresError:
         problem = f"the archive may be unavailable, because restore_command does not deliver the replayed {name}"
-        return PostgresError(problem, None, _last(self._run(name)[2]))
+        return PostgresError(problem, None, _causes(self._run(name)[2]))
 
     def _later_names(self, lsn: int, *, latest: bool) -> Iterator[str]:
         yield from (self.name(lsn + distance * self.segment_bytes) for distance in _DISTANCES)
@@ -160,8 +160,9 @@ class Archive:
                 yield segment_name(timeline, place + 1, self.segment_bytes)
 
 
-def _last(output: str) -> list[str]:
-    return output.splitlines()[-1:]
+def _causes(output: str) -> list[str]:
+    """Keep only known phrases, because the command may print secrets. PostgreSQL's log has the whole output."""
+    return list(dict.fromkeys(re.findall(f"no such file|not found|{_FAULT.pattern}", output, re.IGNORECASE)))
 
 
 def has_records_after(wal: bytes, lsn: int) -> bool:

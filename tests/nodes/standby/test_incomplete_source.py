@@ -96,9 +96,7 @@ def test_a_declared_slot_is_lost_after_a_promotion_until_it_is_reset():
             source.stop(origin)
             assert "cdc" in expect(node.command("promote-cluster", "--dry-run")).stdout
             assert "logical slot cdc" in do(node, "promote-cluster")
-            cluster.wait_until(
-                lambda: {c["state"] for c in slots(node)["cdc"]["members"]} == {"lost"}, 30, "all report"
-            )
+            cluster.wait_until(lambda: set(slots(node)["cdc"].values()) == {"lost"}, 30, "all report")
             assert not any(local_slots(member) for member in cluster)
             do(node, "slots", "reset", "cdc")
             wait_ready(cluster, "cdc")

@@ -89,6 +89,11 @@ def test_an_archive_that_becomes_unavailable_has_not_ended(archive, command):
     assert "No such file" in found.archive_problem
 
 
+def test_the_status_gets_the_cause_but_no_secret_from_the_output(archive):
+    problem = drained(archive, "echo key hunter2: Permission denied; false %f %p").archive_problem
+    assert ("Permission denied" in problem, "hunter2" in problem) == (True, False)
+
+
 def test_the_wal_up_to_a_known_fork_is_needed_from_the_new_timeline(archive):
     assert name(3, 2) in drained(archive, known=Server("", 2, FORK)).archive_problem
     (archive / name(3, 2)).write_bytes(segment(3))
