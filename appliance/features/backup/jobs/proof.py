@@ -8,9 +8,9 @@ from contextlib import suppress
 
 from appliance.cluster.lsn import format_lsn
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
-from appliance.features.backup.jobs.replay import PRIVATE_PORT, SESSION_OPTIONS, Replay
+from appliance.features.backup.jobs.replay import PRIVATE_PORT, Replay
 from appliance.features.backup.jobs.targets import history_of
-from appliance.features.backup.repository import Repository
+from appliance.features.backup.repository import Repository, session_options
 from appliance.postgres.client.connection import ask
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.config.settings import SUPERUSER
@@ -18,7 +18,6 @@ from appliance.postgres.util.errors import PostgresError
 
 _LIMIT_S = 120.0
 _SEARCH_LIMIT_S = 60.0
-_LOGIN_TRIGGERS_SINCE = 17
 _DATABASES = """
     SELECT encode(textsend(datname), 'hex'), oid, datconnlimit = -2, datallowconn, ctid,
         pg_relation_filenode('pg_database')
@@ -53,9 +52,8 @@ def prove(replay: Replay, *, allow_damage: bool) -> list[str]:
 
 
 def _ask(replay: Replay, database: str, sql: str) -> list[list[str]]:
-    triggers = " -c event_triggers=off" if replay.binaries.major >= _LOGIN_TRIGGERS_SINCE else ""
     server = {"host": replay.site.socket_dir, "port": str(PRIVATE_PORT), "user": SUPERUSER, "dbname": database}
-    session = {"options": f"{SESSION_OPTIONS} -c search_path=pg_catalog{triggers}", "client_encoding": "SQL_ASCII"}
+    session = {"options": session_options(replay.binaries.major), "client_encoding": "SQL_ASCII"}
     return [[value or "" for value in row] for row in ask(keywords(server | session), sql, limit_s=_LIMIT_S)]
 
 

@@ -56,8 +56,6 @@ from appliance.postgres.wal.timeline_history import (
 
 PRIVATE_PORT = 1
 """Only names the socket file; the server does not listen on TCP."""
-SESSION_OPTIONS = "-c statement_timeout=0 -c lock_timeout=0 -c idle_session_timeout=0 -c role=none"
-"""These override the defaults of a database or a role too."""
 _LAST_TRANSACTION = re.compile(r"last completed transaction was at log time (\d{4}-[-\d]+ [\d:.]+\+00)")
 _RECOVERY_SIGNAL = "recovery.signal"
 _STALL_LIMIT_S = 3600.0

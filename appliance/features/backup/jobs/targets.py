@@ -159,6 +159,7 @@ def _name(own: _Span, plan: RestorePlan) -> int:
     start_lsn = own.start_lsn if target.backup else min(backup.stop_lsn for backup in wal.stanza.backups)
     stored = ((history.timeline, segment) for history, segments in wal.timelines.items() for segment in segments)
     ours = sorted(n for timeline, n in stored if own.history.timeline_of(n) == timeline and n >= start_lsn // size)
+    ours = sorted({*ours, *range(own.start_lsn // size, max(ours, default=0))})  # a later gap may hide the name
     points: dict[tuple[int, int], tuple[History, int]] = {}
     try:
         for span in (replace(own, segments=ours, start_lsn=start_lsn), *(() if target.timeline else _branches(own))):

@@ -103,6 +103,7 @@ def test_damage_matters_only_where_it_may_hide_the_target():
     archive.damaged = {4}
     assert archive.locate("time", unix_s=25) == 2101
     assert "segment 4 is damaged" in archive.locate("time", unix_s=45)
+    archive.timelines[History(1, (), SIZE)].remove(4)  # a listing omits it once the damage is known
     assert "segment 4 is damaged" in archive.locate("name", name="a")
 
 
