@@ -1,8 +1,8 @@
 """Backups in `/metrics`. Every member exports the cluster's values."""
 
 from appliance.api.http.prometheus import Page
+from appliance.features.backup.soundness import sound
 from appliance.features.backup.status import backup_view
-from appliance.features.backup.windows import sound
 from appliance.status.current import CurrentStatus
 
 

@@ -10,8 +10,9 @@ from typing import Literal
 from appliance.cluster.backup.values import Backup
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import Operation, OperationKind
+from appliance.features.backup.soundness import damage_in_words, unreplaced
 from appliance.features.backup.status import BackupView
-from appliance.features.backup.windows import damage_in_words, target_in_words, unreplaced
+from appliance.features.backup.windows import target_in_words
 from appliance.words import counted, size, span, utc
 
 

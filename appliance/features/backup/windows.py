@@ -12,6 +12,7 @@ from itertools import pairwise
 from appliance.cluster.backup.values import Backup, Catalog, Damage, Gap, RestorePlan, Target, Window
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.values import Position
+from appliance.features.backup.soundness import override, sound
 from appliance.postgres.wal.segments import segment_name
 from appliance.words import utc
 
@@ -57,30 +58,6 @@ class Assessed(Catalog):
         """The sound backups of this history that have their WAL."""
         ours = (backup for backup in sound(self.backups, self.damage) if not backup.abandoned)
         return [b for b in ours if any(w.start_lsn <= b.stop_lsn <= w.end_lsn for w in self.windows)]
-
-
-def sound(backups: Iterable[Backup], damage: Iterable[Damage]) -> list[Backup]:
-    damaged = {each.name for each in damage}
-    return [backup for backup in backups if backup.label not in damaged]
-
-
-def unreplaced(backups: Sequence[Backup], damage: Iterable[Damage]) -> Damage | None:
-    """Return the damage of the newest backup of the listed history."""
-    newest = next((backup.label for backup in reversed(backups) if not backup.abandoned), "")
-    return next((each for each in damage if each.name == newest), None)
-
-
-def damage_in_words(damage: Damage) -> str:
-    return f"{'WAL segment' if damage.kind == 'wal' else 'backup'} {damage.name} is damaged: {damage.detail}"
-
-
-def remedy(damage: Damage) -> str:
-    first = (
-        "check the repository's storage"
-        if damage.kind in {"files", "wal"}
-        else "repair the database or switch over to a sound member"
-    )
-    return f"{first}, then run `appliance backup now --full`"
 
 
 def numbered(names: Iterable[str], segment_bytes: int) -> list[tuple[int, int]]:
@@ -160,10 +137,6 @@ def resolve(stanza: str, target: Target, history: History, found: Catalog) -> Re
         except (TargetError, KeyError):
             raise error from None
         raise TargetError(f"{error}; {override(other)}") from None
-
-
-def override(damage: Damage) -> str:
-    return f"{damage_in_words(damage)}; `restore` and `bootstrap` try it with --backup {damage.name} --allow-damage"
 
 
 def _resolve(stanza: str, target: Target, history: History, found: Catalog) -> RestorePlan:

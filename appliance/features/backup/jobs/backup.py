@@ -11,6 +11,7 @@ from appliance.features.backup.jobs.expire import remove_expired
 from appliance.features.backup.jobs.listing import list_repository
 from appliance.features.backup.jobs.specs import Expire, Result, Site, TakeBackup
 from appliance.features.backup.repository import Repository
+from appliance.features.backup.soundness import damage_in_words, remedy, unreplaced
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
@@ -54,10 +55,10 @@ def _is_full(spec: TakeBackup, found: windows.Assessed) -> bool:
 def _proven(repository: Repository, spec: TakeBackup, found: windows.Assessed) -> Backup:
     if ours := [backup for backup in found.restorable if backup.key == spec.key]:
         return ours[-1]
-    damage = windows.unreplaced([backup for backup in found.backups if backup.key == spec.key], found.damage)
+    damage = unreplaced([backup for backup in found.backups if backup.key == spec.key], found.damage)
     if damage is None:
         raise PostgresError(
             "the backup was written, but its WAL is not part of the cluster's history in the repository"
         )
     files = ", ".join(repository.invalid_pages(damage.name)[:5]) if damage.kind == "pages" else ""
-    raise PostgresError(f"{windows.damage_in_words(damage)}{files and f' in {files}'}; {windows.remedy(damage)}")
+    raise PostgresError(f"{damage_in_words(damage)}{files and f' in {files}'}; {remedy(damage)}")

@@ -19,6 +19,7 @@ from appliance.features.backup.jobs.specs import (
     Site,
 )
 from appliance.features.backup.repository import Repository, session_options
+from appliance.features.backup.soundness import damage_in_words, unreplaced
 from appliance.features.backup.stall import POLL_S, Stall
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.jobs.progress import Progress
@@ -60,8 +61,8 @@ def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Re
         raise
     restored = f"backup {plan.backup.label} ({size(plan.backup.size_bytes)}) was restored in {span(restored_s)}"
     notes = [f"{restored}, and pg_amcheck found no corruption"]
-    if newer := windows.unreplaced(listed.catalog.backups, listed.catalog.damage):
-        notes.append(f"the newer {windows.damage_in_words(newer)}")
+    if newer := unreplaced(listed.catalog.backups, listed.catalog.damage):
+        notes.append(f"the newer {damage_in_words(newer)}")
     try:
         repository.annotate(plan.backup.label, DRILL_NOTE, PASSED)
     except PostgresError as error:

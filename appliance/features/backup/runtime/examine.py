@@ -27,7 +27,8 @@ from appliance.features.backup.rules.messages import (
 )
 from appliance.features.backup.runtime.archive import FLUSH_LIMIT_S
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
-from appliance.features.backup.windows import damage_in_words, override, remedy, target_in_words, unreplaced
+from appliance.features.backup.soundness import damage_in_words, override, remedy, unreplaced
+from appliance.features.backup.windows import target_in_words
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check
