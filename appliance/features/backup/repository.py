@@ -381,6 +381,8 @@ class Repository:
 
     def _call(self, command: str, *arguments: str, text: str = "", limit_s: float = _LIMIT_S) -> bytes:
         """Return the command's output. Its log goes to stderr, so that no warning can pass for output."""
+        if limit_s <= QUICK_LIMIT_S and command != "stop":  # it retries for this long before it names a network error
+            arguments = (*arguments, "--io-timeout=2")
         argv = self._with_session(command, "--log-level-console=off", "--log-level-stderr=warn", *arguments)
         try:
             done = subprocess.run(

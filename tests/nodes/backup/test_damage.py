@@ -109,7 +109,7 @@ def test_a_check_finds_missing_truncated_and_corrupt_files_and_a_full_backup_fol
         settled(cluster)
         assert (sorted(damaged(node)), labels(folder)[-1][-1]) == (before, "F")
     run(node, "backup", "check")
-    assert "windows stay" in run(node, "backup", "expire", before[0], "--yes")
+    assert "expiry of 2 backups" in run(node, "backup", "expire", before[0], "--yes")
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
@@ -170,6 +170,7 @@ def test_corruption_that_only_a_drill_finds_holds_back_expiry(cluster):
     age(folder, 15)
     assert "until a drill passes" in run(node, "backup", "expire", "--yes")
     node.order("DROP INDEX sorted")
+    run(node, "backup", "now")
     run(node, "backup", "drill")
     assert f"{passed}, {failed}" in run(node, "backup", "expire", "--yes")
 

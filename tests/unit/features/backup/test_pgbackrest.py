@@ -1,6 +1,9 @@
 """The probe with the real pgBackRest, its errors, its versions, and programs that work in silence."""
 
+import socketserver
+import ssl
 import sys
+import threading
 from dataclasses import replace
 
 import pytest
@@ -9,6 +12,7 @@ from appliance.features.backup.errors import explain
 from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import PROBE_PREFIX, Repository
 from appliance.features.backup.rules.members import backup_member
+from appliance.features.backup.runtime.server import _self_signed
 from appliance.features.backup.stall import Stall, children_read
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run, stream
@@ -63,6 +67,24 @@ def test_an_error_keeps_its_text_and_gets_the_hint_for_its_cause(output, kept, h
     text, _, added = explain(output.splitlines()).partition("; ")
     assert kept in text
     assert hint in added
+
+
+def test_an_unknown_s3_certificate_is_named(tmp_path):
+    (pem := tmp_path / "s3.pem").write_text("".join(_self_signed("127.0.0.1")))
+    tls, repository = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), member(tmp_path, "a", "first")
+    tls.load_cert_chain(pem)
+    with socketserver.TCPServer(("127.0.0.1", 0), lambda request, *_: request.recv(1)) as server:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        s3 = ("endpoint=127.0.0.1", "bucket=b", "region=r", "uri-style=path", "key=KEY", "key-secret=SECRET")
+        with repository.site.config_file.open("a") as file:
+            file.write(f"repo1-type=s3\nrepo1-storage-port={server.server_address[1]}\n")
+            file.writelines(f"repo1-s3-{option}\n" for option in s3)
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            with pytest.raises(PostgresError, match=r"unable to verify certificate.*ca_file"):
+                repository.write_probe()
+        finally:
+            server.shutdown()
 
 
 def installed(**versions):
