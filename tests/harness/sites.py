@@ -125,9 +125,11 @@ class Sites:
         return self.wait_until(healthy, SETTLE_LIMIT_S, "both sites are healthy")
 
     def drop_lost(self):
-        """Wait until the old site follows, and drop the directories that it has kept. Return the primary."""
+        """Wait until the old site follows, and drop the directories that the sites have kept. Return the primary."""
         self.settled({"site.lost_kept", "site.failover_not_ready"})
-        first(self.roles()[1]).command("lost", "drop", "--yes")
+        primary_site, standby_site = self.roles()
+        for site in (standby_site, *([primary_site] if first(primary_site).view()["lost"] else [])):
+            first(site).command("lost", "drop", "--yes")
         return self.settled()
 
     def cut(self, one, other):
