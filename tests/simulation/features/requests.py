@@ -187,7 +187,7 @@ class Operator:
 
     def end_upgrade(self):
         if self._random.random() < 0.6:
-            self.world.settle()
+            self.world.until(lambda: not self.world.active.state.under_way, "the operation does not end")
             self._random.choice((self.change_config, self.declare, self.routine))()
         if self._random.random() < 0.25:
             self.ask(UpgradeRequest("finish"))

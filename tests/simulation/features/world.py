@@ -100,8 +100,8 @@ class Site(core.World):
 class World:
     now_s, count, tell = core.World.now_s, core.World.count, core.World.tell
 
-    def __init__(self, seed, *, full_story=False, state_format=FORMAT):
-        self.seed, self.format, self.random = seed, state_format, Random(f"features {seed}")
+    def __init__(self, seed, *, full_story=False):
+        self.seed, self.format, self.random = seed, 2 if seed % 5 == 4 else FORMAT, Random(f"features {seed}")
         self.schedule, self.clock, self.checks = Schedule(), Clock(), Ledger(self)
         self.counts, self.digest, self.story = Counter(), 0, deque(maxlen=None if full_story else core.STORY_LINES)
         self.network = Network(self.schedule, Random(f"network {seed}"), PROFILE.net, self.tell)
@@ -127,13 +127,18 @@ class World:
 
     def run(self):
         violation, random = None, self._faults
+        fault_share = random.choice((0.3, 0.55))
         try:
             with self.formed():
                 for _ in range(STEPS):
+                    while random.random() < fault_share:
+                        delay_s, long_s = (
+                            random.choice((0.3, 3.0, 6.0)) * random.random(),
+                            random.choice((0.5, 3.0, 9.0)),
+                        )
+                        self.schedule.after(delay_s, self._strike, random.choice(FAULTS), long_s)
+                        self._calm_s = max(self._calm_s, self.now_s + delay_s + long_s)
                     self.operator.draw()
-                    while random.random() < 0.35:
-                        self.wait(random.choice((0.3, 2.0, 4.0)) * random.random())
-                        self._strike(random.choice(FAULTS), random.choice((0.5, 3.0, 9.0)))
                     self.wait(2 * random.random())
                     if random.random() < 0.6:
                         self.settle()
@@ -148,7 +153,7 @@ class World:
 
     def _strike(self, kind, long_s):
         site = self._faults.choice(self.sites)
-        host, self._calm_s = site.faults._host(), max(self._calm_s, self.now_s + long_s)
+        host = site.faults._host()
         self.tell("fault", f"{kind}: {host.name}, {long_s} s")
         self.count(f"fault {kind}")
         if kind != "sites":
