@@ -1,6 +1,6 @@
 """The Raft leader's rule for links: log what the peers need after a restart, and what a restart needs of them."""
 
-from appliance.cluster.apply import apply
+from appliance.cluster.apply import refusal_of
 from appliance.cluster.links.commands import NoteCard, SetAuthorities
 from appliance.ha.model.situation import Plan, Situation
 
@@ -13,6 +13,6 @@ def note_links(now: Situation) -> Plan | None:
     for name, seen in now.linked.links.items():
         link, command = state.links.get(name), NoteCard(name, seen.card)
         news = link is not None and link.card is not None and not link.card.says_the_same(seen.card)
-        if news and apply(state, command).refused is None:
+        if news and refusal_of(state, command) is None:
             return Plan(f"recording the state of {seen.card.cluster}", (command,))
     return None

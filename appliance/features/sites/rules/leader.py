@@ -47,9 +47,9 @@ def take_term(now: Situation) -> Plan | None:
         lacks = lacking_bytes(now.state, now.linked.site.known, best_position(now.state, now.reports))
         amount = "an unknown amount" if lacks is None else f"{lacks} bytes"
         reason = f"the arbiter has granted term {term.number}; {amount} of known WAL and all later commits may be lost"
-    taken = apply(now.state, command := TakeTerm(term, _order(now, reason)))
-    if taken.refused is not None:
+    if refusal_of(now.state, command := TakeTerm(term, _order(now, reason))) is not None:
         return None
+    taken = apply(now.state, command)
     # Clients are waiting, so the step that the term allows enters the log together with it.
     then = lead_site(replace(now, state=taken.state)) if awaited_end(taken.state) is not None else None
     return Plan(reason, (command, *(then.commands if then is not None else ())))
