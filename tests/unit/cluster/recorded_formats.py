@@ -21,7 +21,7 @@ from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import Appointment, Bootstrap, NodeRole, Position, Timeline
 from appliance.node.runtime.state_machine import ClusterMachine
 from tests.compatibility.releases import RELEASES
-from tests.unit.cluster import adoptions, backups, citus, sites, standbys, upgrades, zones
+from tests.unit.cluster import adoptions, backups, citus, format_3, sites, standbys, upgrades, zones
 from tests.unit.cluster.building import (
     API_TOKEN,
     LSN,
@@ -109,13 +109,9 @@ def walks():
     """
     tried = set()
     ordinary = ((seed, STARTS[seed % len(STARTS)], next_command) for seed in range(SEEDS))
-    adopting = ((seed, start, adoptions.next_step) for seed, start in enumerate(adoptions.phases() * 30))
-    upgrading = ((seed, start, upgrades.next_step) for seed, start in enumerate(upgrades.phases() * 30))
-    zoned = ((seed, start, zones.next_step) for seed, start in enumerate(zones.phases() * 30))
-    standing = ((seed, start, standbys.next_step) for seed, start in enumerate(standbys.phases() * 30))
-    linked = ((seed, start, sites.next_step) for seed, start in enumerate(sites.phases() * 30))
-    sharded = ((seed, start, citus.next_step) for seed, start in enumerate(citus.phases() * 30))
-    for seed, start, choose in (*ordinary, *adopting, *upgrading, *zoned, *standing, *linked, *sharded):
+    features = (adoptions, upgrades, zones, standbys, sites, citus, format_3)
+    special = ((seed, start, each.next_step) for each in features for seed, start in enumerate(each.phases() * 30))
+    for seed, start, choose in (*ordinary, *special):
         walk, news = _walk(replace(start, format=FORMAT), Tape(Random(seed).randbytes(WALK_BYTES)), choose)
         if not news <= tried:
             tried |= news

@@ -49,6 +49,11 @@ def test_the_recorded_log_tries_every_command_of_the_second_format_in_both_ways(
     assert outcomes >= {(name, was) for name, number in SINCE.items() if number == 2 for was in (True, False)}
 
 
+def test_the_recorded_log_applies_every_command_of_the_third_format():
+    applied = {json.loads(entry)["type"] for walk in read(3, "log") for entry, was in walk["steps"] if was}
+    assert applied >= {name for name, number in SINCE.items() if number == 3}
+
+
 @pytest.mark.parametrize("kind", ADDED_IN)
 @pytest.mark.parametrize("due_unix_s", [None, 2e9])
 def test_a_command_of_the_first_format_cannot_start_a_later_kind_of_operation(kind, due_unix_s):

@@ -1,0 +1,37 @@
+"""The commands of state format 3 for backups, Citus and declared drops, and states in which they apply."""
+
+from appliance.cluster.backup.commands import BeginDamagedRestore, BeginExpiry, NoteAssessedCatalog, RestoreVerified
+from appliance.cluster.backup.values import Damage, Task
+from appliance.cluster.citus.commands import AcknowledgeRestores
+from appliance.cluster.commands import BeginBootstrap, BootstrapDamaged
+from appliance.cluster.declared.commands import DeclareDrops, EndDrops
+from appliance.cluster.declared.values import Drop
+from appliance.cluster.records import OperationKind
+from appliance.cluster.state import ClusterState
+from tests.unit.cluster import citus
+from tests.unit.cluster.backups import CATALOG, ORDER, STAGED, enabled, restore, staging
+from tests.unit.cluster.building import AT, BACKUP, PLAN, STANZA, state
+
+
+def phases():
+    return [
+        enabled(),
+        staging(),
+        enabled(citus.coordinator(), restored_timeline=2),
+        ClusterState(members=state().members),
+    ]
+
+
+def next_step(present, tape):
+    version = present.config.version
+    document = {**present.config.document, "databases": {"shop": {"absent": True}}}
+    return tape.pick(
+        NoteAssessedCatalog(STANZA, tape.pick(0, 1), CATALOG, (Damage(BACKUP.label, "pages", "invalid pages"),)),
+        BeginExpiry("e1", OperationKind.EXPIRE, Task("pg1"), ORDER),
+        BeginDamagedRestore("r1", OperationKind.RESTORE, restore().task, ORDER),
+        RestoreVerified("r1", STAGED, AT, "the last commit"),
+        BootstrapDamaged(BeginBootstrap("shop", "pg1", {}), PLAN),
+        AcknowledgeRestores({"group0": 2}),
+        DeclareDrops(version, document, tape.pick(3, 4), (Drop(("databases", "shop"), "16384", version + 1),)),
+        EndDrops(present.drops),
+    )
