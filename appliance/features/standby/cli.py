@@ -39,7 +39,13 @@ def promote(reason: str, manner: RunOptions, *, allow_data_loss: bool = False) -
         if request(connect(), force, manner) is None:
             return Code.DONE
         manner = replace(manner, yes=True)
-    view, lost = wait_until("the promotion", lambda now: is_writable(now) or _is_stalled(now), manner), []
+
+    def has_stopped(now: Document) -> bool:
+        if allow_data_loss and _is_stalled(now):  # the Raft leader may not have that report yet
+            return force.send(connect(), dry_run=True).code != "standby.stage"
+        return is_writable(now) or _is_stalled(now)
+
+    view, lost = wait_until("the promotion", has_stopped, manner), []
     if _is_stalled(view):
         if not allow_data_loss:
             _await_repair(view, manner)
