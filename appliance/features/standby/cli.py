@@ -39,13 +39,7 @@ def promote(reason: str, manner: RunOptions, *, allow_data_loss: bool = False) -
         if request(connect(), force, manner) is None:
             return Code.DONE
         manner = replace(manner, yes=True)
-
-    def has_stopped(now: Document) -> bool:
-        if allow_data_loss and _is_stalled(now):  # the Raft leader may not have that report yet
-            return force.send(connect(), dry_run=True).code != "standby.stage"
-        return is_writable(now) or _is_stalled(now)
-
-    view, lost = wait_until("the promotion", has_stopped, manner), []
+    view, lost = wait_until("the promotion", lambda now: _has_stopped(now, force, forces=allow_data_loss), manner), []
     if _is_stalled(view):
         if not allow_data_loss:
             _await_repair(view, manner)
@@ -67,6 +61,12 @@ def _missing(view: Document) -> str:
 
 def _is_stalled(view: Document) -> bool:
     return any(problem["code"] == "standby.incomplete" for problem in view["problems"])
+
+
+def _has_stopped(view: Document, force: ChangeRequest, *, forces: bool) -> bool:
+    if forces and _is_stalled(view):  # the Raft leader may not have that report yet
+        return force.send(connect(), dry_run=True).code != "standby.stage"
+    return is_writable(view) or _is_stalled(view)
 
 
 def _await_repair(view: Document, manner: RunOptions) -> None:
