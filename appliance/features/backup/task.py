@@ -48,6 +48,10 @@ def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progres
             from appliance.features.backup.jobs.backup import take_backup
 
             return take_backup(site, binaries, spec, progress)
+        case specs.Install() | specs.CleanUp():
+            from appliance.features.backup.jobs.install import clean_up, install
+
+            return install(site, spec) if isinstance(spec, specs.Install) else clean_up(site)
         case specs.Serve():
             argv = Repository(site).server_command(spec)
             return os.execvp(argv[0], argv)  # noqa: S606
@@ -79,10 +83,6 @@ def _restore(site: Site, binaries: Binaries, spec: specs.RestoreSpec, progress: 
         case specs.Stage():
             with noting_damage(site, spec.plan):
                 return restore.stage(site, binaries, spec, progress)
-        case specs.Install():
-            return restore.install(site, spec)
-        case specs.CleanUp():
-            return restore.clean_up(site)
         case specs.CreateStandby():
             with noting_damage(site, spec.plan):
                 return restore.create_standby(site, binaries, spec, progress)

@@ -15,13 +15,13 @@ from appliance.features.backup import windows
 from appliance.features.backup.jobs import targets
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
 from appliance.features.backup.jobs.files import check_space, restore_files
+from appliance.features.backup.jobs.install import STAGED_FILE, remove_copy
 from appliance.features.backup.jobs.listing import Listed, list_repository
 from appliance.features.backup.jobs.proof import prove
 from appliance.features.backup.jobs.replay import Replay
 from appliance.features.backup.jobs.specs import (
     CreateFirst,
     CreateStandby,
-    Install,
     Resolve,
     Result,
     Site,
@@ -31,20 +31,18 @@ from appliance.features.backup.repository import Repository
 from appliance.features.backup.windows import TargetError
 from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.control import read_control
-from appliance.postgres.datadir.directory import beside
-from appliance.postgres.datadir.incarnation import stored_incarnation, write_incarnation
-from appliance.postgres.datadir.layout import check_replaceable, make_links_relative
+from appliance.postgres.datadir.incarnation import write_incarnation
+from appliance.postgres.datadir.layout import check_replaceable
 from appliance.postgres.datadir.parking import unpark
-from appliance.postgres.datadir.swap import check_place, discard, discard_attempt, install_copy, keep_once, settle
+from appliance.postgres.datadir.swap import check_place, discard_attempt, install_copy, settle
 from appliance.postgres.jobs import specs as bootstrap
 from appliance.postgres.jobs.initdb import initialise
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.files import read_text, sync_directory, write_atomically
+from appliance.postgres.util.files import read_text, write_atomically
 from appliance.postgres.util.subprocesses import run
 
-_STAGED_FILE = "pgsql_tmp.appliance.staged"
 _SYNC_LIMIT_S = 3600.0
 _LOCATE_LIMIT_S = 45.0
 """The operator waits for the checks. A longer search of the WAL is left to the restore itself."""
@@ -110,7 +108,7 @@ def _recover(
 def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Result:
     """Restore beside the data directory. A finished copy is never redone: the log may already refer to it (R19)."""
     place, began_s = site.restored_dir, time.monotonic()
-    noted = json.loads(read_text(place / _STAGED_FILE) or "{}")
+    noted = json.loads(read_text(place / STAGED_FILE) or "{}")
     if noted.get("operation") == spec.operation:
         return Result(staged=from_json(Staged, noted["staged"]), reached=noted.get("reached", ""))
     remove_copy(place)
@@ -119,41 +117,9 @@ def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Re
     staged = Staged(spec.incarnation.id, Position(spec.timeline, read_control(binaries, copy).checkpoint_lsn), fork)
     write_incarnation(copy, spec.incarnation)
     noted = {"operation": spec.operation, "staged": to_json(staged), "reached": reached}
-    write_atomically(copy / _STAGED_FILE, json.dumps(noted))
+    write_atomically(copy / STAGED_FILE, json.dumps(noted))
     install_copy(place)
     return Result(seconds=time.monotonic() - began_s, staged=staged, reached=reached)
-
-
-def install(site: Site, spec: Install) -> Result:
-    """Replace the data directory with the restored one. The old one is kept like one that a clone replaced (R12)."""
-    data_dir, place = Path(site.data_dir), site.restored_dir
-    settle(data_dir)
-    if stored_incarnation(data_dir).id != spec.incarnation:
-        if stored_incarnation(place).id != spec.incarnation:
-            raise PostgresError(f"the restored data are missing from {place}; restore again with another --member")
-        unpark(data_dir.resolve())
-        discard_attempt(data_dir)
-        make_links_relative(place, place)
-        keep_once(data_dir, keep_present=True)
-        place.rename(beside(data_dir, "complete"))
-        sync_directory(place.parent)
-        settle(data_dir)
-    (data_dir / _STAGED_FILE).unlink(missing_ok=True)
-    host_files.forget(data_dir)
-    return Result()
-
-
-def clean_up(site: Site) -> Result:
-    for place in (site.restored_dir, site.drill_dir):
-        remove_copy(place)
-    return Result()
-
-
-def remove_copy(place: Path) -> None:
-    if place.exists():
-        discard(place, place)
-    discard_attempt(place)
-    beside(place, "outside").unlink(missing_ok=True)
 
 
 def create_standby(site: Site, binaries: Binaries, spec: CreateStandby, progress: Progress) -> Result:

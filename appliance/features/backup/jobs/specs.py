@@ -157,8 +157,8 @@ class CreateFirst:
     allow_damage: bool = False
 
 
-RestoreSpec = Resolve | Drill | Stage | Install | CleanUp | CreateStandby | CreateFirst
-Spec = ListRepository | TakeBackup | Expire | Serve | RestoreSpec
+RestoreSpec = Resolve | Drill | Stage | CreateStandby | CreateFirst
+Spec = ListRepository | TakeBackup | Expire | Serve | Install | CleanUp | RestoreSpec
 
 
 @dataclass(frozen=True, slots=True)
