@@ -13,7 +13,7 @@ from tests.nodes.backup.rows import expect_everywhere, insert, now, rows
 pytestmark = pytest.mark.timeout(400)
 
 
-@pytest.mark.gate("R19", "backup", "drill", "restore")
+@pytest.mark.gate("R19", "backup", "drill", "restore", "expire")
 def test_r19_a_dropped_table_comes_back_on_every_member(backed_up):
     primary = backed_up.primary()
     insert(primary)
@@ -34,6 +34,10 @@ def test_r19_a_dropped_table_comes_back_on_every_member(backed_up):
     entry = next(entry for entry in restored.get("history")["history"] if entry["change"] == "restore")
     assert entry["lost"]["bytes"] > 0
     assert not [path for node in backed_up for path in node.directory.glob("data.[rd][er][si]*")]
+
+    run(settled(backed_up), "backup", "expire", label, "--yes")
+    assert not list(backed_up.directory.glob(f"repository/backup/*/{label}"))
+    assert backups.backups(restored)["windows"]
 
 
 def test_r19_a_restore_is_undone_with_its_timeline(backed_up):

@@ -433,7 +433,7 @@ def test_the_schema_is_complete(http):
     assert schema["openapi"].startswith("3.1")
     named = (
         "adoption", "backups", "backups/check", "backups/expire",
-        "bootstrap", "citus/rebalances", "citus/removals",
+        "bootstrap", "citus/acknowledgements", "citus/rebalances", "citus/removals",
         "drills", "failovers",
         "links", "links/invitations", "links/removals", "lost/drop", "members",
         "raft/leader", "reinits",
