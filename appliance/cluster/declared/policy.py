@@ -117,9 +117,8 @@ SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
 
 
 def absent_paths(roles: Mapping[str, Role], databases: Mapping[str, Database]) -> Iterator[ObjectPath]:
-    for name, role in roles.items():
-        yield from [("roles", name)] if role.absent else []
-        yield from (("roles", name, "member_of", inner) for inner, each in role.member_of.items() if each.absent)
+    """Yield the objects to drop. A membership is none: revoking it loses no data, so that stays in force."""
+    yield from (("roles", name) for name, role in roles.items() if role.absent)
     for name, database in databases.items():
         own = ("databases", name)
         yield from [own] if database.absent else []

@@ -19,7 +19,7 @@ class Drop:
 
     path: ObjectPath
     identity: str
-    """its OID, after that of its database or member role"""
+    """its OID, after that of its database"""
     version: int
     """of the configuration that has added the entry"""
 

@@ -28,7 +28,6 @@ WHERE application_name = current_setting('application_name') AND usename = sessi
 """
 _IDENTITY = {
     "roles": "SELECT oid FROM pg_authid WHERE rolname = $1",
-    "member_of": "SELECT roleid FROM pg_auth_members WHERE pg_get_userbyid(roleid) = $1 AND member = $2",
     "databases": "SELECT oid FROM pg_database WHERE datname = $1",
     "schemas": "SELECT oid FROM pg_namespace WHERE nspname = $1",
     "extensions": "SELECT oid FROM pg_extension WHERE extname = $1",
@@ -49,14 +48,10 @@ def identity(session: PrimarySession, connect: Connect, path: ObjectPath) -> str
     outer = "".join(session.column(_IDENTITY[path[0]], path[1]))
     if not outer or not path[2:]:
         return outer
-    if path[0] == "roles":
-        inner = session.column(_IDENTITY[path[2]], path[3], outer)
-    elif session.database == path[1]:
-        inner = session.column(_IDENTITY[path[2]], path[3])
-    else:
+    if session.database != path[1]:
         with connect(path[1]) as inside:
             return identity(inside, connect, path)
-    return f"{outer}/{inner[0]}" if inner else ""
+    return "".join(f"{outer}/{inner}" for inner in session.column(_IDENTITY[path[2]], path[3]))
 
 
 def description(session: PrimarySession, connect: Connect, path: ObjectPath) -> str:
@@ -70,7 +65,7 @@ def description(session: PrimarySession, connect: Connect, path: ObjectPath) -> 
                 tables = ", ".join(inside.column(_EXTENSION_TABLES, extension))
             return f"{tables and f' with the rows of {tables:.300},'} once nothing depends on it"
         case _:
-            return "" if path[-2] == "member_of" else " once nothing depends on it"
+            return " once nothing depends on it"
 
 
 def roles(session: PrimarySession) -> dict[str, Role]:

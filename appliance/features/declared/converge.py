@@ -9,7 +9,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.declared.policy import absent_paths
 from appliance.cluster.declared.values import GENERATED, NO_PASSWORD, Database, Drop, ObjectPath
 from appliance.features.declared import catalog, rules
-from appliance.features.declared.rules import ACTS_ONCE, REDECLARE, Step
+from appliance.features.declared.rules import Step
 from appliance.postgres.client.primary_session import PrimarySession, reason
 from appliance.postgres.config.scram import shows, verifier
 from appliance.postgres.util.errors import PostgresError
@@ -88,10 +88,7 @@ class Round:
             return True
         if found in {self.unlogged.get(step.drops), *(d.identity for d in self.drops if d.path == step.drops)}:
             return False
-        if step.drops[-2] == "member_of":  # the role has a privilege that the configuration denies
-            self.failures[step.key] = f"cannot {step.action}: {ACTS_ONCE}; {REDECLARE}"
-        else:
-            self.kept.add(step.key)
+        self.kept.add(step.key)
         return True
 
     def _in_cluster(self, session: PrimarySession) -> None:

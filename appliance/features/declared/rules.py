@@ -91,8 +91,7 @@ def membership_steps(wanted: Mapping[str, Role], grantors: Mapping[tuple[str, st
             key, granted = f"roles.{name}.member_of.{group}", grantors.get((name, group), ())
             for grantor in granted if membership.absent else ():
                 by = f" GRANTED BY {quoted(grantor)}" if grantor else ""
-                sql = f"REVOKE {quoted(group)} FROM {quoted(name)}{by}"
-                revokes.append(Step(key, "revoke the membership", sql, drops=("roles", name, "member_of", group)))
+                revokes.append(Step(key, "revoke the membership", f"REVOKE {quoted(group)} FROM {quoted(name)}{by}"))
             if not membership.absent and not granted:
                 grants.append(Step(key, "grant the membership", f"GRANT {quoted(group)} TO {quoted(name)}"))
     return revokes + grants

@@ -143,10 +143,10 @@ def test_a_drop_spares_a_renamed_object_and_a_later_one_of_its_name(one):
 
     for objects in (earlier, ()):
         work, changed = converge(one, document, objects=objects)
-        assert (changed, len(work.ended)) == ([], len(objects))
-        assert (len(work.kept), list(work.failures)) == (4, ["roles.u.member_of.r"])
+        assert (changed, len(work.ended)) == (["roles.u.member_of.r"], len(objects))
+        assert (len(work.kept), list(work.failures)) == (4, [])
     work, changed = converge(one, document)
-    assert (len(changed), len(work.ended), work.kept, work.failures) == (5, 5, set(), {})
+    assert (len(changed), len(work.ended), work.kept, work.failures) == (4, 4, set(), {})
 
 
 def test_a_new_database_starts_without_the_absent_objects_of_its_template(one):
