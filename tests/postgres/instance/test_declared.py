@@ -139,9 +139,9 @@ def test_a_drop_spares_a_renamed_object_and_a_later_one_of_its_name(one):
         app.execute("ALTER SCHEMA s RENAME TO s2; DROP EXTENSION citext; ALTER ROLE r RENAME TO r2")
         app.execute("ALTER DATABASE d RENAME TO d2")
     assert "with the rows of public.jobs" in earlier[0].description
-    settled(one, present)
 
     for objects in (earlier, ()):
+        settled(one, present)
         work, changed = converge(one, document, objects=objects)
         assert (changed, len(work.ended)) == (["roles.u.member_of.r"], len(objects))
         assert (len(work.kept), list(work.failures)) == (4, [])
