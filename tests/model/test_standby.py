@@ -21,10 +21,12 @@ SEEDS = range(12)
 
 
 class StandbyModel(Model):
+    source = SourceReport(drained=True)
+
     def _amended(self, node, seen):
         state = self.state(node.view)
         leads = state.standby_leader == seen.me.name
-        source = SourceSeen(SourceReport(drained=True)) if leads else SourceSeen(may_copy=True)
+        source = SourceSeen(self.source) if leads else SourceSeen(may_copy=True)
         return replace(seen, source=source, checkpointed_operation=f"demotion in epoch {state.appointment.epoch}")
 
     def performed(self, world, i, action):
@@ -82,6 +84,13 @@ def test_a_standby_leader_before_the_primary_has_stopped_is_detected(monkeypatch
         monkeypatch.setattr(module, "has_stopped", lambda _state: True)
     model = StandbyModel(agreed(3, BOTH))
     assert any(standby_fault(model, demotion(model, seed)[-1], seed) for seed in SEEDS)
+
+
+def test_no_fault_completes_a_promotion_while_the_source_has_unreadable_wal():
+    model = StandbyModel(agreed(3, BOTH))
+    model.source, document = SourceReport(missing="the archive is down", stalled=True), model.state(0).config.document
+    for seed in SEEDS[:6]:
+        assert not standby_fault(model, model.configured(demotion(model, seed)[-1], document), seed), seed
 
 
 def test_all_invariants_hold_again_after_a_promotion():

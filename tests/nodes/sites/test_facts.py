@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import backups
+from tests.harness.consumers import local_slots, slots, wait_ready
 from tests.harness.operating import do
 from tests.harness.processes import send
 from tests.harness.sites import codes, first, small_sites
@@ -118,6 +119,22 @@ def test_a_statement_is_refused_while_only_the_link_is_down():
         leave_postgres_alone(west)
         east.start()
         expect_refusal(east, "site", "resume", "--stopped", "west", "--yes")
+
+
+def test_a_declared_slot_is_lost_after_a_site_promotion_until_it_is_reset():
+    slot = {"type": "logical", "database": "postgres", "plugin": "pgoutput"}
+    with small_sites(1, 1, {"slots": {"cdc": slot}, "postgresql": {"parameters": {"wal_level": "logical"}}}) as sites:
+        east, west = sites["n1"], sites["n4"]
+        sites.start()
+        sites.link()
+        wait_ready(sites.east, "cdc")
+        east.lose_host()
+        promote = ("site", "promote", "--allow-data-loss", "--stopped", "east", "--yes")
+        sites.wait_until(lambda: west.command(*promote).returncode == 0, 90, "west is promoted")
+        sites.wait_until(lambda: set(slots(west)["cdc"].values()) == {"lost"}, 30, "the slot is lost")
+        assert not local_slots(west)
+        do(west, "slots", "reset", "cdc")
+        wait_ready(sites.west, "cdc")
 
 
 def test_declarations_follow_the_primary_site_there_and_back():
