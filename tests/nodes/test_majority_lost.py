@@ -87,6 +87,7 @@ def _the_old_journal_is_refused(cluster, left, returning, old, incarnation):
 
 
 @pytest.mark.gate("R13a", "recover")
+@pytest.mark.timeout(300)
 def test_r13a_old_hosts_that_return_without_their_journals_are_refused_until_their_data_is_gone(cluster):
     """What the lost majority had decided has the numbers of the new history: epoch, timeline, and further WAL."""
     first = cluster.primary()
