@@ -123,8 +123,13 @@ def test_a_statement_is_refused_while_only_the_link_is_down():
 
 def test_a_declared_slot_is_lost_after_a_site_promotion_until_it_is_reset():
     slot = {"type": "logical", "database": "postgres", "plugin": "pgoutput"}
-    with small_sites(1, 1, {"slots": {"cdc": slot}, "postgresql": {"parameters": {"wal_level": "logical"}}}) as sites:
+    with small_sites() as sites:
         east, west = sites["n1"], sites["n4"]
+        for node in sites:
+            node.config["bootstrap"]["config"] |= {
+                "slots": {"cdc": slot},
+                "postgresql": {"parameters": {"wal_level": "logical"}},
+            }
         sites.start()
         sites.link()
         wait_ready(sites.east, "cdc")
