@@ -139,7 +139,7 @@ def test_a_declared_slot_is_lost_after_a_site_promotion_until_it_is_reset():
         sites.wait_until(lambda: set(slots(west)["cdc"].values()) == {"lost"}, 30, "the slot is lost")
         assert not local_slots(west)
         do(west, "slots", "reset", "cdc")
-        wait_ready(sites.west, "cdc")
+        sites.wait_until(lambda: slots(west)["cdc"] == {"n4": "ready"}, 60, "the slot is created")
 
 
 def test_declarations_follow_the_primary_site_there_and_back():
