@@ -12,6 +12,11 @@ from tests.unit.cluster import citus
 from tests.unit.cluster.backups import CATALOG, ORDER, STAGED, enabled, restore, staging
 from tests.unit.cluster.building import AT, BACKUP, PLAN, STANZA, state
 
+COMMANDS = {
+    *(NoteAssessedCatalog, BeginExpiry, BeginDamagedRestore, RestoreVerified, BootstrapDamaged),
+    *(AcknowledgeRestores, DeclareDrops, EndDrops),
+}
+
 
 def phases():
     return [

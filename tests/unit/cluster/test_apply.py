@@ -38,7 +38,6 @@ from appliance.cluster.commands import (
     StartUnheld,
 )
 from appliance.cluster.config import read_policy
-from appliance.cluster.declared.commands import DropCommand
 from appliance.cluster.links.commands import LinkCommand
 from appliance.cluster.records import Change, Config, OperationKind
 from appliance.cluster.sites.commands import SiteCommand
@@ -59,7 +58,7 @@ from appliance.cluster.values import (
     SyncSet,
 )
 from appliance.cluster.zones.commands import ZoneCommand
-from tests.unit.cluster import citus, upgrades, zones
+from tests.unit.cluster import citus, format_3, upgrades, zones
 from tests.unit.cluster.building import REST
 
 from . import adoptions
@@ -232,9 +231,21 @@ def test_random_walks_get_everywhere_and_break_no_promise():
                 applied_kinds.add(type(command))
             present = applied.state
     bootstraps = {BeginBootstrap, BootstrapFromBackup, AbandonBootstrap, FinishBootstrap}
-    assert applied_kinds == set(get_args(Command)) - bootstraps - set(
+    assert applied_kinds == set(get_args(Command)) - bootstraps - format_3.COMMANDS - set(
         get_args(AdoptionCommand | UpgradeCommand | ZoneCommand | StandbyCommand | LinkCommand | SiteCommand)
-    ) - set(get_args(CitusCommand | StartUnheld | DropCommand))
+    ) - set(get_args(CitusCommand | StartUnheld))
+
+
+def test_random_walks_in_the_third_format_apply_its_commands_and_keep_the_invariants():
+    applied_kinds = set()
+    for seed, start in enumerate(format_3.phases() * 10):
+        present, tape = replace(start, format=3), Tape(Random(seed).randbytes(100))
+        while tape.left > 0:
+            applied = apply(present, command := format_3.next_step(present, tape))
+            check_step(present, command, applied)
+            applied_kinds |= set() if applied.refused else {type(command)}
+            present = applied.state
+    assert applied_kinds == format_3.COMMANDS
 
 
 def test_random_walks_through_citus_groups_apply_every_command_and_keep_the_invariants():
@@ -249,7 +260,7 @@ def test_random_walks_through_citus_groups_apply_every_command_and_keep_the_inva
             numbers = [link.card.citus.group for link in present.links.values() if link.card]
             assert len(set(numbers)) == len(numbers)
             assert present.citus.removal is None or present.citus.removal.link in present.links
-    assert applied_kinds >= set(get_args(CitusCommand | StartUnheld))
+    assert applied_kinds >= set(get_args(CitusCommand | StartUnheld)) - format_3.COMMANDS
 
 
 def test_random_walks_through_a_zone_failover_apply_every_command_and_keep_the_invariants():
