@@ -106,7 +106,7 @@ def expire(
         raise CommandError(Code.USAGE, "LABEL is blank; see `appliance backup list`")
     body = {"label": label, "reason": reason}
     change = ChangeRequest(
-        "backup expire", "/api/v1/backups/expire", body, "Remove them for good?", limit_s=REPOSITORY_LIMIT_S
+        "backup expire", "/api/v1/backups/expire", body, "Delete these backups?", limit_s=REPOSITORY_LIMIT_S
     )
     return carry_out(change, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))
 
