@@ -35,15 +35,15 @@ def checks(view: Document, version: str, known_format: int) -> Iterator[Check]:
     detail = f"{busy['kind']} {busy['id']} is in progress" if busy else "no operation is in progress"
     yield Check("upgrade.idle", "", not busy, detail)
     for member in view["members"]:
-        near = _adjacent(member["version"], version)
-        advice = "" if near else f"; {version} is compatible only with the previous and the next minor version"
+        near = _compatible(member["version"], version)
+        advice = "" if near else f"; {version} is compatible only with earlier versions and the next minor one"
         yield Check("upgrade.step", member["name"], near, f"runs {member['version'] or 'an unknown version'}{advice}")
 
 
-def _adjacent(one: str, other: str) -> bool:
-    """Check that two versions are at most one minor version apart.
+def _compatible(running: str, deployed: str) -> bool:
+    """Accept an upgrade from any version, and a downgrade by one minor version.
 
     The last minor version before X.0 is unknown here, so any is accepted and the state format check decides.
     """
-    older, newer = sorted(tuple(map(int, re.findall(r"\d+", text)[:2])) for text in (one, other))
-    return len(older) == 2 and newer in {older, (older[0], older[1] + 1), (older[0] + 1, 0)}
+    old, new = (tuple(map(int, re.findall(r"\d+", text)[:2])) for text in (running, deployed))
+    return len(old) == 2 and (old <= new or old in {(new[0], new[1] + 1), (new[0] + 1, 0)})
