@@ -95,11 +95,16 @@ def conclude(client: Client, answer: Answer, operation: str, manner: RunOptions)
     if not manner.wait:
         emit(answer.body, Table(["ID"], [[operation]]), manner.output, text=[operation])
         return Code.UNKNOWN
-    deadline_s = time.monotonic() + manner.timeout_s
-    ended = follow(client, operation, manner.timeout_s)
-    if (ended["kind"], ended["phase"]) == ("switchover", "done"):
+    return show_done(completed(client, operation, manner.timeout_s), manner.output)
+
+
+def completed(client: Client, operation: str, timeout_s: float) -> Document:
+    """Follow an operation until its promise is true. Fail with exit code 1 if it fails or is cancelled."""
+    deadline_s = time.monotonic() + timeout_s
+    ended = _succeeded(follow(client, operation, timeout_s))
+    if ended["kind"] == "switchover":
         _await_writes(client, operation, deadline_s)
-    return _ended(ended, manner.output)
+    return ended
 
 
 def _await_writes(client: Client, operation: str, deadline_s: float) -> None:
@@ -127,8 +132,9 @@ def _why_no_writes(view: Document) -> str:
 def wait(operation: str, timeout_s: float, output: Format) -> int:
     """Wait for an operation that was started with --no-wait or by another client."""
     client = connect()
-    client.read(f"/api/v1/operations/{operation}")  # fails for an unknown operation
-    return _ended(follow(client, operation, timeout_s), output)
+    if client.read(f"/api/v1/operations/{operation}")["phase"] == "done":  # the cluster may have changed since
+        return show_done(follow(client, operation, timeout_s), output)
+    return show_done(completed(client, operation, timeout_s), output)
 
 
 def request(client: Client, change: ChangeRequest, manner: RunOptions, operation: str | None = None) -> Answer | None:
@@ -265,11 +271,16 @@ def _phase_line(mark: Document) -> str:
     return escaped(f"  {mark['at']}  {mark['phase']}{detail}")
 
 
-def _ended(operation: Document, output: Format) -> int:
-    what, message = operation["kind"], operation["message"] or "no reason was recorded"
+def _succeeded(operation: Document) -> Document:
     if operation["phase"] != "done":
-        raise CommandError(Code.FAILED, f"{what} {operation['id']} {operation['phase']}: {message}")
-    emit(operation, operation_table([operation]), output, text=[f"✓ {what} done: {message}"])
+        message = operation["message"] or "no reason was recorded"
+        raise CommandError(Code.FAILED, f"{operation['kind']} {operation['id']} {operation['phase']}: {message}")
+    return operation
+
+
+def show_done(operation: Document, output: Format) -> int:
+    text = f"✓ {operation['kind']} done: {operation['message'] or 'no reason was recorded'}"
+    emit(operation, operation_table([operation]), output, text=[text])
     return Code.DONE
 
 
