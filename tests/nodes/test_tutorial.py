@@ -151,20 +151,33 @@ def test_tutorial_commands_change_the_primary_without_losing_commits(demo):
 
 
 @pytest.mark.timeout(480)
-def test_restore_tutorial_brings_a_dropped_table_back(demo):
+def test_restore_tutorial_brings_a_dropped_table_back(demo, tmp_path):
     if reason := obstacle():
         pytest.skip(reason)
-    start, *steps, clean_up = shell_blocks(RESTORE_TUTORIAL)
-    assert len("".join(steps).splitlines()) == 5
+    start, load, lose, find, recover, count, clean_up = shell_blocks(RESTORE_TUTORIAL)
+    assert len((find + recover).splitlines()) == 3
+    target = r"--to-lsn \S+ --timeline \d+"
 
-    done = demo.shell("".join((start, *steps)))
+    def run(script):
+        done = demo.shell(f"cd {shlex.quote(str(tmp_path))}\n{script}")
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
 
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(
-        r"^SELECT 1000$.*^DROP TABLE$.*restore done.*^ +1000\n\(1 row\)", done.stdout, re.MULTILINE | re.DOTALL
-    ), done
-    assert "--latest --timeline 1" in done.stdout
-    wait_for(demo.healthy_primary, "the standbys to be rebuilt")
-    removed = demo.shell(clean_up)
-    assert removed.returncode == 0, removed.stderr
+    run(start)
+    with ExitStack() as stack:
+        client = stack.enter_context(demo.start(*shlex.split(load)[1:], "-o", "json"))
+        stack.callback(client.kill)
+        wait_for(demo.has_rows, "the client's first commit")
+        listed = run(lose + find)
+        found = re.search(rf" drop +app +public\.orders .*({target})", listed)
+        assert found, listed
+        run(re.sub(target, found[1], recover))
+        assert " 1000\n(1 row)" in run(count)
+        assert client.poll() is None, client.communicate()
+        client.send_signal(signal.SIGINT)
+        output, errors = client.communicate(timeout=120)
+
+    assert client.returncode == 0, errors
+    assert json.loads(output)["lost"] == 0
+    run(clean_up)
     assert not demo.directory.exists()
