@@ -46,7 +46,10 @@
         path: "{{ item }}"
         outside: "{{ _appliance_installed + wiped }}"
         usable: false
-      loop: "{{ [appliance_backup_path, _appliance_backup_before.repository.path | d('')] | select | unique | list }}"
+      loop: >-
+        {{ [appliance_backup_path, _appliance_backup_before.repository.path | d(''),
+            _appliance_second_repository.path | d(''), _appliance_backup_before.second.repository.path | d('')]
+           | select | unique | list }}
 
     - name: Stop the services
       ansible.builtin.systemd_service:

@@ -30,6 +30,9 @@ from tests.unit.api.page.test_standby import following
 
 ANSIBLE = REPOSITORY / "ansible"
 SECTION = {"standby_cluster": {"host": "east1"}}
+S3 = {"endpoint": "a", "bucket": "b"}
+AZURE = {"account": "a", "container": "b"}
+FIRST = {"appliance_backup_s3": S3}
 
 
 def run(home, directory, command, **more):
@@ -198,9 +201,11 @@ def test_the_templates_write_what_a_node_of_a_standby_cluster_reads(tmp_path):
         ("node.yml", "standby", {"appliance_config": SECTION}),
         ("node.yml", "ordinary", {}),
     ]
-    stores = {"path": "/mnt", "s3": {"endpoint": "a", "bucket": "b"}, "azure": {"account": "a", "container": "b"}}
+    stores = {"path": "/mnt", "s3": S3, "azure": AZURE}
     options = {"appliance_backup_options": {"resume": False}}
     renders += [("node.yml", kind, {f"appliance_backup_{kind}": place, **options}) for kind, place in stores.items()]
+    second = {"s3": S3, "s3_ca_file": "ca.crt", "s3_key": "hunter2", "options": {"resume": True}}
+    renders += [("node.yml", "second", {"appliance_backup_path": "/mnt", "appliance_backup_second": second})]
     play = {
         "hosts": "nodes",
         "gather_facts": False,
@@ -225,6 +230,13 @@ def test_the_templates_write_what_a_node_of_a_standby_cluster_reads(tmp_path):
     assert ("application" in standby["bootstrap"], "application" in ordinary["bootstrap"]) == (False, True)
     assert NodeConfig.read(standby).source_login.rewind_user == "rewinder"
     assert "backup" not in ordinary
+    both = yaml.safe_load((tmp_path / "second").read_text())
+    assert NodeConfig.read(both).backup.second.options == {"resume": "y"}
+    assert both["backup"]["second"] == {
+        "repository": {"s3": S3 | {"ca_file": "/etc/appliance/backup-second-ca.crt"}},
+        "secrets_file": "/etc/appliance/backup-second.secrets",
+        "options": {"resume": True},
+    }
     for kind, place in stores.items():
         written = yaml.safe_load((tmp_path / kind).read_text())
         assert (written["backup"]["repository"], NodeConfig.read(written).backup.options) == (
@@ -234,17 +246,19 @@ def test_the_templates_write_what_a_node_of_a_standby_cluster_reads(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("backup", "pending", "commands"),
+    ("backup", "pending", "second", "commands"),
     [
-        (None, ["archive_mode"], ["config", "reload", "reload", "restart"]),
-        ({"windows": []}, ["archive_mode"], ["reload", "restart"]),
-        ({"windows": []}, [], []),
+        (None, ["archive_mode"], False, ["config", "reload", "reload", "restart"]),
+        ({"windows": []}, ["archive_mode"], False, ["reload", "restart"]),
+        ({"windows": []}, [], False, []),
+        ({"windows": []}, [], True, ["config"]),
+        ({"windows": [], "second": {"windows": []}}, [], True, []),
     ],
 )
-def test_a_standby_site_enables_backups_without_waiting_for_one(load, monkeypatch, backup, pending, commands):
-    seen = {**view(following()), "site": {"peer": "east"}, "backup": backup, "format": 2}
+def test_a_standby_site_enables_backups_without_waiting_for_one(load, monkeypatch, backup, pending, second, commands):
+    seen = {**view(following()), "site": {"peer": "east"}, "backup": backup, "format": 3 if second else 2}
     seen["members"][0]["pending_restart"] = pending
-    plugin, module, change = load("backup"), Mock(check_mode=False, params={"timeout": 1}), Mock()
+    plugin, module, change = load("backup"), Mock(check_mode=False, params={"timeout": 1, "second": second}), Mock()
     module.exit_json.side_effect = SystemExit
     monkeypatch.setattr(plugin, "AnsibleModule", Mock(return_value=module))
     monkeypatch.setattr(plugin.cli, "run", Mock(return_value=(0, seen, "")))
@@ -253,6 +267,84 @@ def test_a_standby_site_enables_backups_without_waiting_for_one(load, monkeypatc
         plugin.main()
     assert [call.args[1] for call in change.call_args_list] == commands
     module.exit_json.assert_called_once_with(changed=bool(commands))
+
+
+@pytest.mark.parametrize("check_mode", [False, True])
+@pytest.mark.parametrize(
+    ("second", "commands"),
+    [
+        (None, ["config set backup.second=true"]),
+        ({"windows": [], "last_backup": {"ok": False}}, ["backup now --repo 2"]),
+        ({"windows": [1]}, []),
+    ],
+)
+def test_the_backup_module_waits_for_the_second_repository(load, monkeypatch, second, commands, check_mode):
+    plugin, module, change = load("backup"), Mock(check_mode=check_mode, params={"timeout": 9, "second": True}), Mock()
+    backup = {"windows": [1], "second": second}
+    seen = {**view(published()), "backup": backup, "format": 3}
+    module.exit_json.side_effect = SystemExit
+    monkeypatch.setattr(plugin, "AnsibleModule", Mock(return_value=module))
+    monkeypatch.setattr(plugin.time, "sleep", lambda _: backup.update(second={"windows": [1]}))
+    monkeypatch.setattr(plugin.cli, "run", Mock(return_value=(0, seen, "")))
+    monkeypatch.setattr(plugin.cli, "change", change)
+    with pytest.raises(SystemExit):
+        plugin.main()
+    sent = [" ".join(call.args[1:]).partition(" --reason")[0] for call in change.call_args_list]
+    assert (sent, backup["second"]) == (([], second) if check_mode else (commands, {"windows": [1]}))
+    module.exit_json.assert_called_once_with(changed=bool(commands))
+
+
+@pytest.fixture
+def backup_role(tmp_path):
+    """Run tasks of the role in `tmp_path`, for a node that has two repositories."""
+    before = {"repository": {"s3": S3}, "second": {"repository": {"azure": AZURE}}}
+    fixed = {
+        "ansible_python_interpreter": sys.executable,
+        "common_host": {"node_file": yaml.safe_dump({"backup": before})},
+        "_appliance_etc": str(tmp_path / "etc"),
+        "_appliance_owner": tmp_path.owner(),
+    }
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "hosts").write_text("[nodes]\npg1 ansible_connection=local\n")
+
+    def play(file, variables, *, fails=False):
+        task = {"import_role": {"name": "pg_appliance.cluster.backup", "tasks_from": file}}
+        (tmp_path / "play.yml").write_text(yaml.safe_dump([{"hosts": "nodes", "gather_facts": False, "tasks": [task]}]))
+        (tmp_path / "vars.yml").write_text(yaml.safe_dump(FIRST | fixed | variables))
+        command = f"{'!' * fails} ansible-playbook -i hosts -e @vars.yml -vvv --diff play.yml"
+        said = run(tmp_path, tmp_path, command, ANSIBLE_COLLECTIONS_PATH=ANSIBLE / "playbooks/collections")
+        assert "hunter" not in said
+        return said
+
+    return play
+
+
+def test_each_repository_has_its_own_protected_secrets(backup_role, tmp_path):
+    first = {"appliance_backup_s3_key": "hunter0", "appliance_backup_cipher_pass": "hunter1"}
+
+    def play(name, *, fails=False, **changes):
+        second = {"azure": AZURE, "cipher_pass": "hunter2"} | changes
+        return backup_role("repository", first | {"backup_name": name, "appliance_backup_second": second}, fails=fails)
+
+    play("first")
+    play("second")
+    assert "appliance_backup_second.cipher_pass differs" in play("second", fails=True, cipher_pass="hunter3")
+    assert "which destroy.yml deletes" in play("second", fails=True, path=str(tmp_path / "etc/backups"))
+    assert "second.cypher_pass" in play("second", fails=True, cypher_pass="hunter3")
+    assert {file.name: file.read_text().splitlines()[1:] for file in (tmp_path / "etc").iterdir()} == {
+        "backup.secrets": ['s3_key: "hunter0"', 'cipher_pass: "hunter1"'],
+        "backup-second.secrets": ['cipher_pass: "hunter2"'],
+    }
+
+
+@pytest.mark.parametrize("second", [None, {"windows": []}])
+def test_the_second_repository_is_removed_only_while_it_is_disabled(backup_role, second):
+    variables = {
+        "_appliance_wanted": {"backup": False},  # skips the installation
+        "appliance_node": {"backup": {}},
+        "backup_status": {"view": {"backup": {"second": second}}},
+    }
+    assert ("backup.second=false" in backup_role("main", variables, fails=bool(second))) == bool(second)
 
 
 def tasks_in(tasks):
@@ -426,6 +518,15 @@ CRM = {
         ({"appliance_watchdog": "required"}, {}, "serves only one guard"),
         ({"appliance_source": "other.whl"}, {}, "share one installation"),
         ({"appliance_backup_path": "/mnt/crm"}, {}, "set appliance_instance_uid"),
+        (FIRST | {"appliance_backup_second": {"gcs": {"bucket": "other"}}}, {}, None),
+        (FIRST | {"appliance_backup_second": {"path": "/mnt/crm"}}, {}, "set appliance_instance_uid"),
+        (FIRST | {"appliance_backup_second": {"path": "/var/lib"}, "appliance_instance_uid": 900}, {}, "overlap"),
+        (FIRST | {"appliance_backup_second": {"s3": S3}}, {}, "the first repository again"),
+        *(
+            (FIRST | {"appliance_backup_second": second}, {}, "exactly one of")
+            for second in ("/mnt", {"cipher_pass": "x"}, {"s3": S3, "gcs": S3})
+        ),
+        ({"appliance_backup_second": {"s3": S3}}, {}, "needs a first repository"),
         ({"appliance_haproxy": True}, {}, "one HAProxy"),
         ({}, {"balancers": ["other"]}, "other: set appliance_cluster"),
         ({}, {"peer_site": ["other"]}, "linked sites"),

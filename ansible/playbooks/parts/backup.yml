@@ -9,5 +9,6 @@
     - name: Enable backups, restart PostgreSQL for archive_mode, and wait for the first backup
       pg_appliance.cluster.backup:
         node_file: "{{ _appliance_file }}"
+        second: "{{ _appliance_second_enabled }}"
         timeout: "{{ appliance_timeout }}"
       when: _appliance_backup_enabled and appliance_guard | bool

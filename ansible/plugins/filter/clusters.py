@@ -20,6 +20,7 @@ Hosts = Mapping[str, Variables]
 Groups = Mapping[str, Sequence[str]]
 NAME = re.compile(r"[a-z][a-z0-9_-]{0,22}")
 PORTS = {"raft": 7400, "http": 8008, "postgres": 5432, "pgbouncer": 6432, "backup": 8432}
+STORES = ("path", "s3", "azure", "gcs")
 HAPROXY_PORTS = {"haproxy": 5000, "haproxy_replica": 5001}
 
 
@@ -72,6 +73,7 @@ def _claim(unit: str, node: Variables) -> Claim:
         ports.append(postgres.get("listen", PORTS["postgres"]))
         ports += [node[key].get("port", PORTS[key]) for key in ("pgbouncer", "backup") if node.get(key) is not None]
         directories += [postgres.get("wal_dir"), backup.get("repository", {}).get("path")]
+        directories.append((backup.get("second") or {}).get("repository", {}).get("path"))
     watchdog = node["watchdog"] if isinstance(node.get("watchdog"), Mapping) else {"mode": node.get("watchdog")}
     device = watchdog.get("device", "/dev/watchdog") if data and (watchdog.get("mode") or "off") != "off" else ""
     return Claim(
@@ -84,8 +86,18 @@ def _claim(unit: str, node: Variables) -> Claim:
     )
 
 
+def _repositories(own: Variables) -> tuple[Variables, Variables]:
+    """Return the locations of the first and the second backup repository."""
+    given = own.get("appliance_backup_second")
+    second = given if isinstance(given, Mapping) else {}
+    return (
+        {store: place for store in STORES if (place := own.get(f"appliance_backup_{store}"))},
+        {store: place for store in STORES if (place := second.get(store))},
+    )
+
+
 def _planned(own: Variables) -> Claim:
-    place, path = placement(own), own.get("appliance_backup_path")
+    place, (first, second) = placement(own), _repositories(own)
     node = {
         "cluster": _cluster(own),
         "role": own.get("appliance_role"),
@@ -97,8 +109,8 @@ def _planned(own: Variables) -> Claim:
         "vip": {"primary": own.get("appliance_vip"), "replica": own.get("appliance_replica_vip")},
         "watchdog": place["watchdog"],
     }
-    if path or any(own.get(f"appliance_backup_{store}") for store in ("s3", "azure", "gcs")):
-        node["backup"] = {"port": place["backup_port"], "repository": {"path": path}}
+    if first:
+        node["backup"] = {"port": place["backup_port"], "repository": first, "second": {"repository": second}}
     claim = _claim(place["unit"], merge_hash(node, dict(own.get("appliance_node") or {})))
     if _on(own, "firewall"):  # its rules cover these ports even if nothing listens
         claim.ports.update(str(place[key]) for key in ("postgres_port", "pgbouncer_port"))
@@ -135,7 +147,20 @@ def _machine(name: str, own: Variables) -> set[object]:
     return {own.get("appliance_address", host), (host, str(own.get("ansible_port", 22)))}
 
 
+def _of_second_repository(own: Variables) -> Iterator[str]:
+    if not own.get("appliance_backup_second"):
+        return
+    first, second = _repositories(own)
+    if len(second) != 1:
+        yield "appliance_backup_second must be a mapping with exactly one of path, s3, azure and gcs"
+    elif not first:
+        yield "appliance_backup_second needs a first repository: set appliance_backup_path, _s3, _azure or _gcs"
+    elif first == second:
+        yield "appliance_backup_second names the first repository again: choose another place"
+
+
 def _of_host(own: Variables, groups: Groups) -> Iterator[str]:
+    yield from _of_second_repository(own)
     offset, most = str(own.get("appliance_port_offset", 0)), 65535 - max(PORTS.values())
     if not offset.isdecimal() or int(offset) > most:
         yield f"appliance_port_offset is {offset!r}: use a number from 0 to {most}"
@@ -158,8 +183,8 @@ def _of_host(own: Variables, groups: Groups) -> Iterator[str]:
     yield from (f"appliance_instance cannot be combined with {what}" for what, used in unsupported.items() if used)
     if _on(own, "haproxy") or "balancers" in own.get("group_names", ()):
         yield "a machine has one HAProxy: turn off appliance_haproxy for this cluster, and use a host in `balancers`"
-    if own.get("appliance_backup_path") and str(own.get("appliance_instance_uid", 0)) == "0":
-        yield "appliance_backup_path needs the same UID on all hosts: set appliance_instance_uid"
+    if any("path" in each for each in _repositories(own)) and str(own.get("appliance_instance_uid", 0)) == "0":
+        yield "a backup directory needs the same UID on all hosts: set appliance_instance_uid"
 
 
 def _of_pairs(nodes: Hosts) -> Iterator[str]:

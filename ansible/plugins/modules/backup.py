@@ -12,6 +12,10 @@ options:
     description: The node.yml that selects the cluster.
     type: path
     default: /etc/appliance/node.yml
+  second:
+    description: Also set C(backup.second), and wait for the first backup there. False never disables it.
+    type: bool
+    default: false
   timeout:
     description: Seconds to wait for the restart, and for the first backup.
     type: int
@@ -38,13 +42,29 @@ def needs_restart(view):
     return any("archive_mode" in member["pending_restart"] for member in view["members"])
 
 
-def ready(view):
-    return bool(view.get("backup") and view["backup"]["windows"]) and not needs_restart(view)
+def repository(view, *, second):
+    """Return the status of one repository, which is empty while it is disabled."""
+    first = view.get("backup") or {}
+    return (first.get("second") or {}) if second else first
+
+
+def ready(view, *, second=False):
+    return bool(repository(view, second=second).get("windows")) and not needs_restart(view)
 
 
 def enable(module):
     cli.wait_for_backup_format(module)
     cli.change(module, "config", "set", "backup.enabled=true", "--reason=ansible")
+
+
+def enable_second(module, view):
+    """Enable the second repository if it is wanted. Return if changed."""
+    if not module.params["second"] or repository(view, second=True):
+        return False
+    if not module.check_mode:
+        cli.wait_for_backup_format(module, cli.SECOND_REPOSITORY_FORMAT)
+        cli.change(module, "config", "set", "backup.second=true", "--reason=ansible")
+    return True
 
 
 def restart(module, view, options):
@@ -62,51 +82,58 @@ def prepare_standby_site(module, view):
             cli.change(module, "reload", "--reason=ansible")
         if needs_restart(view := status(module)):
             restart(module, view, ("--reason=ansible", f"--timeout={module.params['timeout']}s"))
-    return changed
+    return enable_second(module, view) or changed
 
 
-def first_backup(module, limit_s):
+def first_backup(module, limit_s, *, second=False):
     """Restart PostgreSQL if needed. Repeat a failed backup once, so that its error is current."""
     options = ("--reason=ansible", f"--timeout={limit_s}s")
     restarted, began_s = False, time.monotonic()
     active_s = began_s
     while True:
         view = status(module)
-        backup = view["backup"] or {}
-        if view["operation"] or backup.get("running"):
+        backup = repository(view, second=second)
+        if view["operation"] or any(repository(view, second=each).get("running") for each in (False, True)):
             active_s = time.monotonic()
-        elif ready(view):
+        elif ready(view, second=second):
             return
         elif needs_restart(view) and not restarted:
             restart(module, view, options)
             restarted, began_s, active_s = True, time.monotonic(), time.monotonic()
         elif backup.get("last_backup") and not backup["last_backup"]["ok"]:
-            cli.change(module, "backup", "now", *options)
+            cli.change(module, "backup", "now", *(["--repo", "2"] if second else []), *options)
             active_s = time.monotonic()
         if time.monotonic() > min(began_s + limit_s, active_s + IDLE_LIMIT_S):
             problems = "; ".join(f"{problem['message']} ({problem['hint']})" for problem in view["problems"])
-            module.fail_json(msg=f"there is no backup yet: {problems or view['summary']}")
+            where = " in the second repository" if second else ""
+            module.fail_json(msg=f"there is no backup{where} yet: {problems or view['summary']}")
         time.sleep(1)
 
 
 def main():
-    module = AnsibleModule({**cli.OPTIONS, "timeout": {"type": "int", "default": 3600}}, supports_check_mode=True)
+    options = {"second": {"type": "bool", "default": False}, "timeout": {"type": "int", "default": 3600}}
+    module = AnsibleModule({**cli.OPTIONS, **options}, supports_check_mode=True)
     view = status(module)
     if view.get("standby") and view.get("site"):
         module.exit_json(changed=prepare_standby_site(module, view))
     if view.get("standby"):
         module.warn("a standby cluster takes no backups; run site.yml again after its promotion")
         module.exit_json(changed=False)
+    awaits_second = module.params["second"] and not ready(view, second=True)
+    changed = not ready(view) or awaits_second
     if module.check_mode:
-        module.exit_json(changed=not ready(view))
+        module.exit_json(changed=changed)
     if not view.get("backup"):
         enable(module)
     if not ready(view):
         first_backup(module, module.params["timeout"])
+    if awaits_second:
+        enable_second(module, status(module))
+        first_backup(module, module.params["timeout"], second=True)
     code, checks, stderr = cli.run(module, "backup", "check")
     if code != 0:
         module.fail_json(msg=stderr, rc=code, checks=checks)
-    module.exit_json(changed=not ready(view))
+    module.exit_json(changed=changed)
 
 
 if __name__ == "__main__":

@@ -93,7 +93,9 @@ def main():
     settings = {key: value for key, value in module.params["settings"].items() if key.partition(".")[0] != SOURCE}
     found = list(differences(held["document"], settings))
     if found:
-        if settings.keys() & {"backup", "site_failover", "roles", "databases"}:
+        if any(key.startswith(("backup.second", "backup.verify")) for key, _, _ in found):
+            cli.wait_for_backup_format(module, cli.SECOND_REPOSITORY_FORMAT)
+        elif settings.keys() & {"backup", "site_failover", "roles", "databases"}:
             cli.wait_for_backup_format(module)
         if absent_keys(settings):
             refuse_stale_drops(module, settings)

@@ -58,6 +58,7 @@ appliance_backup_azure_key: ""
 appliance_backup_gcs: {}
 appliance_backup_options: {}
 appliance_backup_cipher_pass: ""
+appliance_backup_second: {}
 appliance_backup_port: "{{ 8432 + appliance_port_offset | int }}"
 
 # Standby cluster

@@ -219,6 +219,21 @@ argument_specs:
           Passphrase that encrypts the repository. It cannot be changed later, and no backup can be restored without it.
         type: str
         default: ""
+      appliance_backup_second:
+        description: Enable a second backup repository. It inherits no secrets or options from the first one.
+        type: dict
+        default: {}
+        options:
+          path: {description: Like appliance_backup_path., type: str}
+          s3: {description: Like appliance_backup_s3., type: dict}
+          s3_ca_file: {description: Like appliance_backup_s3_ca_file., type: str}
+          s3_key: {description: Like appliance_backup_s3_key., type: str}
+          s3_secret: {description: Like appliance_backup_s3_secret., type: str}
+          azure: {description: Like appliance_backup_azure., type: dict}
+          azure_key: {description: Like appliance_backup_azure_key., type: str}
+          gcs: {description: Like appliance_backup_gcs., type: dict}
+          options: {description: Like appliance_backup_options., type: dict}
+          cipher_pass: {description: Like appliance_backup_cipher_pass., type: str}
       appliance_backup_port:
         description: Port on which the primary listens while a standby takes a backup.
         type: int

@@ -59,8 +59,8 @@ _appliance_names: >-
      | unique }}
 # What destroy.yml deletes: the first list with appliance_wipe, the second always, unless another cluster needs it.
 # A node appends these to the data directory's name (docs/reference/files-and-ports.md).
-_appliance_data_suffixes: [.complete, .discarded, .diverged, .drill, .local, .lost, .lost.json, .new, .outside, .parked,
-                           .rehearsal, .replaced, .restored, .rewinding, .tablespace, .upgrade]
+_appliance_data_suffixes: [.complete, .discarded, .diverged, .drill, .local, .lost, .lost.json, .new, .open, .outputs,
+                           .outside, .parked, .rehearsal, .replaced, .restored, .rewinding, .tablespace, .upgrade]
 _appliance_wiped: >-
   {{ [appliance_data_dir] | product([''] + _appliance_data_suffixes) | map('join') | list + [appliance_state_dir] }}
 _appliance_installed: [/opt/pg-appliance, "{{ _appliance_etc }}"]
@@ -76,6 +76,15 @@ _appliance_backup_repository: >-
      | dict2items | selectattr('value') | items2dict }}
 # The section `backup` of the host's node.yml before this run.
 _appliance_backup_before: "{{ (common_host.node_file | from_yaml or {}).backup | d({}, true) }}"
+_appliance_second_enabled: >-
+  {{ _appliance_second_repository | length > 0 and appliance_config.backup.second | d(true) | bool }}
+_appliance_second_secrets: "{{ _appliance_etc }}/backup-second.secrets"
+_appliance_second_ca: "{{ _appliance_etc }}/backup-second-ca.crt"
+_appliance_second_repository: >-
+  {%- set given = appliance_backup_second -%}
+  {%- set ca = {'s3': {'ca_file': _appliance_second_ca}} if given.s3 | d({}) and given.s3_ca_file | d('') else {} -%}
+  {{ given | combine(ca, recursive=true) | dict2items | selectattr('key', 'in', ['path', 's3', 'azure', 'gcs'])
+     | selectattr('value') | items2dict }}
 # The node.yml of each other node on this machine, by unit.
 _appliance_neighbors: "{{ dict(common_host.neighbors | zip(common_host.neighbors.values() | map('from_yaml'))) }}"
 _appliance_source_passfile: "{{ _appliance_etc }}/source.pgpass"

@@ -3,8 +3,8 @@
   ansible.builtin.include_tasks: install.yml
   when: _appliance_wanted.backup
 
-- name: Keep the section `backup` in node.yml while the cluster needs it
-  when: not _appliance_wanted.backup and _appliance_backup_before | length > 0 and 'backup' not in appliance_node
+- name: Keep the repositories in node.yml while the cluster needs them
+  when: backup_removes_first or backup_removes_second
   block:
     - name: Get the cluster status
       pg_appliance.cluster.status:
@@ -18,3 +18,13 @@
           backups are enabled, but the inventory has no repository: set appliance_backup_path or appliance_backup_s3,
           or first run `appliance config set backup.enabled=false`
         quiet: true
+      when: backup_removes_first
+
+    - name: Check that the second repository is disabled
+      ansible.builtin.assert:
+        that: not backup_status.view.backup.second | d(none)
+        fail_msg: >-
+          the second backup repository is enabled, but the inventory has none: set appliance_backup_second,
+          or first run `appliance config set backup.second=false`
+        quiet: true
+      when: backup_removes_second
