@@ -32,6 +32,12 @@ BackupLabel = Annotated[
 AllowDamage = Annotated[
     bool, typer.Option("--allow-damage", help="Accept a damaged --backup, or a database that cannot be opened.")
 ]
+Repo = Annotated[int, typer.Option("--repo", metavar="N", min=1, max=2, help="Use the first or the second repository.")]
+
+
+def repository(number: int) -> dict[str, int]:
+    """Return the key for a request's body. A node of 0.2.0 refuses it."""
+    return {} if number == 1 else {"repo": number}
 
 
 def accepted(**options: bool) -> dict[str, bool]:

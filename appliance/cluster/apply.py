@@ -544,8 +544,9 @@ def _set_config(state: ClusterState, command: SetConfig) -> ClusterState | str:
     policy = read_policy(command.document)
     if policy.citus is None or policy.citus.group != own_group(state):
         configured = replace(configured, citus=Citus())
-    disables = state.backups.stanza and not policy.backup.enabled
-    settled = tasks.disabled(configured, command.at) if disables else configured
+    enabled = policy.backup.enabled
+    disables = (state.backups.stanza and not enabled) or (state.backups.second and not policy.backup.second)
+    settled = tasks.disabled(configured, command.at, only_second=enabled) if disables else configured
     return settled if isinstance(settled, str) or state.site else standby.configured(settled, policy.source)
 
 
@@ -559,7 +560,7 @@ def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None
     if state.format < 2 and (key := needing_format_2(document)) is not None:
         return f"config.invalid: {key}: needs state format 2; start and upgrade every member first"
     if state.format < 3 and (key := needing_format_3(document)) is not None:
-        return f"config.invalid: {key}: this schedule needs state format 3; upgrade every member first"
+        return f"config.invalid: {key}: this value needs state format 3; upgrade every member first"
     try:
         policy = read_policy(document)
     except ConfigError as error:

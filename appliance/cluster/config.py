@@ -299,10 +299,11 @@ def needing_format_2(document: Mapping[str, object]) -> str | None:
 
 def needing_format_3(document: Mapping[str, object]) -> str | None:
     """Return the first setting that a replica of format 2 would refuse, such as several times of day."""
-    schedules = ((key, value) for key, value in _settings(document) if key in backup_policy.DEFAULT_SCHEDULES)
-    return next(
-        (key for key, value in schedules if key == "backup.verify" or "," in str(value).partition(":")[2]), None
-    )
+    for key, value in _settings(document):
+        several_times = key in backup_policy.DEFAULT_SCHEDULES and "," in str(value).partition(":")[2]
+        if several_times or key.startswith(("backup.verify", "backup.second")):
+            return key
+    return None
 
 
 def _slots(document: Mapping[str, object]) -> Mapping[str, object]:

@@ -11,7 +11,15 @@ from collections.abc import Iterator, Mapping
 
 from appliance.cluster import wording
 from appliance.cluster.adoption import events as adoption
-from appliance.cluster.backup.commands import BeginTask, EndTask, Restored, RestoreStaged
+from appliance.cluster.backup import artifacts
+from appliance.cluster.backup.commands import (
+    BeginTask,
+    DiscardArtifacts,
+    EndTask,
+    KeepArtifact,
+    Restored,
+    RestoreStaged,
+)
 from appliance.cluster.citus import steps as citus
 from appliance.cluster.citus.commands import CitusCommand
 from appliance.cluster.commands import (
@@ -147,6 +155,10 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
             yield from _operation(command.id, after)
         case NameStandbyLeader(operation=name) | StartUnheld(start=StartOperation(id=name)):
             yield from _operation(name, after)
+        case KeepArtifact():
+            yield from _operation(command.artifact.operation, after)
+        case DiscardArtifacts():
+            yield from artifacts.events_of(before, command)
         case SetZoneOut() | DropLost():
             yield from zones.events_of(command)
         case AdoptSlots() | ForgetSlots() | CancelReset():

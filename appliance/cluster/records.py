@@ -25,6 +25,9 @@ class OperationKind(StrEnum):
     BACKUP_VERIFY = "backup_verify"
     PIN = "pin"
     UNPIN = "unpin"
+    FIND = "find"
+    OPEN = "open"
+    EXTRACT = "extract"
 
     @property
     def moves_primary(self) -> bool:
@@ -35,10 +38,11 @@ NOTHING = "nothing"
 """`Step.replaces` when PostgreSQL is stopped, or the data directory is missing or damaged."""
 
 
-REPOSITORY_TASKS = frozenset(
+RECOVERY_TASKS = frozenset({OperationKind.FIND, OperationKind.OPEN, OperationKind.EXTRACT})
+REPOSITORY_TASKS = RECOVERY_TASKS.union(
     {OperationKind.EXPIRE, OperationKind.BACKUP_VERIFY, OperationKind.PIN, OperationKind.UNPIN}
 )
-"""They use only the backup repository, and need state format 3."""
+"""They use the backup repository, replace no data, and need state format 3."""
 
 
 class Phase(StrEnum):

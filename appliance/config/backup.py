@@ -101,15 +101,9 @@ class RepositorySection(Section):
         return self
 
 
-class BackupSection(Section):
-    """Use the same repository and secrets on every node with PostgreSQL."""
-
+class AccessSection(Section):
     repository: RepositorySection = Field(description="a section with path, s3, azure or gcs")
     secrets_file: AbsolutePath | None = Field(None, description="the absolute path of a file with mode 0600")
-    processes: int = Field(2, strict=True, ge=1, le=999, description="a number of processes, like 2")
-    port: int = Field(8432, strict=True, ge=1, le=65535, description="a port, like 8432")
-    """the primary listens there only while a standby takes a backup"""
-    program: AbsolutePath | None = Field(None, description="an absolute path, like /usr/bin/pgbackrest")
     options: Mapping[str, str] = Field({}, description="further options of pgBackRest, like {compress-level: 6}")
 
     @field_validator("options", mode="before")
@@ -131,3 +125,19 @@ class BackupSection(Section):
                 raise ValueError(f"{name} needs one line of text, a number or a boolean")
             options[name] = text
         return options
+
+
+class BackupSection(AccessSection):
+    """Use the same repository and secrets on every node with PostgreSQL."""
+
+    processes: int = Field(2, strict=True, ge=1, le=999, description="a number of processes, like 2")
+    port: int = Field(8432, strict=True, ge=1, le=65535, description="a port, like 8432")
+    """the primary listens there only while a standby takes a backup"""
+    program: AbsolutePath | None = Field(None, description="an absolute path, like /usr/bin/pgbackrest")
+    second: AccessSection | None = Field(None, description="a section with repository, secrets_file and options")
+
+    @model_validator(mode="after")
+    def _two_places(self) -> Self:
+        if self.second is not None and self.second.repository == self.repository:
+            raise ValueError("`second` names the first repository again; choose another place")
+        return self

@@ -303,7 +303,7 @@ def _tags_fit(config: NodeConfig) -> Iterator[str]:
 
 
 def _paths_fit(config: NodeConfig) -> Iterator[str]:
-    postgresql = config.postgresql
+    postgresql, second = config.postgresql, config.backup and config.backup.second
     for key, path in (
         ("http.socket", config.http.socket),
         ("postgresql.socket_dir", postgresql.socket),
@@ -324,6 +324,8 @@ def _paths_fit(config: NodeConfig) -> Iterator[str]:
         ("http.token_file", config.http.token_file),
         ("backup.repository.path", config.backup.repository.path if config.backup else None),
         ("backup.secrets_file", config.backup.secrets_file if config.backup else None),
+        ("backup.second.repository.path", second.repository.path if second else None),
+        ("backup.second.secrets_file", second.secrets_file if second else None),
     ):
         if inner is not None and inner.is_relative_to(postgresql.data_dir):
             yield (

@@ -146,6 +146,7 @@ members:                           # Raft address of each member, the same on ev
 #   processes: 2                   # parallel pgBackRest processes
 #   port: 8432                     # the primary listens there while a standby takes a backup
 #   program:                       # default: pgbackrest in PATH
+#   second:                        # repository, secrets_file and options of a second one; then set backup.second=true
 
 # source_login:                    # how a standby cluster logs in to its source; the same on every node
 #   user: replicator               # a role of the source with REPLICATION

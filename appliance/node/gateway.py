@@ -201,6 +201,9 @@ class NodeGateway:
                 silent.append(name)
         return Logs(tuple(sorted(lines, key=lambda line: line.at)), tuple(silent))
 
+    def fetch(self, member: str, question: object, limit_s: float) -> Future[bytes]:
+        return self._replica.request(member, encode(question), limit_s)
+
     def catch_up(self, limit_s: float) -> Future[str]:
         return self._readers.submit(self._catch_up, time.monotonic() + limit_s)
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Literal
 
-from appliance.cluster.backup.values import Attempt, Backup, Damage, Gap, Window
+from appliance.cluster.backup.values import Artifact, Attempt, Backup, Damage, Gap, Window
 from appliance.cluster.records import Operation
 from appliance.cluster.sites.values import FailedHandover
 from appliance.cluster.upgrade.values import Stage
@@ -39,6 +39,10 @@ class BackupView:
     pinned: tuple[str, ...] = ()
     """the labels of the backups that do not expire"""
     last_verify: Attempt | None = None
+    artifacts: tuple[Artifact, ...] = ()
+    """the open copy, and the results that can be downloaded"""
+    second: "BackupView | None" = None
+    """the same for the second repository"""
 
 
 @frozen

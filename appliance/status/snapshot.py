@@ -251,6 +251,10 @@ class Gateway(Protocol):
         """Collect the log lines later than `after` that the members still have in memory."""
         ...
 
+    def fetch(self, member: str, question: object, limit_s: float) -> Future[bytes]:
+        """Ask a member a feature's question whose answer is plain bytes. The future fails if there is no answer."""
+        ...
+
     def catch_up(self, limit_s: float) -> Future[str]:
         """Wait until this node has applied everything committed before the call. Yields "" or the failure reason."""
         ...

@@ -5,7 +5,8 @@ time through the DSN that applications use; `raft` is about replicas alone (test
 cluster under pgbench for `--minutes`. Medians of N runs, with the smallest and the largest; real processes on loopback,
 cuts are made between hosts of their own (network namespaces), which needs root. `limits` runs the tests that have a
 speed limit and fails if one is missed. `backup` compares backup and restore with plain pgBackRest, and fails above
-1.15 times its duration; it also measures failover with backups, and the listing of a large archive. `adopt`
+1.15 times its duration; it also measures failover with backups, and the listing of a large archive. `recovery`
+compares `backup find` with pg_waldump, and `backup open` with pgBackRest. `adopt`
 compares the write stop of an adoption with a switchover by the adopted Patroni. `slots` compares failover with and
 without 50 logical slots, and measures when a subscriber resumes. `routes` measures how long after a promotion the
 clients of each route write again. `prewarm` compares the throughput after a switchover with and without pg_prewarm.
@@ -34,6 +35,7 @@ from pathlib import Path
 from tests.bench.adopt import adopt
 from tests.bench.against import patroni
 from tests.bench.backup.failover import failover
+from tests.bench.backup.recovery import recovery
 from tests.bench.backup.speed import against_release, speed
 from tests.bench.backup.window import window
 from tests.bench.citus import citus
@@ -69,6 +71,7 @@ ON_REQUEST = (
     "scale",
     "backup",
     "restore",
+    "recovery",
     "adopt",
     "slots",
     "routes",
@@ -116,6 +119,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
             yield from repeated(cluster, lambda: host_lost(cluster), runs, HOST_LOST_FAST)
     yield from scale(runs) if "scale" in wanted else ()
     yield from databases() if "databases" in wanted else ()
+    yield from recovery(options.runs, options.megabytes) if "recovery" in wanted else ()
     if "restore" in wanted:
         yield against_release(runs, options.megabytes)
     if "backup" in wanted:

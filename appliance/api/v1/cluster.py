@@ -26,7 +26,7 @@ from appliance.api.v1.schemas import (
     TransferBody,
     Transferred,
 )
-from appliance.api.v1.submission import REFUSALS, accepted, expect_backups, expect_links
+from appliance.api.v1.submission import REFUSALS, accepted, expect_backups, expect_format, expect_links
 from appliance.cluster.config_input import unwrapped
 from appliance.cluster.records import Right
 from appliance.frozen import replace
@@ -90,6 +90,9 @@ async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> 
     if (source := body.from_backup) is not None:
         expect_backups(asked, allow_damage=source.allow_damage)
         wish = replace(wish, stanza=source.stanza, target=source.target.value(), allow_damage=source.allow_damage)
+        if source.with_config:
+            expect_format(asked, 3, "backup.format", "--with-config needs state format 3")
+            wish = replace(wish, with_config=True)
     reply = await accepted(dispatcher, asked.for_(wish, body.reason))
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
@@ -99,7 +102,8 @@ async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> 
         detail = f"the bootstrap failed on {failed.node}: {failed.reason}"
         raise ProblemError(problem(409, "bootstrap.failed", detail, hint="no data was kept; fix the cause and retry"))
     headers = {"location": "/api/v1/cluster"}
-    message = next((check.detail for check in reply.checks if check.code == "restore.last_commit"), reply.message)
+    notes = (check.detail for check in reply.checks if check.code in {"restore.last_commit", "restore.config"})
+    message = "; ".join(notes) or reply.message
     return answer(Bootstrapping(asked.id, done, message), 200 if done else 202, headers)
 
 

@@ -81,6 +81,7 @@ class FromBackupBody(Body):
     stanza: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$", description="It is only read.")]
     target: TargetBody
     allow_damage: AllowDamage = False
+    with_config: Annotated[StrictBool, Field(description="Also restore the cluster configuration.")] = False
 
 
 class BootstrapBody(Body):

@@ -8,7 +8,7 @@ import json
 import socket
 import ssl
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
@@ -88,11 +88,13 @@ def call(
     *,
     tls: ssl.SSLContext | None = None,
     deadline_s: float | None = None,
+    sink: Callable[[bytes], None] | None = None,
     **headers: str,
 ) -> Answer:
     """Send a request. `limit_s` is the timeout for each read or write, not for the whole request.
 
     With `deadline_s`, the response must be complete by that monotonic time, and its size is limited.
+    A `sink` receives the body of a successful response in pieces.
     With a shared `tls` context, the handshake may also take `limit_s`, because many of them compete for the CPU.
     Raise NoAnswerError if there is no response. Fail with exit code 2 if the token or the CA file is unusable.
     """
@@ -108,7 +110,7 @@ def call(
             sent = True
             fields = {name.replace("_", "-"): value for name, value in headers.items() if value}
             connection.request(method, target, None if body is None else json.dumps(body), fields)
-            response, content = _response(connection, deadline_s)
+            response, content = _response(connection, deadline_s, sink)
             text = content.decode(errors="replace")
     except (OSError, HTTPException, UnicodeError) as error:
         raise NoAnswerError(error, sent=sent) from error
@@ -130,9 +132,13 @@ def _connect(connection: HTTPConnection, tls: ssl.SSLContext | None, limit_s: fl
     connection.sock = tls.wrap_socket(connection.sock, server_hostname=connection.host)
 
 
-def _response(connection: HTTPConnection, deadline_s: float | None) -> tuple[HTTPResponse, bytes]:
+def _response(
+    connection: HTTPConnection, deadline_s: float | None, sink: Callable[[bytes], None] | None
+) -> tuple[HTTPResponse, bytes]:
     if deadline_s is None:
         response = connection.getresponse()
+        while sink is not None and response.status == HTTPStatus.OK and (part := response.read(1 << 20)):
+            sink(part)
         return response, response.read()
     with HTTPResponse(connection.sock) as response:
         response.fp.close()

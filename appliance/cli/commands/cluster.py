@@ -61,6 +61,10 @@ def bootstrap(
     timeline: targets.Timeline = None,
     backup: targets.BackupLabel = "",
     allow_damage: targets.AllowDamage = False,
+    with_config: Annotated[
+        bool,
+        typer.Option("--with-config", help="Also restore the cluster configuration; bootstrap.config overrides it."),
+    ] = False,
     wait: Wait = True,
     timeout: Annotated[
         str | None,
@@ -86,8 +90,12 @@ def bootstrap(
         raise CommandError(Code.USAGE, "pass either --from-backup or --standby-of")
     if from_backup is not None:
         target = targets.target_of(to, to_lsn, to_name, timeline, backup, latest=latest)
-        body["from_backup"] = {"stanza": from_backup, "target": target, **targets.accepted(allow_damage=allow_damage)}
-    elif any((to, to_lsn, to_name, latest, timeline, backup, allow_damage)):
+        body["from_backup"] = {
+            "stanza": from_backup,
+            "target": target,
+            **targets.accepted(allow_damage=allow_damage, with_config=with_config),
+        }
+    elif any((to, to_lsn, to_name, latest, timeline, backup, allow_damage, with_config)):
         raise CommandError(Code.USAGE, "a restore target needs --from-backup STANZA")
     limit = timeout if timeout is not None else "24h" if body else "120s"
     return bootstrap(seconds("--timeout", limit), wait, output, dry_run, body)

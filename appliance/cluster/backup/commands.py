@@ -2,7 +2,7 @@
 
 from typing import ClassVar
 
-from appliance.cluster.backup.values import Attempt, Catalog, Damage, Staged, Task
+from appliance.cluster.backup.values import Artifact, Attempt, Catalog, Damage, Selection, Staged, Task
 from appliance.cluster.records import OperationKind, Order
 from appliance.frozen import frozen
 
@@ -51,9 +51,35 @@ class BeginDamagedRestore(BeginTask):
 
 @frozen
 class BeginRepositoryTask(BeginTask):
-    """Start one of REPOSITORY_TASKS."""
+    """Start one of REPOSITORY_TASKS, or a backup or a drill in the second repository."""
 
     since_format: ClassVar[int] = 3
+    second: bool = False
+    selection: Selection = Selection()
+
+
+@frozen
+class NameSecondStanza:
+    since_format: ClassVar[int] = 3
+    now_s: float
+
+
+@frozen
+class KeepArtifact:
+    """End a find, an open or an extract. An extract into a database continues on the primary."""
+
+    since_format: ClassVar[int] = 3
+    artifact: Artifact
+    message: str
+    at: str = ""
+
+
+@frozen
+class DiscardArtifacts:
+    since_format: ClassVar[int] = 3
+    operation: str
+    kind: str
+    order: Order
 
 
 @frozen
@@ -103,4 +129,7 @@ BackupCommand = (
     | RestoreVerified
     | NoteAssessedCatalog
     | BeginRepositoryTask
+    | NameSecondStanza
+    | KeepArtifact
+    | DiscardArtifacts
 )

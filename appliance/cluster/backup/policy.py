@@ -79,6 +79,8 @@ class BackupPolicy:
     archive_timeout_s: int = 60
     when_full: str = "drop_wal"
     verify: Schedule = Schedule()
+    second: bool = False
+    second_keep_days: int = 14
 
 
 SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
@@ -88,6 +90,8 @@ SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
     "drill": ("backup.drill", schedule),
     "verify": ("backup.verify", schedule),
     "keep": ("backup.keep_days", _days),
+    "second": ("backup.second", read.flag),
+    "second_keep": ("backup.second_keep_days", _days),
     "from": ("backup.source", read.choice("primary", "standby")),
     "archive_timeout": ("backup.archive_timeout_s", _archive_timeout_s),
     "when_full": ("backup.when_full", read.choice("drop_wal", "refuse_writes")),

@@ -116,5 +116,5 @@ def _continued(state: ClusterState, operation: Operation, ready: Staged, at: str
         last_known_at=at,
         reached={},
         history=(*state.history, entry)[-HISTORY_LIMIT:],
-        backups=replace(state.backups, restored_timeline=timeline, catalog=None, version=state.backups.version + 1),
+        backups=replace(state.backups.unlisted(), restored_timeline=timeline),
     )

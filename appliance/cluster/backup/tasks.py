@@ -3,43 +3,47 @@
 from typing import assert_never
 
 from appliance.cluster import operations
-from appliance.cluster.backup import restore
+from appliance.cluster.backup import artifacts, restore
 from appliance.cluster.backup.commands import (
     BackupCommand,
     BeginDamagedRestore,
     BeginRepositoryTask,
     BeginTask,
+    DiscardArtifacts,
     EndTask,
+    KeepArtifact,
+    NameSecondStanza,
     NameStanza,
     NoteAssessedCatalog,
     NoteCatalog,
     Restored,
     RestoreStaged,
 )
-from appliance.cluster.backup.values import SINCE_FORMAT, Attempt, Backups, Catalog, Task
+from appliance.cluster.backup.values import SECOND_SUFFIX, SINCE_FORMAT, Attempt, Backups, Catalog, Task
 from appliance.cluster.commands import AdvanceOperation, StartOperation
 from appliance.cluster.config import stored_policy
-from appliance.cluster.records import REPOSITORY_TASKS, Operation, OperationKind, Phase
+from appliance.cluster.records import RECOVERY_TASKS, REPOSITORY_TASKS, Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 
-_MESSAGE_LIMIT = 1000
 _YIELDING = frozenset({OperationKind.BACKUP, OperationKind.DRILL, *REPOSITORY_TASKS})
 """A restore is urgent, so it cancels these. So does disabling backups."""
 
 
-def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:
+def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:  # noqa: C901
     if state.format < SINCE_FORMAT or not state.initialised:
         return "backup.format: backups need a bootstrapped cluster in which every member is upgraded"
     match command:
         case NameStanza():
             return _name_stanza(state, command)
+        case NameSecondStanza():
+            return _name_second(state, command)
         case NoteCatalog():
-            if (command.stanza, command.version) != (state.backups.stanza, state.backups.version):
-                return "backup.catalog: a newer listing of the repository is already recorded"
-            found = command if isinstance(command, NoteAssessedCatalog) else state.backups
-            backups = replace(_listed(state.backups, command.catalog), damage=found.damage, pinned=found.pinned)
-            return _not_enabled(state) or replace(state, backups=backups)
+            return _note_catalog(state, command)
+        case KeepArtifact():
+            return artifacts.keep(state, command)
+        case DiscardArtifacts():
+            return artifacts.discard(state, command)
         case BeginTask():
             return _not_enabled(state) or _begin(state, command)
         case EndTask():
@@ -52,11 +56,14 @@ def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:
             assert_never(command)
 
 
-def disabled(state: ClusterState, at: str) -> ClusterState | str:
+def disabled(state: ClusterState, at: str, *, only_second: bool = False) -> ClusterState | str:
     """Forget the catalog, and cancel a backup or a drill. The stanza is used again when backups are enabled again."""
-    backups = replace(state.backups, catalog=None, version=0, retry=None, failures=0)
-    state = replace(state, backups=replace(backups, damage=(), pinned=(), last_verify=None))
-    if (running := state.running_task()) is None:
+    backups = replace(state.backups, second=None)
+    if not only_second:
+        backups = replace(backups, catalog=None, version=0, retry=None, failures=0)
+        backups = replace(backups, damage=(), pinned=(), last_verify=None)
+    state = replace(state, backups=backups)
+    if (running := state.running_task()) is None or (only_second and not backups.task_in_second):
         return state
     if running.kind not in _YIELDING:
         return f"operation.running: {running.kind} {running.id} is using the repository; wait for it or cancel it"
@@ -79,6 +86,28 @@ def _name_stanza(state: ClusterState, command: NameStanza) -> ClusterState | str
     )
 
 
+def _name_second(state: ClusterState, command: NameSecondStanza) -> ClusterState | str:
+    backups, due_s = state.backups, command.now_s
+    if backups.second is not None or not backups.stanza or not stored_policy(state.config).backup.second:
+        return "backup.stanza: the second repository needs no new stanza"
+    second = Backups(backups.stanza + SECOND_SUFFIX, full_due_s=due_s, backup_due_s=due_s, drill_due_s=due_s)
+    return _not_enabled(state) or _with(state, second, second=True)
+
+
+def _with(state: ClusterState, part: Backups, *, second: bool) -> ClusterState:
+    return replace(state, backups=replace(state.backups, second=part) if second else part)
+
+
+def _note_catalog(state: ClusterState, command: NoteCatalog) -> ClusterState | str:
+    second = state.backups.second is not None and command.stanza == state.backups.second.stanza
+    part = state.backups.of(second=second)
+    if (command.stanza, command.version) != (part.stanza, part.version):
+        return "backup.catalog: a newer listing of the repository is already recorded"
+    found = command if isinstance(command, NoteAssessedCatalog) else part
+    part = replace(_listed(part, command.catalog), damage=found.damage, pinned=found.pinned)
+    return _not_enabled(state) or _with(state, part, second=second)
+
+
 def _listed(backups: Backups, catalog: Catalog) -> Backups:
     return replace(backups, catalog=catalog, version=backups.version + 1)
 
@@ -94,9 +123,16 @@ def _begin(state: ClusterState, command: BeginTask) -> ClusterState | str:
     in_repository = (
         isinstance(command, BeginRepositoryTask) and kind in REPOSITORY_TASKS and task.member in state.members
     )
-    backups = _begun_in_repository(state.backups, task) if in_repository else _begun(state, kind, task)
-    if isinstance(backups, str):
-        return backups
+    second = isinstance(command, BeginRepositoryTask) and command.second
+    if second and state.backups.second is None:
+        return "backup.disabled: the second repository is not enabled"
+    before = state.backups.of(second=second)
+    part = _begun_in_repository(before, task) if in_repository else _begun(state, before, kind, task)
+    if isinstance(part, str):
+        return part
+    backups = replace(_with(state, part, second=second).backups, task_in_second=second)
+    if isinstance(command, BeginRepositoryTask) and kind in RECOVERY_TASKS:
+        backups = artifacts.begun(backups, kind, command.selection)
     if kind is OperationKind.RESTORE:
         backups = replace(backups, damage_allowed=isinstance(command, BeginDamagedRestore), reached="")
     assert state.appointment is not None
@@ -114,13 +150,12 @@ def _begun_in_repository(backups: Backups, task: Task) -> Backups | str:
     return replace(backups, verify_due_s=max(backups.verify_due_s, task.due_s))
 
 
-def _begun(state: ClusterState, kind: OperationKind, task: Task) -> Backups | str:
+def _begun(state: ClusterState, backups: Backups, kind: OperationKind, task: Task) -> Backups | str:
     """Record the due time, which is accepted only once."""
-    backups = state.backups
     if task.member and task.member not in state.members:
         return f"member.unknown: {task.member} is not a cluster member"
     if kind in {OperationKind.RESTORE, OperationKind.REINIT}:
-        if task.plan is None or not task.member or task.plan.stanza != backups.stanza:
+        if task.plan is None or not task.member or task.plan.stanza not in {r.stanza for r in backups.repositories}:
             return f"restore.plan: a {kind} needs a member and a backup of stanza {backups.stanza}"
         return (restore.start_refused(state, task) if kind is OperationKind.RESTORE else None) or backups
     last_s = {
@@ -139,17 +174,21 @@ def _begun(state: ClusterState, kind: OperationKind, task: Task) -> Backups | st
 
 
 def _end(state: ClusterState, command: EndTask) -> ClusterState | str:
-    running, attempt = state.running_task(), replace(command.attempt, message=command.attempt.message[:_MESSAGE_LIMIT])
+    running, attempt = (
+        state.running_task(),
+        replace(command.attempt, message=command.attempt.message[: artifacts.MESSAGE_LIMIT]),
+    )
     if running is None or running.id != command.id:
         return f"operation.ended: {command.id} is not in progress"
     if running.kind not in _YIELDING and (attempt.ok or running.phase is not Phase.RUNNING):
         return f"operation.phase: {command.id} is already {running.phase}"
-    backups = _ended(state.backups, running, attempt)
+    second = state.backups.task_in_second
+    backups = _ended(state.backups.of(second=second), running, attempt)
     if command.catalog is not None and backups.catalog is not None:
         backups = _listed(backups, command.catalog)
     phase = Phase.DONE if attempt.ok else Phase.FAILED
     ending = AdvanceOperation(command.id, phase, command.at, attempt.message)
-    return operations.advance(replace(state, backups=backups), ending)
+    return operations.advance(_with(state, backups, second=second), ending)
 
 
 def _ended(backups: Backups, operation: Operation, attempt: Attempt) -> Backups:

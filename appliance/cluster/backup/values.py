@@ -9,6 +9,8 @@ from appliance.cluster.values import Position
 from appliance.frozen import frozen, replace
 
 SINCE_FORMAT = 2
+SECOND_SUFFIX = "-repo2"
+"""Ends the name of a stanza in the second repository."""
 _RETIRED_KEPT = 10
 
 
@@ -151,6 +153,46 @@ class Attempt:
 
 
 @frozen
+class Selection:
+    """The arguments of `backup find`, `open` and `extract`."""
+
+    database: str = ""
+    """empty: all"""
+    tables: tuple[str, ...] = ()
+    into: str = ""
+    since_s: float = 0.0
+    until_s: float = 0.0
+    """0: the end of the archive"""
+    least_rows: int = 0
+    keep_s: float = 3600.0
+    allow_damage: bool = False
+
+
+@frozen
+class OutputFile:
+    name: str
+    size_bytes: int
+    sha256: str
+
+
+@frozen
+class Artifact:
+    """An open copy, result files, or the database of an unfinished load. The first two exist only while listed."""
+
+    operation: str
+    kind: Literal["copy", "files", "database"]
+    member: str = ""
+    """empty for a database"""
+    expires_s: float = 0.0
+    files: tuple[OutputFile, ...] = ()
+    plan: RestorePlan | None = None
+    database: str = ""
+    """the only one that a copy has; empty: all"""
+    dsn: str = ""
+    """of a copy, on its host"""
+
+
+@frozen
 class RetiredStanza:
     name: str
     since_s: float
@@ -189,6 +231,29 @@ class Backups:
     """for display; an expiry reads the pins from the repository"""
     verify_due_s: float = 0.0
     last_verify: Attempt | None = None
+    selection: Selection = Selection()
+    """of the last find, open or extract"""
+    artifacts: tuple[Artifact, ...] = ()
+    second: "Backups | None" = None
+    """the stanza, catalog, schedule and results of the second repository"""
+    task_in_second: bool = False
+    """the running task uses the second repository"""
+
+    @property
+    def open_copy(self) -> Artifact | None:
+        return next((each for each in self.artifacts if each.kind == "copy"), None)
+
+    @property
+    def repositories(self) -> tuple["Backups", ...]:
+        return (self,) if self.second is None else (self, self.second)
+
+    def of(self, *, second: bool) -> "Backups":
+        """Return one repository's part. That of a disabled second one is empty."""
+        return (self.second or Backups()) if second else self
+
+    def unlisted(self) -> "Backups":
+        """Forget the catalogs, because the cluster's history has changed."""
+        return replace(self, catalog=None, version=self.version + 1, second=self.second and self.second.unlisted())
 
     def retiring(self, stanza: str, now_s: float) -> "Backups":
         retired = (*self.retired, RetiredStanza(stanza, now_s))[-_RETIRED_KEPT:]

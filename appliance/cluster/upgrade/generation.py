@@ -117,7 +117,7 @@ def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -
     entry = replace(entry, opened_at=at, lost=_lost(state, upgrade))
     document = restored_document(state, previous)
     wanted = synchronous.first(stored_policy(state.config))
-    backups = replace(previous.backups, catalog=None, version=previous.backups.version + 1)
+    backups = replace(previous.backups.unlisted(), second=None)  # it is named again if it is still enabled
     return replace(
         _begun(_configured(state, document, entry), entry, end, {plan.kept: command.kept.incarnation}, wanted),
         system_identifier=previous.system_identifier,

@@ -1,21 +1,23 @@
 """Print backups: `backup list`, `backup check`, and the lines in `status`."""
 
 import time
+from collections.abc import Iterator
 
 from appliance.cli.client.api import REPOSITORY_LIMIT_S, Document, connect
 from appliance.cli.handlers.check_table import refused
 from appliance.cli.handlers.operation import emit_checks
-from appliance.cli.term.exits import Code
+from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit
 from appliance.cluster.lsn import format_lsn
 from appliance.words import size, span, utc
 
 
-def listed(output: Format) -> int:
+def listed(output: Format, *, second: bool = False) -> int:
     answer = connect().get("/api/v1/backups")
     if not answer.ok:
         raise refused("backup list", answer)
-    view = answer.body
+    if (view := answer.body.get("second") if second else answer.body) is None:
+        raise CommandError(Code.REFUSED, "the second repository is not enabled; see the setting backup.second")
     rows = [
         [
             backup["label"],
@@ -36,6 +38,7 @@ def listed(output: Format) -> int:
     text += (f"pinned: {label}" for label in view.get("pinned", ()))
     if verified := view.get("last_verify"):
         text.append(f"last verification {_ago(verified['ended_s'])}: {'passed' if verified['ok'] else 'failed'}")
+    text += _further(view)
     emit(view, table, output, text=text)
     return Code.DONE
 
@@ -55,7 +58,15 @@ def status_lines(cluster: Document) -> list[str]:
     lines.append(" · ".join((last, *_drill(view))))
     if (running := view["running"]) is not None:
         lines.append(f"{running['kind']} {running['id']}: {view['progress'] or running['phase']}")
-    return lines
+    return [*lines, *_further(view)]
+
+
+def _further(view: Document) -> Iterator[str]:
+    if second := view.get("second"):
+        last = (f"{utc(w['start_s'])} to {utc(w['end_s'])}" for w in second["windows"][-1:])
+        yield f"second repository: {next(last, 'no backup yet')}"
+    for copy in (each for each in view.get("artifacts", ()) if each["kind"] == "copy"):
+        yield f"a restored copy is open on {copy['member']} until {utc(copy['expires_s'])}"
 
 
 def _drill(view: Document) -> list[str]:

@@ -9,22 +9,26 @@ from appliance.cli.restore_options import (
     AllowDamage,
     BackupLabel,
     Latest,
+    Repo,
     Timeline,
     To,
     ToLsn,
     ToName,
     accepted,
+    repository,
     target_of,
 )
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
+from appliance.features.backup.recovery import commands as recovery
 
-app = typer.Typer(help="Take, list, test and remove backups.", no_args_is_help=True)
+app = typer.Typer(help="Take and test backups, and read data from them.", no_args_is_help=True)
 
 
 @app.command()
 def now(
     full: Annotated[bool, typer.Option("--full", help="Copy all files, not only the changed ones.")] = False,
+    repo: Repo = 1,
     reason: Reason = "",
     yes: Yes = False,  # noqa: ARG001  # accepted for consistency; a backup never asks
     dry_run: DryRun = False,
@@ -38,16 +42,16 @@ def now(
     """
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
-    change = ChangeRequest("backup", "/api/v1/backups", {"full": full, "reason": reason}, "")
+    change = ChangeRequest("backup", "/api/v1/backups", {"full": full, "reason": reason, **repository(repo)}, "")
     return carry_out(change, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
 
 
 @app.command("list")
-def listed(output: Output = Format.TABLE) -> int:
+def listed(repo: Repo = 1, output: Output = Format.TABLE) -> int:
     """List the backups and the recovery windows."""
     from appliance.features.backup.cli import listed
 
-    return listed(output)
+    return listed(output, second=repo == 2)
 
 
 @app.command()
@@ -64,6 +68,7 @@ def check(output: Output = Format.TABLE) -> int:
 
 @app.command()
 def drill(
+    repo: Repo = 1,
     reason: Reason = "",
     yes: Yes = False,  # noqa: ARG001  # accepted for consistency; a drill never asks
     dry_run: DryRun = False,
@@ -78,7 +83,7 @@ def drill(
     """
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
-    change = ChangeRequest("drill", "/api/v1/drills", {"reason": reason}, "")
+    change = ChangeRequest("drill", "/api/v1/drills", {"reason": reason, **repository(repo)}, "")
     return carry_out(change, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
 
 
@@ -87,6 +92,7 @@ def expire(
     label: Annotated[
         str | None, typer.Argument(metavar="LABEL", help="Remove this backup and those that build on it.")
     ] = None,
+    repo: Repo = 1,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -102,6 +108,7 @@ def expire(
     return _by_label(
         "expire",
         label,
+        repo,
         reason,
         "Delete these backups?",
         RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output),
@@ -110,6 +117,7 @@ def expire(
 
 @app.command()
 def verify(
+    repo: Repo = 1,
     reason: Reason = "",
     yes: Yes = False,  # noqa: ARG001  # accepted for consistency; a verification never asks
     dry_run: DryRun = False,
@@ -123,13 +131,14 @@ def verify(
     """
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
-    change = ChangeRequest("backup verify", "/api/v1/backups/verify", {"reason": reason}, "")
+    change = ChangeRequest("backup verify", "/api/v1/backups/verify", {"reason": reason, **repository(repo)}, "")
     return carry_out(change, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
 
 
 @app.command()
 def pin(
     label: Annotated[str, typer.Argument(metavar="LABEL", help="Keep this backup.")],
+    repo: Repo = 1,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -142,13 +151,19 @@ def pin(
     The backups that it builds on and all later WAL stay too, so the repository grows until you unpin it.
     """
     return _by_label(
-        "pin", label, reason, "Pin this backup?", RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
+        "pin",
+        label,
+        repo,
+        reason,
+        "Pin this backup?",
+        RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output),
     )
 
 
 @app.command()
 def unpin(
     label: Annotated[str, typer.Argument(metavar="LABEL", help="Let this backup expire.")],
+    repo: Repo = 1,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -163,19 +178,26 @@ def unpin(
     return _by_label(
         "unpin",
         label,
+        repo,
         reason,
         "Let this backup expire?",
         RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output),
     )
 
 
-def _by_label(verb: str, label: str | None, reason: str, question: str, manner: RunOptions) -> int:
+app.command("find")(recovery.find)
+app.command("extract")(recovery.extract)
+app.command("open")(recovery.open_copy)
+app.command("close")(recovery.close)
+
+
+def _by_label(verb: str, label: str | None, repo: int, reason: str, question: str, manner: RunOptions) -> int:
     from appliance.cli.client.api import REPOSITORY_LIMIT_S
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
     if label is not None and not label.strip():
         raise CommandError(Code.USAGE, "LABEL is blank; see `appliance backup list`")
-    path, body = f"/api/v1/backups/{verb}", {"label": label, "reason": reason}
+    path, body = f"/api/v1/backups/{verb}", {"label": label, "reason": reason, **repository(repo)}
     return carry_out(ChangeRequest(f"backup {verb}", path, body, question, limit_s=REPOSITORY_LIMIT_S), manner)
 
 
@@ -184,6 +206,9 @@ def restore(
     to_lsn: ToLsn = "",
     to_name: ToName = "",
     latest: Latest = False,
+    from_open: Annotated[
+        bool, typer.Option("--from-open", help="Use the copy of `backup open` as the target.")
+    ] = False,
     timeline: Timeline = None,
     backup: BackupLabel = "",
     member: Annotated[
@@ -199,6 +224,7 @@ def restore(
     allow_data_loss: Annotated[
         bool, typer.Option("--allow-data-loss", help="Restore one Citus group, which splits distributed transactions.")
     ] = False,
+    repo: Repo = 1,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -215,8 +241,16 @@ def restore(
     from appliance.cli.client.api import REPOSITORY_LIMIT_S
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
-    target = target_of(to, to_lsn, to_name, timeline, backup, latest=latest)
-    body = {"target": target, "member": named("--member", member), "delta": delta, "reason": reason}
+    if from_open and any((to, to_lsn, to_name, latest, timeline, backup, member, delta, repository(repo))):
+        raise CommandError(Code.USAGE, "--from-open takes the target, the member and the repository from the open copy")
+    source: dict[str, object]
+    if from_open:
+        from appliance.features.backup.recovery.cli import open_operation
+
+        source = {"from_open": open_operation()}
+    else:
+        source = {"target": target_of(to, to_lsn, to_name, timeline, backup, latest=latest)}
+    body = {**source, "member": named("--member", member), "delta": delta, "reason": reason, **repository(repo)}
     body |= accepted(allow_damage=allow_damage, allow_data_loss=allow_data_loss)
     change = ChangeRequest(
         "restore", "/api/v1/restores", body, "Replace the data of the whole cluster?", limit_s=REPOSITORY_LIMIT_S

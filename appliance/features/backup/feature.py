@@ -12,6 +12,8 @@ FEATURE = Feature(
         ".rules.messages:ResolveTarget",
         ".rules.messages:ServeBackup",
         ".rules.messages:PlanExpiry",
+        ".rules.messages:CheckNewDatabase",
+        ".rules.messages:AskOutput",
     ),
     answers=(".rules.messages:BackupAnswer",),
     operations={
@@ -23,10 +25,14 @@ FEATURE = Feature(
         "pin": ".rules.repository_tasks:PIN",
         "unpin": ".rules.repository_tasks:UNPIN",
         "restore": ".rules.admission:RESTORE",
+        "find": ".rules.recovery:FIND",
+        "open": ".rules.recovery:OPEN",
+        "extract": ".rules.recovery:EXTRACT",
+        "backup_close": ".rules.recovery:CLOSE",
     },
     examiner=".runtime.examine:examine",
     examines=lambda request, state: (
-        request.kind in {"restore", "expire", "pin", "unpin", "backup_check"}
+        request.kind in {"restore", "expire", "pin", "unpin", "backup_check", "find", "open", "extract"}
         or (request.kind in {"bootstrap", "reinit"} and request.reads_repository)
         or (request.kind == "config" and request.document(state.config.document).get("backup"))
     ),

@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import assert_never
 
 from appliance.cluster.addresses import join_address
+from appliance.cluster.backup.values import SECOND_SUFFIX
 from appliance.cluster.config import Policy
 from appliance.cluster.spelling import pg_integer
-from appliance.config.backup import AzureSection, BackupSection, GcsSection, S3Section
+from appliance.config.backup import AccessSection, AzureSection, GcsSection, S3Section
 from appliance.config.model import NodeConfig
 from appliance.features.backup.jobs.specs import Site
 from appliance.input import decode
@@ -24,7 +25,7 @@ from appliance.postgres.util.subprocesses import run
 SECRETS = ("s3_key", "s3_secret", "azure_key", "cipher_pass")
 _SECRETS_LIMIT_BYTES = 64 << 10
 _SECRET_LINE = re.compile(r"([A-Za-z0-9_]+)[ \t]*[:=][ \t]*(.*)")
-_NO_SECTION = "its node.yml has no section `backup`; add the same one on every member and restart the node process"
+_NO_SECTION = "its node.yml has no section `{}`; add the same one on every member and restart the node process"
 
 
 def site_of(config: NodeConfig, binaries: Binaries, policy: Policy) -> Site:
@@ -39,32 +40,40 @@ def site_of(config: NodeConfig, binaries: Binaries, policy: Policy) -> Site:
         socket_dir=str(section.socket_dir),
         port=section.port,
         prepared_transactions=pg_integer(prepared) or 0,
+        has_second=config.backup is not None and config.backup.second is not None,
     )
 
 
-def prepare(config: NodeConfig) -> None:
+def prepare_for(config: NodeConfig, stanza: str) -> None:
+    """Prepare the repository from which this stanza is read, as `Site.config_of` chooses it."""
+    prepare(config, second=stanza.endswith(SECOND_SUFFIX) and bool(config.backup and config.backup.second))
+
+
+def prepare(config: NodeConfig, *, second: bool = False) -> None:
     """Write the pgBackRest configuration with mode 0600. Raise PostgresError if this host cannot use a repository."""
-    section = config.backup
-    if section is None:
-        raise PostgresError(_NO_SECTION)
+    key, section = ("backup.second", config.backup and config.backup.second) if second else ("backup", config.backup)
+    if config.backup is None or section is None:
+        raise PostgresError(_NO_SECTION.format(key))
     if shutil.which(backup_program(config)) is None:
         raise PostgresError(f"{backup_program(config)} is not installed; install the package pgbackrest")
     secrets = read_secrets(section.secrets_file) if section.secrets_file is not None else {}
     known = _known_options(backup_program(config)) if section.options else frozenset()
     options = {name: value for name, value in section.options.items() if name.replace("repo1-", "repo-") in known}
-    options |= _options(section, secrets, config.backup_dir)
+    options |= _options(section, secrets, config.backup_dir, config.backup.processes)
     if broken := [name for name, value in options.items() if len(value.splitlines()) != 1]:
         raise PostgresError(f"backup: the value for pgBackRest's {broken[0]} contains a line break; remove it")
     lines = (f"{name}={value}\n" for name, value in options.items())
     try:
         config.backup_dir.mkdir(mode=0o700, exist_ok=True)
         head = "# Written by pg-appliance and overwritten by it: change node.yml instead.\n[global]\n"
-        write_if_changed(config.backup_dir / Site.CONFIG_FILE, head + "".join(lines))
+        write_if_changed(
+            config.backup_dir / (Site.SECOND_CONFIG_FILE if second else Site.CONFIG_FILE), head + "".join(lines)
+        )
     except OSError as error:
         raise PostgresError(f"cannot write to {config.backup_dir}: {error.strerror}") from error
     if unknown := section.options.keys() - options.keys():  # last, so that archiving works meanwhile
         _known_options.cache_clear()
-        raise PostgresError(f"backup.options: pgBackRest has no option {min(unknown)}; see `pgbackrest help backup`")
+        raise PostgresError(f"{key}.options: pgBackRest has no option {min(unknown)}; see `pgbackrest help backup`")
 
 
 @cache
@@ -75,7 +84,9 @@ def _known_options(program: str) -> frozenset[str]:
     return frozenset(name for text in texts for name in re.findall(r"^  --(\S+)", text, re.MULTILINE))
 
 
-def _options(section: BackupSection, secrets: Mapping[str, str], directory: Path) -> Iterator[tuple[str, str]]:
+def _options(
+    section: AccessSection, secrets: Mapping[str, str], directory: Path, processes: int
+) -> Iterator[tuple[str, str]]:
     if store := section.repository.s3 or section.repository.azure or section.repository.gcs:
         yield from _store_options(store, secrets)
     else:
@@ -85,7 +96,7 @@ def _options(section: BackupSection, secrets: Mapping[str, str], directory: Path
     yield from {
         "repo1-bundle": "y",
         "compress-type": "zst",
-        "process-max": str(section.processes),
+        "process-max": str(processes),
         "expire-auto": "n",
         "start-fast": "y",
         "lock-path": str(directory / "lock"),

@@ -33,3 +33,9 @@ def backup_metrics(page: Page, present: CurrentStatus) -> None:
     catalog = present.state.backups.catalog
     open_gap = catalog is not None and catalog.open_gap is not None
     page.gauge("appliance_archive_open_gap", "1 if no backup was taken after the last gap.", open_gap)
+    if (second := view.second) is not None:
+        text, end_s = (
+            "Last commit that the second repository can restore.",
+            max((w.end_s for w in second.windows), default=None),
+        )
+        page.gauge("appliance_backup_second_window_end_timestamp_seconds", text, end_s)

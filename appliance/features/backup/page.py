@@ -25,7 +25,7 @@ def backups_shown(view: BackupView | None) -> BackupsShown | None:
     periods = sorted(
         (*(_backup(each, view) for each in view.backups), *windows, *_gaps(view)), key=lambda period: period.start_s
     )
-    facts = (_restorable(view), _last_backup(view), _last_drill(view), _next(view))
+    facts = (_restorable(view), _last_backup(view), _last_drill(view), _next(view), *_further(view))
     return BackupsShown(view.stanza, facts, tuple(periods))
 
 
@@ -44,7 +44,12 @@ def task_title(operation: Operation, member: str) -> str:
         return f"{operation.kind} backup {task.key}"
     if operation.kind is OperationKind.DRILL:
         return f"restore drill{where}"
-    return f"restore{f' to {target_in_words(task.plan.target)}' if task.plan else ''}{where}"
+    if operation.kind is OperationKind.FIND:
+        return f"search of the archived WAL{where}"
+    what = {OperationKind.OPEN: "restore of a copy", OperationKind.EXTRACT: "extract, restoring"}.get(
+        operation.kind, "restore"
+    )
+    return f"{what}{f' to {target_in_words(task.plan.target)}' if task.plan else ''}{where}"
 
 
 def _backup(backup: Backup, view: BackupView) -> BackupPeriod:
@@ -68,6 +73,18 @@ def _gaps(view: BackupView) -> Iterator[BackupPeriod]:
             until = f"until {utc(after[0])}" if after else "until the next backup"
             missing = f"WAL from {format_lsn(gap.start_lsn)} to {format_lsn(gap.end_lsn)} is missing"
             yield BackupPeriod("gap", before[-1], next(iter(after), None), f"gap {until}: {missing}")
+
+
+def _further(view: BackupView) -> Iterator[BackupFact]:
+    if view.second is not None:
+        last = _last_backup(view.second)
+        yield BackupFact("Second repository", (last if last.failed else _restorable(view.second)).text, last.failed)
+    if view.pinned:
+        yield BackupFact("Pinned", ", ".join(view.pinned))
+    for each in view.artifacts:
+        if each.plan is not None:
+            text = f"{target_in_words(each.plan.target)} on {each.member}, until {utc(each.expires_s)}"
+            yield BackupFact("Open copy", text)
 
 
 def _restorable(view: BackupView) -> BackupFact:

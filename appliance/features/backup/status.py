@@ -1,12 +1,15 @@
 """Backups in `status` and `doctor`."""
 
+import re
 from collections.abc import Iterator
 
 from appliance.cluster.backup.values import Catalog
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import OperationKind
+from appliance.features.backup.second import of_repository
 from appliance.features.backup.soundness import damage_in_words, remedy, sound, unreplaced
 from appliance.features.backup.versions import NEWEST_TESTED, format_version, parse_version
+from appliance.frozen import replace
 from appliance.ha.leader.backup_members import archiving_primary
 from appliance.ha.model.predicates import primary_report
 from appliance.status.current import CurrentStatus
@@ -18,6 +21,21 @@ _STALE_S = 900.0
 """The primary lists the repository at least every five minutes."""
 _OLD_DRILL_S = 31 * 86400.0
 _EMPTY = Catalog(0, 0.0)
+
+
+def _second(present: CurrentStatus) -> CurrentStatus:
+    return replace(present, published=of_repository(present.published, second=True))
+
+
+def _for_second(hint: str) -> str:
+    return re.sub(r"(appliance backup (?:now|drill|verify|list))", r"\1 --repo 2", hint)
+
+
+def _second_view(present: CurrentStatus) -> BackupView | None:
+    if present.state.backups.second is None or (view := backup_view(_second(present))) is None:
+        return None
+    own = view if present.state.backups.task_in_second else replace(view, running=None, progress="")
+    return replace(own, archive_lag_bytes=None)
 
 
 def backup_view(present: CurrentStatus) -> BackupView | None:
@@ -45,6 +63,8 @@ def backup_view(present: CurrentStatus) -> BackupView | None:
         next_drill_s=policy.drill.next_s(now_s),
         running=running,
         pinned=backups.pinned,
+        artifacts=tuple(each for each in backups.artifacts if each.expires_s > now_s and present.report(each.member)),
+        second=_second_view(present),
         last_verify=backups.last_verify,
         progress=worker.report.progress if worker is not None else "",
         damage=tuple(d for d in backups.damage if d.kind == "wal" or any(b.label == d.name for b in catalog.backups)),
@@ -62,6 +82,9 @@ def backup_findings(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("backup.not_archiving", "degraded", "", message, "run `appliance restart --pending --rolling`")
     else:
         yield from _catalog_findings(present)
+    for each in backup_findings(_second(present)) if backups.second is not None else ():
+        if each.code != "backup.not_archiving":
+            yield Finding(each.code, "degraded", "", f"second repository: {each.message}", _for_second(each.hint))
     if damage := unreplaced((backups.catalog or _EMPTY).backups, backups.damage):
         yield Finding("backup.damaged", "degraded", "", damage_in_words(damage), remedy(damage))
     if backups.last_backup is not None and not backups.last_backup.ok:
@@ -105,6 +128,12 @@ def backup_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]
             yield "backup.enabled", present.policy.archives, f"backups are not enabled{own}", remedy
         return
     yield from _version_checks(present)
+    yield from _repository_checks(view, now_s)
+    for code, ok, detail, hint in _repository_checks(view.second, now_s) if view.second is not None else ():
+        yield code, ok, f"second repository: {detail}", _for_second(hint)
+
+
+def _repository_checks(view: BackupView, now_s: float) -> Iterator[tuple[str, bool, str, str]]:
     if view.damage and unreplaced(view.backups, view.damage) is None:
         hint = "see what can be restored with `appliance backup list`"
         yield "backup.damaged", False, damage_in_words(view.damage[-1]), hint

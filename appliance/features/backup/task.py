@@ -37,7 +37,7 @@ def main(directory: Path) -> int:
     return 0
 
 
-def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progress) -> Result:
+def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progress) -> Result:  # noqa: C901
     match spec:
         case specs.ListRepository():
             return _list(site, binaries, spec)
@@ -75,6 +75,8 @@ def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progres
             from appliance.features.backup.jobs.drill import drill
 
             return drill(site, binaries, spec, progress)
+        case specs.Find() | specs.Open() | specs.Dump() | specs.Load():
+            return _recover(site, binaries, spec, progress)
         case _:
             return _restore(site, binaries, spec, progress)
 
@@ -89,6 +91,24 @@ def _list(site: Site, binaries: Binaries, spec: specs.ListRepository) -> Result:
     return Result(
         read, catalog=windows.shortened(listed.catalog), damage=damage, pinned=tuple(sorted(listed.stanza.pinned))
     )
+
+
+def _recover(site: Site, binaries: Binaries, spec: specs.RecoverySpec, progress: Progress) -> Result:
+    from appliance.features.backup.recovery import dump, find, load, open_copy
+
+    match spec:
+        case specs.Find():
+            return find.find(site, binaries, spec, progress)
+        case specs.Open():
+            with noting_damage(site, spec.plan):
+                return open_copy.open_copy(site, binaries, spec, progress)
+        case specs.Dump():
+            with noting_damage(site, spec.plan):
+                return dump.dump(site, binaries, spec, progress)
+        case specs.Load():
+            return load.load(site, binaries, spec, progress)
+        case _:
+            assert_never(spec)
 
 
 def _restore(site: Site, binaries: Binaries, spec: specs.RestoreSpec, progress: Progress) -> Result:

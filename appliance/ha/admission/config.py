@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 
 from appliance.cluster import config_input, durability, spelling
 from appliance.cluster.apply import apply
+from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.commands import (
     SetConfig,
 )
@@ -96,6 +97,13 @@ def _losses(before: Policy, policy: Policy) -> Iterator[Check]:
     elif was.enabled and now.keep_days < was.keep_days:
         detail = f"SHORTENS backup.keep from {was.keep_days} to {now.keep_days} days; older recovery points expire"
         yield Check("config.gives_up", "", True, detail)
+    if _reduces_second(was, now):
+        change = "SHORTENS the retention of" if now.second else "STOPS backups and WAL archiving to"
+        yield Check("config.gives_up", "", True, f"{change} the second repository")
+
+
+def _reduces_second(was: BackupPolicy, now: BackupPolicy) -> bool:
+    return was.enabled and was.second and (not now.second or now.second_keep_days < was.second_keep_days)
 
 
 def _unreadable(document: Mapping[str, object], election_max_s: float) -> str:
@@ -135,7 +143,7 @@ def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, 
     if right is Right.ADMIN:
         return ()
     was, now = before.backup, policy.backup
-    if was.enabled and (not now.enabled or now.keep_days < was.keep_days):
+    if was.enabled and (not now.enabled or now.keep_days < was.keep_days or _reduces_second(was, now)):
         detail = (
             f"disabling backups or shortening backup.keep gives up recovery points, so it needs the scope {Right.ADMIN}"
         )

@@ -2,10 +2,10 @@
 
 import hashlib
 
-from appliance.cluster.backup.commands import BeginRepositoryTask, BeginTask, EndTask, NameStanza
+from appliance.cluster.backup.commands import BeginRepositoryTask, BeginTask, EndTask, NameSecondStanza, NameStanza
 from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.backup.values import Attempt, Backups, Task
-from appliance.cluster.records import Operation, OperationKind, Order
+from appliance.cluster.records import REPOSITORY_TASKS, Operation, OperationKind, Order
 from appliance.frozen import replace
 from appliance.ha.leader.backup_members import archiving_primary, backup_member, drill_member, expiry_member
 from appliance.ha.model.situation import Plan, Situation, fresh
@@ -22,6 +22,8 @@ _INVALID_PAGES_RETRY_S = 6 * 3600.0
 def name_stanza(now: Situation) -> Plan | None:
     """Give the cluster a stanza that no other cluster has, not even one that was restored from its backups."""
     state = now.state
+    if now.policy.backup.second and now.policy.backup.enabled and state.backups.stanza and not state.backups.second:
+        return Plan("using the second backup repository", (NameSecondStanza(now.wall_s),))
     if not now.policy.backup.enabled or not state.initialised or state.backups.stanza:
         return None
     suffix = hashlib.sha256(f"{state.system_identifier} {state.recovery.number} {now.wall_s!r}".encode()).hexdigest()
@@ -31,22 +33,31 @@ def name_stanza(now: Situation) -> Plan | None:
 
 def start_due(now: Situation) -> Plan | None:
     """Start a backup, a drill or a verification that is due. Times that were missed count as one."""
-    state, backups = now.state, now.state.backups
-    if not now.policy.backup.enabled or backups.catalog is None or state.under_way:
+    state = now.state
+    if not now.policy.backup.enabled or state.under_way:
         return None
     if not archiving_primary(state, now.reports) or _standbys_are_copied(now):
         return None
+    # A repository that fails slowly must not keep the other one waiting.
+    parts = sorted(state.backups.repositories, key=lambda part: part.last_backup.ended_s if part.last_backup else 0.0)
+    return next((plan for part in parts if (plan := _due_in(now, part)) is not None), None)
+
+
+def _due_in(now: Situation, backups: Backups) -> Plan | None:
+    state, second = now.state, backups is not now.state.backups
+    if backups.catalog is None:
+        return None
     if (found := _due_backup(backups, now.policy.backup, now.wall_s)) is not None:
-        task = replace(found[0], member=backup_member(state, now.reports, now.policy))
-        return _start(now, OperationKind.BACKUP, task, found[1])
+        task = replace(found[0], member="" if second else backup_member(state, now.reports, now.policy))
+        return _start(now, OperationKind.BACKUP, task, found[1], second=second)
     if not backups.catalog.windows:
         return None
     if (due_s := now.policy.backup.drill.last_s(now.wall_s)) > backups.drill_due_s:
         task = Task(drill_member(state, now.reports, now.policy), due_s=due_s)
-        return _start(now, OperationKind.DRILL, task, "scheduled")
+        return _start(now, OperationKind.DRILL, task, "scheduled", second=second)
     if (due_s := now.policy.backup.verify.last_s(now.wall_s)) > backups.verify_due_s:
         task = Task(expiry_member(state, now.reports), due_s=due_s)
-        return _start(now, OperationKind.BACKUP_VERIFY, task, "scheduled")
+        return _start(now, OperationKind.BACKUP_VERIFY, task, "scheduled", second=second)
     return None
 
 
@@ -82,10 +93,18 @@ def _due_backup(backups: Backups, policy: BackupPolicy, now_s: float) -> tuple[T
     return None
 
 
-def _start(now: Situation, kind: OperationKind, task: Task, reason: str) -> Plan:
+def _start(now: Situation, kind: OperationKind, task: Task, reason: str, *, second: bool) -> Plan:
     name = hashlib.sha256(f"{kind} {now.wall_s!r}".encode()).hexdigest()[:16]
-    begin = BeginRepositoryTask if kind is OperationKind.BACKUP_VERIFY else BeginTask
-    return Plan(f"starting a {kind}: {reason}", (begin(name, kind, task, Order("", reason, now.wall_time)),))
+    reason += " in the second repository" * second
+    command = begin_task(name, kind, task, Order("", reason, now.wall_time), second=second)
+    return Plan(f"starting a {kind}: {reason}", (command,))
+
+
+def begin_task(name: str, kind: OperationKind, task: Task, order: Order, *, second: bool) -> BeginTask:
+    """Return the command of the oldest state format that can express the task."""
+    if second or kind in REPOSITORY_TASKS:
+        return BeginRepositoryTask(name, kind, task, order, second)
+    return BeginTask(name, kind, task, order)
 
 
 def watch(now: Situation, operation: Operation) -> Plan | None:

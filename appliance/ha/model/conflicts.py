@@ -62,6 +62,9 @@ class Conflicts:
                 | OperationKind.BACKUP_VERIFY
                 | OperationKind.PIN
                 | OperationKind.UNPIN
+                | OperationKind.FIND
+                | OperationKind.OPEN
+                | OperationKind.EXTRACT
             ):
                 return self.backup
             case OperationKind.RESTORE:

@@ -40,6 +40,8 @@ class Bootstrap:
     standby_of: str = ""
     """copy this linked site instead of running initdb"""
     allow_damage: bool = False
+    with_config: bool = False
+    """apply `document` as a patch to the cluster configuration that is stored with the backup"""
     kind: Literal["bootstrap"] = "bootstrap"
 
     @property

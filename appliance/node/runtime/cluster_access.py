@@ -11,7 +11,7 @@ from appliance.frozen import frozen
 from appliance.node.runtime.rpc import MessageError, decode, encode
 from raft import Applied, Outcome, Refused, Replica, ReplicaError, View
 
-__all__ = ["Applied", "ClusterAccess", "Refused", "Unanswered"]
+__all__ = ["Applied", "ClusterAccess", "Refused", "ReplicaError", "Unanswered"]
 
 
 @frozen

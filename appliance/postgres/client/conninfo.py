@@ -7,6 +7,7 @@ from pathlib import Path
 from types import MappingProxyType
 
 _KNOWS_ADDRESSES_IN_CERTIFICATES = 15
+_TRANSACTION_TIMEOUT_SINCE = 17
 _PLAIN = re.compile(r"[A-Za-z0-9_./:@%+,=-]+")
 
 LINK_PATIENCE: Mapping[str, str] = MappingProxyType(
@@ -52,6 +53,11 @@ SENDER_PATIENCE = "5s"
 Each standby requests it for its own connection. As a server-wide setting, it would repeatedly disconnect a logical
 subscriber that needs longer for one change of a large transaction, so that transaction would never finish.
 """
+
+
+def session_options(major: int) -> str:
+    newer = ("transaction_timeout=0", "event_triggers=off") if major >= _TRANSACTION_TIMEOUT_SINCE else ()
+    return " ".join(f"-c {each}" for each in (*SESSION_DEFAULTS, "session_preload_libraries=", *newer))
 
 
 def conninfo(

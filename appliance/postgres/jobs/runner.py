@@ -155,6 +155,11 @@ class Job:
             self._exit_descriptor = None
 
 
+def job_mark(directory: Path) -> dict[str, str]:
+    """Return the environment that makes a process a leftover of this job directory."""
+    return {_MARK: str(directory)}
+
+
 def _watch_exit(process: subprocess.Popen[bytes]) -> int | None:
     """Return a descriptor that becomes readable when the process has ended; None if descriptors or threads ran out.
 

@@ -68,6 +68,16 @@ class SegmentFile:
         (continued,) = _CONTINUED.unpack(os.pread(self.descriptor, _CONTINUED.size, 0))
         return self._after(self.begin_lsn + _FIRST_HEADER_BYTES, continued) if continued else self.begin_lsn
 
+    def read(self, lsn: int, length: int) -> bytes:
+        """Return up to `length` bytes of records from `lsn` to the end of the file, without the page headers."""
+        parts = []
+        while length > 0 and lsn < self.begin_lsn + self.segment_bytes:
+            lsn += 0 if lsn % self.page_bytes else self._header_bytes(lsn)
+            count = min(length, self.page_bytes - lsn % self.page_bytes)
+            parts.append(os.pread(self.descriptor, count, lsn - self.begin_lsn))
+            lsn, length = lsn + count, length - count
+        return b"".join(parts)
+
     def holds_record(self, lsn: int, limit_lsn: int) -> bool:
         """Return whether a record starts at `lsn` and ends at or before `limit_lsn`, which may be in a later segment.
 

@@ -73,7 +73,17 @@ SITE_CHANGES = [
 ]
 SINCE_FORMAT_2 = BACKUP_CHANGES + SLOT_CHANGES + UPGRADES + ZONE_CHANGES + STANDBY_CHANGES + SITE_CHANGES
 SINCE_FORMAT_2 += ["citus add shard1", "citus rebalance", "citus remove shard1"]
-SINCE_FORMAT_3 = ["backup expire", "backup verify", "backup pin A", "backup unpin A", "citus acknowledge-restore"]
+SINCE_FORMAT_3 = [
+    "backup expire",
+    "backup verify",
+    "backup pin A",
+    "backup unpin A",
+    "backup find",
+    "backup open --latest",
+    "backup close",
+    "backup extract --latest --database A --into B",
+    "citus acknowledge-restore",
+]
 CHANGES += SINCE_FORMAT_2 + SINCE_FORMAT_3
 ON_THE_HOST = {"passwords rotate", "adopt release", "adopt undo", "adopt finish"}
 """They need a host's files and PostgreSQL: see tests/nodes/test_passwords.py and tests/nodes/adopt/."""

@@ -1,32 +1,46 @@
 """The commands of state format 3 for backups, Citus and declared drops, and states in which they apply."""
 
+from appliance.cluster.apply import apply
 from appliance.cluster.backup.commands import (
     BeginDamagedRestore,
     BeginRepositoryTask,
+    DiscardArtifacts,
+    KeepArtifact,
+    NameSecondStanza,
     NoteAssessedCatalog,
     RestoreVerified,
 )
-from appliance.cluster.backup.values import Damage, Task
+from appliance.cluster.backup.values import Artifact, Damage, Selection, Task
 from appliance.cluster.citus.commands import AcknowledgeRestores
 from appliance.cluster.commands import BeginBootstrap, BootstrapDamaged
 from appliance.cluster.declared.commands import DeclareDrops, EndDrops
 from appliance.cluster.declared.values import Drop
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
+from appliance.frozen import replace
 from tests.unit.cluster import citus
 from tests.unit.cluster.backups import CATALOG, ORDER, STAGED, enabled, restore, staging
 from tests.unit.cluster.building import AT, BACKUP, PLAN, STANZA, state
 
 COMMANDS = {
     *(NoteAssessedCatalog, BeginRepositoryTask, BeginDamagedRestore, RestoreVerified, BootstrapDamaged),
-    *(AcknowledgeRestores, DeclareDrops, EndDrops),
+    *(AcknowledgeRestores, DeclareDrops, EndDrops, NameSecondStanza, KeepArtifact, DiscardArtifacts),
 }
+OPEN = BeginRepositoryTask("o1", OperationKind.OPEN, Task("pg2", plan=PLAN), ORDER)
+OPENED = KeepArtifact(Artifact("o1", "copy", "pg2", 9e9, plan=PLAN, dsn="port=2"), "opened", AT)
+
+
+def with_second():
+    first = replace(enabled(), format=3)
+    document = {**first.config.document, "backup": {"enabled": True, "second": True}}
+    return replace(first, config=replace(first.config, document=document))
 
 
 def phases():
     return [
         enabled(),
         staging(),
+        apply(with_second(), OPEN).state,
         enabled(citus.coordinator(), restored_timeline=2),
         ClusterState(members=state().members),
     ]
@@ -44,4 +58,10 @@ def next_step(present, tape):
         AcknowledgeRestores({"group0": 2}),
         DeclareDrops(version, document, tape.pick(3, 4), (Drop(("databases", "shop"), "16384", version + 1),)),
         EndDrops(present.drops),
+        NameSecondStanza(1.0),
+        replace(
+            OPEN, kind=OperationKind.EXTRACT, selection=Selection("shop", into="new"), second=tape.pick(False, True)
+        ),
+        OPENED,
+        DiscardArtifacts("o1", tape.pick("copy", "database"), ORDER),
     )

@@ -3,13 +3,14 @@
 import pytest
 
 from appliance.cluster.apply import apply
-from appliance.cluster.backup.values import Task
+from appliance.cluster.backup.values import Selection, Task
 from appliance.cluster.commands import EndStep
 from appliance.cluster.links.values import LinkKind
 from appliance.cluster.records import Operation, OperationKind, Phase, RestartWish, Step
 from appliance.cluster.upgrade.values import Stage
 from appliance.features.adopt.rules.admission import AdoptRequest
 from appliance.features.backup.rules.admission import BackupRequest, CheckRequest, DrillRequest, ExpireRequest
+from appliance.features.backup.rules.recovery import CloseRequest, ExtractRequest, FindRequest, OpenRequest
 from appliance.features.backup.rules.repository_tasks import PinRequest, UnpinRequest, VerifyRequest
 from appliance.features.citus.rules.admission import AcknowledgeRequest, RebalanceRequest, RemoveGroupRequest
 from appliance.features.link.rules.admission import AcceptRequest, InviteRequest, RemoveRequest
@@ -33,6 +34,7 @@ from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen
 from tests.unit.cluster import adoptions, citus, sites, standbys, upgrades, zones
 from tests.unit.cluster.backups import enabled
 from tests.unit.cluster.building import API_TOKEN, LSN, NAMES, PLAN, REST, state, working
+from tests.unit.cluster.format_3 import OPENED
 from tests.unit.features.backup.test_admission import RESTORE, context
 from tests.unit.features.citus.test_restores import restored_worker
 from tests.unit.features.sites.building import linked
@@ -78,6 +80,8 @@ CASES = {
         r.kind: (r, replace(PLAIN, format=3))
         for r in (ExpireRequest(), VerifyRequest(), PinRequest("a"), UnpinRequest("a"))
     },
+    **{r.__name__: (r(Selection()), replace(PLAIN, format=3)) for r in (FindRequest, OpenRequest, ExtractRequest)},
+    "close": (CloseRequest(), replace(PLAIN, format=3, backups=replace(PLAIN.backups, artifacts=(OPENED.artifact,)))),
     "restore": (replace(RESTORE, member="pg2", plan=PLAN), PLAIN),
     "finish adoption": (AdoptRequest("finish"), adoptions.adopted()),
     "undo adoption": (AdoptRequest("undo", "pg1"), adoptions.adopted()),

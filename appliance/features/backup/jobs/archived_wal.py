@@ -104,7 +104,7 @@ class ArchivedWal:
                 return []
             # The last record may continue in later segments. A WAL switch leaves no valid page at the end.
             last_lsn, number = end_lsn, segment + 1
-            with opened(_path(history, segment, Path(directory))) as file:
+            with opened(segment_path(history, segment, Path(directory))) as file:
                 full = file is not None and file.has(end_lsn - 1)
             while full and (continued := self._place(history, number, Path(directory))) is not None:
                 number += 1
@@ -125,7 +125,7 @@ class ArchivedWal:
 
     def _place(self, history: History, segment: int, directory: Path) -> int | None:
         """Write the segment's file. Return where the record from the previous one ends, or None if it is unreadable."""
-        path = _path(history, segment, directory)
+        path = segment_path(history, segment, directory)
         path.write_bytes(self._content(history.file_of(segment)))
         with opened(path) as file:
             return None if file is None else file.continued_lsn()
@@ -137,6 +137,6 @@ class ArchivedWal:
         return self._repository.segment(self.stanza, name)
 
 
-def _path(history: History, segment: int, directory: Path) -> Path:
+def segment_path(history: History, segment: int, directory: Path) -> Path:
     """pg_waldump reads the files of one timeline only, so an ancestor's file takes that name too."""
     return directory / segment_name(history.timeline, segment * history.segment_bytes + 1, history.segment_bytes)

@@ -12,12 +12,13 @@ from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED, UNFINISHED
 from appliance.features.backup.jobs.files import restore_files
 from appliance.features.backup.jobs.install import remove_copy
 from appliance.features.backup.jobs.listing import list_repository
-from appliance.features.backup.jobs.replay import PRIVATE_PORT, Replay
+from appliance.features.backup.jobs.replay import PRIVATE_PORT
 from appliance.features.backup.jobs.space import check_space
 from appliance.features.backup.jobs.specs import Drill, Result, Site
-from appliance.features.backup.repository import Repository, session_options
+from appliance.features.backup.repository import Repository
 from appliance.features.backup.soundness import damage_in_words, unreplaced
 from appliance.features.backup.stall import POLL_S, Stall
+from appliance.postgres.client.conninfo import session_options
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
@@ -75,7 +76,12 @@ def _restore_and_check(site: Site, binaries: Binaries, plan: RestorePlan, progre
         nonlocal restored_s
         restored_s = time.monotonic() - began_s
         progress.phase("running pg_amcheck")
-        server = (f"--host={site.socket_dir}", f"--port={PRIVATE_PORT}", f"--username={SUPERUSER}", "--no-password")
+        server = (
+            f"--host={site.copy_socket_dir}",
+            f"--port={PRIVATE_PORT}",
+            f"--username={SUPERUSER}",
+            "--no-password",
+        )
         argv = [binaries.tool("pg_amcheck"), *server, "--all", "--install-missing"]
         session = ["env", f"PGOPTIONS={session_options(binaries.major)}"]
         try:
@@ -84,8 +90,7 @@ def _restore_and_check(site: Site, binaries: Binaries, plan: RestorePlan, progre
             raise PostgresError("pg_amcheck", error.exit_code, error.lines) from None
 
     try:
-        copy, contents = restore_files(site, binaries, plan, site.drill_dir, progress)
-        Replay(site, binaries, plan, copy, contents, progress).promote(plan.timeline + 1, check)
+        restore_files(site, binaries, plan, site.drill_dir, progress).promote(plan.timeline + 1, check)
     finally:
         remove_copy(site.drill_dir)
     return restored_s

@@ -1,13 +1,18 @@
 """Restore the files of a backup as a new copy of a data directory, with this host's layout (R12)."""
 
+import itertools
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
 
 from appliance.cluster.backup.values import RestorePlan
+from appliance.features.backup.jobs import targets
+from appliance.features.backup.jobs.archived_wal import ArchivedWal
+from appliance.features.backup.jobs.replay import Replay
 from appliance.features.backup.jobs.space import check_space
 from appliance.features.backup.jobs.specs import Site
-from appliance.features.backup.repository import Contents, Repository
+from appliance.features.backup.repository import Repository
+from appliance.frozen import replace
 from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.layout import is_tablespace_data
 from appliance.postgres.datadir.swap import begin_copy, discard_attempt, discarded, remove_discarded
@@ -18,13 +23,30 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.files import sync_directory
 
 
+def located(site: Site, binaries: Binaries, plan: RestorePlan, progress: Progress) -> RestorePlan:
+    """Complete a search for the target that took too long for the checks."""
+    if targets.is_located(plan.target):
+        return plan
+    progress.phase("searching the WAL for the target")
+    read = itertools.count(0, plan.segment_bytes)
+    wal = ArchivedWal(Repository(site, plan.stanza), binaries, on_read=lambda: progress.bytes(next(read), 0))
+    return replace(plan, target=targets.locate(wal, plan))
+
+
 def restore_files(
-    site: Site, binaries: Binaries, plan: RestorePlan, destination: Path, progress: Progress, *, delta: bool = False
-) -> tuple[Path, Contents]:
-    """Create the unfinished copy for `destination`, and return its path. `delta` consumes the data directory."""
+    site: Site,
+    binaries: Binaries,
+    plan: RestorePlan,
+    destination: Path,
+    progress: Progress,
+    *,
+    delta: bool = False,
+    database: str = "",
+) -> Replay:
+    """Create the unfinished copy for `destination`, ready for its replay. `delta` consumes the data directory."""
     repository, data_dir = Repository(site, plan.stanza), Path(site.data_dir).resolve()
     progress.phase("reading the manifest")
-    contents = repository.contents(plan.backup.label)
+    contents = repository.contents(plan.backup.label, database)
     discard_attempt(destination)
     check_space(site, plan, contents, delta=delta)
     source = Source(data_dir, contents.tablespaces, False, ())
@@ -36,7 +58,7 @@ def restore_files(
     copy.mkdir(mode=0o700)
     delta = delta and _reuse(data_dir, copy, spaces, binaries.major)
     progress.phase("restoring files")
-    repository.restore(plan.backup.label, copy, spaces, progress.bytes, delta=delta)
+    repository.restore(plan.backup.label, copy, spaces, progress.bytes, delta=delta, excluded=contents.excluded)
     if (wal_dir := where.written.get("pg_wal")) is not None:
         shutil.move(copy / "pg_wal", wal_dir)
         (copy / "pg_wal").symlink_to(wal_dir)
@@ -45,7 +67,7 @@ def restore_files(
         host_files.keep_access(old, copy)
         host_files.carry(old, copy, binaries.major)
     placement.move_in(copy, where)
-    return copy, contents
+    return Replay(site, binaries, plan, copy, contents, progress)
 
 
 def _reuse(data_dir: Path, copy: Path, spaces: Mapping[str, Path], major: int) -> bool:

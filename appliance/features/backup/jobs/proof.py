@@ -8,15 +8,12 @@ from contextlib import suppress
 
 from appliance.cluster.lsn import format_lsn
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
-from appliance.features.backup.jobs.replay import PRIVATE_PORT, Replay
+from appliance.features.backup.jobs.replay import Replay
 from appliance.features.backup.jobs.targets import history_of
-from appliance.features.backup.repository import Repository, session_options
-from appliance.postgres.client.connection import ask
-from appliance.postgres.client.conninfo import keywords
-from appliance.postgres.config.settings import SUPERUSER
+from appliance.features.backup.repository import Repository
+from appliance.frozen import replace
 from appliance.postgres.util.errors import PostgresError
 
-_LIMIT_S = 120.0
 _SEARCH_LIMIT_S = 60.0
 _DATABASES = """
     SELECT encode(textsend(datname), 'hex'), oid, datconnlimit = -2, datallowconn, ctid,
@@ -29,11 +26,11 @@ _LEFT = """
 """
 
 
-def prove(replay: Replay, *, allow_damage: bool) -> list[str]:
+def prove(replay: Replay, *, allow_damage: bool, only: str = "") -> list[str]:
     """Return what the operator must know about the running copy. Raises PostgresError if a database is unusable."""
     replay.progress.phase("opening every database")
     problems, unlogged, prepared = [], 0, 0
-    for encoded, oid, invalid, allowed, row, file in _ask(replay, "postgres", _DATABASES):
+    for encoded, oid, invalid, allowed, row, file in _databases(replay, only):
         name = bytes.fromhex(encoded).decode(errors="replace")
         if invalid == "t":
             problems.append(f"database {name!r} is in the middle of DROP DATABASE{_before_drop(replay, file, row)}")
@@ -51,10 +48,26 @@ def prove(replay: Replay, *, allow_damage: bool) -> list[str]:
     return [*problems, *(f"{what}: {count}" for what, count in counts.items() if count)]
 
 
+def _databases(replay: Replay, only: str) -> list[list[str]]:
+    rows = _ask(replay, "postgres", _DATABASES)
+    chosen = [row for row in rows if not only or row[0] == only.encode().hex()]
+    if not chosen:
+        names = ", ".join(repr(bytes.fromhex(row[0]).decode(errors="replace")) for row in rows[:20])
+        raise PostgresError(f"database {only!r} does not exist at the target; these do: {names}")
+    return chosen
+
+
+def needs_other_databases(replay: Replay, name: str) -> bool:
+    """Return whether a database that was left out has taken this name since the backup, or was its template."""
+    if not replay.contents.excluded:
+        return False
+    ((_, oid, *_),) = _databases(replay, name)
+    maps = (file for top in ("base", "pg_tblspc/*/*") for file in replay.copy.glob(f"{top}/{oid}/pg_filenode.map"))
+    return oid in replay.contents.excluded or any(not any(file.read_bytes()) for file in maps)
+
+
 def _ask(replay: Replay, database: str, sql: str) -> list[list[str]]:
-    server = {"host": replay.site.socket_dir, "port": str(PRIVATE_PORT), "user": SUPERUSER, "dbname": database}
-    session = {"options": session_options(replay.binaries.major), "client_encoding": "SQL_ASCII"}
-    return [[value or "" for value in row] for row in ask(keywords(server | session), sql, limit_s=_LIMIT_S)]
+    return replace(replay.server, name=database, encoding="SQL_ASCII").ask(sql)
 
 
 def _before_drop(replay: Replay, file: str, row: str) -> str:

@@ -1,4 +1,4 @@
-"""Replay archived WAL in a restored copy, with a private PostgreSQL that neither archives nor accepts clients.
+"""Replay archived WAL in a restored copy, with a private PostgreSQL that neither archives nor listens on TCP.
 
 Recovery reads exactly the segments of the plan. It reaches its target, or the job fails.
 """
@@ -23,6 +23,7 @@ from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import Contents, Repository
 from appliance.features.backup.windows import target_in_words
 from appliance.frozen import frozen
+from appliance.postgres.client.database import Database
 from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.include import INCLUDE_FILE, include_last
 from appliance.postgres.config.settings import (
@@ -41,6 +42,7 @@ from appliance.postgres.datadir.control import ControlState, read_control
 from appliance.postgres.datadir.lost import lost
 from appliance.postgres.datadir.swap import replaced
 from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.jobs.runner import job_mark
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
@@ -54,8 +56,8 @@ from appliance.postgres.wal.timeline_history import (
     tell_history,
 )
 
-PRIVATE_PORT = 1
-"""Only names the socket file; the server does not listen on TCP."""
+PRIVATE_PORT, OPEN_PORT = 1, 2
+"""They only name the socket files; the servers do not listen on TCP."""
 _LAST_TRANSACTION = re.compile(r"last completed transaction was at log time (\d{4}-[-\d]+ [\d:.]+\+00)")
 _RECOVERY_SIGNAL = "recovery.signal"
 _STALL_LIMIT_S = 3600.0
@@ -64,7 +66,6 @@ _STATUS_LINE = 7
 _FAILED = "appliance: "
 _PRIVATE = {
     "listen_addresses": "",
-    "port": str(PRIVATE_PORT),
     "unix_socket_permissions": "0700",
     "ssl": "off",
     "archive_mode": "off",
@@ -81,7 +82,6 @@ _PRIVATE = {
     "max_logical_replication_workers": "0",
     "citus.enable_ddl_propagation": "off",  # a drill creates the extension amcheck
     "autovacuum": "off",
-    "default_transaction_read_only": "off",
     "shared_buffers": "128MB",
     "huge_pages": "off",
     "dynamic_shared_memory_type": "mmap",
@@ -95,27 +95,74 @@ _PRIVATE = {
 _TARGETS = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
 
 
+class NoHotStandbyError(PostgresError):
+    """The copy must be restored again, and promoted."""
+
+
 @frozen
 class Replay:
-    """The files of the replay are in the current directory, which belongs to the job."""
-
     site: Site
     binaries: Binaries
     plan: RestorePlan
     copy: Path
     contents: Contents
     progress: Progress
+    stays_open: bool = False
+    """this is the copy of `backup open`, whose server and files outlive the job"""
+
+    @property
+    def server(self) -> Database:
+        return Database(self.site.copy_socket_dir, OPEN_PORT if self.stays_open else PRIVATE_PORT, self.binaries.major)
+
+    def _file(self, name: str) -> Path:
+        return (self.site.open_work_dir if self.stays_open else Path.cwd()) / name
 
     def promote(self, timeline: int, meanwhile: Callable[[], None] = lambda: None) -> Position:
         """Recover to the target, continue on `timeline` and shut down. Return where that timeline forked."""
-        wal_dir, target = self.copy / "pg_wal", _target(self.plan)
+        with self.promoted(timeline):
+            meanwhile()
+        return self.fork(timeline)
+
+    @contextmanager
+    def promoted(self, timeline: int) -> Iterator[None]:
+        target = _target(self.plan)
         self._prepare(_RECOVERY_SIGNAL)
-        place_placeholders(wal_dir, self.plan.timeline, timeline)
+        place_placeholders(self.copy / "pg_wal", self.plan.timeline, timeline)
         with self._running(target, self._is_ready):
             # Without a target, PostgreSQL takes a damaged record for the end of the WAL.
-            if not target and not _file("end").exists():
+            if not target and not self._file("end").exists():
                 raise PostgresError(f"replay ended before {format_lsn(self.plan.end_lsn)}: the archived WAL is damaged")
-            meanwhile()
+            yield
+
+    def pause(self, last_lsn: int = 0) -> None:
+        """Replay to the target, or through the record at `last_lsn`, and stay there as a hot standby."""
+        last = {"recovery_target_inclusive": "on", "recovery_target_lsn": format_lsn(last_lsn)}
+        self._prepare(_RECOVERY_SIGNAL)
+        options = {name: str(least) for name, least in needed(read_control(self.binaries, self.copy)).items()}
+        # It needs slots for background workers, which would act after a promotion. So that ends in a fatal error.
+        options |= {"hot_standby": "on", "recovery_end_command": "exit 126"}
+        goal = (_target(self.plan) or last) | {"recovery_target_action": "pause"}
+        with self._file("postgres.log").open("wb+") as log:
+            tail = b""
+
+            def paused() -> bool:
+                nonlocal tail
+                tail = tail[-4000:] + log.read()
+                if b"insufficient parameter settings" in tail:
+                    raise NoHotStandbyError("the primary's limits were raised after the backup")
+                return b"pausing at the end of recovery" in tail and self._is_ready()
+
+            try:
+                with self._running(goal, paused, options):
+                    pass
+            except PostgresError:
+                if re.search(rb"insufficient parameter settings|recovery_end_command", tail + log.read()):
+                    raise NoHotStandbyError("a hot standby cannot start at the target") from None
+                raise
+
+    def fork(self, timeline: int) -> Position:
+        """Check a promoted copy that was shut down. Return where its timeline forked."""
+        wal_dir = self.copy / "pg_wal"
         settle_history(wal_dir, timeline)
         control, history = read_control(self.binaries, self.copy), read_history(wal_dir, timeline)
         if (control.state, control.timeline) != (ControlState.SHUT_DOWN, timeline) or not history:
@@ -124,7 +171,7 @@ class Replay:
 
     def last_commit(self) -> str:
         """Describe the last commit that `promote` replayed. Raises PostgresError if it is after the target."""
-        found, target = _LAST_TRANSACTION.search(read_text(_file("postgres.log")) or ""), self.plan.target
+        found, target = _LAST_TRANSACTION.search(read_text(self._file("postgres.log")) or ""), self.plan.target
         if found is None:
             return f"the last commit restored is in backup {self.plan.backup.label}"
         if target.kind == "time" and datetime.fromisoformat(found[1]).timestamp() > target.unix_s:
@@ -134,7 +181,7 @@ class Replay:
     def catch_up(self) -> None:
         """Replay the whole plan and shut down as a standby."""
         self._prepare(STANDBY_SIGNAL)
-        with self._running({}, _file("end").exists):
+        with self._running({}, self._file("end").exists):
             pass
 
     def _prepare(self, signal_file: str) -> None:
@@ -151,9 +198,9 @@ class Replay:
         (self.copy / HBA_FILE).write_text(f"local all {SUPERUSER} trust\n")  # only the socket's owner can connect
         (self.copy / IDENT_FILE).write_text("")
         for name in ("end", "fetched", "tail"):
-            _file(name).unlink(missing_ok=True)
-        Path(f"{socket_file(Path(self.site.socket_dir), PRIVATE_PORT)}.lock").unlink(missing_ok=True)  # of a killed job
-        _file("fetch.sh").write_text(self._script())
+            self._file(name).unlink(missing_ok=True)
+        Path(f"{socket_file(Path(self.server.socket_dir), self.server.port)}.lock").unlink(missing_ok=True)
+        self._file("fetch.sh").write_text(self._script())
 
     def _script(self) -> str:
         """Render the restore_command. PostgreSQL takes any exit code up to 125 for the end of the archive."""
@@ -163,16 +210,16 @@ class Replay:
         lines = [
             'case "$1" in *.*) exit 1 ;; esac',
             "n=$((0x${1#????????}))",
-            f"if [ $n -ge {self._number(plan.end_lsn)} ]; then : >{shlex.quote(str(_file('end')))}; exit 1",
+            f"if [ $n -ge {self._number(plan.end_lsn)} ]; then : >{shlex.quote(str(self._file('end')))}; exit 1",
             *ancestors,
             f"else t={plan.timeline:08X}; fi",
             'case "$1" in "$t"*) ;; *) exit 1 ;; esac',
             f'said=$({fetch} "$1" "$2" 2>&1) || {{ echo "{_FAILED}cannot restore WAL segment $1:" \\',
             '  "${said:-it is not in the repository}" >&2; exit 126; }',
-            f'echo "$1" >{shlex.quote(str(_file("fetched")))}',
+            f'echo "$1" >{shlex.quote(str(self._file("fetched")))}',
         ]
         if locations := self._used_locations():
-            guard = shlex.join([sys.executable, "-P", "-m", tablespace_guard.__name__, str(_file("tail"))])
+            guard = shlex.join([sys.executable, "-P", "-m", tablespace_guard.__name__, str(self._file("tail"))])
             lines.append(f'{guard} "$2" {shlex.join(locations)} || exit 126')
         return "\n".join([*lines, ""])
 
@@ -190,38 +237,49 @@ class Replay:
         ]
 
     @contextmanager
-    def _running(self, target: Mapping[str, str], done: Callable[[], bool]) -> Iterator[None]:
-        include, log = self.copy / INCLUDE_FILE, _file("postgres.log")
+    def _running(
+        self, target: Mapping[str, str], done: Callable[[], bool], more: Mapping[str, str] = {}
+    ) -> Iterator[None]:
+        include, log = self.copy / INCLUDE_FILE, self._file("postgres.log")
         kept = [line for line in (read_text(include) or "").splitlines() if not line.startswith("recovery_target")]
-        options = self._options()
+        options = {**self._options(), **more}
         # PostgreSQL accepts only one target, so those of postgresql.conf are cleared before it.
         goal = {**{name: "" for name in _TARGETS if name not in target}, **target}
-        goal |= {"recovery_target_timeline": str(self.plan.timeline), "recovery_target_action": "promote"}
+        goal = {"recovery_target_timeline": str(self.plan.timeline), "recovery_target_action": "promote"} | goal
+        mark = job_mark(self.site.open_work_dir) if self.stays_open else {}
         include.write_text("".join(f"{line}\n" for line in (*kept, *_lines(options), *_lines(goal))))
         argv = [self.binaries.tool("postgres"), *directory_options(self.copy)]
         with log.open("wb") as output:
             process = subprocess.Popen(
                 [*argv, *(f"--{name}={value}" for name, value in options.items())],
-                stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=server_environment(),
+                stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=server_environment() | mark,
             )  # fmt: skip
         try:
             self._await(process, done)
+            include.write_text("".join(f"{line}\n" for line in (*kept, *_lines(options))))
             yield
-            process.send_signal(signal.SIGINT)
+            if not self.stays_open:
+                self._shut_down(process)
+        except BaseException:
+            _stop(process)
+            raise
+
+    def _shut_down(self, process: subprocess.Popen[bytes]) -> None:
+        process.send_signal(signal.SIGINT)
+        try:
             if process.wait(_STALL_LIMIT_S) != 0:
                 raise PostgresError(f"the restored copy did not shut down cleanly: {self._reason()}")
         except subprocess.TimeoutExpired as error:
             raise PostgresError(f"the restored copy did not shut down within {_STALL_LIMIT_S:g} s") from error
-        finally:
-            _stop(process)
-        include.write_text("".join(f"{line}\n" for line in (*kept, *_lines(options))))
 
     def _options(self) -> dict[str, str]:
         prepared = needed(read_control(self.binaries, self.copy))["max_prepared_transactions"]
-        fetch = shlex.join(["sh", str(_file("fetch.sh"))]).replace("%", "%%")
+        fetch = shlex.join(["sh", str(self._file("fetch.sh"))]).replace("%", "%%")
         return {
             **_PRIVATE,
-            "unix_socket_directories": self.site.socket_dir,
+            "port": str(self.server.port),
+            "default_transaction_read_only": "on" if self.stays_open else "off",
+            "unix_socket_directories": self.server.socket_dir,
             "hba_file": str(self.copy / HBA_FILE),
             "ident_file": str(self.copy / IDENT_FILE),
             "max_prepared_transactions": str(max(prepared, self.site.prepared_transactions)),
@@ -235,7 +293,7 @@ class Replay:
         while not done():
             if process.poll() is not None:
                 raise PostgresError(f"recovery did not reach {target_in_words(self.plan.target)}: {self._reason()}")
-            name = (read_text(_file("fetched")) or "").strip()
+            name = (read_text(self._file("fetched")) or "").strip()
             if name != last and (lsn := segment_start(name, self.plan.segment_bytes)) is not None:
                 last, moved_s = name, time.monotonic()
                 self.progress.bytes(max(0, lsn - start_lsn), max(1, end_lsn - start_lsn))
@@ -248,9 +306,11 @@ class Replay:
         return len(lines) > _STATUS_LINE and lines[_STATUS_LINE].strip() == "ready"
 
     def _reason(self) -> str:
-        lines = (read_text(_file("postgres.log")) or "").splitlines()
+        lines = (read_text(self._file("postgres.log")) or "").splitlines()
         own = next((line.removeprefix(_FAILED) for line in lines if line.startswith(_FAILED)), "")
-        return Repository(self.site).redacted(own or last_words(_file("postgres.log")) or "no reason was given")
+        return Repository(self.site, self.plan.stanza).redacted(
+            own or last_words(self._file("postgres.log")) or "no reason was given"
+        )
 
 
 def _target(plan: RestorePlan) -> dict[str, str]:
@@ -262,10 +322,6 @@ def _target(plan: RestorePlan) -> dict[str, str]:
 
 def _lines(values: Mapping[str, str]) -> list[str]:
     return [f"{name} = {quoted(value)}" for name, value in values.items()]
-
-
-def _file(name: str) -> Path:
-    return Path(name).absolute()
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:

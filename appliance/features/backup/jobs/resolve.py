@@ -14,7 +14,9 @@ from appliance.features.backup.jobs.specs import (
     Result,
     Site,
 )
+from appliance.features.backup.recovery.opened import read_opened, stop_lsn
 from appliance.features.backup.repository import Repository
+from appliance.features.backup.stored_config import CONFIG_NOTE
 from appliance.features.backup.windows import TargetError
 from appliance.frozen import replace
 from appliance.postgres.datadir.layout import check_replaceable
@@ -35,14 +37,25 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
         plan, reached = _located(site, binaries, plan, listed, current=spec.listing.forks is not None)
     except TargetError as error:
         return Result(str(error), "restore.target")
-    contents = Repository(site, plan.stanza).contents(plan.backup.label)
+    contents = Repository(site, plan.stanza).contents(plan.backup.label, spec.database or "")
+    opened = read_opened(site) if spec.database is not None else None
+    if (
+        opened
+        and opened.reaches(plan, spec.database or "")
+        and (spec.moves_copy or stop_lsn(plan) == stop_lsn(opened.plan))
+    ):
+        return Result("the open copy needs no further space", plan=plan, reached=reached)
+    note = listed.stanza.details[plan.backup.label].notes.get(CONFIG_NOTE, "")
     try:
         check_place(Path(site.data_dir))
-        check_replaceable(Path(site.data_dir))
+        if spec.database is None:
+            check_replaceable(Path(site.data_dir))
     except PostgresError as error:
         return Result(str(error), "restore.member", plan=plan)
     try:
-        return Result(check_space(site, plan, contents, delta=spec.delta), plan=plan, reached=reached)
+        return Result(
+            check_space(site, plan, contents, delta=spec.delta), plan=plan, reached=reached, stored_config=note
+        )
     except PostgresError as error:
         return Result(str(error), "restore.space", plan=plan)
 

@@ -1,6 +1,5 @@
 """The jobs that restore a backup: for the whole cluster, a standby and a new cluster."""
 
-import itertools
 import json
 import time
 from pathlib import Path
@@ -10,13 +9,10 @@ from appliance.cluster.json_values import from_json, to_json
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.values import Position
 from appliance.features.backup import windows
-from appliance.features.backup.jobs import targets
-from appliance.features.backup.jobs.archived_wal import ArchivedWal
-from appliance.features.backup.jobs.files import restore_files
+from appliance.features.backup.jobs.files import located, restore_files
 from appliance.features.backup.jobs.install import STAGED_FILE, remove_copy
 from appliance.features.backup.jobs.listing import list_repository
 from appliance.features.backup.jobs.proof import prove
-from appliance.features.backup.jobs.replay import Replay
 from appliance.features.backup.jobs.specs import (
     CreateFirst,
     CreateStandby,
@@ -24,7 +20,7 @@ from appliance.features.backup.jobs.specs import (
     Site,
     Stage,
 )
-from appliance.features.backup.repository import Repository
+from appliance.features.backup.recovery.open_copy import take_open_copy
 from appliance.frozen import replace
 from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.control import read_control
@@ -47,17 +43,11 @@ def _recover(
     site: Site, binaries: Binaries, spec: Stage | CreateFirst, place: Path, progress: Progress
 ) -> tuple[Path, Position, str]:
     """Restore, replay and prove an unfinished copy for `place`. Return it, its fork, and what it contains."""
-    plan, notes = spec.plan, list[str]()
+    plan, notes = located(site, binaries, spec.plan, progress), list[str]()
     timeline, delta = (spec.timeline, spec.delta) if isinstance(spec, Stage) else (plan.timeline + 1, False)
-    if not targets.is_located(plan.target):
-        progress.phase("searching the WAL for the target")
-        read = itertools.count(0, plan.segment_bytes)
-        wal = ArchivedWal(Repository(site, plan.stanza), binaries, on_read=lambda: progress.bytes(next(read), 0))
-        plan = replace(plan, target=targets.locate(wal, plan))
-    copy, contents = restore_files(site, binaries, plan, place, progress, delta=delta)
-    replay = Replay(site, binaries, plan, copy, contents, progress)
+    replay = restore_files(site, binaries, plan, place, progress, delta=delta)
     fork = replay.promote(timeline, lambda: notes.extend(prove(replay, allow_damage=spec.allow_damage)))
-    return copy, fork, "; ".join([replay.last_commit(), *notes])
+    return replay.copy, fork, "; ".join([replay.last_commit(), *notes])
 
 
 def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Result:
@@ -67,7 +57,9 @@ def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Re
     if noted.get("operation") == spec.operation:
         return Result(staged=from_json(Staged, noted["staged"]), reached=noted.get("reached", ""))
     remove_copy(place)
-    copy, fork, reached = _recover(site, binaries, spec, place, progress)
+    copy, fork, reached = take_open_copy(site, binaries, spec, progress) or _recover(
+        site, binaries, spec, place, progress
+    )
     _sync(binaries, copy, progress)
     staged = Staged(spec.incarnation.id, Position(spec.timeline, read_control(binaries, copy).checkpoint_lsn), fork)
     write_incarnation(copy, spec.incarnation)
@@ -83,10 +75,10 @@ def create_standby(site: Site, binaries: Binaries, spec: CreateStandby, progress
     unpark(data_dir.resolve())
     check_replaceable(data_dir)
     try:
-        copy, contents = restore_files(site, binaries, spec.plan, data_dir.resolve(), progress, delta=spec.delta)
-        Replay(site, binaries, _up_to_slot(site, binaries, spec, progress), copy, contents, progress).catch_up()
-        _sync(binaries, copy, progress)
-        write_incarnation(copy, spec.incarnation)
+        replay = restore_files(site, binaries, spec.plan, data_dir.resolve(), progress, delta=spec.delta)
+        replace(replay, plan=_up_to_slot(site, binaries, spec, progress)).catch_up()
+        _sync(binaries, replay.copy, progress)
+        write_incarnation(replay.copy, spec.incarnation)
     except (PostgresError, OSError, ValueError):
         discard_attempt(data_dir)
         raise

@@ -37,12 +37,20 @@ def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: boo
             needed[top.stat().st_dev] -= _size_bytes(top)
     shown = []
     for device, place in disks.items():
-        usage = shutil.disk_usage(place)
-        free_bytes = max(0, usage.free - int(_SPARE_FLOORS * floor_bytes(usage.total)))
+        free_bytes = available_bytes(place)
         shown.append(f"{size(max(0, needed[device]))} in {place}, where {size(free_bytes)} are available")
         if needed[device] > free_bytes:
             raise PostgresError(f"the restore needs {shown[-1]}; free some space")
     return f"the restore needs {'; '.join(shown)}"
+
+
+def available_bytes(place: Path) -> int:
+    usage = shutil.disk_usage(_existing(place))
+    return spare_bytes(usage.free, usage.total)
+
+
+def spare_bytes(free_bytes: int, total_bytes: int) -> int:
+    return max(0, free_bytes - int(_SPARE_FLOORS * floor_bytes(total_bytes)))
 
 
 def _existing(path: Path) -> Path:

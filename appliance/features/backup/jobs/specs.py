@@ -1,10 +1,22 @@
-"""What a job is asked to do. Specifications hold no secret: the job reads the generated pgBackRest configuration."""
+"""What a job is asked to do. The repository's secrets are only in the generated pgBackRest configuration."""
 
+import hashlib
 import json
+import re
+from collections.abc import Mapping
 from pathlib import Path
 from typing import ClassVar, get_args
 
-from appliance.cluster.backup.values import Catalog, Damage, RestorePlan, Staged, Target
+from appliance.cluster.backup.values import (
+    SECOND_SUFFIX,
+    Catalog,
+    Damage,
+    OutputFile,
+    RestorePlan,
+    Selection,
+    Staged,
+    Target,
+)
 from appliance.cluster.json_values import from_json, to_json
 from appliance.cluster.values import Position
 from appliance.features.backup.rules.messages import Server
@@ -13,6 +25,7 @@ from appliance.postgres.datadir.directory import beside
 from appliance.postgres.datadir.incarnation import Incarnation
 
 RESULT_FILE = "result.json"
+_SOCKET_DIRECTORY = re.compile(r"[\w/.-]{1,90}", re.ASCII)
 
 
 @frozen
@@ -20,6 +33,7 @@ class Site:
     """The programs and directories of this host."""
 
     CONFIG_FILE: ClassVar[str] = "pgbackrest.conf"
+    SECOND_CONFIG_FILE: ClassVar[str] = "pgbackrest-second.conf"
 
     program: str
     directory: str
@@ -29,10 +43,36 @@ class Site:
     socket_dir: str
     port: int
     prepared_transactions: int = 0
+    has_second: bool = False
 
     @property
     def config_file(self) -> Path:
         return Path(self.directory) / self.CONFIG_FILE
+
+    def config_of(self, stanza: str) -> Path:
+        """A host with one repository finds every stanza there, as after the loss of the first one."""
+        second = self.has_second and stanza.endswith(SECOND_SUFFIX)
+        return Path(self.directory) / self.SECOND_CONFIG_FILE if second else self.config_file
+
+    @property
+    def copy_socket_dir(self) -> str:
+        """For the servers of restored copies. Several clusters may share `socket_dir`."""
+        return self.directory if _SOCKET_DIRECTORY.fullmatch(self.directory) else self.socket_dir
+
+    @property
+    def open_dir(self) -> Path:
+        return beside(Path(self.data_dir), "open")
+
+    @property
+    def open_work_dir(self) -> Path:
+        return Path(self.directory) / "open"
+
+    @property
+    def outputs_dir(self) -> Path:
+        return beside(Path(self.data_dir), "outputs")
+
+    def output_dir(self, operation: str) -> Path:
+        return self.outputs_dir / plain_name(operation)
 
     @property
     def restored_dir(self) -> Path:
@@ -41,7 +81,13 @@ class Site:
 
     @property
     def drill_dir(self) -> Path:
+        """Holds the temporary copy of a drill or an extract."""
         return beside(Path(self.data_dir), "drill")
+
+
+def plain_name(operation: str) -> str:
+    """Return a name for files and databases. Clients choose the IDs of operations."""
+    return hashlib.sha256(operation.encode()).hexdigest()[:16]
 
 
 @frozen
@@ -72,6 +118,9 @@ class Resolve:
     listing: Listing
     target: Target
     delta: bool
+    database: str | None = None
+    """for an open or an extract: the only one to restore, or empty for all"""
+    moves_copy: bool = False
 
 
 @frozen
@@ -85,6 +134,8 @@ class TakeBackup:
     client: tuple[str, ...] = ()
     """this member's certificate and key, for `server`"""
     expired_stanzas: tuple[str, ...] = ()
+    document: Mapping[str, object] | None = None
+    """the cluster configuration"""
 
 
 @frozen
@@ -169,8 +220,40 @@ class CreateFirst:
     allow_damage: bool = False
 
 
+@frozen
+class Find:
+    operation: str
+    listing: Listing
+    selection: Selection
+
+
+@frozen
+class Open:
+    plan: RestorePlan
+    selection: Selection
+    timeline: int
+    """the one that a restore would take now"""
+
+
+@frozen
+class Dump:
+    operation: str
+    plan: RestorePlan
+    selection: Selection
+
+
+@frozen
+class Load:
+    operation: str
+    selection: Selection
+    free_bytes: int | None
+    """the least that any member can spare"""
+
+
 RestoreSpec = Stage | CreateStandby | CreateFirst
-Spec = ListRepository | TakeBackup | Expire | Pin | Verify | Serve | Install | CleanUp | Resolve | Drill | RestoreSpec
+RecoverySpec = Find | Open | Dump | Load
+_RepositorySpec = ListRepository | TakeBackup | Expire | Pin | Verify | Serve | Resolve
+Spec = _RepositorySpec | Install | CleanUp | Drill | RestoreSpec | RecoverySpec
 
 
 @frozen
@@ -188,6 +271,10 @@ class Result:
     damage: tuple[Damage, ...] = ()
     """in `catalog`, or of the backup of `plan`"""
     pinned: tuple[str, ...] = ()
+    files: tuple[OutputFile, ...] = ()
+    dsn: str = ""
+    stored_config: str = ""
+    """the annotation of the backup of `plan`"""
 
 
 def encode(site: Site, spec: Spec) -> str:

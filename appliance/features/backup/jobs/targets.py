@@ -216,6 +216,21 @@ def _choices(wal: ArchivedWal, choices: Iterable[tuple[History, int]]) -> str:
     return " or ".join(described(*choice) for choice in list(choices)[-_CHOICES_SHOWN:])
 
 
+def segment_at(wal: ArchivedWal, history: History, segments: range, unix_s: float) -> int:
+    """Return the segment with the last transaction record up to that time, or the first one."""
+    last = _Span(wal, history, segments, 0).around(unix_s)[0]
+    return segments.start if last is None else last.lsn // history.segment_bytes
+
+
+def last_moment_lsn(wal: ArchivedWal, plan: RestorePlan) -> int:
+    """Return where the plan's last transaction record starts; 0 if the backup includes it."""
+    first_lsn, size = plan.backup.stop_lsn, plan.segment_bytes
+    for segment in range(first_lsn // size, plan.end_lsn // size)[::-1]:
+        if moments := wal.moments(history_of(plan), segment):
+            return moments[-1].lsn if moments[-1].lsn >= first_lsn else 0
+    return 0
+
+
 def last_commit(wal: ArchivedWal, history: History, stop_lsn: int) -> str:
     """Return the time of the last commit before a position; empty if none is found nearby."""
     with suppress(UnreadableError, TimeoutError):

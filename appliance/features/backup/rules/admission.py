@@ -34,11 +34,13 @@ _RESTORE_CONFLICTS = replace(conflicts.EXCLUSIVE, backup=Outcome.CANCEL)
 @frozen
 class BackupRequest:
     full: bool = False
+    second: bool = False
     kind: Literal["backup"] = "backup"
 
 
 @frozen
 class DrillRequest:
+    second: bool = False
     kind: Literal["drill"] = "drill"
 
 
@@ -55,6 +57,7 @@ class ExpireRequest:
     reads_repository: ClassVar[bool] = True
     label: str = ""
     """empty: the backups that `backup.keep` no longer needs"""
+    second: bool = False
     kind: Literal["expire"] = "expire"
 
 
@@ -69,16 +72,22 @@ class RestoreRequest:
     """set by the Raft leader, together with `member`"""
     allow_damage: bool = False
     allow_data_loss: bool = False
+    second: bool = False
+    from_open: str = ""
+    """instead of `target`: the operation that opened the copy"""
     kind: Literal["restore"] = "restore"
 
 
-def enabled_check(context: RequestContext) -> Check:
-    stanza = context.state.backups.stanza
+def enabled_check(context: RequestContext, *, second: bool = False) -> Check:
+    stanza = context.state.backups.of(second=second).stanza
     if context.state.standby is not None and context.state.site is not None:
         detail = f"this cluster follows site {context.state.site.peer}; take or restore backups there"
         return Check("cluster.standby", "", False, detail)
     if not context.policy.backup.enabled:
         detail = "backups are not enabled: run `appliance config set backup.enabled=true`"
+        return Check("backup.disabled", "", False, detail)
+    if second and not context.policy.backup.second:
+        detail = "the second repository is not enabled: run `appliance config set backup.second=true`"
         return Check("backup.disabled", "", False, detail)
     detail = f"backups use stanza {stanza}" if stanza else "backups were just enabled: try again in a moment"
     return Check("backup.disabled", "", bool(stanza), detail)
@@ -96,21 +105,23 @@ def idle_check(context: RequestContext) -> Check:
 
 
 def _backup_checks(request: BackupRequest, context: RequestContext) -> tuple[Check, ...]:
-    return enabled_check(context), _archiving_check(context), idle_check(context)
+    return enabled_check(context, second=request.second), _archiving_check(context), idle_check(context)
 
 
 def _backup_command(request: BackupRequest, context: RequestContext) -> BeginTask:
-    task = Task(backup_member(context.state, context.reports, context.policy), request.full, f"request-{context.id}")
-    return BeginTask(context.id, OperationKind.BACKUP, task, context.order)
+    member = "" if request.second else backup_member(context.state, context.reports, context.policy)
+    task = Task(member, request.full, f"request-{context.id}")
+    return schedule.begin_task(context.id, OperationKind.BACKUP, task, context.order, second=request.second)
 
 
 def _drill_checks(request: DrillRequest, context: RequestContext) -> tuple[Check, ...]:
-    catalog, member = context.state.backups.catalog, drill_member(context.state, context.reports, context.policy)
+    catalog = context.state.backups.of(second=request.second).catalog
+    member = drill_member(context.state, context.reports, context.policy)
     exists = catalog is not None and bool(catalog.windows)
     found = "there is a backup" if exists else "there is no backup to restore yet: run `appliance backup now`"
     where = "will restore the newest backup beside its data directory" if member else "no member is running PostgreSQL"
     return (
-        enabled_check(context),
+        enabled_check(context, second=request.second),
         idle_check(context),
         Check("backup.none", "", exists, found),
         Check("member.unreachable", member, bool(member), where),
@@ -119,7 +130,7 @@ def _drill_checks(request: DrillRequest, context: RequestContext) -> tuple[Check
 
 def _drill_command(request: DrillRequest, context: RequestContext) -> BeginTask:
     task = Task(drill_member(context.state, context.reports, context.policy))
-    return BeginTask(context.id, OperationKind.DRILL, task, context.order)
+    return schedule.begin_task(context.id, OperationKind.DRILL, task, context.order, second=request.second)
 
 
 def _expire_checks(request: ExpireRequest, context: RequestContext) -> tuple[Check, ...]:
@@ -127,12 +138,16 @@ def _expire_checks(request: ExpireRequest, context: RequestContext) -> tuple[Che
         return (Check("access.right", "", False, f"an expiry removes backups, so it needs the scope {Right.ADMIN}"),)
     member = expiry_member(context.state, context.reports)
     where = "will verify the repository before it removes a backup" if member else "no data member is reporting"
-    return enabled_check(context), idle_check(context), Check("member.unreachable", member, bool(member), where)
+    return (
+        enabled_check(context, second=request.second),
+        idle_check(context),
+        Check("member.unreachable", member, bool(member), where),
+    )
 
 
 def _expire_command(request: ExpireRequest, context: RequestContext) -> BeginRepositoryTask:
     task = Task(expiry_member(context.state, context.reports), key=request.label)
-    return BeginRepositoryTask(context.id, OperationKind.EXPIRE, task, context.order)
+    return BeginRepositoryTask(context.id, OperationKind.EXPIRE, task, context.order, request.second)
 
 
 def candidates(request: RestoreRequest, context: RequestContext) -> list[str]:
@@ -146,8 +161,10 @@ def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[C
     state, able = context.state, candidates(request, context)
     if context.right is not Right.ADMIN:
         return (Check("access.right", "", False, f"a restore discards data, so it needs the scope {Right.ADMIN}"),)
-    if not (enabled := enabled_check(context)).ok:
+    if not (enabled := enabled_check(context, second=request.second)).ok:
         return (enabled,)
+    if request.from_open and (problem := _not_open(request, context)):
+        return enabled, Check("backup.not_open", "", False, problem)
     if state.format < 3 and (absent := absent_checks(context.policy)):
         return enabled, *absent
     if not able:
@@ -164,6 +181,13 @@ def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[C
         code, reason = Refusal.parse(refused)
         ready = Check(code, "", False, reason)
     return enabled, ready, *_citus(request, context)
+
+
+def _not_open(request: RestoreRequest, context: RequestContext) -> str:
+    copy = context.state.backups.open_copy
+    if copy is None or (copy.operation, copy.member) != (request.from_open, request.member):
+        return "that copy is no longer open; run `appliance backup open`"
+    return copy.database and f"the open copy is of database {copy.database!r} alone; open it without --database"
 
 
 def _citus(request: RestoreRequest, context: RequestContext) -> tuple[Check, ...]:

@@ -5,6 +5,9 @@ from typing import Literal
 from appliance.cluster.backup.values import Catalog, Damage, RestorePlan, Target
 from appliance.frozen import frozen
 
+RESULT = "result"
+"""The file of a find or an extract that the API offers."""
+
 
 @frozen
 class ProbeRepository:
@@ -14,6 +17,7 @@ class ProbeRepository:
     step: Literal["write", "read", "remove"]
     writer: str = ""
     """the member whose test file is read"""
+    second: bool = False
 
 
 @frozen
@@ -21,6 +25,7 @@ class FlushArchive:
     """Asks the primary to archive everything up to now."""
 
     relist: bool = False
+    second: bool = False
 
 
 @frozen
@@ -30,6 +35,9 @@ class ResolveTarget:
     stanza: str
     target: Target
     delta: bool = False
+    database: str | None = None
+    """for an open or an extract: the only one to restore, or empty for all"""
+    moves_copy: bool = False
 
 
 @frozen
@@ -39,6 +47,23 @@ class PlanExpiry:
     label: str
     pin: bool | None = None
     """ask about setting or removing the pin of that backup instead"""
+    second: bool = False
+
+
+@frozen
+class CheckNewDatabase:
+    """Asks the primary whether a name is free."""
+
+    name: str
+
+
+@frozen
+class AskOutput:
+    """Asks for a piece of a result file. The answer is plain bytes."""
+
+    operation: str
+    name: str
+    offset: int
 
 
 @frozen
@@ -75,6 +100,10 @@ class BackupAnswer:
     """describes where `plan` ends"""
     damage: tuple[Damage, ...] = ()
     """in `catalog`, or of the backup of `plan`"""
+    stored_config: str = ""
+    has_second: bool = False
 
 
-BackupQuestion = ProbeRepository | FlushArchive | ResolveTarget | ServeBackup | PlanExpiry
+BackupQuestion = (
+    CheckNewDatabase | AskOutput | ProbeRepository | FlushArchive | ResolveTarget | ServeBackup | PlanExpiry
+)

@@ -17,6 +17,7 @@ from appliance.ha.model.checks import Check
 @frozen
 class VerifyRequest:
     label: ClassVar[str] = ""
+    second: bool = False
     kind: Literal["backup_verify"] = "backup_verify"
 
 
@@ -24,6 +25,7 @@ class VerifyRequest:
 class PinRequest:
     reads_repository: ClassVar[bool] = True
     label: str
+    second: bool = False
     kind: Literal["pin"] = "pin"
 
 
@@ -31,6 +33,7 @@ class PinRequest:
 class UnpinRequest:
     reads_repository: ClassVar[bool] = True
     label: str
+    second: bool = False
     kind: Literal["unpin"] = "unpin"
 
 
@@ -41,12 +44,16 @@ def _checks(request: VerifyRequest | PinRequest | UnpinRequest, context: Request
         )
     member = expiry_member(context.state, context.reports)
     where = "will read the repository" if member else "no data member is reporting"
-    return enabled_check(context), idle_check(context), Check("member.unreachable", member, bool(member), where)
+    return (
+        enabled_check(context, second=request.second),
+        idle_check(context),
+        Check("member.unreachable", member, bool(member), where),
+    )
 
 
 def _command(request: VerifyRequest | PinRequest | UnpinRequest, context: RequestContext) -> BeginRepositoryTask:
     task = Task(expiry_member(context.state, context.reports), key=request.label)
-    return BeginRepositoryTask(context.id, OperationKind(request.kind), task, context.order)
+    return BeginRepositoryTask(context.id, OperationKind(request.kind), task, context.order, request.second)
 
 
 VERIFY = OperationSpec(VerifyRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY)

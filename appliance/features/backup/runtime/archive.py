@@ -2,17 +2,20 @@
 
 import os
 import shutil
+import tempfile
 import time
-from contextlib import closing
+from contextlib import closing, suppress
+from pathlib import Path
 
 from appliance.cluster.backup.commands import NoteAssessedCatalog, NoteCatalog
 from appliance.cluster.backup.values import Catalog, Gap
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import Phase
 from appliance.features.backup.host import prepare
-from appliance.features.backup.jobs.specs import ListRepository, Result
+from appliance.features.backup.jobs.specs import Listing, ListRepository, Result
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
+from appliance.features.backup.second import of_repository
 from appliance.features.backup.windows import History
 from appliance.frozen import replace
 from appliance.ha.model.observation import Alert
@@ -48,6 +51,8 @@ def is_primary(shown: NodeSnapshot) -> bool:
 class ArchiveWatch:
     """`step` runs on one thread, which may wait for the repository. The other methods are callable from any thread."""
 
+    second = False
+
     def __init__(self, context: Context) -> None:
         self._context = context
         self._prepared_s = self._checked_s = self._pushed_s = -IDLE_LIST_EVERY_S
@@ -59,13 +64,21 @@ class ArchiveWatch:
         self.version = ""
 
     @property
+    def _shown(self) -> NodeSnapshot:
+        return of_repository(self._context.shown, second=self.second)
+
+    def _listing(self, shown: NodeSnapshot) -> Listing:
+        return listing_of(shown.state, shown.reports)
+
+    @property
     def alerts(self) -> tuple[Alert, ...]:
         problem = self._host_problem or self._problem or self._push_problem
         hint = "fix this member's access to the repository, then run `appliance backup check`"
-        return (Alert("backup.repository", f"cannot use the backup repository: {problem}", hint),) if problem else ()
+        message = f"cannot use the {'second ' * self.second}backup repository: {problem}"
+        return (Alert("backup.repository", message, hint),) if problem else ()
 
     def step(self) -> None:
-        shown, now_s = self._context.shown, boottime_s()
+        shown, now_s = self._shown, boottime_s()
         if not shown.policy.backup.enabled:
             self._host_problem = self._problem = self._push_problem = ""
             return
@@ -90,14 +103,14 @@ class ArchiveWatch:
 
     def _prepare(self) -> str:
         try:
-            prepare(self._context.config)
+            prepare(self._context.config, second=self.second)
             self.version = Repository(self._context.site).version()
         except PostgresError as error:
             return str(error)
         return ""
 
     def _as_primary(self, shown: NodeSnapshot, now_s: float) -> None:
-        backups, listing = shown.state.backups, listing_of(shown.state, shown.reports)
+        backups, listing = shown.state.backups, self._listing(shown)
         catalog, age_s = backups.catalog, now_s - self._checked_s
         if listing.settled_lsn is None or (self._problem and age_s < _RETRY_S):
             return
@@ -131,15 +144,15 @@ class ArchiveWatch:
         if shown.state.backups.catalog is None or now_s - self._checked_s < every_s:
             return
         self._checked_s, stanza = now_s, shown.state.backups.stanza
-        found = stanza in Repository(self._context.site).stanzas()
+        found = stanza in Repository(self._context.site, stanza).stanzas()
         self._problem = "" if found else f"stanza {stanza} is not in the repository; is it mounted and shared?"
 
     def relist(self, limit_s: float, verify_s: float = 0.0) -> Result:
         """List the repository and record the result. Only the primary calls this."""
-        shown = self._context.shown
+        shown = self._shown
         backups = shown.state.backups
         # A stanza that has disappeared is not created again: its path may be an empty mount point.
-        spec = ListRepository(listing_of(shown.state, shown.reports), backups.version == 0, verify_s)
+        spec = ListRepository(self._listing(shown), backups.version == 0, verify_s)
         result = self._context.query(spec, limit_s)
         assert result.catalog is not None
         listed = backups.stanza, backups.version, result.catalog
@@ -155,15 +168,20 @@ class ArchiveWatch:
         with closing(Monitor(section.socket_dir, section.port)) as monitor:
             monitor.execute("SELECT pg_current_xact_id()", limit_s=FLUSH_LIMIT_S)
             ((name, size),) = monitor.execute(_SWITCH, limit_s=FLUSH_LIMIT_S)
-        while not (self._context.wal_dir / "archive_status" / f"{name}.done").exists():
+        while not self._is_archived(name or "", int(size or 0)):
             if time.monotonic() > until_s:
                 if strict:
                     raise PostgresError(f"segment {name} was not archived within {FLUSH_LIMIT_S:g} s; see postgres.log")
                 break
             time.sleep(0.02)
-        while strict and awaits_inherited(self._context.shown, int(size or 0)) and time.monotonic() < until_s:
+        while (
+            strict and not self.second and awaits_inherited(self._shown, int(size or 0)) and time.monotonic() < until_s
+        ):
             time.sleep(0.05)
         return name or ""
+
+    def _is_archived(self, name: str, _segment_bytes: int, /) -> bool:
+        return (self._context.wal_dir / "archive_status" / f"{name}.done").exists()
 
     def _fill_gaps(self, shown: NodeSnapshot, now_s: float) -> None:
         """Archive the missing segments that this member still has."""
@@ -185,22 +203,21 @@ class ArchiveWatch:
             n for gap in catalog.gaps for n in range(gap.start_lsn // size, min(gap.end_lsn, instance.lsn) // size)
         )
         for name in [name for name in map(history.file_of, numbers) if name in present][:_PUSHES_AT_ONCE]:
-            self._push(listing.stanza, name)
-        self._push_problem = ""
-
-    def _push(self, stanza: str, name: str) -> None:
-        """Push a copy, and only if the file still has its name afterwards: PostgreSQL may be recycling it."""
-        original, copy = self._context.wal_dir / name, self._context.config.backup_dir / name
-        try:
-            shutil.copyfile(original, copy)
-            if original.exists():
-                Repository(self._context.site, stanza).push(copy)
+            if self._push(listing.stanza, name):
                 self._context.events.emit("archive.filled", segment=name)
                 self._listed = ((), 0)
-        except FileNotFoundError:
-            return
-        finally:
-            copy.unlink(missing_ok=True)
+        self._push_problem = ""
+
+    def _push(self, stanza: str, name: str) -> bool:
+        """Push a copy, and only if the file still has its name afterwards: PostgreSQL may be recycling it."""
+        with tempfile.TemporaryDirectory(prefix="query-", dir=self._context.config.backup_dir) as place:
+            original, copy = self._context.wal_dir / name, Path(place, name)
+            with suppress(FileNotFoundError):
+                shutil.copyfile(original, copy)
+                if original.exists():
+                    Repository(self._context.site, stanza).push(copy)
+                    return True
+        return False
 
 
 def drop_wal(context: Context) -> None:

@@ -4,10 +4,11 @@ import json
 import secrets
 import shutil
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from appliance.cluster.backup.commands import BackupCommand
+from appliance.cluster.backup.values import SECOND_SUFFIX
 from appliance.cluster.commands import stamped
 from appliance.cluster.json_values import from_json
 from appliance.cluster.state import ClusterState
@@ -19,6 +20,7 @@ from appliance.features.backup.jobs.specs import Listing, Result, Site
 from appliance.features.backup.rules.messages import BackupAnswer, BackupQuestion
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen
+from appliance.node.features import service
 from appliance.node.features.service import Node, Runtime
 from appliance.node.runtime.clock import wall_time
 from appliance.node.runtime.cluster_access import Applied, ClusterAccess, Unanswered
@@ -39,7 +41,7 @@ class Context:
 
     def __init__(self, node: Node, runtime: Runtime) -> None:
         self.config, self.events = node.config, node.events
-        self._cluster, self._local, self._runtime = node.cluster, node.local, runtime
+        self.cluster, self._local, self._runtime = node.cluster, node.local, runtime
 
     @property
     def binaries(self) -> Binaries:
@@ -53,7 +55,7 @@ class Context:
 
     def is_current(self, shown: NodeSnapshot) -> bool:
         """Return whether the snapshot has the newest applied state. Its `contact_s` may be newer than its state."""
-        return shown.state is self._cluster.view().state
+        return shown.state is self.cluster.view().state
 
     @property
     def site(self) -> Site:
@@ -61,6 +63,9 @@ class Context:
 
     def start(self, name: str, spec: specs.Spec) -> Job:
         return Job.launch(name, MODULE, specs.encode(self.site, spec), self.config.backup_dir / name)
+
+    def run_once(self, name: str, work: Callable[[], None], limit_s: float) -> None:
+        self._runtime.run_once(service.Job(name, lambda _: work(), limit_s))
 
     def result(self, name: str) -> Result:
         found: Result = from_json(Result, json.loads((self.config.backup_dir / name / specs.RESULT_FILE).read_bytes()))
@@ -89,10 +94,10 @@ class Context:
             shutil.rmtree(directory, ignore_errors=True)
 
     def propose(self, command: BackupCommand) -> bool:
-        return isinstance(self._cluster.propose(stamped(command, wall_time()), _PROPOSE_LIMIT_S), Applied)
+        return isinstance(self.cluster.propose(stamped(command, wall_time()), _PROPOSE_LIMIT_S), Applied)
 
     def ask(self, member: str, question: BackupQuestion, limit_s: float) -> BackupAnswer:
-        return ask(self._cluster, (member,), question, limit_s)[member]
+        return ask(self.cluster, (member,), question, limit_s)[member]
 
     @property
     def wal_dir(self) -> Path:
@@ -121,10 +126,13 @@ def listing_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Listin
     switches = without_empty(tuple(TimelineSwitch(s.parent, s.switch_lsn) for s in steps if s.switch_lsn is not None))
     report = primary_report(state, reports)
     archived = report.archived if report is not None else None
+    settled_lsn = archived.lsn if archived is not None and archived.timeline == current else None
+    if state.backups.stanza.endswith(SECOND_SUFFIX):  # only the primary's mirror knows more than the last listing
+        settled_lsn = max((gap.end_lsn for gap in catalog.gaps), default=0) if (catalog := state.backups.catalog) else 0
     return Listing(
         stanza=state.backups.stanza,
         timeline=current,
         forks=tuple(Position(switch.timeline, switch.switch_lsn) for switch in switches),
-        settled_lsn=archived.lsn if archived is not None and archived.timeline == current else None,
+        settled_lsn=settled_lsn,
         known=state.backups.catalog,
     )

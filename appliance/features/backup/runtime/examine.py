@@ -4,11 +4,13 @@ import secrets
 import time
 from collections.abc import Iterator
 
+from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.backup.values import RestorePlan, Target
-from appliance.cluster.config import read_policy
+from appliance.cluster.config import merged, read_policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
+from appliance.features.backup import stored_config
 from appliance.features.backup.rules.admission import (
     CheckRequest,
     ExpireRequest,
@@ -18,10 +20,18 @@ from appliance.features.backup.rules.admission import (
 )
 from appliance.features.backup.rules.messages import (
     BackupAnswer,
+    CheckNewDatabase,
     FlushArchive,
     PlanExpiry,
     ProbeRepository,
     ResolveTarget,
+)
+from appliance.features.backup.rules.recovery import (
+    ExtractRequest,
+    FindRequest,
+    OpenRequest,
+    RecoveryRequest,
+    members_for,
 )
 from appliance.features.backup.rules.repository_tasks import PinRequest, UnpinRequest
 from appliance.features.backup.runtime.archive import FLUSH_LIMIT_S
@@ -29,11 +39,14 @@ from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
 from appliance.features.backup.soundness import damage_in_words, override, remedy, unreplaced
 from appliance.features.backup.windows import target_in_words
 from appliance.frozen import replace
+from appliance.ha.admission.bootstrap import bootstrap_checks
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.leader.backup_members import archiving_primary, expiry_member
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check
-from appliance.node.runtime.cluster_access import ClusterAccess
+from appliance.node.leader.request_handler import EXAMINE_LIMIT_S
+from appliance.node.runtime.cluster_access import ClusterAccess, Unanswered
+from appliance.node.runtime.rpc import Examine
 from appliance.words import size, span, utc
 
 _PROBE_LIMIT_S = 9.0
@@ -43,6 +56,7 @@ _NEXT_MEMBER_S = requests.REPOSITORY_WAIT_S - _RESOLVE_LIMIT_S
 """No further member is asked after this time, so that the operator gets an answer."""
 
 _DAMAGE_SHOWN = 5
+_CLOSE_HINT = ", or run `appliance backup close`"
 _DELTA_HINT = ", or give up a standby's data directory with --delta"
 
 Examined = tuple[requests.Request, tuple[Check, ...]]
@@ -53,22 +67,24 @@ def examine(wish: requests.Request, context: RequestContext, cluster: ClusterAcc
     match wish:
         case requests.Configure():
             after, before = read_policy(wish.document(context.state.config.document)).backup, context.policy.backup
-            changed = after.enabled and (not before.enabled or after.source != before.source)
-            return wish, _shared(context, cluster, needs_tls=after.source == "standby") if changed else ()
+            return wish, tuple(_access(context, cluster, after, before))
         case requests.Bootstrap():
             return _bootstrap(wish, context, cluster)
         case requests.Reinit(from_backup=True):
             return _reinit(wish, context, cluster)
         case RestoreRequest():
             return _restore(wish, context, cluster)
+        case FindRequest() | OpenRequest() | ExtractRequest():
+            return _recovery(wish, context, cluster)
         case ExpireRequest() | PinRequest() | UnpinRequest():
             pin = None if isinstance(wish, ExpireRequest) else isinstance(wish, PinRequest)
             member = expiry_member(context.state, context.reports)
-            answer = ask(cluster, (member,), PlanExpiry(wish.label, pin), _RESOLVE_LIMIT_S)[member]
+            answer = ask(cluster, (member,), PlanExpiry(wish.label, pin, wish.second), _RESOLVE_LIMIT_S)[member]
             return wish, (_check("backup.expire" if pin is None else "backup.pin", member, answer),)
         case CheckRequest():
-            shared = _shared(context, cluster, needs_tls=context.policy.backup.source == "standby")
-            return wish, (*shared, *_archive(context, cluster))
+            checks = [*_access(context, cluster, context.policy.backup), *_archive(context, cluster, second=False)]
+            more = _archive(context, cluster, second=True) if context.state.backups.second else ()
+            return wish, (*checks, *map(_of_second, more))
         case _:
             return wish, ()
 
@@ -81,15 +97,33 @@ def _check(code: str, member: str, answer: BackupAnswer, detail: str = "") -> Ch
     )
 
 
-def _shared(context: RequestContext, cluster: ClusterAccess, *, needs_tls: bool) -> tuple[Check, ...]:
+def _of_second(check: Check) -> Check:
+    return replace(check, detail=f"second repository: {check.detail}")
+
+
+def _access(
+    context: RequestContext, cluster: ClusterAccess, after: BackupPolicy, before: BackupPolicy = BackupPolicy()
+) -> Iterator[Check]:
+    """Test the repositories that are used in a new way."""
+    if after.enabled and (not before.enabled or after.source != before.source):
+        yield from _shared(context, cluster, needs_tls=after.source == "standby")
+    if after.enabled and after.second and not (before.enabled and before.second):
+        yield from map(_of_second, _shared(context, cluster, second=True))
+
+
+def _shared(
+    context: RequestContext, cluster: ClusterAccess, *, needs_tls: bool = False, second: bool = False
+) -> tuple[Check, ...]:
     """Let every member write a test file, and read that of the first member."""
     members = context.state.members.values()
     names = tuple(sorted(m.name for m in members if m.role is not NodeRole.WITNESS and m.maintenance is None))
     token = secrets.token_hex(8)
-    written = ask(cluster, names, ProbeRepository(token, "write"), _PROBE_LIMIT_S)
+    written = ask(cluster, names, ProbeRepository(token, "write", second=second), _PROBE_LIMIT_S)
     writers = tuple(name for name in names if not written[name].problem)
-    read = ask(cluster, writers[1:], ProbeRepository(token, "read", writers[0]), _PROBE_LIMIT_S) if writers else {}
-    ask(cluster, writers, ProbeRepository(token, "remove"), _PROBE_LIMIT_S)
+    read = (
+        ask(cluster, writers[1:], ProbeRepository(token, "read", writers[0], second), _PROBE_LIMIT_S) if writers else {}
+    )
+    ask(cluster, writers, ProbeRepository(token, "remove", second=second), _PROBE_LIMIT_S)
     checks = []
     for name, answer in written.items():
         detail = f"{answer.detail} writes and reads the shared repository"
@@ -99,9 +133,11 @@ def _shared(context: RequestContext, cluster: ClusterAccess, *, needs_tls: bool)
     return tuple(checks)
 
 
-def _archive(context: RequestContext, cluster: ClusterAccess) -> Iterator[Check]:
+def _archive(context: RequestContext, cluster: ClusterAccess, *, second: bool) -> Iterator[Check]:
     primary = context.state.primary or ""
-    answer = ask(cluster, (primary,), FlushArchive(relist=True), _FLUSH_LIMIT_S + _RESOLVE_LIMIT_S)[primary]
+    answer = ask(cluster, (primary,), FlushArchive(relist=True, second=second), _FLUSH_LIMIT_S + _RESOLVE_LIMIT_S)[
+        primary
+    ]
     yield _check("archive.failing", primary, answer)
     if (catalog := answer.catalog) is None:
         return
@@ -119,16 +155,40 @@ def _archive(context: RequestContext, cluster: ClusterAccess) -> Iterator[Check]
 
 
 def _bootstrap(wish: requests.Bootstrap, context: RequestContext, cluster: ClusterAccess) -> Examined:
-    policy = read_policy(wish.document).backup
-    checks = _shared(context, cluster, needs_tls=policy.source == "standby") if policy.enabled else ()
-    if not wish.stanza:
-        return replace(wish, plan=None), checks
-    answer = ask(cluster, (wish.node,), ResolveTarget(wish.stanza, wish.target), _RESOLVE_LIMIT_S)[wish.node]
-    return replace(wish, plan=answer.plan), (
-        *checks,
-        *_planned(wish.node, answer, context.state),
-        *_damaged(answer, allowed=wish.allow_damage),
-    )
+    wish, checks = replace(wish, plan=None), list[Check]()
+    if wish.stanza:
+        answer = ask(cluster, (wish.node,), ResolveTarget(wish.stanza, wish.target), _RESOLVE_LIMIT_S)[wish.node]
+        wish = replace(wish, plan=answer.plan)
+        checks += (*_planned(wish.node, answer, context.state), *_damaged(answer, allowed=wish.allow_damage))
+        if wish.with_config and all(check.ok for check in checks):
+            wish, more = _with_config(wish, answer, context, cluster)
+            checks += more
+        elif answer.stored_config:
+            detail = "the backup's cluster configuration is not used, because --with-config is not given"
+            checks.append(Check("restore.config", "", True, detail))
+    return wish, (*_access(context, cluster, read_policy(wish.document).backup), *checks)
+
+
+def _with_config(
+    wish: requests.Bootstrap, answer: BackupAnswer, context: RequestContext, cluster: ClusterAccess
+) -> tuple[requests.Bootstrap, tuple[Check, ...]]:
+    """Take the configuration from the backup, and check it like that of node.yml."""
+    assert wish.plan is not None
+    backup = f"backup {wish.plan.backup.label}"
+    try:
+        document, omitted = stored_config.restored(answer.stored_config, wish.document)
+    except ValueError as error:
+        return wish, (Check("restore.config", "", False, f"{backup} {error}"),)
+    notes = [f"uses the cluster configuration of {backup}"]
+    if omitted:
+        notes.append(f"an unencrypted repository does not store {', '.join(omitted)}")
+    if not answer.has_second and (single := merged(document, {"backup": {"second": None}})) != document:
+        document, notes = single, [*notes, "backup.second is off, because node.yml has one repository"]
+    tried = cluster.ask(wish.node, Examine(document, wish.document), EXAMINE_LIMIT_S)
+    objection = tried.reason if isinstance(tried, Unanswered) else "; ".join(tried.problems) or tried.untried
+    restored = replace(wish, document=document, objection=objection)
+    failed = tuple(check for check in bootstrap_checks(restored, context) if not check.ok)
+    return wish if failed else restored, (Check("restore.config", "", True, "; ".join(notes)), *failed)
 
 
 def _reinit(wish: requests.Reinit, context: RequestContext, cluster: ClusterAccess) -> Examined:
@@ -141,24 +201,63 @@ def _reinit(wish: requests.Reinit, context: RequestContext, cluster: ClusterAcce
 
 
 def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAccess) -> Examined:
-    state, until_s = context.state, time.monotonic() + _NEXT_MEMBER_S
-    flushed = _flushed(context, cluster)
-    question, refusals = ResolveTarget(state.backups.stanza, wish.target, wish.delta), list[Check]()
-    for member in candidates(wish, context):
+    state, copy = context.state, context.state.backups.open_copy
+    flushed = [_flushed(context, cluster), *([_flushed(context, cluster, second=True)] if wish.second else [])]
+    if wish.from_open and copy is not None and (plan := copy.plan) is not None:
+        known = (each for part in state.backups.repositories if part.stanza == plan.stanza for each in part.damage)
+        damage = tuple(each for each in known if each.name == plan.backup.label)
+        member, answer, checks = copy.member, BackupAnswer(plan=plan, damage=damage), list[Check]()
+    else:
+        question = ResolveTarget(state.backups.of(second=wish.second).stanza, wish.target, wish.delta)
+        member, answer, checks = _resolved(question, candidates(wish, context), state, cluster)
+    if answer.plan is None:
+        return wish, (*checks, *flushed)
+    loss = Check("restore.loss", "", True, _given_up(answer.plan, state, member, delta=wish.delta))
+    return replace(wish, member=member, plan=answer.plan), (
+        *flushed,
+        *checks,
+        *_damaged(answer, allowed=wish.allow_damage),
+        loss,
+    )
+
+
+def _recovery(wish: RecoveryRequest, context: RequestContext, cluster: ClusterAccess) -> Examined:
+    state, selection, checks = context.state, wish.selection, list[Check]()
+    if selection.into and (primary := state.primary):
+        answer = ask(cluster, (primary,), CheckNewDatabase(selection.into), _PROBE_LIMIT_S)[primary]
+        checks.append(_check("extract.into", primary, answer))
+        if answer.problem:
+            return wish, tuple(checks)
+    flushed = _flushed(context, cluster, second=wish.second)
+    if not flushed.ok:  # only the newest commits need that
+        needed = wish.target.kind == "latest" and not isinstance(wish, FindRequest)
+        detail = f"new WAL is missing: {flushed.detail}{'; name a time with --to instead of --latest' * needed}"
+        flushed = replace(flushed, ok=not needed, detail=detail)
+    checks.append(flushed)
+    if isinstance(wish, FindRequest):
+        return wish, tuple(checks)
+    question = ResolveTarget(state.backups.of(second=wish.second).stanza, wish.target, database=selection.database)
+    question = replace(question, moves_copy=isinstance(wish, OpenRequest))
+    member, answer, planned = _resolved(question, members_for(wish, context), state, cluster)
+    damaged = _damaged(answer, allowed=selection.allow_damage)
+    return replace(wish, member=member, plan=answer.plan), (*checks, *planned, *damaged)
+
+
+def _resolved(
+    question: ResolveTarget, members: list[str], state: ClusterState, cluster: ClusterAccess
+) -> tuple[str, BackupAnswer, list[Check]]:
+    """Return the first member that can restore the target, with its checks. Otherwise the answer has no plan."""
+    until_s, refusals = time.monotonic() + _NEXT_MEMBER_S - _FLUSH_LIMIT_S, list[Check]()
+    hint = _CLOSE_HINT if state.backups.open_copy else _DELTA_HINT * (question.database is None and not question.delta)
+    for member in members:
         answer = ask(cluster, (member,), question, _RESOLVE_LIMIT_S)[member]
-        checks = _planned(member, answer, state, "" if wish.delta else _DELTA_HINT)
+        checks = list(_planned(member, answer, state, hint))
         if answer.plan is not None and not answer.problem:
-            loss = Check("restore.loss", "", True, _given_up(answer.plan, state, member, delta=wish.delta))
-            return replace(wish, member=member, plan=answer.plan), (
-                flushed,
-                *checks,
-                *_damaged(answer, allowed=wish.allow_damage),
-                loss,
-            )
+            return member, answer, checks
         refusals += checks
         if answer.code == "restore.target" or time.monotonic() > until_s:
             break
-    return wish, (*refusals, flushed)
+    return "", BackupAnswer(), refusals
 
 
 def _damaged(answer: BackupAnswer, *, allowed: bool) -> Iterator[Check]:
@@ -166,13 +265,15 @@ def _damaged(answer: BackupAnswer, *, allowed: bool) -> Iterator[Check]:
         yield Check("backup.damaged", "", allowed, damage_in_words(damage) if allowed else override(damage))
 
 
-def _flushed(context: RequestContext, cluster: ClusterAccess) -> Check:
+def _flushed(context: RequestContext, cluster: ClusterAccess, *, second: bool = False) -> Check:
     """Archive the primary's WAL up to now, so that recent targets are in the window."""
     if context.state.primary is None:
         return Check("archive.failing", "", True, "there is no primary, so WAL that is not archived is lost")
     if not (primary := archiving_primary(context.state, context.reports)):
         return Check("backup.not_archiving", context.state.primary, False, "is not running with archive_mode = on")
-    return _check("archive.failing", primary, ask(cluster, (primary,), FlushArchive(), _FLUSH_LIMIT_S)[primary])
+    return _check(
+        "archive.failing", primary, ask(cluster, (primary,), FlushArchive(second=second), _FLUSH_LIMIT_S)[primary]
+    )
 
 
 def _planned(member: str, answer: BackupAnswer, state: ClusterState, space_hint: str = "") -> tuple[Check, ...]:

@@ -1,6 +1,6 @@
 """Start the jobs that replace this member's data directory. The control loop observes them like a clone."""
 
-from appliance.features.backup.host import prepare, site_of
+from appliance.features.backup.host import prepare, prepare_for, site_of
 from appliance.features.backup.jobs import specs
 from appliance.features.backup.runtime.context import MODULE, listing_of
 from appliance.ha.model.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
@@ -16,7 +16,7 @@ def _launch(context: ActionContext, kind: str, spec: specs.Spec) -> bool:
 
 
 def _restore_first(action: RestoreFirst, context: ActionContext) -> bool:
-    prepare(context.local.config)
+    prepare_for(context.local.config, action.plan.stanza)
     first = context.local.first_directory(context.state, context.policy)
     spec = specs.CreateFirst(action.plan, encode(first), context.state.backups.damage_allowed)
     return _launch(context, "initialise", spec)

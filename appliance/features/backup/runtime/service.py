@@ -7,13 +7,17 @@ from functools import partial
 from typing import assert_never
 
 from appliance.cluster.backup.policy import second_archiver
+from appliance.cluster.backup.values import SECOND_SUFFIX
 from appliance.cluster.values import NodeRole
-from appliance.features.backup.host import prepare
+from appliance.features.backup.host import prepare, prepare_for
 from appliance.features.backup.jobs.specs import Listing, Pin, Resolve
+from appliance.features.backup.recovery.keeper import output_piece
 from appliance.features.backup.repository import PROBE_PREFIX, QUICK_LIMIT_S, Repository
 from appliance.features.backup.rules.messages import (
+    AskOutput,
     BackupAnswer,
     BackupQuestion,
+    CheckNewDatabase,
     FlushArchive,
     PlanExpiry,
     ProbeRepository,
@@ -22,13 +26,16 @@ from appliance.features.backup.rules.messages import (
 )
 from appliance.features.backup.runtime.archive import ArchiveWatch, drop_wal, is_primary
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
+from appliance.features.backup.runtime.mirror import Mirror
 from appliance.features.backup.runtime.server import BackupServer
 from appliance.features.backup.runtime.tasks import TaskRunner, expiry_of
+from appliance.features.backup.second import of_repository
 from appliance.frozen import replace
 from appliance.ha.agent.startup import copying, progress
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
+from appliance.postgres.client.database import Database
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import NodeSnapshot
 
@@ -46,8 +53,9 @@ class BackupService(Service):
         super().__init__(node, runtime)
         self._context = context = Context(node, runtime)
         self._archive, self._tasks, self._server = ArchiveWatch(context), TaskRunner(context), BackupServer(context)
+        self._mirror: Mirror | None = None
         self._enabled = self._had_stanza = False
-        self._failures = {"tasks": "", "catalog": ""}
+        self._failures = dict.fromkeys(("tasks", "catalog", "second catalog", "mirror"), "")
         context.remove_queries()
         with suppress(PostgresError):  # reported as an alert while backups are enabled
             prepare(node.config)
@@ -59,10 +67,17 @@ class BackupService(Service):
             job = partial(Job, key=shown.state, autonomous=True)
             yield job("tasks", partial(self._run, "tasks", self._step), _TASKS_LIMIT_S)
             yield job("catalog", partial(self._run, "catalog", self._archive.step), _CATALOG_LIMIT_S)
+            self._mirror = (self._mirror or Mirror(self._context)) if shown.state.backups.second else None
+            if self._mirror is None:
+                self._failures |= {"second catalog": "", "mirror": ""}
+                return
+            yield job("second catalog", partial(self._run, "second catalog", self._mirror.step), _CATALOG_LIMIT_S)
+            yield job("mirror", partial(self._run, "mirror", self._mirror.push_new), _CATALOG_LIMIT_S)
 
     def alerts(self) -> Iterator[Alert]:
         if self._enabled:
             yield from self._archive.alerts
+            yield from self._mirror.alerts if self._mirror is not None else ()
             for text in filter(None, self._failures.values()):
                 yield Alert("backup.service", f"cannot run backup tasks: {text}", "see its log")
 
@@ -91,24 +106,31 @@ class BackupService(Service):
         return _BUSY_S if self._tasks.busy else _IDLE_S
 
     def _step(self) -> None:
-        self._tasks.step()
-        self._server.step()
-        if self._context.shown.policy.backup.enabled:
-            drop_wal(self._context)
+        try:
+            self._tasks.step()
+        finally:
+            self._server.step()
+            if self._context.shown.policy.backup.enabled:
+                drop_wal(self._context)
 
-    def answer(self, peer: str, question: BackupQuestion) -> BackupAnswer:
+    def answer(self, peer: str, question: BackupQuestion) -> BackupAnswer | bytes:
         """Answer another node. Called on the replica's pool threads."""
         try:
-            prepare(self._context.config)
+            if isinstance(question, ProbeRepository | FlushArchive | PlanExpiry):
+                prepare(self._context.config, second=question.second)
             match question:
+                case AskOutput():
+                    return output_piece(self._context, question)
+                case CheckNewDatabase(name):
+                    return self._check_new_database(name)
                 case ProbeRepository():
                     return self._probe(question)
                 case FlushArchive():
                     return self._flush(question)
                 case ResolveTarget():
                     return self._resolve(question)
-                case PlanExpiry(label, pin):
-                    spec = replace(expiry_of(self._context.shown, label), dry_run=True)
+                case PlanExpiry(label, pin, second):
+                    spec = replace(expiry_of(of_repository(self._context.shown, second=second), label), dry_run=True)
                     result = self._context.query(spec if pin is None else Pin(spec, pin), QUERY_LIMIT_S)
                     return (
                         BackupAnswer(result.message, result.code)
@@ -122,13 +144,19 @@ class BackupService(Service):
         except (PostgresError, OSError, ValueError) as error:
             return BackupAnswer(str(error), "backup.repository")
 
+    def _check_new_database(self, name: str) -> BackupAnswer:
+        server = Database(self._context.site.socket_dir, self._context.site.port, self._context.binaries.major)
+        if server.ask("SELECT FROM pg_database WHERE datname = $1", name, limit_s=QUICK_LIMIT_S):
+            return BackupAnswer(f"database {name!r} already exists; choose another name for --into")
+        return BackupAnswer(detail=f"will create database {name!r}")
+
     def _probe(self, question: ProbeRepository) -> BackupAnswer:
         context = self._context
         if not question.token.isalnum():
             raise ValueError("the name of the test file is invalid")
-        repository = Repository(
-            context.site, f"{PROBE_PREFIX}{question.token}-{question.writer or context.config.name}"
-        )
+        name = f"{PROBE_PREFIX}{question.token}-{question.writer or context.config.name}"
+        site = replace(context.site, has_second=question.second)
+        repository = Repository(site, name + SECOND_SUFFIX * question.second)
         if question.step == "remove":
             repository.remove(QUICK_LIMIT_S)
             return BackupAnswer()
@@ -151,22 +179,35 @@ class BackupService(Service):
     def _flush(self, question: FlushArchive) -> BackupAnswer:
         if not is_primary(self._context.shown):
             raise PostgresError("is not running as the primary")
+        if (archive := self._mirror if question.second else self._archive) is None:
+            raise PostgresError("does not use the second repository yet; try again")
         try:
-            detail = f"archived segment {self._archive.flush()}"
+            detail = f"archived segment {archive.flush()}"
         except PostgresError as error:
             return BackupAnswer(str(error), "archive.failing")
         if not question.relist:
             return BackupAnswer(detail=detail)
         idle = self._context.shown.state.running_task() is None  # a task may be writing or removing files
-        found = self._archive.relist(QUERY_LIMIT_S, _CHECK_READS_S if idle else 0.0)
+        found = archive.relist(QUERY_LIMIT_S, _CHECK_READS_S if idle else 0.0)
         return BackupAnswer(detail=f"{detail}; {found.message}", catalog=found.catalog, damage=found.damage)
 
     def _resolve(self, question: ResolveTarget) -> BackupAnswer:
-        shown, wanted = self._context.shown, question.target.timeline
+        prepare_for(self._context.config, question.stanza)
+        shown = of_repository(self._context.shown, second=question.stanza.endswith(SECOND_SUFFIX))
+        wanted = question.target.timeline
         listing = listing_of(shown.state, shown.reports)
         if question.stanza != listing.stanza or wanted not in {0, listing.timeline}:
             listing = Listing(question.stanza, wanted)
-        result = self._context.query(Resolve(listing, question.target, question.delta), QUERY_LIMIT_S)
+        result = self._context.query(
+            Resolve(listing, question.target, question.delta, question.database, question.moves_copy), QUERY_LIMIT_S
+        )
         if result.code:
             return BackupAnswer(result.message, result.code, plan=result.plan)
-        return BackupAnswer(detail=result.message, plan=result.plan, reached=result.reached, damage=result.damage)
+        return BackupAnswer(
+            detail=result.message,
+            plan=result.plan,
+            reached=result.reached,
+            damage=result.damage,
+            stored_config=result.stored_config,
+            has_second=self._context.site.has_second,
+        )

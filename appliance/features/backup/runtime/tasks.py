@@ -1,14 +1,19 @@
 """Run this member's part of a backup, a drill or a restore as a job beside the control loop, and report the result."""
 
 from dataclasses import dataclass
+from functools import partial
 
-from appliance.cluster.backup.commands import BackupCommand, EndTask, RestoreStaged, RestoreVerified
-from appliance.cluster.backup.values import Attempt
-from appliance.cluster.records import Operation, OperationKind, Phase
+from appliance.cluster.backup.commands import BackupCommand, EndTask, KeepArtifact, RestoreStaged, RestoreVerified
+from appliance.cluster.backup.values import SECOND_SUFFIX, Artifact, Attempt
+from appliance.cluster.records import RECOVERY_TASKS, Operation, OperationKind, Phase
 from appliance.features.backup.host import prepare
 from appliance.features.backup.jobs import specs
+from appliance.features.backup.jobs.space import spare_bytes
+from appliance.features.backup.recovery import keeper
 from appliance.features.backup.rules.messages import ServeBackup
+from appliance.features.backup.runtime.archive import is_primary
 from appliance.features.backup.runtime.context import Context, listing_of
+from appliance.features.backup.second import of_repository
 from appliance.frozen import replace
 from appliance.ha.agent.restore import is_given_up
 from appliance.ha.leader.backup_members import archiving_primary
@@ -21,6 +26,7 @@ from appliance.status.snapshot import NodeSnapshot
 
 _JOB = "task"
 _SERVER_LIMIT_S = 8.0
+_TRANSFER_LIMIT_S = 86400.0
 _GRACE_S = 3.0
 """A backup fails when its primary stops. If that shows within this time, the next primary takes it again."""
 
@@ -31,9 +37,19 @@ class _Run:
     operation: Operation | None
     """None for the removal of leftovers"""
     job: Job | None = None
+    fetching: bool = False
+    """the transfer of a dump to the primary, which precedes its load"""
+    fetched: tuple[int, int] = (0, 0)
+    fetch_problem: str | None = None
+    """None until the transfer has ended"""
+    abandoned: bool = False
     outcome: BackupCommand | None = None
     report_s: float = 0.0
     """when the outcome is proposed"""
+
+    def continues(self, done_bytes: int, total_bytes: int) -> bool:
+        self.fetched = done_bytes, total_bytes
+        return not self.abandoned
 
 
 class TaskRunner:
@@ -55,6 +71,9 @@ class TaskRunner:
         operation, key = _assigned(shown)
         run = self._run
         if run is not None and run.key != key:
+            run.abandoned = True
+            if run.fetching and run.fetch_problem is None:
+                return
             if run.job is not None:
                 run.job.kill()
             self._run = run = None
@@ -67,12 +86,22 @@ class TaskRunner:
         self.progress = None
         if run is not None:
             self._watch(run)
+        if self._context.is_current(shown):
+            keeper.tidy(self._context, shown, operation)
 
     def _start(self, shown: NodeSnapshot, operation: Operation, key: tuple[object, ...]) -> _Run:
         run = _Run(key, operation)
         try:
-            prepare(self._context.config)
-            run.job = self._context.start(_JOB, self._spec(shown, operation))
+            plan, second = operation.task and operation.task.plan, shown.state.backups.task_in_second
+            prepare(self._context.config, second=plan.stanza.endswith(SECOND_SUFFIX) if plan else second)
+            dump = next((a for a in shown.state.backups.artifacts if a.operation == operation.id and a.files), None)
+            if dump is not None and dump.member != shown.node:
+                run.fetching = True
+                self._context.run_once("transfer", partial(self._fetch, run, dump), _TRANSFER_LIMIT_S)
+            elif operation.kind in RECOVERY_TASKS:
+                run.job = self._context.start(_JOB, _recovery_spec(shown, operation))
+            else:
+                run.job = self._context.start(_JOB, self._spec(of_repository(shown, second=second), operation))
         except (PostgresError, OSError) as error:
             self._fail(run, str(error), 0.0)
         return run
@@ -101,7 +130,14 @@ class TaskRunner:
         if operation.kind is OperationKind.BACKUP_VERIFY:
             return specs.Verify(listing)
         expiry = expiry_of(shown)
-        spec = specs.TakeBackup(listing, task.key, task.full, expiry.keep_days, expired_stanzas=expiry.stanzas)
+        spec = specs.TakeBackup(
+            listing,
+            task.key,
+            task.full,
+            expiry.keep_days,
+            expired_stanzas=expiry.stanzas,
+            document=state.config.document,
+        )
         if state.primary == shown.node:
             return spec
         tls = self._context.config.tls
@@ -112,7 +148,33 @@ class TaskRunner:
             raise PostgresError(f"the primary {state.primary} cannot serve the backup: {answer.problem}")
         return replace(spec, server=answer.server, client=(str(tls.cert), str(tls.key)))
 
+    def _watch_recovery(self, run: _Run, operation: Operation) -> None:
+        if run.job is not None and keeper.lacks_space(self._context.site):
+            run.job.kill()
+            run.job = None
+            self._fail(run, f"{keeper.LOW_SPACE}; free some space, or choose another --member", 0.0)
+        elif run.fetching and run.fetch_problem is None:
+            self.progress = JobSeen(operation.kind.value, True, False, 0.0, 0.0, "fetching the dump", *run.fetched)
+        elif run.fetching:
+            if run.fetch_problem:
+                self._fail(run, run.fetch_problem, 0.0)
+            else:
+                run.job = self._context.start(_JOB, _recovery_spec(self._context.shown, operation))
+            run.fetching = False
+
+    def _fetch(self, run: _Run, dump: Artifact) -> None:
+        problem = "the transfer of the dump failed"
+        try:
+            keeper.fetch_files(self._context, dump, run.continues)
+            problem = ""
+        except (PostgresError, OSError) as error:
+            problem = str(error)
+        finally:
+            run.fetch_problem = problem
+
     def _watch(self, run: _Run) -> None:
+        if run.operation is not None and run.operation.kind in RECOVERY_TASKS:
+            self._watch_recovery(run, run.operation)
         if run.job is not None:
             seen = run.job.look()
             if seen.running:
@@ -124,6 +186,8 @@ class TaskRunner:
             run.job = None
             if run.operation is None:
                 self._run, self._leftovers = None, False
+            elif seen.ok and run.operation.kind in RECOVERY_TASKS and not _needs_primary(run.operation):
+                run.outcome = _kept(self._context.shown, run.operation, self._context.result(_JOB))
             elif seen.ok:
                 run.outcome = _succeeded(run.operation, self._context.result(_JOB), self._context.shown.state.format)
             else:
@@ -137,7 +201,35 @@ class TaskRunner:
         untouched = "; the cluster keeps its data" if run.operation.kind is OperationKind.RESTORE else ""
         attempt = Attempt(False, wall_s(), seconds, f"{self._context.config.name}: {error}{untouched}")
         run.outcome = EndTask(run.operation.id, attempt)
-        run.report_s = boottime_s() + (_GRACE_S if run.operation.kind is OperationKind.BACKUP else 0.0)
+        run.report_s = boottime_s() + (_GRACE_S if _needs_primary(run.operation) else 0.0)
+
+
+def _needs_primary(operation: Operation) -> bool:
+    """Return whether it is a backup or the load of an extract, which a new primary starts again."""
+    loads = operation.kind is OperationKind.EXTRACT and operation.task is not None and not operation.task.member
+    return loads or operation.kind is OperationKind.BACKUP
+
+
+def _recovery_spec(shown: NodeSnapshot, operation: Operation) -> specs.RecoverySpec:
+    task, selection = operation.task, shown.state.backups.selection
+    if task is None or task.plan is None:
+        own = of_repository(shown, second=shown.state.backups.task_in_second)
+        return specs.Find(operation.id, listing_of(own.state, own.reports), selection)
+    if operation.kind is OperationKind.OPEN:
+        return specs.Open(task.plan, selection, task.timeline)
+    if task.member:
+        return specs.Dump(operation.id, task.plan, selection)
+    disks = (seen.report.storage.data for seen in shown.reports.values() if seen.report.storage and seen.report.running)
+    spare = (spare_bytes(disk.free_bytes or 0, disk.total_bytes) for disk in disks if disk.total_bytes)
+    return specs.Load(operation.id, selection, min(spare, default=None))
+
+
+def _kept(shown: NodeSnapshot, operation: Operation, result: specs.Result) -> KeepArtifact:
+    selection = shown.state.backups.selection
+    artifact = Artifact(operation.id, "files", shown.node, wall_s() + selection.keep_s, result.files)
+    if result.dsn:
+        artifact = replace(artifact, kind="copy", plan=result.plan, database=selection.database, dsn=result.dsn)
+    return KeepArtifact(artifact, result.message)
 
 
 def expiry_of(shown: NodeSnapshot, label: str = "") -> specs.Expire:
@@ -151,7 +243,8 @@ def _succeeded(operation: Operation, result: specs.Result, state_format: int) ->
         return RestoreVerified(operation.id, result.staged, reached=result.reached)
     if result.staged is not None:
         return RestoreStaged(operation.id, result.staged)
-    attempt = Attempt(True, wall_s(), round(result.seconds, 3), result.message, result.size_bytes)
+    dumped = f"; {operation.marks[-1].detail}" if operation.kind is OperationKind.EXTRACT else ""
+    attempt = Attempt(True, wall_s(), round(result.seconds, 3), result.message + dumped, result.size_bytes)
     return EndTask(operation.id, attempt, result.catalog)
 
 
@@ -162,7 +255,7 @@ def _assigned(shown: NodeSnapshot) -> tuple[Operation | None, tuple[object, ...]
         return None, ()
     if (operation.task.member or state.primary) != shown.node or operation.phase is not Phase.RUNNING:
         return None, ()
-    if operation.kind is not OperationKind.BACKUP:
+    if not _needs_primary(operation):
         return operation, (operation.id,)
     moving = state.running_operation()
     seen = shown.reports.get(state.primary or "")
@@ -178,6 +271,8 @@ def _may_start(shown: NodeSnapshot, operation: Operation) -> bool:
         instance = shown.seen.instance
         ready = instance is not None and instance.gets_wal and shown.state.running_operation() is None
         return ready and bool(archiving_primary(shown.state, shown.reports))
+    if _needs_primary(operation):
+        return is_primary(shown) and shown.state.running_operation() is None
     return not operation.task.delta or is_given_up(shown.state, shown.seen)
 
 

@@ -10,6 +10,7 @@ from appliance.features.upgrade.runtime.host import Host
 from appliance.frozen import replace
 from appliance.ha.model.upgrade import UpgradeStep as Step
 from appliance.node.features.service import Node, Runtime, Service
+from appliance.node.features.transfer import read_piece
 from appliance.node.instance.upgrade_steps import PerformStep
 from appliance.node.runtime.local_state import new_incarnation
 from appliance.postgres.jobs.upgrade_directory import WorkDirectory
@@ -23,7 +24,7 @@ class UpgradeService(Service):
 
     def answer(self, _peer: str, question: CheckUpgrade | AskBundle | PerformStep) -> object:
         if isinstance(question, AskBundle):
-            return transfer.read_piece(self._work.bundle, question.offset)
+            return read_piece(self._work.bundle, question.offset)
         if isinstance(question, CheckUpgrade):
             return self._host.check(question)
         if question.step is not Step.ANALYZE:

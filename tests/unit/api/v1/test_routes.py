@@ -432,7 +432,8 @@ def test_the_schema_is_complete(http):
     schema = http.get("/openapi.json").json()
     assert schema["openapi"].startswith("3.1")
     named = (
-        "adoption", "backups", "backups/check", "backups/expire", "backups/pin", "backups/unpin", "backups/verify",
+        "adoption", "backups", "backups/check", "backups/close", "backups/expire", "backups/extract", "backups/find",
+        "backups/open", "backups/pin", "backups/unpin", "backups/verify",
         "bootstrap", "citus/acknowledgements", "citus/rebalances", "citus/removals",
         "drills", "failovers",
         "links", "links/invitations", "links/removals", "lost/drop", "members",

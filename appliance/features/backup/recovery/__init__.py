@@ -1,0 +1,1 @@
+"""Recovery beside production: `backup find`, `open`, `close` and `extract`."""

@@ -1,0 +1,179 @@
+"""Run `backup find`, `extract`, `open` and `close`, and fetch their results."""
+
+import hashlib
+import io
+import json
+import os
+import secrets
+import shlex
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import IO
+
+from appliance.cli.client.api import LOADING_LIMIT_S, REPOSITORY_LIMIT_S, Client, Document, connect
+from appliance.cli.client.http import NoAnswerError, call
+from appliance.cli.handlers.operation import (
+    ChangeRequest,
+    carry_out,
+    completed,
+    operation_table,
+    request,
+    show_done,
+    submit,
+)
+from appliance.cli.options import RunOptions
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import Table, emit
+from appliance.cli.term.progress import waiting
+from appliance.words import utc
+
+_BACKUPS = "/api/v1/backups"
+
+
+def ago(seconds: float) -> str:
+    return (datetime.now(UTC) - timedelta(seconds=seconds)).isoformat()
+
+
+def find(body: Document, manner: RunOptions) -> int:
+    client, content = connect(), io.BytesIO()
+    if (ended := _run(client, "find", body, manner)) is None:
+        return Code.DONE
+    _download(client, ended["id"], content)
+    found, repo = json.loads(content.getvalue()), " --repo 2" * (body["repo"] == 2)
+    rows = [
+        [
+            each["time"],
+            str(each["xid"]),
+            change["action"],
+            change["database"] or f"OID {change['database_oid']}",
+            _table(change),
+            str(change["rows"] or "-"),
+            f"--to-lsn {each['target']['lsn']} --timeline {each['target']['timeline']}{repo}",
+        ]
+        for each in found["transactions"]
+        for change in each["changes"]
+    ]
+    table = Table(["TIME", "XID", "ACTION", "DATABASE", "TABLE", "ROWS", "TARGET BEFORE IT"], rows)
+    emit(found, table, manner.output, text=[*(table.lines() if rows else ()), found["message"]])
+    return Code.DONE
+
+
+def _table(change: Document) -> str:
+    if change["table"]:
+        return ".".join(filter(None, (change["schema"], change["table"])))
+    return f"OID {change['table_oid']}" if change["table_oid"] else f"file {change['file']}" if change["file"] else "-"
+
+
+def extract(body: Document, file: Path | None, manner: RunOptions) -> int:
+    if file is None:
+        return carry_out(_change("extract", body), manner)
+    client = connect()
+    with _beside(file) as partial:
+        if (ended := _run(client, "extract", body, manner)) is None:
+            return Code.DONE
+        _download(client, ended["id"], partial)
+        os.fsync(partial.fileno())
+        file.touch(0o600, exist_ok=False)
+        os.rename(partial.name, file)
+    return show_done({**ended, "message": f"wrote {file}; {ended['message']}"}, manner.output)
+
+
+@contextmanager
+def _beside(file: Path) -> Iterator[IO[bytes]]:
+    """Yield a private file in the same directory, so that an unusable place fails before the restore."""
+    if os.path.lexists(file) or str(file) == "-":
+        raise CommandError(Code.USAGE, f"--file: {file} must be a new file; choose another name")
+    code = Code.USAGE
+    try:
+        with tempfile.NamedTemporaryFile(dir=file.parent, prefix=".extract-", delete=False) as partial:
+            code = Code.FAILED
+            try:
+                yield partial
+            finally:
+                Path(partial.name).unlink(missing_ok=True)
+    except OSError as error:
+        raise CommandError(code, f"--file: cannot write {file}: {error.strerror}") from None
+
+
+def open_copy(body: Document, manner: RunOptions) -> int:
+    if not manner.wait:
+        return carry_out(_change("open", body), manner)
+    client = connect()
+    if (ended := _run(client, "open", body, manner)) is None:
+        return Code.DONE
+    copy = _artifact(client, ended["id"])
+    text = [
+        f"✓ open done: {ended['message']}",
+        f"Until {utc(copy['expires_s'])}, connect on {copy['member']} as root or the node's user:",
+        f"  psql {shlex.quote(copy['dsn'])}",
+    ]
+    emit({**ended, "copy": copy}, operation_table([ended]), manner.output, text=text)
+    return Code.DONE
+
+
+def close(body: Document, manner: RunOptions) -> int:
+    if (answer := submit(_change("close", body), manner)) is not None:
+        emit(answer, Table(["MESSAGE"], [[answer["message"]]]), manner.output, text=[f"✓ {answer['message']}"])
+    return Code.DONE
+
+
+def open_operation() -> str:
+    for each in connect().read(_BACKUPS).get("artifacts", ()):
+        if each["kind"] == "copy":
+            return str(each["operation"])
+    raise CommandError(Code.REFUSED, "no restored copy is open; run `appliance backup open` (backup.not_open)")
+
+
+def _change(verb: str, body: Document) -> ChangeRequest:
+    return ChangeRequest(f"backup {verb}", f"{_BACKUPS}/{verb}", body, "", limit_s=REPOSITORY_LIMIT_S)
+
+
+def _run(client: Client, verb: str, body: Document, manner: RunOptions) -> Document | None:
+    """Return the finished operation, or None after a dry run."""
+    operation = secrets.token_hex(8)
+    answer = request(client, _change(verb, body), manner, operation)
+    return None if answer is None else completed(client, operation, manner.timeout_s)
+
+
+def _artifact(client: Client, operation: str) -> Document:
+    artifacts: list[Document] = client.read(_BACKUPS)["artifacts"]
+    if (found := next((each for each in artifacts if each["operation"] == operation), None)) is None:
+        raise CommandError(Code.FAILED, f"the result of operation {operation} is gone; see `appliance status`")
+    return found
+
+
+def _download(client: Client, operation: str, file: IO[bytes]) -> None:
+    """Fetch the result, check it, and let its member remove it. A broken transfer continues where it stopped."""
+    (expected,), digest, problem = (
+        _artifact(client, operation)["files"],
+        hashlib.sha256(),
+        "it is incomplete or damaged",
+    )
+    path = f"{_BACKUPS}/results/{operation}"
+
+    def write(part: bytes) -> None:
+        try:
+            file.write(part)
+            file.flush()
+        except OSError as error:
+            raise CommandError(Code.FAILED, f"cannot write the result: {error.strerror}; it stays at {path}") from None
+        digest.update(part)
+        bar.advance(file.tell() / expected["size_bytes"], time.monotonic())
+
+    with waiting("downloading") as bar:
+        for endpoint in (each for each in [*client.endpoints] * 3 if file.tell() < expected["size_bytes"]):
+            try:
+                problem = (
+                    call(endpoint, "GET", f"{path}?offset={file.tell()}", LOADING_LIMIT_S, sink=write).text("detail")
+                    or problem
+                )
+            except NoAnswerError as error:
+                problem = f"{endpoint.shown}: {error}"
+    if digest.hexdigest() != expected["sha256"]:
+        raise CommandError(Code.FAILED, f"cannot download {path}: {problem}")
+    with suppress(CommandError):  # it also expires
+        client.change(path, {}, method="DELETE")

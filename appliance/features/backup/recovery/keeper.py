@@ -1,0 +1,92 @@
+"""Keep this member's open copy and result files only while the cluster state lists them, and the disks have space."""
+
+import shutil
+from collections.abc import Callable
+from functools import partial
+
+from appliance.cluster.backup.commands import DiscardArtifacts
+from appliance.cluster.backup.values import Artifact
+from appliance.cluster.records import Operation, OperationKind, Order
+from appliance.features.backup.jobs.space import available_bytes
+from appliance.features.backup.jobs.specs import Site
+from appliance.features.backup.recovery import opened
+from appliance.features.backup.recovery.outputs import new_output_dir
+from appliance.features.backup.recovery.staging import drop_staging
+from appliance.features.backup.rules.messages import AskOutput
+from appliance.features.backup.runtime.archive import is_primary
+from appliance.features.backup.runtime.context import Context
+from appliance.node.features.transfer import PIECE_LIMIT_S, read_piece, receive
+from appliance.node.runtime.clock import wall_time
+from appliance.node.runtime.cluster_access import Unanswered
+from appliance.postgres.client.database import Database
+from appliance.postgres.datadir.layout import storage_links
+from appliance.postgres.datadir.swap import new_copy
+from appliance.postgres.util.errors import PostgresError
+from appliance.status.snapshot import NodeSnapshot
+from appliance.words import size
+
+LOW_SPACE = "the disk is nearly full"
+_USE_THE_COPY = frozenset({OperationKind.OPEN, OperationKind.EXTRACT, OperationKind.RESTORE})
+
+
+def lacks_space(site: Site) -> bool:
+    links = (link for place in (site.open_dir, site.drill_dir) for link in storage_links(new_copy(place)))
+    return not all(map(available_bytes, (site.outputs_dir, *links)))
+
+
+def tidy(context: Context, shown: NodeSnapshot, own: Operation | None) -> None:
+    """`own` is the task that runs on this member. Called by the thread that starts it, with the same snapshot."""
+    site, running = context.site, shown.state.running_task()
+    in_use, kept = own is not None and own.kind in _USE_THE_COPY, list[Artifact]()
+    for each in shown.state.backups.artifacts:
+        needed = (running is not None and running.id == each.operation) or (each.kind == "copy" and in_use)
+        if needed or not (reason := _why_discarded(context, shown, each)):
+            kept.append(each)
+        else:
+            context.propose(DiscardArtifacts(each.operation, each.kind, Order("", reason, wall_time())))
+    if not in_use and site.open_work_dir.exists() and all((a.kind, a.member) != ("copy", shown.node) for a in kept):
+        opened.remove(site)
+        shutil.rmtree(site.open_work_dir, ignore_errors=True)
+    if shown.seen.contact_s is not None and site.outputs_dir.exists():
+        names = [each.operation for each in kept if each.member == shown.node] + ([own.id] if own else [])
+        for directory in (
+            set(site.outputs_dir.iterdir()) - set(map(site.output_dir, names)) if names else [site.outputs_dir]
+        ):
+            shutil.rmtree(directory, ignore_errors=True)
+
+
+def _why_discarded(context: Context, shown: NodeSnapshot, artifact: Artifact) -> str:
+    site = context.site
+    if artifact.kind == "database":
+        if not is_primary(shown):
+            return ""
+        drop_staging(Database(site.socket_dir, site.port, context.binaries.major), artifact.operation)
+        return "the load has ended"
+    if artifact.expires_s < shown.wall_time and shown.node in {artifact.member, shown.state.primary}:
+        return "it has expired"
+    if artifact.member != shown.node:
+        return ""
+    if artifact.kind == "copy" and opened.read_opened(site) is None:
+        return "its server has stopped"
+    return LOW_SPACE * lacks_space(site)
+
+
+def output_piece(context: Context, question: AskOutput) -> bytes:
+    """The sender may be ahead of this member in the log, so only the files decide."""
+    directory = context.site.output_dir(question.operation)
+    return next((read_piece(file, question.offset) for file in directory.glob("*") if file.name == question.name), b"")
+
+
+def fetch_files(context: Context, artifact: Artifact, continues: Callable[[int, int], bool]) -> None:
+    """Copy another member's result files to this one. Raises PostgresError."""
+
+    def piece_at(name: str, offset: int) -> bytes | Unanswered:
+        question = AskOutput(artifact.operation, name, offset)
+        return context.cluster.fetch(artifact.member, question, PIECE_LIMIT_S) if continues(offset, total) else b""
+
+    directory, total = new_output_dir(context.site, artifact.operation), sum(f.size_bytes for f in artifact.files)
+    if total > available_bytes(directory):
+        raise PostgresError(f"the dump needs {size(total)} in {directory.parent}; free some space, or use --file")
+    for file in artifact.files:
+        if problem := receive(partial(piece_at, file.name), directory / file.name, file.size_bytes, file.sha256):
+            raise PostgresError(f"cannot fetch the dump from {artifact.member}: {problem}")

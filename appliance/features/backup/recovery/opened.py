@@ -1,0 +1,90 @@
+"""The record and the server of this host's open copy.
+
+The copy is never synced, so it counts only while the server that its job started is running.
+"""
+
+import json
+import os
+import signal
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from appliance.cluster.backup.values import RestorePlan
+from appliance.cluster.json_values import from_json, to_json
+from appliance.features.backup.jobs.install import remove_copy
+from appliance.features.backup.jobs.specs import Site
+from appliance.features.backup.windows import History
+from appliance.frozen import frozen
+from appliance.postgres.datadir.swap import new_copy
+from appliance.postgres.jobs.runner import Job
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text, write_atomically
+
+_RECORD_FILE = "opened.json"
+
+
+@frozen
+class Opened:
+    plan: RestorePlan
+    database: str
+    reached: str
+    timeline: int = 0
+    """0 while it is a hot standby"""
+    next_xid: str = ""
+    """after the promotion"""
+    settings: str | None = None
+    """postgresql.auto.conf, which even a standby lets ALTER SYSTEM change"""
+
+    def reaches(self, plan: RestorePlan, database: str) -> bool:
+        """Return whether the copy is at this located target, or can replay forward to it."""
+        own, lsn = self.plan, stop_lsn(self.plan)
+        written = next((fork.timeline for fork in own.history if lsn <= fork.lsn), own.timeline)
+        return (
+            plan.stanza == own.stanza
+            and plan.target.backup in {own.target.backup, own.backup.label}  # a named backup may be a damaged one
+            and self.database in {"", database}
+            and History(plan.timeline, plan.history, plan.segment_bytes).contains(written, lsn)
+            and (lsn == stop_lsn(plan) or (lsn < stop_lsn(plan) and not self.timeline))
+        )
+
+
+def stop_lsn(plan: RestorePlan) -> int:
+    return plan.target.lsn or plan.end_lsn
+
+
+def read_opened(site: Site) -> Opened | None:
+    text = read_text(site.open_work_dir / _RECORD_FILE)
+    return from_json(Opened, json.loads(text)) if text and _postmaster(site) else None
+
+
+def write_opened(site: Site, opened: Opened) -> None:
+    write_atomically(site.open_work_dir / _RECORD_FILE, json.dumps(to_json(opened)))
+
+
+def _postmaster(site: Site) -> int | None:
+    copy = new_copy(site.open_dir)
+    with suppress(OSError, ValueError):
+        pid = int((read_text(copy / "postmaster.pid") or "").partition("\n")[0])
+        return pid if Path(f"/proc/{pid}/cwd").samefile(copy) else None
+    return None
+
+
+def stop(site: Site, mode: signal.Signals = signal.SIGINT, limit_s: float = 600.0) -> None:
+    (site.open_work_dir / _RECORD_FILE).unlink(missing_ok=True)
+    if (pid := _postmaster(site)) is None:
+        return
+    until_s = time.monotonic() + limit_s
+    with suppress(ProcessLookupError):
+        os.kill(pid, mode)
+    while _postmaster(site):
+        if time.monotonic() > until_s:
+            raise PostgresError(f"the server of the open copy has not stopped within {limit_s:g} s")
+        time.sleep(0.02)
+
+
+def remove(site: Site) -> None:
+    with suppress(PostgresError):
+        stop(site, signal.SIGQUIT, 10.0)
+    Job.kill_leftovers(site.open_work_dir)
+    remove_copy(site.open_dir)

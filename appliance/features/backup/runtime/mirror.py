@@ -1,0 +1,143 @@
+"""Archive the primary's WAL to the second repository, independently of PostgreSQL's archiver.
+
+A segment comes from pg_wal, which keeps it while the first repository fails. Otherwise it comes from the first
+repository, so a failing second one retains no WAL. A segment that neither has becomes a gap.
+"""
+
+import tempfile
+from itertools import islice
+from pathlib import Path
+
+from appliance.cluster.backup.values import Catalog
+from appliance.features.backup.host import prepare
+from appliance.features.backup.jobs.specs import Listing
+from appliance.features.backup.repository import Repository
+from appliance.features.backup.runtime.archive import ArchiveWatch, is_primary
+from appliance.features.backup.runtime.context import Context, listing_of
+from appliance.features.backup.windows import History
+from appliance.frozen import frozen, replace
+from appliance.ha.model.observation import Alert
+from appliance.node.runtime.clock import boottime_s
+from appliance.postgres.datadir.control import read_control
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.wal.archive_status import segment_start
+from appliance.postgres.wal.timeline_history import history_path, real_histories
+from appliance.status.snapshot import NodeSnapshot
+
+_LATE_S = 300.0
+_RETRY_S = 60.0
+_PUSHES_AT_ONCE = 64
+
+
+@frozen
+class _Position:
+    stanza: str
+    history: History
+    segment: int
+    """the next one to push"""
+
+
+class Mirror(ArchiveWatch):
+    """`push_new` runs on a thread of its own."""
+
+    second = True
+
+    def __init__(self, context: Context) -> None:
+        super().__init__(context)
+        self._position: _Position | None = None
+        self._mirror_problem = ""
+        self._round_s: float | None = None
+        """when the running round started"""
+        self._first_failed_s = self._refilled_s = -_RETRY_S
+
+    @property
+    def alerts(self) -> tuple[Alert, ...]:
+        late = (began_s := self._round_s) is not None and boottime_s() - began_s > _LATE_S
+        problem = self._mirror_problem or f"it is more than {_LATE_S:g} s behind" * late
+        hint = "fix the access to it; the missing WAL is then copied from the first repository"
+        own = Alert("backup.repository", f"cannot archive to the second backup repository: {problem}", hint)
+        return super().alerts or (own,) * bool(problem)
+
+    def _listing(self, shown: NodeSnapshot) -> Listing:
+        listing, at = super()._listing(shown), self._current(shown)
+        return listing if at is None else replace(listing, settled_lsn=at.segment * at.history.segment_bytes)
+
+    def _current(self, shown: NodeSnapshot) -> _Position | None:
+        at, held, backups = self._position, shown.state.appointment, shown.state.backups
+        valid = at and held and backups.catalog and (at.stanza, at.history.timeline) == (backups.stanza, held.timeline)
+        return at if valid and is_primary(shown) else None
+
+    def _is_archived(self, name: str, segment_bytes: int, /) -> bool:
+        at = self._current(self._shown)
+        return at is not None and at.segment * segment_bytes > (segment_start(name, segment_bytes) or 0)
+
+    def push_new(self) -> None:
+        shown = self._shown
+        catalog, instance, self._position = shown.state.backups.catalog, shown.seen.instance, self._current(shown)
+        if not is_primary(shown) or instance is None or catalog is None or catalog.timeline != instance.timeline:
+            self._mirror_problem = ""
+            return
+        self._round_s = boottime_s()
+        try:
+            prepare(self._context.config, second=True)
+            at = self._position = self._position or self._first_position(shown, catalog, instance.lsn)
+            size = at.history.segment_bytes
+            for segment in range(max(at.segment, catalog.archived_lsn // size), instance.lsn // size):
+                if self._current(self._shown) is None:
+                    break
+                self._copy(at, segment)
+                self._position = replace(at, segment=segment + 1)
+            self._mirror_problem = ""
+        except (PostgresError, OSError) as error:
+            if not self._mirror_problem:  # a former primary may have pushed the segment, with other padding
+                self._listed = ((), 0)
+            self._mirror_problem = str(error)
+        finally:
+            self._round_s = None
+
+    def _first_position(self, shown: NodeSnapshot, catalog: Catalog, lsn: int) -> _Position:
+        """Push the history files first. A placeholder must not replace the file of a timeline that was opened."""
+        context, listing = self._context, listing_of(shown.state, shown.reports)
+        opened = {each.number for each in shown.state.timelines if each.switch_lsn is not None}
+        assigned = {each.number for each in shown.state.timelines}
+        for number in sorted(real_histories(context.wal_dir, 0) | (assigned - opened), reverse=True):
+            if number <= listing.timeline:
+                self._push(listing.stanza, history_path(context.wal_dir, number).name)
+        size = read_control(context.binaries, context.config.postgresql.data_dir).wal_segment_bytes
+        # A backup waits for the segment before its first one too.
+        segment = catalog.archived_lsn // size or lsn // size - 1
+        return _Position(listing.stanza, History(listing.timeline, listing.forks or (), size), segment)
+
+    def _fill_gaps(self, shown: NodeSnapshot, now_s: float) -> None:
+        super()._fill_gaps(shown, now_s)
+        at, backups = self._current(shown), shown.state.backups
+        if at is None or backups.catalog is None or now_s - self._refilled_s < _RETRY_S:
+            return
+        self._refilled_s, size, damaged = now_s, at.history.segment_bytes, {each.name for each in backups.damage}
+        missing = (n for gap in backups.catalog.gaps for n in range(gap.start_lsn // size, gap.end_lsn // size))
+        for _ in islice(
+            (n for n in missing if at.history.file_of(n) not in damaged and self._from_first(at, n)), _PUSHES_AT_ONCE
+        ):
+            self._listed = ((), 0)
+
+    def _copy(self, at: _Position, segment: int) -> bool:
+        name = at.history.file_of(segment)
+        return ((self._context.wal_dir / name).exists() and self._push(at.stanza, name)) or self._from_first(
+            at, segment
+        )
+
+    def _from_first(self, at: _Position, segment: int) -> bool:
+        first, site, size = self._context.shown.state.backups, self._context.site, at.history.segment_bytes
+        catalog = first.catalog or Catalog(0, 0.0)
+        listed = any(each.start_lsn // size <= segment < each.end_lsn // size for each in catalog.windows)
+        if not (listed or segment * size >= catalog.archived_lsn) or boottime_s() - self._first_failed_s < _RETRY_S:
+            return False
+        with tempfile.TemporaryDirectory(prefix="query-", dir=site.directory) as place:
+            file = Path(place, at.history.file_of(segment))
+            try:
+                Repository(site, first.stanza).fetch(file.name, file)
+            except PostgresError:
+                self._first_failed_s = boottime_s()
+                return False
+            Repository(site, at.stanza).push(file)
+        return True
