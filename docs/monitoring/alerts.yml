@@ -46,6 +46,20 @@ groups:
         annotations:
           summary: "{{ $labels.name }} could not serve all of the data: {{ $labels.code }}"
           description: "Run `appliance doctor` to see the fault and its suggested fix."
+      - alert: ApplianceDamagedPages
+        expr: appliance_damaged_pages > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.name }} has damaged pages: {{ $value }}"
+          description: "Check the host's storage, then run `appliance repair`."
+      - alert: ApplianceDamageRepeats
+        expr: appliance_damage_repeats == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }} was damaged three times in 30 days, so its disk is probably failing"
+          description: "Replace the disk, then run `appliance reinit` for the member. It is not repaired automatically."
       - alert: ApplianceWraparound
         expr: appliance_xid_age > 1500000000 or appliance_multixact_age > 1500000000
         for: 5m
