@@ -83,6 +83,8 @@ from appliance.cluster.declared import steps as declared
 from appliance.cluster.declared.commands import DeclareDrops, EndDrops
 from appliance.cluster.defects import COMMAND_FAILED, Defect
 from appliance.cluster.events import chronicled
+from appliance.cluster.integrity import steps as integrity
+from appliance.cluster.integrity.commands import IntegrityCommand
 from appliance.cluster.links import steps as links
 from appliance.cluster.links.commands import (
     LinkCommand,
@@ -253,6 +255,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return unusable or upgrade.step(state, command)
         case _ if isinstance(command, BackupCommand):
             return tasks.step(state, command)
+        case _ if isinstance(command, IntegrityCommand):
+            return integrity.step(state, command)
         case _ if isinstance(command, AdoptionCommand):
             return adoption.step(state, command)
         case _ if isinstance(command, SlotCommand):
@@ -317,6 +321,9 @@ def _remove_member(state: ClusterState, command: RemoveMember) -> ClusterState |
         appointment=held,
         tokens=tokens,
         reclone=state.reclone - {name},
+        integrity=replace(
+            state.integrity, members={n: each for n, each in state.integrity.members.items() if n != name}
+        ),
     )
 
 

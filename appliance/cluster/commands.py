@@ -13,6 +13,7 @@ from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.citus.commands import CitusCommand
 from appliance.cluster.declared.commands import DropCommand
+from appliance.cluster.integrity.commands import IntegrityCommand
 from appliance.cluster.links.commands import LinkCommand
 from appliance.cluster.records import (
     BY_ITSELF,
@@ -457,6 +458,7 @@ Command = (
     | BootstrapFromBackup
     | BootstrapDamaged
     | BackupCommand
+    | IntegrityCommand
     | AdoptionCommand
     | SlotCommand
     | UpgradeCommand

@@ -19,6 +19,8 @@ from appliance.cluster.citus.policy import CitusPolicy
 from appliance.cluster.config_parsers import ConfigError, duration_s, size_bytes
 from appliance.cluster.declared import policy as declared_policy
 from appliance.cluster.declared.values import Database, Role
+from appliance.cluster.integrity import policy as integrity_policy
+from appliance.cluster.integrity.policy import IntegrityPolicy
 from appliance.cluster.records import Config
 from appliance.cluster.sites import policy as site_policy
 from appliance.cluster.sites.values import SiteFailover
@@ -97,6 +99,7 @@ class Policy:
     basebackup: tuple[str, ...] = ()
     """additional arguments of pg_basebackup"""
     backup: BackupPolicy = field(default_factory=BackupPolicy)
+    integrity: IntegrityPolicy = field(default_factory=IntegrityPolicy)
     logical: LogicalPolicy = field(default_factory=LogicalPolicy)
     source: Source | None = None
     """what a standby cluster follows"""
@@ -220,13 +223,19 @@ _SECTIONS = {
     "failover": _FAILOVER,
     "postgresql": _POSTGRESQL,
     "backup": backup_policy.SETTINGS,
+    "integrity": integrity_policy.SETTINGS,
     "logical_slots": slot_policy.SETTINGS,
     zone_policy.SECTION: zone_policy.SETTINGS,
     standby_policy.SECTION: standby_policy.SETTINGS,
     site_policy.SECTION: site_policy.SETTINGS,
     citus_policy.SECTION: citus_policy.SETTINGS,
 }
-_PLAIN_SECTIONS = {"backup": BackupPolicy, zone_policy.SECTION: ZoneFailover, site_policy.SECTION: SiteFailover}
+_PLAIN_SECTIONS = {
+    "backup": BackupPolicy,
+    "integrity": IntegrityPolicy,
+    zone_policy.SECTION: ZoneFailover,
+    site_policy.SECTION: SiteFailover,
+}
 SECTIONS = frozenset(_SECTIONS) - {""}
 KNOWN_KEYS = tuple(f"{section}.{key}".removeprefix(".") for section, keys in _SECTIONS.items() for key in keys)
 _TOP_SINCE_FORMAT_2 = frozenset(
@@ -303,7 +312,7 @@ def needing_format_3(document: Mapping[str, object]) -> str | None:
         several_times = key in backup_policy.DEFAULT_SCHEDULES and "," in str(value).partition(":")[2]
         if several_times or key.startswith(("backup.verify", "backup.second")):
             return key
-    return None
+    return "integrity" if "integrity" in document else None
 
 
 def _slots(document: Mapping[str, object]) -> Mapping[str, object]:

@@ -50,6 +50,8 @@ from appliance.cluster.commands import (
     StartOperation,
     StartUnheld,
 )
+from appliance.cluster.integrity import steps as integrity
+from appliance.cluster.integrity.commands import BeginPageCheck, EndPageCheck, NoteDamage
 from appliance.cluster.links import steps as links
 from appliance.cluster.links.commands import LinkCommand
 from appliance.cluster.records import Event, Order, Phase
@@ -155,6 +157,10 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
             yield from _operation(command.id, after)
         case NameStandbyLeader(operation=name) | StartUnheld(start=StartOperation(id=name)):
             yield from _operation(name, after)
+        case BeginPageCheck() | EndPageCheck():
+            yield from _operation(command.id, after)
+        case NoteDamage():
+            yield from integrity.events_of(before, command, after)
         case KeepArtifact():
             yield from _operation(command.artifact.operation, after)
         case DiscardArtifacts():

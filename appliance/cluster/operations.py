@@ -13,7 +13,16 @@ from appliance.cluster.commands import (
     EndStep,
     StartOperation,
 )
-from appliance.cluster.records import REPOSITORY_TASKS, Operation, OperationKind, Order, Phase, PhaseMark, Step
+from appliance.cluster.records import (
+    PAGE_CHECKS,
+    REPOSITORY_TASKS,
+    Operation,
+    OperationKind,
+    Order,
+    Phase,
+    PhaseMark,
+    Step,
+)
 from appliance.cluster.state import OPERATIONS_LIMIT, ClusterState
 from appliance.cluster.values import Appointment, LeaseStatus, NodeRole
 from appliance.frozen import replace
@@ -29,7 +38,7 @@ def start(state: ClusterState, command: StartOperation, task: Task | None = None
         return f"operation.known: operation {command.id} already exists"
     if not state.initialised or state.appointment is None:
         return "epoch.moved: the cluster has not been bootstrapped yet"
-    if task is None and command.kind in {*_TASKS, OperationKind.UPGRADE}:
+    if task is None and command.kind in {*_TASKS, *PAGE_CHECKS, OperationKind.UPGRADE}:
         return f"operation.kind: a {command.kind} is started by its own command"
     operation = Operation(
         id=command.id,

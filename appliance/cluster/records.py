@@ -28,6 +28,8 @@ class OperationKind(StrEnum):
     FIND = "find"
     OPEN = "open"
     EXTRACT = "extract"
+    VERIFY = "verify"
+    REPAIR = "repair"
 
     @property
     def moves_primary(self) -> bool:
@@ -38,6 +40,8 @@ NOTHING = "nothing"
 """`Step.replaces` when PostgreSQL is stopped, or the data directory is missing or damaged."""
 
 
+PAGE_CHECKS = frozenset({OperationKind.VERIFY, OperationKind.REPAIR})
+"""They exclude only each other. A repair requests its restarts and switchovers as operations of their own."""
 RECOVERY_TASKS = frozenset({OperationKind.FIND, OperationKind.OPEN, OperationKind.EXTRACT})
 REPOSITORY_TASKS = RECOVERY_TASKS.union(
     {OperationKind.EXPIRE, OperationKind.BACKUP_VERIFY, OperationKind.PIN, OperationKind.UNPIN}

@@ -10,8 +10,10 @@ from appliance.cluster.adoption.values import Adoption
 from appliance.cluster.backup.values import Backups, RestorePlan
 from appliance.cluster.citus.values import Citus
 from appliance.cluster.declared.values import Drop
+from appliance.cluster.integrity.values import Integrity
 from appliance.cluster.links.values import Authorities, Link
 from appliance.cluster.records import (
+    PAGE_CHECKS,
     ApiToken,
     Config,
     Event,
@@ -126,6 +128,7 @@ class ClusterState:
     citus: Citus = field(default_factory=Citus)
     drops: tuple[Drop, ...] = ()
     """the declared drops that the primary has not completed; empty before format 3"""
+    integrity: Integrity = field(default_factory=Integrity)
 
     @property
     def primary(self) -> str | None:
@@ -227,8 +230,17 @@ class ClusterState:
 
     @property
     def under_way(self) -> tuple[Operation, ...]:
-        """The operations that have started and not ended."""
-        return tuple(o for o in self.operations if not o.phase.ended and o.phase is not Phase.SCHEDULED)
+        """The operations that have started and not ended, apart from `page_check`."""
+        return tuple(
+            o
+            for o in self.operations
+            if not o.phase.ended and o.phase is not Phase.SCHEDULED and o.kind not in PAGE_CHECKS
+        )
+
+    @property
+    def page_check(self) -> Operation | None:
+        """The running verify or repair; there is at most one."""
+        return next((o for o in self.operations if o.kind in PAGE_CHECKS and not o.phase.ended), None)
 
     @property
     def about_to_stop(self) -> frozenset[str]:

@@ -18,6 +18,7 @@ NAMES = (
     "citus",
     "declared",
     "prewarm",
+    "integrity",
 )
 FEATURES: tuple[Feature, ...] = tuple(import_module(f"{__package__}.{name}.feature").FEATURE for name in NAMES)
 MESSAGES: Mapping[str, tuple[Feature, Reference]] = {

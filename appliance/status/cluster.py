@@ -24,6 +24,7 @@ from appliance.status.feature_views import (
     BackupView,
     CitusView,
     DeclaredView,
+    IntegrityView,
     LinkView,
     LogicalSlotView,
     LostView,
@@ -212,6 +213,8 @@ class ClusterView:
     """set while the cluster is linked to another site"""
     citus: CitusView | None
     """set in a Citus group"""
+    integrity: IntegrityView | None
+    """null before the first `verify`"""
     declared: DeclaredView | None
     """set if the configuration declares roles or databases"""
 

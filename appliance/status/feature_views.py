@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Literal
 
 from appliance.cluster.backup.values import Artifact, Attempt, Backup, Damage, Gap, Window
+from appliance.cluster.integrity.values import MemberDamage
 from appliance.cluster.records import Operation
 from appliance.cluster.sites.values import FailedHandover
 from appliance.cluster.upgrade.values import Stage
@@ -246,7 +247,17 @@ class LostView:
 
 
 UNUSED: Mapping[str, object] = {
-    **dict.fromkeys(("backup", "citus", "declared", "site", "standby", "upgrade")),
+    **dict.fromkeys(("backup", "citus", "integrity", "declared", "site", "standby", "upgrade")),
     **dict.fromkeys(("links", "logical_slots", "lost", "slots", "zones"), ()),
 }
 """The value of each field without its feature."""
+
+
+@frozen
+class IntegrityView:
+    damage: Mapping[str, MemberDamage]
+    """by member"""
+    last_verify: Attempt | None
+    """`ok` means that it was complete, not that it found no damage"""
+    next_verify_s: float | None
+    running: Operation | None

@@ -6,7 +6,8 @@ cluster under pgbench for `--minutes`. Medians of N runs, with the smallest and 
 cuts are made between hosts of their own (network namespaces), which needs root. `limits` runs the tests that have a
 speed limit and fails if one is missed. `backup` compares backup and restore with plain pgBackRest, and fails above
 1.15 times its duration; it also measures failover with backups, and the listing of a large archive. `recovery`
-compares `backup find` with pg_waldump, and `backup open` with pgBackRest. `adopt`
+compares `backup find` with pg_waldump, and `backup open` with pgBackRest. `integrity` compares `verify` with
+pg_checksums, and measures `repair`; it needs 45 GB of disk space. `adopt`
 compares the write stop of an adoption with a switchover by the adopted Patroni. `slots` compares failover with and
 without 50 logical slots, and measures when a subscriber resumes. `routes` measures how long after a promotion the
 clients of each route write again. `prewarm` compares the throughput after a switchover with and without pg_prewarm.
@@ -45,6 +46,7 @@ from tests.bench.events import EVENTS, PARTITIONS, Seen, form, host_lost
 from tests.bench.growth import growth
 from tests.bench.health import health
 from tests.bench.idle import idle
+from tests.bench.integrity import integrity
 from tests.bench.load import load, overload
 from tests.bench.operating import commands, configuration, scale
 from tests.bench.page import page
@@ -72,6 +74,7 @@ ON_REQUEST = (
     "backup",
     "restore",
     "recovery",
+    "integrity",
     "adopt",
     "slots",
     "routes",
@@ -120,6 +123,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
     yield from scale(runs) if "scale" in wanted else ()
     yield from databases() if "databases" in wanted else ()
     yield from recovery(options.runs, options.megabytes) if "recovery" in wanted else ()
+    yield from integrity(runs, options.megabytes) if "integrity" in wanted else ()
     if "restore" in wanted:
         yield against_release(runs, options.megabytes)
     if "backup" in wanted:

@@ -108,6 +108,7 @@ AREAS = {
         *("postgres/test_guard_adversity.py", "postgres/test_guard_postgres.py", "nodes", "netns/test_vip.py"),
     ),
     "postgres": ("unit/postgres", "postgres", "nodes/test_releases.py", "nodes/test_prewarm.py"),
+    "integrity": ("unit/features/integrity", "model/test_page_repair.py", "nodes/integrity", _SERVICES),
     "backup": (
         *("unit/features/backup", "unit/cluster/test_backups.py", "unit/cluster/test_restore.py"),
         *("model/test_restore.py", "nodes/backup", _SERVICES),

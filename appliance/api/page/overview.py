@@ -13,7 +13,7 @@ from appliance.api.page.standby import StandbyShown, standby_shown
 from appliance.api.page.zones import ZonesShown, zones_shown
 from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
 from appliance.cluster.json_values import to_json
-from appliance.cluster.records import Change, Event, HistoryEntry, Operation, OperationKind, Phase
+from appliance.cluster.records import PAGE_CHECKS, Change, Event, HistoryEntry, Operation, OperationKind, Phase
 from appliance.cluster.redaction import hidden_event
 from appliance.frozen import frozen
 from appliance.ha.model.reports import Report
@@ -204,6 +204,10 @@ def _connections(view: ClusterView) -> Mapping[str, str]:
 def _progress(present: CurrentStatus, operation: Operation, features: FeatureCalls) -> Progress:
     if operation.task is not None and operation.kind is not OperationKind.REINIT:
         return _task_progress(present, operation, operation.task.member or present.state.primary or "", features)
+    if operation.kind in PAGE_CHECKS and (leader := present.heard().get(present.state.leader or "")):
+        return Progress(
+            f"{operation.kind}{_origin(operation)}", ("pages",), _copied(leader.report), leader.report.progress
+        )
     target = f" {'to' if operation.kind.moves_primary else 'of'} {operation.target}" if operation.target else ""
     title = f"{operation.kind}{target}{_origin(operation)}"
     if operation.phase is Phase.SCHEDULED:

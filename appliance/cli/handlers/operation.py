@@ -236,7 +236,7 @@ def _show_progress(bar: Bar, client: Client, operation: Document) -> None:
     if task := operation.get("task"):
         to_come = [name for name in (task["member"] or _fetch(client, "cluster").get("primary"),) if name]
     member = _fetch(client, f"members/{to_come[0]}") if to_come else {}
-    if operation["kind"] == "upgrade":
+    if operation["kind"] in {"upgrade", "verify", "repair"}:
         members = (each for each in _fetch(client, "cluster").get("members", []) if each["doing"])
         member = max(members, key=lambda each: (bool(each["progress"]), each["role"] == "primary"), default={})
     bar.words = f"{member['name']}: {member['doing']}" if member else f"{operation['kind']}: {operation['phase']}"

@@ -1,9 +1,12 @@
 """The request to initialize a new cluster."""
 
+from collections.abc import Mapping
+
 from appliance.cluster import durability
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import BeginBootstrap, BootstrapDamaged, BootstrapFromBackup
 from appliance.cluster.config import read_policy
+from appliance.cluster.integrity.policy import WEEKLY
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
@@ -80,6 +83,9 @@ def _initialised(state: ClusterState) -> str:
 
 
 def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> BeginBootstrap | BootstrapFromBackup:
-    begin = BeginBootstrap(request.cluster, request.node, request.document, context.id, order=context.order)
+    document = dict(request.document)
+    if context.state.format >= 3 and isinstance(given := document.get("integrity", {}), Mapping):
+        document["integrity"] = {"verify": WEEKLY, **given}
+    begin = BeginBootstrap(request.cluster, request.node, document, context.id, order=context.order)
     restore = BootstrapDamaged if request.allow_damage else BootstrapFromBackup
     return begin if request.plan is None else restore(begin, request.plan)

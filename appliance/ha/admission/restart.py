@@ -9,6 +9,7 @@ from appliance.cluster.commands import (
     StartOperation,
 )
 from appliance.cluster.config import Policy
+from appliance.cluster.integrity.copies import holds_last_copy
 from appliance.cluster.records import OperationKind, RestartWish
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
@@ -221,7 +222,9 @@ def restart_command(request: requests.Restart, context: RequestContext) -> Start
 def check_reinit(request: requests.Reinit, context: RequestContext) -> tuple[Check, ...]:
     state, reports = context.state, context.reports
     named = (source_check(state, reports, context.policy, request.member, request.source),) if request.source else ()
-    return (*reinit_checks(state, reports, request.member), *named)
+    detail = "has the last sound copy of a damaged page: run `appliance repair` first"
+    last = (Check("integrity.last_copy", request.member, False, detail),) * holds_last_copy(state, request.member)
+    return (*reinit_checks(state, reports, request.member), *named, *last)
 
 
 def reinit_command(request: requests.Reinit, context: RequestContext) -> StartOperation | BeginTask:

@@ -37,6 +37,7 @@ from appliance.ha.agent import (
 )
 from appliance.ha.agent.lost_directory import discard_lost
 from appliance.ha.agent.operations import reload
+from appliance.ha.agent.page_repair import write_pages
 from appliance.ha.agent.startup import REPLACED_KEPT_S
 from appliance.ha.model.abort import abort, abort_handover, running
 from appliance.ha.model.actions import (
@@ -196,7 +197,7 @@ def discard_replaced(state: ClusterState, seen: Observation, policy: Policy) -> 
         return None
     if instance.restoring and (state.last_known is None or instance.lsn < state.last_known.lsn - NOT_ARCHIVED_BYTES):
         return None
-    if seen.replaced_kept_s < REPLACED_KEPT_S or seen.job is not None:
+    if seen.replaced_kept_s < REPLACED_KEPT_S or seen.job is not None or state.integrity.damaged:
         return None
     return Decision("removing the replaced data directory, which is no longer needed", (DiscardReplaced(),))
 
@@ -248,6 +249,7 @@ RULES: tuple[Rule, ...] = (
     restore.yield_directory,
     restore.restore_standby,
     startup.rebuild,
+    write_pages,
     slot_files.place_slots,
     startup.start_last,
     startup.start_standby,

@@ -3,6 +3,7 @@
 from appliance.cluster import synchronous
 from appliance.cluster.commands import AbandonBootstrap, FinishBootstrap, Rebuild
 from appliance.cluster.config import Policy
+from appliance.cluster.integrity.copies import holds_last_copy
 from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, Position
@@ -295,7 +296,7 @@ def keeps_present(state: ClusterState, seen: Observation, replaced_s: float) -> 
     if seen.directory.kind is not DirectoryKind.CLUSTER:
         return False
     had_its_hour = replaced_s >= REPLACED_KEPT_S
-    unique = was_given_up(state, seen) or seen.me.name in state.reclone
+    unique = was_given_up(state, seen) or seen.me.name in state.reclone or holds_last_copy(state, seen.me.name)
     return unique or (had_its_hour and wal_standing(state, seen) is Standing.DIVERGED)
 
 
@@ -303,6 +304,8 @@ def _rewindable(state: ClusterState, seen: Observation, policy: Policy) -> bool:
     """Check whether pg_rewind can be used. It needs a primary's directory, or a cleanly shut down standby's (R15)."""
     directory = seen.directory
     if directory.kind is not DirectoryKind.CLUSTER or seen.notes.needs_clone or not policy.use_pg_rewind:
+        return False
+    if holds_last_copy(state, seen.me.name):  # a clone keeps the directory (R29)
         return False
     return (
         (directory.was_primary or directory.shut_down) and seen.source.may_rewind and seen.me.name not in state.reclone

@@ -81,9 +81,10 @@ def donor(
 
     This is the standby that the operator named, provided that it can be copied now. Otherwise a standby in the
     member's own zone is preferred to a copy between zones, and one tagged `clonefrom` to the others. The members
-    in `damaged` come last, in that order.
+    with known damage come last, followed by those in `damaged`, in that order.
     """
     turn = state.turn(name, OperationKind.REINIT)
+    damaged = (*(known for known in state.integrity.damaged if known not in {name, *damaged}), *damaged)
     tagged = sorted(m.name for m in state.members.values() if m.tags.get("clonefrom") is True and m.name != name)
     near = _remote_neighbours(state, name)
     ranked = sorted({*tagged, *near}, key=lambda other: (other not in near, other not in tagged, other))

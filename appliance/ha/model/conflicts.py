@@ -67,6 +67,8 @@ class Conflicts:
                 | OperationKind.EXTRACT
             ):
                 return self.backup
+            case OperationKind.VERIFY | OperationKind.REPAIR:
+                return Outcome.ALLOW
             case OperationKind.RESTORE:
                 return self.restore
             case OperationKind.UPGRADE:

@@ -2,3 +2,4 @@
 
 DAMAGED_PAGES = "the source has damaged pages"
 NEEDS_SPACE = "the base backup needs"
+NOTICED = "PostgreSQL has found damaged data"

@@ -35,6 +35,7 @@ class Health:
     xid_age: int | None = None
     """rounded down to millions, as is the next one"""
     multixact_age: int | None = None
+    no_checksums: bool = False
 
 
 def fault_subjects(health: Health | None) -> frozenset[str]:

@@ -496,6 +496,8 @@ class Observation:
     """None: the last promotion was not refused"""
     relay: str = ""
     """the standby to stream from instead of the primary; empty: the primary"""
+    pages_staged: bool = False
+    """a repair has stored pages for the stopped server (R29)"""
     donor: str = ""
     """the standby to copy a new data directory from instead of the primary; empty: the primary"""
     slots_there: Mapping[str, int] = field(default_factory=dict)

@@ -428,7 +428,7 @@ class Executor:
         if job is None:
             return
         notes = self._notes.value
-        if not job.failed and job.kind != "discard":
+        if not job.failed and job.kind not in {"discard", "repair"}:
             self._notes.write(replace(damaged_copy.unmarked(notes), rewinds_failed=0))
         elif job.kind == "clone":
             self._notes.write(damaged_copy.after_failure(notes, self._cloned_from, job.error))

@@ -13,7 +13,7 @@ from appliance.frozen import frozen, replace
 from appliance.ha.model.health import Fault, Health
 from appliance.ha.model.observation import Alert, FailedLogins
 from appliance.node.health import installation, limits
-from appliance.node.health.damage import Damage
+from appliance.node.health.damage import Damage, cleared_s
 from appliance.node.health.databases import GONE, Database, examine, unusable
 from appliance.node.health.logins import TOO_MANY_CONNECTIONS, Logins
 from appliance.node.health.reference import Reference
@@ -64,6 +64,7 @@ class Checker:
     ) -> None:
         self._monitor, self._clock, self._data_dir = monitor, clock, config.postgresql.data_dir
         self._managed = {config.tls.ca, config.tls.cert} if config.tls is not None else set()
+        self._state_dir = config.state_dir
         self._reference = Reference(config.state_dir / "sort_orders.json")
         self._damage = Damage(config.name, config.state_dir / "damage", self._data_dir, log_file)
         self._server, self._logins = Server(0, 0, leads=False), Logins(monitor, 0, clock)
@@ -107,7 +108,7 @@ class Checker:
         for home in (self._monitor.database, "template1"):
             try:
                 with self._logins.session(home) as ask:
-                    facts = ask(limits.SERVER, self._facts.get("digest", ""))
+                    facts = ask(limits.SERVER, self._facts.get("digest", ""), str(cleared_s(self._state_dir)))
             except PostgresError as error:
                 self._problem = str(error)
                 if error.sqlstate == TOO_MANY_CONNECTIONS:
@@ -180,6 +181,7 @@ class Checker:
             checked=complete and (was_checked or bool(faults) or not (found or self._suspects)),
             faults=faults,
             reference=self._reference.values if self._server.leads else {},
+            no_checksums=facts.get("no_checksums", False),
             xid_age=xid_age,
             multixact_age=multixact_age,
         )

@@ -7,8 +7,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from appliance.ha.model.health import Fault
+from appliance.cluster.state import ClusterState
+from appliance.frozen import replace
+from appliance.ha.model.damage import NOTICED
+from appliance.ha.model.health import Fault, Health
 from appliance.postgres.util.files import read_text, write_atomically
+from appliance.words import counted
 
 _READ_LIMIT_BYTES = 1 << 20
 _STATES = ("XX001", "XX002")
@@ -20,6 +24,33 @@ _CORRUPTION = re.compile(
     r"|right sibling's left-link doesn't match|unexpected chunk (number|size)|could not access status of transaction"
 )
 """For a log whose lines have no SQLSTATE."""
+_OF_PAGES = re.compile(r"\d+ (checksum failures|invalid page|could not read block|index .* unexpected zero page)")
+
+
+def forget_pages(state_dir: Path) -> None:
+    """Forget the errors about pages so far, after `verify` or `repair` has found this member sound."""
+    if _OF_PAGES.match(read_text(state_dir / "damage") or "0 invalid page"):
+        (state_dir / "damage.cleared").touch()
+        (state_dir / "damage").unlink(missing_ok=True)
+
+
+def cleared_s(state_dir: Path) -> float:
+    with suppress(OSError):
+        return (state_dir / "damage.cleared").stat().st_mtime
+    return 0.0
+
+
+def with_known_damage(health: Health, state: ClusterState, member: str) -> Health:
+    """Replace what PostgreSQL has noticed with what a scan has found (R29)."""
+    if member not in state.integrity.damaged:
+        return health
+    files, subject = state.integrity.files_of(member), f"damage {member}"
+    where = ", ".join(dict.fromkeys(file.relation or file.path for file in files[:3])) + ", ..." * (len(files) > 3)
+    message = (
+        f"has {counted(sum(file.pages for file in files), 'damaged page')} in {where}" if files else "has damaged pages"
+    )
+    fault = Fault("data.damaged", subject, message, f"check its storage, and run `appliance repair {member}`")
+    return replace(health, faults=(fault, *(each for each in health.faults if each.subject != subject)))
 
 
 class Damage:
@@ -42,10 +73,10 @@ class Damage:
                 with suppress(OSError):
                     write_atomically(self._record, f"{directory} {evidence}")
         hint = (
-            f"check its storage, switch over if it is the primary, and run `appliance reinit {self._member}`; after a"
-            f" repair in place, run pg_stat_reset() in the database and delete {self._record}"
+            f"check its storage, and run `appliance verify`; if that finds nothing, run"
+            f" `appliance reinit {self._member}` on a standby, or repair the object and delete {self._record}"
         )
-        fault = Fault("data.damaged", f"damage {self._member}", f"PostgreSQL has found damaged data ({evidence})", hint)
+        fault = Fault("data.damaged", f"damage {self._member}", f"{NOTICED} ({evidence})", hint)
         return [fault] if evidence else []
 
     def _logged(self) -> Iterator[str]:

@@ -23,9 +23,10 @@ SELECT json_build_object(
     SELECT json_build_array(mxid_age(datminmxid), datname) FROM valid ORDER BY mxid_age(datminmxid) DESC LIMIT 1),
   'member_files', (SELECT count(*) FROM pg_ls_dir('pg_multixact/members', true, false) AS f WHERE length(f) <= 5),
   'connections', (SELECT count(*) - 1 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'),
+  'no_checksums', current_setting('data_checksums') = 'off',
   'checksum_failures', ARRAY(
     SELECT datname FROM (SELECT oid, datname FROM valid UNION ALL SELECT 0, 'the shared catalogs') AS counted
-    WHERE pg_stat_get_db_checksum_failures(oid) > 0 ORDER BY oid LIMIT 3),
+    WHERE pg_stat_get_db_checksum_last_failure(oid) > to_timestamp($2::float8) ORDER BY oid LIMIT 3),
   'preloaded', ARRAY(SELECT json_build_array(name ~* '^session', setting) FROM (
     (SELECT DISTINCT ON (lower(name)) name, setting FROM pg_file_settings
       WHERE name ~* '^((shared|session)_preload_libraries|archive_library)$' ORDER BY lower(name), seqno DESC)

@@ -15,6 +15,7 @@ from appliance.ha.model.health import Health, fault_subjects
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.reports import ReportSeen
 from appliance.node.health.checker import ROUND_S, Checker, Server
+from appliance.node.health.damage import with_known_damage
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.runtime.defect_log import contained
 
@@ -49,6 +50,7 @@ class HealthWatch:
         now_s, result = boottime_s(), self._checker.result
         current, stuck = result.pid == pid, now_s - self._began_s > _STEP_LIMIT_S
         health = result.health if current and not stuck else replace(result.health, checked=False)
+        health = with_known_damage(health, state, seen.me.name)
         runs = pid and major and state.initialised and not state.frozen and seen.stopping_s is None
         # Clients wait for an election, and a restarted node needs its CPU time for the first lease renewal.
         if runs and seen.contact_s is not None and not (current and state.election is not None):

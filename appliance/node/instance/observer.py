@@ -1,5 +1,6 @@
 """Build one frozen observation of this node from the guard, the data directory, the status query and the job."""
 
+import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from appliance.config.sections import NO_WATCHDOG, WatchdogSection
 from appliance.frozen import replace
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits, standby_admits
+from appliance.ha.agent.page_repair import READY_FILE, STAGED_DIRECTORY
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
 from appliance.ha.election.cascade import donor, streaming_addresses
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -65,7 +67,7 @@ from appliance.postgres.client.monitor import ORDER_LIMIT_S
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.config.settings import needed
 from appliance.postgres.datadir.control import ControlData
-from appliance.postgres.datadir.directory import Directory, inspect, postmaster_pid
+from appliance.postgres.datadir.directory import Directory, beside, inspect, postmaster_pid
 from appliance.postgres.wal.records import comes_whole
 from appliance.postgres.wal.segments import end_of_wal, oldest_lsn, timeline_at
 from appliance.postgres.wal.timeline_history import read_history, real_histories, without_empty
@@ -227,6 +229,9 @@ class Observer:
             source_oldest_lsn=primary.oldest_lsn if primary is not None else 0,
             not_promoted=self._not_promoted(now_s),
             relay=self._relay.look(state, policy, reports, instance, now_s),
+            pages_staged=instance is None
+            and state.page_check is not None
+            and os.path.exists(beside(self._local.data_dir, STAGED_DIRECTORY) / READY_FILE),
             donor=donor(state, reports, policy, self.me.name, notes.damaged_sources),
             slots_there=needed_from(state, primary, reports),
             drift=self._faults.drift,

@@ -210,6 +210,9 @@ class RequestHandler:
             # Backups and some settings need the state format, which is raised after the last member's first report.
             early = isinstance(wish, requests.Bootstrap) and (wish.reads_repository or needing_format_2(wish.document))
             early = early and self._replica.view().state.format < BACKUPS_SINCE_FORMAT
+            if isinstance(wish, requests.Bootstrap) and status.members.names <= heard:
+                supported = min(seen.report.format for seen in self._reports().values())
+                early = early or self._replica.view().state.format < supported
             if not (ended or early or awaited - (heard & known)):
                 return
             time.sleep(HEAR_LOOK_S)

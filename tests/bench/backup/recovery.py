@@ -1,13 +1,10 @@
 """`backup find`, `open` and `extract` against pg_waldump and plain pgBackRest, with ten equal databases."""
 
 import os
-import re
 import shutil
 import subprocess
 import time
-from contextlib import suppress
 from functools import partial
-from pathlib import Path
 
 import psycopg
 
@@ -16,6 +13,7 @@ from tests.bench.backup.speed import LIMIT, WAIT_S, _backup_s, _quiet
 from tests.bench.result import Result, alternate, ratio
 from tests.harness import backups
 from tests.harness.cluster import Cluster
+from tests.harness.memory import command_peak_mib
 from tests.harness.outsider import Outsider, as_postgres
 
 MEMORY_MIB = 150
@@ -66,23 +64,13 @@ def _write(cluster, node, database, statement):
 
 def _command_s(cluster, node, peaks, what, *words, close=True):
     began_s, process = _quiet(cluster, node), node.begin("backup", *words)
-    while process.poll() is None:
-        with suppress(OSError, TypeError):
-            children = " ".join(file.read_text() for file in Path(f"/proc/{node.pid}/task").glob("*/children")).split()
-            jobs = [pid for pid in children if Path(f"/proc/{pid}/cmdline").read_text().endswith("backup/task\0")]
-            peaks[what] = max(peaks.get(what, 0), sum(map(_peak_mib, (process.pid, *jobs))))
-        with suppress(subprocess.TimeoutExpired):
-            process.wait(0.5)
+    peaks[what] = max(peaks.get(what, 0), command_peak_mib(node, process, "backup/task"))
     took_s, output = time.time() - began_s, process.communicate()
     assert process.returncode == 0, output
     if words[0] == "open" and close:
         backups.run(node, "backup", "close")
         cluster.wait_until(lambda: not list(node.directory.glob("data.open*")), WAIT_S, "the copy is removed")
     return took_s
-
-
-def _peak_mib(pid):
-    return int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) / 1024
 
 
 def _downloaded(cluster, node):

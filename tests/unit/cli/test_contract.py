@@ -79,6 +79,8 @@ SINCE_FORMAT_3 = [
     "backup pin A",
     "backup unpin A",
     "backup find",
+    "verify",
+    "repair",
     "backup open --latest",
     "backup close",
     "backup extract --latest --database A --into B",

@@ -10,11 +10,13 @@ from appliance.cluster.backup.commands import (
     NoteAssessedCatalog,
     RestoreVerified,
 )
-from appliance.cluster.backup.values import Artifact, Damage, Selection, Task
+from appliance.cluster.backup.values import Artifact, Attempt, Damage, Selection, Task
 from appliance.cluster.citus.commands import AcknowledgeRestores
 from appliance.cluster.commands import BeginBootstrap, BootstrapDamaged
 from appliance.cluster.declared.commands import DeclareDrops, EndDrops
 from appliance.cluster.declared.values import Drop
+from appliance.cluster.integrity.commands import BeginPageCheck, EndPageCheck, NoteDamage
+from appliance.cluster.integrity.values import DamagedFile, MemberDamage, Run, Scope
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
@@ -25,7 +27,10 @@ from tests.unit.cluster.building import AT, BACKUP, PLAN, STANZA, state
 COMMANDS = {
     *(NoteAssessedCatalog, BeginRepositoryTask, BeginDamagedRestore, RestoreVerified, BootstrapDamaged),
     *(AcknowledgeRestores, DeclareDrops, EndDrops, NameSecondStanza, KeepArtifact, DiscardArtifacts),
+    *(BeginPageCheck, NoteDamage, EndPageCheck),
 }
+VERIFY = BeginPageCheck("v1", OperationKind.VERIFY, Scope(), ORDER)
+DAMAGED = MemberDamage("inc-pg2", (DamagedFile("base/5/20000", (Run(3, 2),), 2, ("zeroed",)),))
 OPEN = BeginRepositoryTask("o1", OperationKind.OPEN, Task("pg2", plan=PLAN), ORDER)
 OPENED = KeepArtifact(Artifact("o1", "copy", "pg2", 9e9, plan=PLAN, dsn="port=2"), "opened", AT)
 
@@ -40,7 +45,7 @@ def phases():
     return [
         enabled(),
         staging(),
-        apply(with_second(), OPEN).state,
+        apply(apply(with_second(), VERIFY).state, OPEN).state,
         enabled(citus.coordinator(), restored_timeline=2),
         ClusterState(members=state().members),
     ]
@@ -63,5 +68,8 @@ def next_step(present, tape):
             OPEN, kind=OperationKind.EXTRACT, selection=Selection("shop", into="new"), second=tape.pick(False, True)
         ),
         OPENED,
+        VERIFY,
+        NoteDamage("v1", 4, {"pg2": tape.pick(DAMAGED, MemberDamage("inc-pg2"))}, 1.0, AT),
+        EndPageCheck("v1", 4, Attempt(False, 2.0, 1.0, "damaged"), complete=True, at=AT),
         DiscardArtifacts("o1", tape.pick("copy", "database"), ORDER),
     )

@@ -15,7 +15,7 @@ from typing import Literal, get_args, get_origin, get_type_hints
 from appliance.cluster.codec import THIS, encode_command, encode_state
 from appliance.cluster.commands import RaiseFormat
 from appliance.cluster.config import KNOWN_KEYS, needing_format_2, needing_format_3
-from appliance.cluster.records import REPOSITORY_TASKS, JoinToken
+from appliance.cluster.records import PAGE_CHECKS, REPOSITORY_TASKS, JoinToken
 from appliance.cluster.slots.values import LogicalSlots, SlotSpec
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import Appointment, Bootstrap, NodeRole, Position, Timeline
@@ -61,7 +61,13 @@ STARTS = (
     state(logical_slots=LogicalSlots(adoptions=1, reset={"cdc": SlotSpec("app", "pgoutput")})),
 )
 WALK_BYTES, SEEDS = 100, 4000
-ADDED_IN = {"backup": 2, "drill": 2, "restore": 2, "upgrade": 2, **dict.fromkeys(sorted(REPOSITORY_TASKS), 3)}
+ADDED_IN = {
+    "backup": 2,
+    "drill": 2,
+    "restore": 2,
+    "upgrade": 2,
+    **dict.fromkeys(sorted(REPOSITORY_TASKS | PAGE_CHECKS), 3),
+}
 """The operation kinds that were added after format 1. A command of format 1 can name them,
 but every release refuses it there (test_formats.py)."""
 

@@ -5,14 +5,16 @@ import pytest
 from appliance.cluster.apply import apply
 from appliance.cluster.backup.values import Selection, Task
 from appliance.cluster.commands import EndStep
+from appliance.cluster.integrity.values import Integrity
 from appliance.cluster.links.values import LinkKind
-from appliance.cluster.records import Operation, OperationKind, Phase, RestartWish, Step
+from appliance.cluster.records import PAGE_CHECKS, Operation, OperationKind, Phase, RestartWish, Step
 from appliance.cluster.upgrade.values import Stage
 from appliance.features.adopt.rules.admission import AdoptRequest
 from appliance.features.backup.rules.admission import BackupRequest, CheckRequest, DrillRequest, ExpireRequest
 from appliance.features.backup.rules.recovery import CloseRequest, ExtractRequest, FindRequest, OpenRequest
 from appliance.features.backup.rules.repository_tasks import PinRequest, UnpinRequest, VerifyRequest
 from appliance.features.citus.rules.admission import AcknowledgeRequest, RebalanceRequest, RemoveGroupRequest
+from appliance.features.integrity.rules import RepairPages, VerifyPages
 from appliance.features.link.rules.admission import AcceptRequest, InviteRequest, RemoveRequest
 from appliance.features.reload.rules import ReloadRequest
 from appliance.features.sites.rules.admission import ForceRequest, SiteSwitchover
@@ -34,7 +36,7 @@ from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen
 from tests.unit.cluster import adoptions, citus, sites, standbys, upgrades, zones
 from tests.unit.cluster.backups import enabled
 from tests.unit.cluster.building import API_TOKEN, LSN, NAMES, PLAN, REST, state, working
-from tests.unit.cluster.format_3 import OPENED
+from tests.unit.cluster.format_3 import DAMAGED, OPENED
 from tests.unit.features.backup.test_admission import RESTORE, context
 from tests.unit.features.citus.test_restores import restored_worker
 from tests.unit.features.sites.building import linked
@@ -81,6 +83,8 @@ CASES = {
         for r in (ExpireRequest(), VerifyRequest(), PinRequest("a"), UnpinRequest("a"))
     },
     **{r.__name__: (r(Selection()), replace(PLAIN, format=3)) for r in (FindRequest, OpenRequest, ExtractRequest)},
+    "verify": (VerifyPages(), replace(PLAIN, format=3)),
+    "repair": (RepairPages(), replace(PLAIN, format=3, integrity=Integrity(members={"pg2": DAMAGED}))),
     "close": (CloseRequest(), replace(PLAIN, format=3, backups=replace(PLAIN.backups, artifacts=(OPENED.artifact,)))),
     "restore": (replace(RESTORE, member="pg2", plan=PLAN), PLAIN),
     "finish adoption": (AdoptRequest("finish"), adoptions.adopted()),
@@ -105,6 +109,7 @@ CASES = {
 """Each request, with a state in which it is accepted."""
 _AGAINST_SWITCHOVER = {"switchover", "failover", "restart", "reload", "reinit", "restore"}
 ONLY_ADMISSION_REFUSES = {
+    "repair": {"switchover", "failover", "restart", "reload", "reinit", "restore", "upgrade"},
     "pause": {"restore"},
     "remove": {"switchover", "failover", "restore"},
     # `apply` checks these when their switchover starts.
@@ -169,7 +174,12 @@ def test_admission_and_apply_agree_with_the_declaration(name):
     request, idle = CASES[name]
     spec, known, only_admission = spec_of(request.kind), healthy(idle), set()
     assert spec.refused_by(spec.admit(request, known)) is None
-    for kind in OperationKind:
+    for kind in sorted(PAGE_CHECKS):
+        busy = replace(
+            idle, operations=(*idle.operations, Operation("other", kind, "anna", "", "", "", 4, Phase.RUNNING))
+        )
+        assert bool(spec.refused_by(spec.admit(request, replace(known, state=busy)))) == (request.kind in PAGE_CHECKS)
+    for kind in sorted(set(OperationKind) - PAGE_CHECKS):
         for present in during(kind, idle):
             busy, other = replace(known, state=present), present.operations[-1]
             declared = spec.conflicts_of(request, busy)

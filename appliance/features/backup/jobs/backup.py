@@ -22,7 +22,7 @@ def take_backup(site: Site, binaries: Binaries, spec: TakeBackup, progress: Prog
     """An earlier attempt may have finished without reporting it. Its backup then counts."""
     repository, began_s = Repository(site, spec.listing.stanza), time.monotonic()
     progress.phase("reading the repository")
-    expiry = Expire(spec.listing, spec.keep_days, spec.expired_stanzas)
+    expiry = Expire(spec.listing, spec.keep_days, spec.expired_stanzas, held=spec.holds_expiry)
     found = list_repository(site, binaries, spec.listing, commit_times=False).catalog
     if not any(backup.key == spec.key for backup in found.restorable):
         progress.phase("copying")

@@ -93,6 +93,8 @@ def _cutoff_s(spec: Expire) -> float:
 
 
 def _plan(repository: Repository, spec: Expire, listed: Listed, unpinned: str = "") -> _Plan:
+    if spec.held and not spec.label:
+        return _Plan((), (), "no backup expires while a page is damaged on every member; name one to remove it")
     details = listed.stanza.details.items()
     drills = {label: each.notes[DRILL_NOTE] == PASSED for label, each in details if DRILL_NOTE in each.notes}
     retention = Retention(

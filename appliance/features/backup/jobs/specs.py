@@ -136,6 +136,7 @@ class TakeBackup:
     expired_stanzas: tuple[str, ...] = ()
     document: Mapping[str, object] | None = None
     """the cluster configuration"""
+    holds_expiry: bool = False
 
 
 @frozen
@@ -147,6 +148,8 @@ class Expire:
     label: str = ""
     """remove this backup instead of the outdated ones"""
     dry_run: bool = False
+    held: bool = False
+    """nothing expires by age, because only a backup may have a sound version of some page (R29)"""
 
 
 @frozen

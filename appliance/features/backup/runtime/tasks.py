@@ -5,6 +5,7 @@ from functools import partial
 
 from appliance.cluster.backup.commands import BackupCommand, EndTask, KeepArtifact, RestoreStaged, RestoreVerified
 from appliance.cluster.backup.values import SECOND_SUFFIX, Artifact, Attempt
+from appliance.cluster.integrity.copies import is_damaged_everywhere
 from appliance.cluster.records import RECOVERY_TASKS, Operation, OperationKind, Phase
 from appliance.features.backup.host import prepare
 from appliance.features.backup.jobs import specs
@@ -136,6 +137,7 @@ class TaskRunner:
             task.full,
             expiry.keep_days,
             expired_stanzas=expiry.stanzas,
+            holds_expiry=expiry.held,
             document=state.config.document,
         )
         if state.primary == shown.node:
@@ -235,7 +237,9 @@ def _kept(shown: NodeSnapshot, operation: Operation, result: specs.Result) -> Ke
 def expiry_of(shown: NodeSnapshot, label: str = "") -> specs.Expire:
     keep_days, retired = shown.policy.backup.keep_days, shown.state.backups.retired
     stanzas = tuple(old.name for old in retired if shown.wall_time - old.since_s > keep_days * 86400)
-    return specs.Expire(listing_of(shown.state, shown.reports), keep_days, stanzas, label)
+    return specs.Expire(
+        listing_of(shown.state, shown.reports), keep_days, stanzas, label, held=is_damaged_everywhere(shown.state)
+    )
 
 
 def _succeeded(operation: Operation, result: specs.Result, state_format: int) -> BackupCommand:

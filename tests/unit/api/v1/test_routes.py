@@ -438,9 +438,10 @@ def test_the_schema_is_complete(http):
         "drills", "failovers",
         "links", "links/invitations", "links/removals", "lost/drop", "members",
         "raft/leader", "reinits",
-        "reloads", "removals", "restarts", "restores", "site/promote", "site/resume", "site/switchover",
+        "reloads", "removals", "repairs", "restarts", "restores", "site/promote", "site/resume", "site/switchover",
         "slots/{name}/drop", "slots/{name}/reset", "standby/force-promotion", "switchovers",
-        "tokens", "upgrades", "upgrades/finish", "upgrades/rollback", "zones/{zone}/in", "zones/{zone}/out",
+        "tokens", "upgrades", "upgrades/finish", "upgrades/rollback", "verifications",
+        "zones/{zone}/in", "zones/{zone}/out",
     )  # fmt: skip
     posts = [f"/api/v1/{name}" for name in named]
     assert [path for path, methods in sorted(schema["paths"].items()) if "post" in methods] == posts

@@ -23,6 +23,7 @@ from appliance.features.citus.runtime import catalog, locks, session
 from appliance.features.citus.runtime.keeper import Keeper
 from appliance.features.citus.runtime.recovery import Recovery
 from appliance.features.declared.converge import Round
+from appliance.features.integrity import service as integrity
 from appliance.features.link import client, token
 from appliance.features.link.messages import Accept, AskPasswords, LinkError, Passwords
 from appliance.features.prewarm import blocks
@@ -391,5 +392,18 @@ class Standby(Scenario):
         return self.detail.startswith("DISCARDS 100 ")
 
 
-WITH_JOBS = (Prewarm, Declared, Backup, Slots, Link, Sites, Citus)
+class Integrity(Scenario):
+    """Start a scheduled verify, and record its result."""
+
+    feature, primary_only = "integrity", frozenset({"BeginPageCheck", "verify", "EndPageCheck"})
+
+    def set_up(self):
+        self.script(integrity, "verify", integrity.Result(True, "no damage", complete=True))
+        self.change(format=3, config=Config(2, {**self.state.config.document, "integrity": {"verify": "hourly"}}))
+
+    def is_done(self):
+        return self.state.integrity.last_verify is not None
+
+
+WITH_JOBS = (Integrity, Prewarm, Declared, Backup, Slots, Link, Sites, Citus)
 ALL = (*WITH_JOBS, Upgrade, Adopt, Standby)

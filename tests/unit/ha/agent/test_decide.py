@@ -29,6 +29,7 @@ from appliance.ha.agent import startup
 from appliance.ha.agent.decide import RULES, decide, wants_lease
 from appliance.ha.agent.lost_directory import DiscardLost
 from appliance.ha.agent.operations import Reload
+from appliance.ha.agent.page_repair import WritePages
 from appliance.ha.agent.upgrade import RunUpgradeStep
 from appliance.ha.model.actions import (
     ApplySettings,
@@ -97,6 +98,7 @@ from tests.unit.cluster.building import (
     vacant,
     with_members,
 )
+from tests.unit.cluster.format_3 import VERIFY
 from tests.unit.features.slots.building import keeping
 from tests.unit.ha.building import (
     APPOINTED,
@@ -268,6 +270,7 @@ CASES = {
         [RestoreStandby(PLAN, delta=False, keep_present=False)],
     ),
     "rebuild": (REBUILDING, LOST, [Rewind("pg2", 3)]),
+    "write_pages": (apply(state(format=3), VERIFY).state, stopped(standby(pages_staged=True)), [WritePages()]),
     "place_slots": (keeping(), stopped(standby(logical=LogicalSeen(fetch=Fetch.DUE))), [FetchSlots()]),
     "start_last": (HANDED_OVER, OLD_PRIMARY, []),
     "start_standby": (state(), stopped(standby()), [StartStandby("pg1")]),

@@ -1,0 +1,1 @@
+"""Damaged pages in the cluster state (R29)."""

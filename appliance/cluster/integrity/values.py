@@ -1,0 +1,81 @@
+"""Known damage, and the results of `verify`."""
+
+from collections.abc import Mapping
+from dataclasses import field
+
+from appliance.cluster.backup.values import Attempt
+from appliance.frozen import frozen
+
+FILES_KEPT, RUNS_KEPT = 50, 25
+FILE_ITSELF = -1
+"""A block number that stands for the existence of a relation's first file."""
+_EPISODES, _EPISODES_WITHIN_S = 3, 30 * 86400.0
+
+
+@frozen
+class Run:
+    first: int
+    count: int
+
+    @property
+    def blocks(self) -> range:
+        return range(self.first, self.first + self.count)
+
+
+@frozen
+class DamagedFile:
+    path: str
+    """of a relation fork's first segment, within the data directory"""
+    runs: tuple[Run, ...]
+    """Beyond RUNS_KEPT, the nearest ones are joined, and then include sound blocks."""
+    pages: int
+    kinds: tuple[str, ...]
+    """invalid, zeroed, missing or stale"""
+    database: str = ""
+    relation: str = ""
+
+    def has(self, path: str, block: int) -> bool:
+        return path == self.path and any(block in run.blocks for run in self.runs)
+
+
+@frozen
+class MemberDamage:
+    incarnation: str
+    files: tuple[DamagedFile, ...] = ()
+    more: bool = False
+    """the last scan found more damage than is listed"""
+    episodes_s: tuple[float, ...] = ()
+    """when this data directory was found damaged after it had been sound"""
+
+    def repeats(self, now_s: float) -> bool:
+        return sum(now_s - each < _EPISODES_WITHIN_S for each in self.episodes_s) >= _EPISODES
+
+
+@frozen
+class Scope:
+    """The arguments of `verify` and `repair`."""
+
+    members: tuple[str, ...] = ()
+    """empty: all"""
+    rate_bytes: int | None = None
+    """per second; None: the configured limit; 0: no limit"""
+    amcheck: bool = False
+
+
+@frozen
+class Integrity:
+    scope: Scope = Scope()
+    members: Mapping[str, MemberDamage] = field(default_factory=dict)
+    occasions: tuple[str, ...] = ()
+    """the latest reasons for an automatic operation; each is used once"""
+    last_verify: Attempt | None = None
+    """`ok`: it read everything that it was asked to"""
+    amcheck: str = ""
+    """the corruption that the last pg_amcheck found"""
+
+    @property
+    def damaged(self) -> tuple[str, ...]:
+        return tuple(name for name, each in sorted(self.members.items()) if each.files or each.more)
+
+    def files_of(self, member: str) -> tuple[DamagedFile, ...]:
+        return self.members[member].files if member in self.members else ()

@@ -1,0 +1,1 @@
+"""Find damaged pages, and repair them from another member (R29)."""

@@ -1,0 +1,63 @@
+"""`appliance verify` and `appliance repair`."""
+
+from typing import Annotated
+
+import typer
+
+from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Wait, Yes, bytes_of, named, seconds
+from appliance.cli.term.output import Format
+
+_Members = Annotated[list[str] | None, typer.Argument(metavar="[MEMBER]...", help="Take only these. Default: all.")]
+
+
+def verify(
+    members: _Members = None,
+    rate: Annotated[
+        str | None,
+        typer.Option(metavar="SIZE", help="Read this much per second; 0 for no limit. Default: integrity.rate."),
+    ] = None,
+    amcheck: Annotated[bool, typer.Option("--amcheck", help="Also check tables and indexes with pg_amcheck.")] = False,
+    reason: Reason = "",
+    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; it changes no data
+    dry_run: DryRun = False,
+    wait: Wait = True,
+    timeout: Timeout = "7d",
+    output: Output = Format.TABLE,
+) -> int:
+    """Find damaged pages.
+
+    Each member checks the checksums of all its pages. A comparison of the members finds zeroed, missing and stale
+    pages. Any damage, or a member that could not be checked, gives exit code 1.
+    """
+    from appliance.features.integrity import cli
+
+    rate_bytes = None if rate is None else bytes_of("--rate", rate.removesuffix("/s"))
+    body = {
+        "members": [named("MEMBER", each) for each in members or ()],
+        "rate_bytes": rate_bytes,
+        "amcheck": amcheck,
+        "reason": reason,
+    }
+    return cli.run(
+        "verify", "verifications", body, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output)
+    )
+
+
+def repair(
+    members: _Members = None,
+    reason: Reason = "",
+    yes: Yes = False,
+    dry_run: DryRun = False,
+    wait: Wait = True,
+    timeout: Timeout = "24h",
+    output: Output = Format.TABLE,
+) -> int:
+    """Replace damaged pages from a sound copy.
+
+    It takes the pages that `verify` has found from another member, or else from a backup. Each damaged member restarts
+    in turn, and a primary switches over first. A page that stays damaged gives exit code 1.
+    """
+    from appliance.features.integrity import cli
+
+    body = {"members": [named("MEMBER", each) for each in members or ()], "reason": reason}
+    return cli.run("repair", "repairs", body, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))

@@ -1,0 +1,52 @@
+"""When the leader starts a verify or a repair by itself. No I/O."""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from appliance.cluster.integrity.commands import BeginPageCheck
+from appliance.cluster.integrity.values import Scope
+from appliance.cluster.records import OperationKind, Order
+from appliance.ha.election.fitness import faults
+from appliance.ha.model.damage import DAMAGED_PAGES, NOTICED
+from appliance.status.snapshot import NodeSnapshot
+
+_DAY_S = 86400
+
+
+def due(shown: NodeSnapshot) -> BeginPageCheck | None:
+    state = shown.state
+    if state.format < BeginPageCheck.since_format or state.pause is not None:
+        return None
+    for kind, members, reason, occasion in _occasions(shown):
+        if (key := f"{reason} {occasion}") not in state.integrity.occasions and not state.page_check:
+            name = f"{kind}-{shown.wall_time * 1000:.0f}"
+            busy = any(each.task is None for each in state.under_way)
+            return None if busy else BeginPageCheck(name, kind, Scope(members), Order("", reason), key)
+    return None
+
+
+def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, ...], str, object]]:
+    state, policy, integrity = shown.state, shown.policy.integrity, shown.state.integrity
+    damaged, last_s = integrity.damaged, integrity.last_verify.ended_s if integrity.last_verify else 0.0
+    for name, seen in shown.reports.items():
+        report, known = seen.report, integrity.members.get(name)
+        ready = report.running and (report.streaming or name == state.leader)
+        if known and name in damaged and ready and report.incarnation not in {"", known.incarnation}:
+            yield OperationKind.VERIFY, (name,), f"{name} has a rebuilt data directory", report.incarnation
+        if name not in damaged and ready and any(fault.message.startswith(NOTICED) for fault in faults(seen)):
+            day = (shown.wall_time // _DAY_S, known.episodes_s[-1:] if known else ())
+            yield OperationKind.VERIFY, (name,), f"{NOTICED} on {name}", day
+        for source in report.notes.damaged_sources if report.notes.damage.startswith(DAMAGED_PAGES) else ():
+            yield OperationKind.VERIFY, (), f"a base backup from {source} had damaged pages", shown.wall_time // _DAY_S
+    for each in [each for each in state.backups.damage if each.kind == "pages" and not damaged][-1:]:
+        yield OperationKind.VERIFY, (), f"backup {each.name} has damaged pages", ""
+    chosen = tuple(name for name in damaged if not integrity.members[name].repeats(shown.wall_time))
+    if chosen and policy.repair == "auto":
+        yield OperationKind.REPAIR, chosen, "integrity.repair is auto", last_s
+    # A time that passed before the schedule was set is not made up for.
+    if (due_s := policy.verify.last_s(shown.wall_time)) and due_s > _unix_s(state.config.at):
+        yield OperationKind.VERIFY, (), "scheduled", due_s
+
+
+def _unix_s(at: str) -> float:
+    return datetime.fromisoformat(at).timestamp() if at else 0.0

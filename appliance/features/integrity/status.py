@@ -1,0 +1,67 @@
+"""Damaged pages in `status`, `doctor` and `/metrics`. Each member reports its own damage as a fault."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from appliance.cluster.integrity.policy import WEEKLY
+from appliance.status.current import CurrentStatus
+from appliance.status.feature_views import IntegrityView
+from appliance.status.snapshot import Finding
+
+if TYPE_CHECKING:
+    from appliance.api.http.prometheus import Page
+
+
+def integrity_view(present: CurrentStatus) -> IntegrityView:
+    known, next_s = present.state.integrity, present.policy.integrity.verify.next_s(present.published.wall_time)
+    return IntegrityView(
+        {name: known.members[name] for name in known.damaged}, known.last_verify, next_s, present.state.page_check
+    )
+
+
+def integrity_findings(present: CurrentStatus) -> Iterator[Finding]:
+    if corruption := present.state.integrity.amcheck:
+        hint = "run REINDEX for an index, or reinitialize the member; then run `appliance verify --amcheck`"
+        yield Finding("integrity.corruption", "degraded", "", corruption, hint)
+
+
+def integrity_notices(present: CurrentStatus) -> Iterator[Finding]:
+    known = present.state.integrity
+    for name in (name for name, each in known.members.items() if each.repeats(present.published.wall_time)):
+        message = f"{name} had damaged pages three times in 30 days, so its disk is probably failing"
+        hint = f"replace the disk, and run `appliance reinit {name}`; until then, it is not repaired automatically"
+        yield Finding("integrity.failing_disk", "advice", name, message, hint)
+    if known.last_verify is not None and not known.last_verify.ok:
+        message = f"the last verify was incomplete: {known.last_verify.message}"
+        yield Finding("integrity.incomplete", "advice", "", message, "fix the cause, and run `appliance verify`")
+
+
+def integrity_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    if not present.state.initialised or present.state.format < 3:
+        return
+    scheduled = bool(present.policy.integrity.verify.offsets_s)
+    detail = f"pages are {'' if scheduled else 'not '}verified on a schedule"
+    yield "integrity.verify", scheduled, detail, f"run `appliance config set integrity.verify='{WEEKLY}'`"
+    if without := [
+        name for name, seen in sorted(present.heard().items()) if (h := seen.report.health) and h.no_checksums
+    ]:
+        hint = (
+            "on each standby in turn, stop PostgreSQL during `appliance pause` and run `pg_checksums --enable`; then"
+            " switch over, and do the same on the old primary"
+        )
+        yield "integrity.checksums", False, f"data checksums are off on {', '.join(without)}", hint
+
+
+def integrity_metrics(page: "Page", present: CurrentStatus) -> None:
+    known, last = present.state.integrity, present.state.integrity.last_verify
+    own, count = known.members.get(present.me), sum(file.pages for file in known.files_of(present.me))
+    page.gauge(
+        "appliance_damaged_pages", "Known damaged pages of this member.", max(count, present.me in known.damaged)
+    )
+    repeats = own is not None and own.repeats(present.published.wall_time)
+    page.gauge("appliance_damage_repeats", "1 if this member was damaged three times in 30 days.", repeats)
+    page.gauge(
+        "appliance_verify_timestamp_seconds",
+        "End of the last verify, if it was complete.",
+        last.ended_s if last and last.ok else None,
+    )

@@ -1,0 +1,182 @@
+"""Decide which of the nominated pages are damaged, by two readings with a checkpoint between them (R29)."""
+
+import itertools
+import time
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from appliance.cluster.integrity.values import FILES_KEPT, RUNS_KEPT, DamagedFile, MemberDamage
+from appliance.cluster.state import ClusterState
+from appliance.cluster.values import NodeRole
+from appliance.features.integrity import pages
+from appliance.features.integrity.messages import AskPosition, AskRelations, InspectPages, Position, Relation
+from appliance.features.integrity.pages import Page
+from appliance.features.integrity.session import PATIENCE_S, Session
+from appliance.frozen import frozen
+from appliance.postgres.util.errors import PostgresError
+
+Place = tuple[str, int]
+"""The path of a fork, and a block."""
+Found = dict[str, dict[str, dict[int, str]]]
+"""The kind of damage by member, path and block."""
+CATCH_UP_S = 120.0
+_BATCH_PAGES = 128
+_MOST_PAGES = 300_000
+
+
+@frozen
+class Barrier:
+    positions: Mapping[str, Position]
+    """of the members that answered"""
+    current: frozenset[str]
+    """they have replayed the leader's checkpoint"""
+    problems: Mapping[str, str]
+    """why a member is not current, unless it is delayed on purpose"""
+
+    def horizon(self, member: str) -> int:
+        return self.positions[member].horizon_lsn if member in self.current else 0
+
+
+def data_members(state: ClusterState) -> list[str]:
+    kept = state.upgrade.kept if state.upgrade is not None else ""
+    return [name for name, each in sorted(state.members.items()) if each.role is not NodeRole.WITNESS and name != kept]
+
+
+def position(session: Session, member: str, question: AskPosition = AskPosition()) -> Position:
+    found = session.ask(member, question).position
+    assert found is not None
+    return found
+
+
+def catch_up(session: Session, members: Collection[str], lsn: int, patience_s: float = PATIENCE_S) -> dict[str, str]:
+    """Wait until the members have replayed that far. Return why some have not."""
+    left, problems, until_s = set(members), dict[str, str](), time.monotonic() + CATCH_UP_S
+    while left and time.monotonic() < until_s:
+        answers = session.try_each(left, AskPosition(), patience_s)
+        problems |= {name: each.problem for name, each in answers.items() if each.problem}
+        left = {name for name, each in answers.items() if each.position is not None and each.position.lsn < lsn}
+        session.pause(0.1 * bool(left))
+    return problems | dict.fromkeys(left, f"it has not caught up within {CATCH_UP_S:g} s")
+
+
+def barrier(session: Session, before: Barrier | None = None) -> Barrier:
+    """Run a checkpoint on the leader, and then on the others. One with a problem `before` is not waited for again."""
+    session.show("running a checkpoint on every member")
+    state, first = session.state, position(session, session.leader, AskPosition(checkpoint=True))
+    others = [name for name in data_members(state) if name != session.leader]
+    problems = {name: "it is being rebuilt" for name in others if not state.members[name].incarnation}
+    problems |= before.problems if before else {}
+    prompt = {name for name in others if not state.members[name].tags.get("apply_delay")} - problems.keys()
+    problems |= catch_up(session, prompt, first.lsn)
+    answers = session.try_each(prompt - problems.keys(), AskPosition(checkpoint=True))
+    answers |= session.try_each(
+        (n for n in others if n not in answers and state.members[n].incarnation), AskPosition(), 0
+    )
+    for name in prompt - problems.keys():
+        if (own := answers[name].position) is None or own.timeline != first.timeline or own.lsn < first.lsn:
+            problems[name] = answers[name].problem or "it has not passed the leader's checkpoint"
+    positions = {session.leader: first} | {name: each.position for name, each in answers.items() if each.position}
+    return Barrier(positions, frozenset({session.leader, *prompt} - problems.keys()), problems)
+
+
+def known_places(files: Iterable[DamagedFile]) -> Iterator[Place]:
+    """Yield each block once, in order."""
+    runs = sorted((file.path, run.first, run.blocks.stop) for file in files for run in file.runs)
+    for path, own in itertools.groupby(runs, lambda run: run[0]):
+        done = -1
+        for _, first, stop in own:
+            yield from ((path, block) for block in range(max(first, done), stop))
+            done = max(done, stop)
+
+
+def versions(
+    session: Session, members: Collection[str], places: Iterable[Place], *, of_copy: bool = False
+) -> Iterator[tuple[Place, dict[str, Page]]]:
+    """Read the pages on each of the members. Their node processes get a pause after each batch."""
+    places = iter(places)
+    while batch := sorted(set(itertools.islice(places, _BATCH_PAGES))):
+        blocks = {
+            path: tuple(block for _, block in own) for path, own in itertools.groupby(batch, lambda each: each[0])
+        }
+        answers = session.ask_each(members, InspectPages(blocks, of_copy))
+        yield from ((place, {name: each.pages[at] for name, each in answers.items()}) for at, place in enumerate(batch))
+        session.pause(0.02 * (len(batch) == _BATCH_PAGES))
+
+
+class _Catalog(dict[str, Relation]):
+    """Looks each relation up once. One member's catalog may itself be damaged, so the others are asked too."""
+
+    def __init__(self, session: Session, members: Collection[str]) -> None:
+        self._session, self._members = session, sorted(members)
+
+    def __missing__(self, path: str) -> Relation:
+        answers = self._session.ask_each(self._members, AskRelations((path,))).values()
+        known = [each.relations[path] for each in answers if each.relations]
+        self[path] = max(known, key=lambda each: (each.compared, each.name), default=_UNKNOWN)
+        return self[path]
+
+
+_UNKNOWN = Relation(name="(the catalog is unreadable)")
+
+
+def _reading(
+    session: Session, places: Iterable[Place], first: Barrier, now: Barrier, catalog: _Catalog
+) -> tuple[Found, bool]:
+    """Also return whether the limits have left pages unread."""
+    found: Found = {name: defaultdict(dict) for name in now.positions}
+    count = 0
+    for (path, block), by_member in versions(session, now.positions, places):
+        for name, own in by_member.items():
+            horizon_lsn = first.horizon(name) if name in now.current and path[-1].isdecimal() else 0
+            kind = pages.damage(own, (by_member[other] for other in now.current), horizon_lsn)
+            if kind and kind != "invalid" and catalog[path] is _UNKNOWN:
+                raise PostgresError(f"the members differ in {path}, and none can read the catalog of that database")
+            if kind == "invalid" or (kind and catalog[path].compared):
+                found[name][path][block], count = kind, count + 1
+        if count > _MOST_PAGES or any(len(files) > 2 * FILES_KEPT for files in found.values()):
+            return found, True
+    return found, False
+
+
+def confirm(
+    session: Session, suspects: Iterable[Place], first: Barrier, scanned: Collection[str] = ()
+) -> tuple[Found, Barrier]:
+    """Check the known damage and the suspects, and record the result. Return it with the last barrier."""
+    known, last = session.state.integrity, first
+    places = itertools.chain(known_places(f for name in known.damaged for f in known.files_of(name)), suspects)
+    session.show("reading the suspect pages")
+    found, cut = _reading(session, places, first, first, catalog := _Catalog(session, first.current))
+    if any(found.values()):
+        last, earlier = barrier(session, first), found
+        session.show("reading the suspect pages again")
+        paths = sorted({path for files in earlier.values() for path in files})
+        again = ((p, n) for p in paths for n in sorted({n for files in earlier.values() for n in files.get(p, ())}))
+        later, _ = _reading(session, again, first, last, catalog := _Catalog(session, last.current))
+        found = {name: _common(earlier[name], files) for name, files in later.items() if name in earlier}
+    records = {}
+    for name, files in found.items():
+        listed = {
+            path: DamagedFile(
+                path,
+                pages.runs_of(kinds, RUNS_KEPT),
+                len(kinds),
+                tuple(sorted(set(kinds.values()))),
+                catalog[path].database,
+                catalog[path].name,
+            )
+            for path, kinds in sorted(files.items())
+        }
+        if cut or last.problems or name not in last.current:  # the sound version may not have been read
+            listed |= {old.path: old for old in known.files_of(name) if cut or old.kinds != ("invalid",)}
+        unfinished = name in known.members and known.members[name].more and (cut or name not in scanned)
+        records[name] = MemberDamage(
+            session.state.members[name].incarnation, tuple(listed.values()), unfinished or (cut and bool(files))
+        )
+    session.note(records)
+    if cut and not any(found.values()):
+        raise PostgresError("too many relations changed during the check; run it again")
+    return found, last
+
+
+def _common(first: Mapping[str, dict[int, str]], second: Mapping[str, dict[int, str]]) -> dict[str, dict[int, str]]:
+    return {path: dict(same) for path, kinds in second.items() if (same := kinds.items() & first.get(path, {}).items())}

@@ -1,0 +1,68 @@
+"""The child process of a job: `python -m appliance.features.integrity.task DIRECTORY`."""
+
+import json
+import os
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+from appliance.features.integrity.files import DataFiles
+from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.task import exit_job, run_job
+from appliance.postgres.util.binaries import Binaries, find
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.subprocesses import stream
+
+_RELATION_LIMIT_S = 86400.0
+_NOT_CORRUPTION = re.compile(
+    r"canceling|terminating|connection|out of memory|could not (open relation|load|access file)"
+    r"|does not exist|during recovery"
+)
+
+
+def perform(spec: dict[str, Any], progress: Progress) -> None:
+    if spec["kind"] == "write":
+        from appliance.features.integrity.write import write_staged
+
+        progress.note(write_staged(Path(spec["data_dir"]), find(Path(spec["bin_dir"]))))
+    elif spec["kind"] == "amcheck":
+        _amcheck(find(Path(spec["bin_dir"])), spec["conninfo"], progress)
+    else:
+        os.environ["OPENBLAS_NUM_THREADS"] = "1"
+        from appliance.features.integrity import scan
+
+        directory = Path(spec["directory"])
+        if spec["kind"] == "scan":
+            scan.scan(DataFiles(**spec["files"]), directory / "keys", spec["rate_bytes"], progress.bytes)
+        scan.nominate(spec.get("scans") or {str(directory / "keys"): 0}, directory / "suspects")
+
+
+def _amcheck(binaries: Binaries, conninfo: str, progress: Progress) -> None:
+    """Note the corruption and the skipped databases as JSON. Raise PostgresError if there is no result."""
+    faults, errors, skipped, subject = list[str](), list[str](), list[str](), ""
+
+    def read(line: str) -> None:
+        nonlocal subject
+        if found := re.search(r'skipping database (".*"): amcheck is not', line):
+            skipped.append(found[1])
+        elif line.startswith(("heap table", "btree index")):
+            subject = line
+        elif subject and not line.startswith("pg_amcheck:"):
+            kept = errors if _NOT_CORRUPTION.search(line) else faults
+            kept += [f"{subject} {line}"] * (len(kept) < 3)
+            subject = ""
+
+    argv = [binaries.tool("pg_amcheck"), "--all", "--verbose", "--heapallindexed", f"--maintenance-db={conninfo}"]
+    try:
+        stream(argv, read, silence_limit_s=_RELATION_LIMIT_S)
+    except PostgresError as error:
+        if "no relations to check" in str(error):
+            raise PostgresError("no database has the extension; run CREATE EXTENSION amcheck in each") from None
+        if not faults:
+            raise PostgresError("pg_amcheck", error.exit_code, errors or error.lines[-2:]) from None
+    progress.note(json.dumps(["; ".join(faults), ", ".join(skipped[:10])]))
+
+
+if __name__ == "__main__":
+    exit_job(run_job(Path(sys.argv[1]), json.loads, perform))
