@@ -26,7 +26,7 @@ from appliance.cluster.adoption.commands import (
     AdoptionCommand,
     BeginAdoption,
 )
-from appliance.cluster.backup import tasks
+from appliance.cluster.backup import sharing, tasks
 from appliance.cluster.backup.commands import (
     BackupCommand,
 )
@@ -156,7 +156,7 @@ def _apply(state: ClusterState, command: Command) -> Applied:
     answer = blocked or citus.blocks(state, command) or _step(state, command)
     if isinstance(answer, str):
         return Applied(state, refused=answer)
-    answer = declared.settled(state, sites.settled(state, command, answer))
+    answer = declared.settled(state, sites.settled(state, command, sharing.settled(state, answer)))
     return Applied(chronicled(state, command, lost_slots.settled(state, answer)))
 
 

@@ -65,6 +65,16 @@ class NameSecondStanza:
 
 
 @frozen
+class ShareStanza:
+    """Use the linked site's stanza. Only the standby site may give up its own for it (R25)."""
+
+    since_format: ClassVar[int] = 3
+    stanza: str
+    term: int
+    now_s: float
+
+
+@frozen
 class KeepArtifact:
     """End a find, an open or an extract. An extract into a database continues on the primary."""
 
@@ -130,6 +140,7 @@ BackupCommand = (
     | NoteAssessedCatalog
     | BeginRepositoryTask
     | NameSecondStanza
+    | ShareStanza
     | KeepArtifact
     | DiscardArtifacts
 )

@@ -3,7 +3,7 @@
 from typing import assert_never
 
 from appliance.cluster import operations
-from appliance.cluster.backup import artifacts, restore
+from appliance.cluster.backup import artifacts, restore, sharing
 from appliance.cluster.backup.commands import (
     BackupCommand,
     BeginDamagedRestore,
@@ -18,6 +18,7 @@ from appliance.cluster.backup.commands import (
     NoteCatalog,
     Restored,
     RestoreStaged,
+    ShareStanza,
 )
 from appliance.cluster.backup.values import SECOND_SUFFIX, SINCE_FORMAT, Attempt, Backups, Catalog, Task
 from appliance.cluster.commands import AdvanceOperation, StartOperation
@@ -40,6 +41,8 @@ def step(state: ClusterState, command: BackupCommand) -> ClusterState | str:  # 
             return _name_second(state, command)
         case NoteCatalog():
             return _note_catalog(state, command)
+        case ShareStanza():
+            return _not_enabled(state) or sharing.share(state, command)
         case KeepArtifact():
             return artifacts.keep(state, command)
         case DiscardArtifacts():

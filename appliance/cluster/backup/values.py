@@ -236,6 +236,8 @@ class Backups:
     artifacts: tuple[Artifact, ...] = ()
     second: "Backups | None" = None
     """the stanza, catalog, schedule and results of the second repository"""
+    shared: bool = False
+    """the linked site has used `stanza` too (R25)"""
     task_in_second: bool = False
     """the running task uses the second repository"""
 

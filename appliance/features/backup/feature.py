@@ -14,6 +14,7 @@ FEATURE = Feature(
         ".rules.messages:PlanExpiry",
         ".rules.messages:CheckNewDatabase",
         ".rules.messages:AskOutput",
+        ".rules.messages:FindStanza",
     ),
     answers=(".rules.messages:BackupAnswer",),
     operations={

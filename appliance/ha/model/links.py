@@ -4,10 +4,12 @@ import math
 from collections.abc import Mapping
 from dataclasses import field
 
+from appliance.cluster.backup.values import Window
 from appliance.cluster.links.values import Authorities, Card
 from appliance.cluster.sites.values import SettingsCopy, Term
 from appliance.cluster.values import Position, Timeline
 from appliance.frozen import frozen
+from appliance.ha.model.archiving import Archived
 from appliance.ha.model.citus import GroupView
 
 SITE_SLOT = "site_appliance"
@@ -63,6 +65,12 @@ class Progress:
     """how the standby site's own settings conflict with that copy"""
     fault: str = ""
     """a fault of the fittest member that may become primary (R28)"""
+    stanza: str = ""
+    """empty without backups, and before state format 3"""
+    archived: Archived | None = None
+    """the primary's statement about that stanza (R18)"""
+    windows: tuple[Window, ...] = ()
+    """its newest recovery windows"""
 
     @property
     def furthest(self) -> Position | None:

@@ -344,3 +344,11 @@ def free_timeline(state: ClusterState, reports: Mapping[str, ReportSeen]) -> int
     elif state.standby is not None and state.last_primary is None:
         return highest + elections.TIMELINE_LEAP + 1
     return max(highest, min(taken, highest + elections.TIMELINE_LEAP)) + 1
+
+
+def may_complete_archive(state: ClusterState, seen: Observation) -> bool:
+    """Return whether a promotion here would inherit unarchived WAL: in a standby cluster, only with a shared stanza."""
+    peer = seen.linked.site.peer
+    return state.standby_leader is None or (
+        state.backups.shared and (peer is None or peer.stanza == state.backups.stanza)
+    )

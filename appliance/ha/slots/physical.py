@@ -16,7 +16,7 @@ from appliance.ha.model.actions import Action, Checkpoint, Decision
 from appliance.ha.model.archiving import ARCHIVE_SLOT
 from appliance.ha.model.links import SITE_SLOT
 from appliance.ha.model.observation import Observation
-from appliance.ha.model.predicates import me, wait_after_failed_checkpoint
+from appliance.ha.model.predicates import may_complete_archive, me, wait_after_failed_checkpoint
 from appliance.ha.model.reports import Report, ReportSeen, SlotSeen
 from appliance.ha.model.storage import MIB, YIELD_FLOORS, hoards, least_room, slot_share_bytes, wal_floors
 from appliance.ha.slots.actions import AdvanceSlots, ClearSlotXmin, CreateSlots, DropSlots, PinCatalog
@@ -135,7 +135,9 @@ def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset
     if seen.instance.in_recovery and me(state, seen).nofailover and state.standby_leader != seen.me.name:
         return frozenset(slot_name(m.name) for m in here if m.tags.get("replicatefrom") == seen.me.name)
     # A node that only knows format 1 would never drop this slot.
-    archive = (ARCHIVE_SLOT,) if seen.keeps_unarchived and state.format >= 2 and not state.standby_leader else ()
+    archive = (
+        (ARCHIVE_SLOT,) if seen.keeps_unarchived and state.format >= 2 and may_complete_archive(state, seen) else ()
+    )
     site = (SITE_SLOT,) if state.site is not None else ()
     return frozenset((*(slot_name(m.name) for m in here), *policy.slots, *archive, *site))
 

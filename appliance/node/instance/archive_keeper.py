@@ -17,7 +17,7 @@ from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
 from appliance.ha.model.archiving import Archived, combined
 from appliance.ha.model.observation import Alert, Observation
-from appliance.ha.model.predicates import same_cluster, was_given
+from appliance.ha.model.predicates import may_complete_archive, same_cluster, was_given
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
@@ -109,7 +109,7 @@ class ArchiveKeeper:
 
     def step(self, inputs: Inputs) -> None:
         state, seen, held = inputs.state, inputs.seen, inputs.state.appointment
-        if inputs.archive_mode == "off" or state.standby_leader is not None:  # the source archives its own WAL
+        if inputs.archive_mode == "off" or not may_complete_archive(state, seen):
             self._record, self.archived, self.alerts = None, None, ()
             remove_durably(self._file)
             return
@@ -281,7 +281,9 @@ def _failing(message: str) -> Alert:
 
 
 def _known(inputs: Inputs, record: _Record, timeline: int) -> Archived | None:
-    statements = (record.archived, *(seen.report.archived for seen in inputs.reports.values()))
+    peer = inputs.seen.linked.site.peer
+    of_peer = peer.archived if peer is not None and peer.stanza == inputs.state.backups.stanza else None
+    statements = (record.archived, of_peer, *(seen.report.archived for seen in inputs.reports.values()))
     return combined(inputs.state.timelines, timeline, (each for each in statements if each is not None))
 
 

@@ -9,6 +9,7 @@ from appliance.cluster.backup.commands import (
     NameSecondStanza,
     NoteAssessedCatalog,
     RestoreVerified,
+    ShareStanza,
 )
 from appliance.cluster.backup.values import Artifact, Attempt, Damage, Selection, Task
 from appliance.cluster.citus.commands import AcknowledgeRestores
@@ -20,14 +21,14 @@ from appliance.cluster.integrity.values import DamagedFile, MemberDamage, Run, S
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
-from tests.unit.cluster import citus
+from tests.unit.cluster import citus, sites
 from tests.unit.cluster.backups import CATALOG, ORDER, STAGED, enabled, restore, staging
 from tests.unit.cluster.building import AT, BACKUP, PLAN, STANZA, state
 
 COMMANDS = {
     *(NoteAssessedCatalog, BeginRepositoryTask, BeginDamagedRestore, RestoreVerified, BootstrapDamaged),
     *(AcknowledgeRestores, DeclareDrops, EndDrops, NameSecondStanza, KeepArtifact, DiscardArtifacts),
-    *(BeginPageCheck, NoteDamage, EndPageCheck),
+    *(ShareStanza, BeginPageCheck, NoteDamage, EndPageCheck),
 }
 VERIFY = BeginPageCheck("v1", OperationKind.VERIFY, Scope(), ORDER)
 DAMAGED = MemberDamage("inc-pg2", (DamagedFile("base/5/20000", (Run(3, 2),), 2, ("zeroed",)),))
@@ -45,6 +46,7 @@ def phases():
     return [
         enabled(),
         staging(),
+        enabled(sites.following()),
         apply(apply(with_second(), VERIFY).state, OPEN).state,
         enabled(citus.coordinator(), restored_timeline=2),
         ClusterState(members=state().members),
@@ -69,6 +71,7 @@ def next_step(present, tape):
         ),
         OPENED,
         VERIFY,
+        ShareStanza("east-12345678", 1, 5.0),
         NoteDamage("v1", 4, {"pg2": tape.pick(DAMAGED, MemberDamage("inc-pg2"))}, 1.0, AT),
         EndPageCheck("v1", 4, Attempt(False, 2.0, 1.0, "damaged"), complete=True, at=AT),
         DiscardArtifacts("o1", tape.pick("copy", "database"), ORDER),

@@ -7,7 +7,7 @@ from appliance.cluster.backup.values import Backup
 from appliance.features.backup import windows
 from appliance.features.backup.errors import ARCHIVER_STALLED, NO_SPACE
 from appliance.features.backup.jobs.expire import remove_expired
-from appliance.features.backup.jobs.listing import list_repository
+from appliance.features.backup.jobs.listing import expect_owner, list_repository
 from appliance.features.backup.jobs.specs import Expire, Result, Site, TakeBackup
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.soundness import damage_in_words, remedy, unreplaced
@@ -22,6 +22,7 @@ def take_backup(site: Site, binaries: Binaries, spec: TakeBackup, progress: Prog
     """An earlier attempt may have finished without reporting it. Its backup then counts."""
     repository, began_s = Repository(site, spec.listing.stanza), time.monotonic()
     progress.phase("reading the repository")
+    expect_owner(site, spec.listing)
     expiry = Expire(spec.listing, spec.keep_days, spec.expired_stanzas, held=spec.holds_expiry)
     found = list_repository(site, binaries, spec.listing, commit_times=False).catalog
     if not any(backup.key == spec.key for backup in found.restorable):

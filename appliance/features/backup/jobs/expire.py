@@ -9,7 +9,7 @@ from appliance.cluster.backup.values import Backup
 from appliance.features.backup import windows
 from appliance.features.backup.errors import NO_SPACE
 from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED
-from appliance.features.backup.jobs.listing import Listed, list_repository, read_history
+from appliance.features.backup.jobs.listing import Listed, expect_owner, list_repository, read_history
 from appliance.features.backup.jobs.specs import Expire, Listing, Result, Site
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.retention import ExpiryError, Retention
@@ -52,6 +52,7 @@ def remove_expired(
     if plan.backups or plan.stanzas:
         progress.phase("verifying the repository")
         plan = _plan(repository, spec, list_repository(site, binaries, spec.listing, verify_s=math.inf))
+    expect_owner(site, spec.listing)
     progress.phase("expiring old backups")
     for name in plan.stanzas:
         Repository(site, name).remove()

@@ -65,6 +65,18 @@ def list_repository(
     return Listed(history, found, stanza, complete)
 
 
+def expect_owner(site: Site, listing: Listing) -> None:
+    """Refuse to change a stanza that the other site has continued, although this one has not heard of that (R25)."""
+    repository = Repository(site, listing.stanza)
+    if listing.highest_timeline and (stanza := repository.describe()):
+        newest = max(repository.archived(stanza)[1], default=0)
+        if newest > listing.highest_timeline:
+            raise PostgresError(
+                f"the repository has timeline {newest}, which this site does not know, so another site has taken over;"
+                " see `appliance link status`"
+            )
+
+
 def read_history(repository: Repository, stanza: Stanza, listing: Listing, archived: list[int]) -> History:
     """Read the history of the requested timeline, or of the newest one. A placeholder file names no ancestor."""
     wanted = [listing.timeline] if listing.timeline else reversed(archived)

@@ -102,6 +102,8 @@ class Listing:
     settled_lsn: int | None = None
     """the primary will not archive any more WAL before this position"""
     known: Catalog | None = None
+    highest_timeline: int = 0
+    """that this site has assigned, if another site may write to the stanza"""
 
 
 @frozen

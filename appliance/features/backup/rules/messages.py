@@ -51,6 +51,13 @@ class PlanExpiry:
 
 
 @frozen
+class FindStanza:
+    """Asks a member whether its repository has the other site's stanza."""
+
+    stanza: str
+
+
+@frozen
 class CheckNewDatabase:
     """Asks the primary whether a name is free."""
 
@@ -105,5 +112,12 @@ class BackupAnswer:
 
 
 BackupQuestion = (
-    CheckNewDatabase | AskOutput | ProbeRepository | FlushArchive | ResolveTarget | ServeBackup | PlanExpiry
+    CheckNewDatabase
+    | FindStanza
+    | AskOutput
+    | ProbeRepository
+    | FlushArchive
+    | ResolveTarget
+    | ServeBackup
+    | PlanExpiry
 )

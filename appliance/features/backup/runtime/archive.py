@@ -96,6 +96,8 @@ class ArchiveWatch:
         try:
             if is_primary(shown):
                 self._as_primary(shown, now_s)
+            elif shown.state.standby_leader == shown.node and shown.state.backups.shared:
+                self._as_standby_leader(shown, now_s)
             else:
                 self._as_standby(shown, now_s)
         except (PostgresError, OSError, ValueError) as error:
@@ -138,6 +140,15 @@ class ArchiveWatch:
             time.sleep(min(2.0, max(0.0, catalog.backups[-1].finished_s + 1.1 - time.time())))
             self.flush(strict=False)
 
+    def _as_standby_leader(self, shown: NodeSnapshot, now_s: float) -> None:
+        """List the shared stanza when the other site's windows have changed."""
+        peer, age_s = shown.seen.linked.site.peer, now_s - self._checked_s
+        occasion = (self._listing(shown).timeline, shown.state.backups.stanza, peer and peer.windows)
+        if age_s >= (IDLE_LIST_EVERY_S if occasion == self._listed[0] and not self._problem else _RETRY_S):
+            self._checked_s = now_s
+            self.relist(QUERY_LIMIT_S)
+            self._listed, self._problem = (occasion, 0), ""
+
     def _as_standby(self, shown: NodeSnapshot, now_s: float) -> None:
         """Check that this member could archive after a failover."""
         every_s = 2 * _RETRY_S if self._problem else LIST_EVERY_S
@@ -148,11 +159,11 @@ class ArchiveWatch:
         self._problem = "" if found else f"stanza {stanza} is not in the repository; is it mounted and shared?"
 
     def relist(self, limit_s: float, verify_s: float = 0.0) -> Result:
-        """List the repository and record the result. Only the primary calls this."""
+        """List the repository and record the result. Only the leader calls this."""
         shown = self._shown
         backups = shown.state.backups
         # A stanza that has disappeared is not created again: its path may be an empty mount point.
-        spec = ListRepository(self._listing(shown), backups.version == 0, verify_s)
+        spec = ListRepository(self._listing(shown), backups.version == 0 and is_primary(shown), verify_s)
         result = self._context.query(spec, limit_s)
         assert result.catalog is not None
         listed = backups.stanza, backups.version, result.catalog
@@ -186,7 +197,7 @@ class ArchiveWatch:
     def _fill_gaps(self, shown: NodeSnapshot, now_s: float) -> None:
         """Archive the missing segments that this member still has."""
         catalog, instance = shown.state.backups.catalog, shown.seen.instance
-        if catalog is None or not catalog.gaps:
+        if catalog is None or not catalog.gaps or shown.state.standby_leader is not None:
             self._push_problem = ""
             return
         if now_s - self._pushed_s < _RETRY_S or instance is None:

@@ -135,4 +135,5 @@ def listing_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Listin
         forks=tuple(Position(switch.timeline, switch.switch_lsn) for switch in switches),
         settled_lsn=settled_lsn,
         known=state.backups.catalog,
+        highest_timeline=state.highest_timeline if state.backups.shared or state.site is not None else 0,
     )

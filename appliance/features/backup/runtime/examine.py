@@ -209,7 +209,7 @@ def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAcce
         member, answer, checks = copy.member, BackupAnswer(plan=plan, damage=damage), list[Check]()
     else:
         question = ResolveTarget(state.backups.of(second=wish.second).stanza, wish.target, wish.delta)
-        member, answer, checks = _resolved(question, candidates(wish, context), state, cluster)
+        member, answer, checks = _resolved(question, candidates(wish, context), context, cluster)
     if answer.plan is None:
         return wish, (*checks, *flushed)
     loss = Check("restore.loss", "", True, _given_up(answer.plan, state, member, delta=wish.delta))
@@ -238,19 +238,22 @@ def _recovery(wish: RecoveryRequest, context: RequestContext, cluster: ClusterAc
         return wish, tuple(checks)
     question = ResolveTarget(state.backups.of(second=wish.second).stanza, wish.target, database=selection.database)
     question = replace(question, moves_copy=isinstance(wish, OpenRequest))
-    member, answer, planned = _resolved(question, members_for(wish, context), state, cluster)
+    member, answer, planned = _resolved(question, members_for(wish, context), context, cluster)
     damaged = _damaged(answer, allowed=selection.allow_damage)
     return replace(wish, member=member, plan=answer.plan), (*checks, *planned, *damaged)
 
 
 def _resolved(
-    question: ResolveTarget, members: list[str], state: ClusterState, cluster: ClusterAccess
+    question: ResolveTarget, members: list[str], context: RequestContext, cluster: ClusterAccess
 ) -> tuple[str, BackupAnswer, list[Check]]:
     """Return the first member that can restore the target, with its checks. Otherwise the answer has no plan."""
+    state = context.state
     until_s, refusals = time.monotonic() + _NEXT_MEMBER_S - _FLUSH_LIMIT_S, list[Check]()
     hint = _CLOSE_HINT if state.backups.open_copy else _DELTA_HINT * (question.database is None and not question.delta)
     for member in members:
         answer = ask(cluster, (member,), question, _RESOLVE_LIMIT_S)[member]
+        if answer.code == "restore.target":
+            answer = replace(answer, problem=answer.problem + _elsewhere(question.target, context))
         checks = list(_planned(member, answer, state, hint))
         if answer.plan is not None and not answer.problem:
             return member, answer, checks
@@ -258,6 +261,16 @@ def _resolved(
         if answer.code == "restore.target" or time.monotonic() > until_s:
             break
     return "", BackupAnswer(), refusals
+
+
+def _elsewhere(target: Target, context: RequestContext) -> str:
+    """Name the other site if its own stanza has the target."""
+    peer, site = context.linked.site.peer, context.state.site
+    if peer is None or site is None or peer.stanza == context.state.backups.stanza:
+        return ""
+    if not any(w.start_s <= target.unix_s < w.end_s or w.start_lsn <= target.lsn <= w.end_lsn for w in peer.windows):
+        return ""
+    return f"; the repository of site {site.peer} has it, so run `appliance site switchover --to {site.peer}` first"
 
 
 def _damaged(answer: BackupAnswer, *, allowed: bool) -> Iterator[Check]:

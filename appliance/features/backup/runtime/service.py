@@ -18,6 +18,7 @@ from appliance.features.backup.rules.messages import (
     BackupAnswer,
     BackupQuestion,
     CheckNewDatabase,
+    FindStanza,
     FlushArchive,
     PlanExpiry,
     ProbeRepository,
@@ -28,6 +29,7 @@ from appliance.features.backup.runtime.archive import ArchiveWatch, drop_wal, is
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
 from appliance.features.backup.runtime.mirror import Mirror
 from appliance.features.backup.runtime.server import BackupServer
+from appliance.features.backup.runtime.sharing import offered_stanza, share
 from appliance.features.backup.runtime.tasks import TaskRunner, expiry_of
 from appliance.features.backup.second import of_repository
 from appliance.frozen import replace
@@ -67,6 +69,8 @@ class BackupService(Service):
             job = partial(Job, key=shown.state, autonomous=True)
             yield job("tasks", partial(self._run, "tasks", self._step), _TASKS_LIMIT_S)
             yield job("catalog", partial(self._run, "catalog", self._archive.step), _CATALOG_LIMIT_S)
+            if stanza := offered_stanza(shown):
+                yield Job("share", lambda _: share(self._context), _TASKS_LIMIT_S, stanza)
             self._mirror = (self._mirror or Mirror(self._context)) if shown.state.backups.second else None
             if self._mirror is None:
                 self._failures |= {"second catalog": "", "mirror": ""}
@@ -113,7 +117,7 @@ class BackupService(Service):
             if self._context.shown.policy.backup.enabled:
                 drop_wal(self._context)
 
-    def answer(self, peer: str, question: BackupQuestion) -> BackupAnswer | bytes:
+    def answer(self, peer: str, question: BackupQuestion) -> BackupAnswer | bytes:  # noqa: C901
         """Answer another node. Called on the replica's pool threads."""
         try:
             if isinstance(question, ProbeRepository | FlushArchive | PlanExpiry):
@@ -121,6 +125,8 @@ class BackupService(Service):
             match question:
                 case AskOutput():
                     return output_piece(self._context, question)
+                case FindStanza(stanza):
+                    return BackupAnswer("" if stanza in Repository(self._context.site).stanzas() else "does not see it")
                 case CheckNewDatabase(name):
                     return self._check_new_database(name)
                 case ProbeRepository():
