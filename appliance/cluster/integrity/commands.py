@@ -27,6 +27,7 @@ class NoteDamage:
     members: Mapping[str, MemberDamage]
     now_s: float
     at: str = ""
+    spread: tuple[str, ...] = ()
 
 
 @frozen

@@ -40,6 +40,7 @@ def _begin(state: ClusterState, command: BeginPageCheck) -> ClusterState | str:
         if command.occasion or not yields(running):
             return f"operation.running: {running.kind} {running.id} is in progress; wait for it or cancel it"
         state = operations.marked(state, running.id, Phase.CANCELLED, order.at, f"replaced by {command.id}")
+    integrity = replace(integrity, spread=()) if command.scope.accept_loss else integrity
     occasions = (*integrity.occasions, *filter(None, [command.occasion]))[-_OCCASIONS_KEPT:]
     marks = (PhaseMark(Phase.REQUESTED, order.at), PhaseMark(Phase.RUNNING, order.at))
     begun = Operation(
@@ -62,7 +63,8 @@ def _note(state: ClusterState, command: NoteDamage) -> ClusterState | str:
         if episodes_s or found.files or found.more:
             more = found.more or len(found.files) > FILES_KEPT
             members[name] = replace(found, files=found.files[:FILES_KEPT], more=more, episodes_s=episodes_s)
-    return replace(state, integrity=replace(state.integrity, members=members))
+    spread = tuple(dict.fromkeys((*state.integrity.spread, *command.spread)))[:FILES_KEPT]
+    return replace(state, integrity=replace(state.integrity, members=members, spread=spread))
 
 
 def _end(state: ClusterState, running: Operation, command: EndPageCheck) -> ClusterState:

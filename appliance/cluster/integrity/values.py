@@ -23,6 +23,17 @@ class Run:
 
 
 @frozen
+class Baseline:
+    """When the damage was last seen."""
+
+    epoch: int = 0
+    horizon_lsn: int = 0
+    next_xid: int = 0
+    sound_lsn: int = 0
+    """the lowest LSN of the versions that other members had"""
+
+
+@frozen
 class DamagedFile:
     path: str
     """of a relation fork's first segment, within the data directory"""
@@ -33,6 +44,9 @@ class DamagedFile:
     """invalid, zeroed, missing or stale"""
     database: str = ""
     relation: str = ""
+    replicated: bool = True
+    """false for a map, an unlogged relation, and a file without a relation"""
+    baseline: Baseline = Baseline()
 
     def has(self, path: str, block: int) -> bool:
         return path == self.path and any(block in run.blocks for run in self.runs)
@@ -60,6 +74,8 @@ class Scope:
     rate_bytes: int | None = None
     """per second; None: the configured limit; 0: no limit"""
     amcheck: bool = False
+    accept_loss: bool = False
+    """forget `Integrity.spread`"""
 
 
 @frozen
@@ -72,6 +88,8 @@ class Integrity:
     """`ok`: it read everything that it was asked to"""
     amcheck: str = ""
     """the corruption that the last pg_amcheck found"""
+    spread: tuple[str, ...] = ()
+    """the relations whose damage a primary may have passed on to all members"""
 
     @property
     def damaged(self) -> tuple[str, ...]:

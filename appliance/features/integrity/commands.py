@@ -17,6 +17,9 @@ def verify(
         typer.Option(metavar="SIZE", help="Read this much per second; 0 for no limit. Default: integrity.rate."),
     ] = None,
     amcheck: Annotated[bool, typer.Option("--amcheck", help="Also check tables and indexes with pg_amcheck.")] = False,
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Forget that earlier damage may have reached all members.")
+    ] = False,
     reason: Reason = "",
     yes: Yes = False,  # noqa: ARG001  # accepted for consistency; it changes no data
     dry_run: DryRun = False,
@@ -36,6 +39,7 @@ def verify(
         "members": [named("MEMBER", each) for each in members or ()],
         "rate_bytes": rate_bytes,
         "amcheck": amcheck,
+        "accept_loss": accept_loss,
         "reason": reason,
     }
     return cli.run(

@@ -34,7 +34,8 @@ _QUERY_LIMIT_S = 10.0
 _SPARE_BYTES = 1 << 30
 _POSITION = """
     SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END, redo_lsn,
-        timeline_id, current_setting('data_checksums') = 'on', full_page_writes, pg_is_in_recovery()
+        timeline_id, split_part(next_xid, ':', 2), current_setting('data_checksums') = 'on', full_page_writes,
+        pg_is_in_recovery()
     FROM pg_control_checkpoint()
 """
 _DATABASE = "SELECT datname, datallowconn FROM pg_database WHERE oid = $1 AND datconnlimit <> -2"
@@ -93,8 +94,8 @@ class Member:
             case messages.SealPages(attempt, timeline, horizon_lsn):
                 incarnation = stored_incarnation(self._data_dir).id
                 write.seal(self._data_dir, write.Ready(_plain(attempt), incarnation, timeline, horizon_lsn))
-            case messages.ForgetDamage():
-                forget_pages(self._state_dir)
+            case messages.ForgetDamage(repaired):
+                forget_pages(self._state_dir, repaired=repaired)
             case _:
                 assert_never(question)
         return PageAnswer()
@@ -111,8 +112,10 @@ class Member:
         except PostgresError as error:  # a missing file makes it fail; the earlier horizon is still true
             if isinstance(error, PostgresUnreachable):
                 raise
-        ((lsn, horizon, timeline, *flags),) = server.ask(_POSITION, limit_s=_QUERY_LIMIT_S)
-        position = Position(parse_lsn(lsn), parse_lsn(horizon), int(timeline), *(flag == "t" for flag in flags))
+        ((lsn, horizon, timeline, xid, *flags),) = server.ask(_POSITION, limit_s=_QUERY_LIMIT_S)
+        position = Position(
+            parse_lsn(lsn), parse_lsn(horizon), int(timeline), int(xid), *(flag == "t" for flag in flags)
+        )
         return PageAnswer(position=position, text=read_text(self.directory / write.OUTCOME_FILE) or "")
 
     def _run(self, question: messages.RunPageJob) -> PageAnswer:
@@ -157,7 +160,8 @@ class Member:
     def _stage(self, question: messages.StagePages) -> None:
         """A page that was torn or truncated on its source is left out."""
         path, size = question.pages.path, self._own_files.page_bytes
-        self._own_files.file(path, 0)
+        if not (folder := self._own_files.file(path, 0).parent).is_dir():
+            raise PostgresError(f"the directory {folder} is missing; use `appliance reinit`")
         usage = shutil.disk_usage(self.directory)
         if usage.free < min(_SPARE_BYTES, usage.total // 10):
             raise PostgresError(f"{self.directory} has too little free space")

@@ -74,6 +74,9 @@ class SealPages:
 class ForgetDamage:
     """The member was found sound, so it forgets the errors that PostgreSQL has reported about pages."""
 
+    repaired: bool = False
+    """Otherwise only invalid pages are ruled out: the others may be zeroed or missing on every member."""
+
 
 @frozen
 class Position:
@@ -81,7 +84,8 @@ class Position:
     """flushed on a primary, replayed on a standby"""
     horizon_lsn: int
     timeline: int
-    """of the horizon"""
+    next_xid: int
+    """this and `timeline`: at the horizon"""
     checksums: bool
     full_page_writes: bool
     in_recovery: bool

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from itertools import pairwise
 from typing import Literal
 
-from appliance.cluster.integrity.values import Run
+from appliance.cluster.integrity.values import DamagedFile, Run
 from appliance.frozen import frozen
 from appliance.postgres.datadir.checksum import checksum
 
@@ -26,6 +26,8 @@ class Page:
     lsn: int = 0
     """1 for a page that has items but no LSN; that of an invalid page may be wrong"""
     digest: str = ""
+    xmin: int | None = None
+    """of a table's first row, or 0 without rows; None in an index"""
 
 
 def examined(content: bytes, block: int, page_bytes: int, *, checksums: bool = True) -> Page:
@@ -38,20 +40,32 @@ def examined(content: bytes, block: int, page_bytes: int, *, checksums: bool = T
     sane = upper and lower <= upper <= special <= page_bytes and flags < 8
     if not sane or (checksums and stored != checksum(content, block)):
         return Page("invalid", lsn)
-    return Page("valid", lsn, hashlib.sha256(_without_hints(content, lower, upper, special)).hexdigest()[:16])
-
-
-def _without_hints(content: bytes, lower: int, upper: int, special: int) -> bytes:
-    """Leave out what may change without WAL. Only a table's page has no special space."""
     items = struct.unpack_from(f"={max(0, lower - HEADER_BYTES) // 4}I", content, HEADER_BYTES)
-    if special < len(content):  # the last bytes of an index page are its flags
-        return struct.pack(f"={len(items)}I", *(item & ~0x18000 for item in items)) + content[upper:-4]
-    parts = [content[HEADER_BYTES:lower]]
-    for item in items:
-        row = content[item & 0x7FFF :][: item >> 17]
-        if len(row) >= HEADER_BYTES - 1:  # xmin and xmax, whether it is frozen, and the values
-            parts += (row[:8], b"%d" % (struct.unpack_from("=H", row, 20)[0] & _FROZEN == _FROZEN), row[22:])
-    return b"".join(parts)
+    # The digest leaves out what may change without WAL. Only a table's page has no special space.
+    if special < page_bytes:  # the last bytes of an index page are its flags
+        pointers = struct.pack(f"={len(items)}I", *(item & ~0x18000 for item in items))
+        return Page("valid", lsn, _digest(pointers, content[upper:-4]))
+    rows = [row for item in items if len(row := content[item & 0x7FFF :][: item >> 17]) >= HEADER_BYTES - 1]
+    frozen_rows = bytes(struct.unpack_from("=H", row, 20)[0] & _FROZEN == _FROZEN for row in rows)
+    digest = _digest(content[HEADER_BYTES:lower], frozen_rows, *(row[:8] + row[22:] for row in rows))
+    return Page("valid", lsn, digest, struct.unpack_from("=I", rows[0])[0] if rows else 0)
+
+
+def _digest(*parts: bytes) -> str:
+    return hashlib.sha256(b"".join(parts)).hexdigest()[:16]
+
+
+def may_have_spread(page: Page, known: DamagedFile) -> bool:
+    """Judge a primary's damaged page that no longer differs from the other members'.
+
+    A change to it was made either to a sound buffer, or to the damaged version. PostgreSQL refuses a zeroed page of an
+    index, and takes that of a table for empty, so an old row shows that it used the sound one.
+    """
+    if page.lsn <= known.baseline.horizon_lsn:
+        exact = known.pages == sum(run.count for run in known.runs)
+        return exact and page.lsn < known.baseline.sound_lsn
+    has_old_row = page.xmin is None or (page.xmin and 0 < (known.baseline.next_xid - page.xmin) % 2**32 < 2**31)
+    return "stale" in known.kinds or not has_old_row
 
 
 def damage(own: Page, others: Iterable[Page], horizon_lsn: int) -> str:

@@ -13,14 +13,14 @@ from appliance.features.integrity.files import is_map
 from appliance.features.integrity.messages import AskPages, AskPosition, ForgetDamage, SealPages, StagePages
 from appliance.features.integrity.session import Session
 from appliance.features.integrity.survey import Barrier, Found, barrier, catch_up, confirm, position, versions
-from appliance.features.integrity.text import damage_in_words
+from appliance.features.integrity.text import damage_in_words, spread_in_words
 from appliance.features.integrity.verify import Result, scan
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model import requests
 from appliance.node.runtime.clock import wall_time
 from appliance.postgres.util.errors import PostgresError
 
-_ATTEMPTS = 4
+_ATTEMPTS, _RESCANS = 4, 20
 _PAGES_AT_ONCE = 16
 _COPY = "the open copy"
 _NO_SOURCE = "no member has a sound version"
@@ -46,7 +46,7 @@ def _requested(session: Session) -> list[Operation]:
 
 class _Repair:
     def __init__(self, session: Session) -> None:
-        self._session, self._attempts = session, Counter[str]()
+        self._session, self._attempts = session, Counter[tuple[str, ...]]()
         self._given_up: dict[str, str] = {}
         self._no_backup = ""
         """why no page can come from a backup"""
@@ -61,12 +61,12 @@ class _Repair:
         session = self._session
         while before := self._damaged():
             found, last = confirm(session, (), barrier(session))
-            session.try_each(set(before) - set(session.state.integrity.damaged), ForgetDamage(), 0)
+            session.try_each(set(before) - set(session.state.integrity.damaged), ForgetDamage(repaired=True), 0)
             if not any(self._step(name, found, last) for name in self._damaged() if name not in self._given_up):
                 break
-        if left := self._damaged():
+        if (left := self._damaged()) or session.state.integrity.spread:
             reasons = (f"{damage_in_words(session.state, [name])}: {self._given_up[name]}" for name in left)
-            return Result(False, "; ".join(reasons))
+            return Result(False, "; ".join(filter(None, (*reasons, spread_in_words(session.state)))))
         restarted = dict.fromkeys(step.member for each in _requested(session) for step in each.steps)
         done = f"repaired {', '.join(restarted)}, and read the pages again" if restarted else "no page needs a repair"
         others = damage_in_words(session.state, session.state.integrity.damaged)
@@ -75,20 +75,23 @@ class _Repair:
     def _step(self, member: str, found: Found, last: Barrier) -> bool:
         """Return whether the cluster has changed. Otherwise the member is given up."""
         session, remedy = self._session, f"use `appliance reinit {member}`"
-        self._attempts[member] += 1
+        work = (member, *sorted(found.get(member, ())))
+        self._attempts[work] += 1
         if member not in last.current:
             why = f"{last.problems.get(member, 'it is delayed')}; {remedy}"
         elif not all(last.positions[n].checksums and last.positions[n].full_page_writes for n in last.current):
             why = f"a repair needs data checksums and full_page_writes on every member; {remedy}"
         elif len(last.current) == 1:
             why = "a repair needs a second member that is running; otherwise use `appliance restore`"
-        elif self._attempts[member] > _ATTEMPTS:
-            why = f"{_ATTEMPTS} attempts have not ended that ({session.ask(member, AskPosition()).text}); {remedy}"
+        elif self._attempts[work] > (_ATTEMPTS if found[member] else _RESCANS):
+            why = f"several attempts have not ended that ({session.ask(member, AskPosition()).text}); {remedy}"
         elif not found[member] and last.problems:
             why = f"they cannot be checked without {', '.join(last.problems)}"
         elif not found[member]:  # only damage that did not fit into the list is left
             scan(session, (member,), last)
             return True
+        elif not any(f.replicated or not f.path[-1].isdecimal() for f in session.state.integrity.files_of(member)):
+            why = f"that file is not replicated; truncate an unlogged table, or {remedy}"
         elif self._replace(member, found, last):
             return True
         else:

@@ -11,6 +11,7 @@ from appliance.api.v1.schemas import Body, Name, Text
 from appliance.api.v1.submission import BEGUN, begin_operation, expect_format
 from appliance.cluster.integrity.commands import BeginPageCheck
 from appliance.cluster.integrity.values import Scope
+from appliance.cluster.records import Right
 from appliance.features.integrity.rules import RepairPages, VerifyPages
 
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
@@ -27,12 +28,15 @@ class VerificationBody(RepairBody):
         Field(strict=True, ge=0, lt=1 << 50, description="Per second. Null means integrity.rate, and 0 no limit."),
     ] = None
     amcheck: Annotated[StrictBool, Field(description="Also run pg_amcheck on a standby.")] = False
+    accept_loss: Annotated[StrictBool, Field(description="Forget that damage may have reached all members.")] = False
 
 
 @router.post("/verifications", status_code=202, response_model=None, responses=BEGUN)
 async def verify_pages(asked: Submitted, body: VerificationBody = VerificationBody()) -> JSONResponse:
     """Read every page of the members, and compare them. The operation fails if a page is damaged."""
-    request = VerifyPages(Scope(tuple(sorted(set(body.members))), body.rate_bytes, body.amcheck))
+    if body.accept_loss:  # backups expire again
+        asked.expect(Right.ADMIN)
+    request = VerifyPages(Scope(tuple(sorted(set(body.members))), body.rate_bytes, body.amcheck, body.accept_loss))
     return await begin_operation(_supported(asked), request, body.reason)
 
 

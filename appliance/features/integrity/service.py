@@ -19,7 +19,7 @@ from appliance.features.integrity.repair import repair
 from appliance.features.integrity.session import OutdatedError, Session, identity
 from appliance.features.integrity.verify import Result, verify
 from appliance.frozen import replace
-from appliance.ha.agent.page_repair import STAGED_DIRECTORY, WritePages
+from appliance.ha.agent.page_repair import STAGED_DIRECTORY, AbandonPages, WritePages
 from appliance.ha.agent.startup import copying, progress
 from appliance.ha.model.reports import Report
 from appliance.node.agent.action_context import ActionContext, Handlers
@@ -137,4 +137,12 @@ def _write_pages(_action: WritePages, context: ActionContext) -> bool:
     return True
 
 
-HANDLERS: Handlers = {WritePages: _write_pages}
+def _abandon(_action: AbandonPages, context: ActionContext) -> bool:
+    """A job that hangs in a write must end before PostgreSQL starts."""
+    if (job := context.local.job) is not None:
+        job.kill()
+        context.local.job = job if job.look().running else None
+    return True
+
+
+HANDLERS: Handlers = {AbandonPages: _abandon, WritePages: _write_pages}

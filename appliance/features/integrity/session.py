@@ -2,7 +2,7 @@
 
 import secrets
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -99,10 +99,11 @@ class Session:
             if time.monotonic() > until_s:
                 raise PostgresError(f"cannot record the result: {outcome.reason}")
 
-    def note(self, members: Mapping[str, MemberDamage]) -> None:
-        for name, found in members.items():
-            if found.files or found.more or name in self.state.integrity.members:
-                self.propose(NoteDamage(self.operation.id, self.state.epoch, {name: found}, wall_s()))
+    def note(self, member: str, found: MemberDamage, spread: Iterable[str]) -> None:
+        if found.files or found.more or member in self.state.integrity.members:
+            self.propose(
+                NoteDamage(self.operation.id, self.state.epoch, {member: found}, wall_s(), spread=tuple(spread))
+            )
 
     @property
     def requester(self) -> str:

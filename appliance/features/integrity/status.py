@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from appliance.cluster.integrity.policy import WEEKLY
+from appliance.features.integrity.text import spread_in_words
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import IntegrityView
 from appliance.status.snapshot import Finding
@@ -20,6 +21,9 @@ def integrity_view(present: CurrentStatus) -> IntegrityView:
 
 
 def integrity_findings(present: CurrentStatus) -> Iterator[Finding]:
+    if spread := spread_in_words(present.state):
+        hint = "compare it with `appliance backup extract`, correct it, and run `appliance verify --accept-loss`"
+        yield Finding("integrity.spread", "critical", "", spread, hint)
     if corruption := present.state.integrity.amcheck:
         hint = "run REINDEX for an index, or reinitialize the member; then run `appliance verify --amcheck`"
         yield Finding("integrity.corruption", "degraded", "", corruption, hint)
@@ -46,8 +50,8 @@ def integrity_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, s
         name for name, seen in sorted(present.heard().items()) if (h := seen.report.health) and h.no_checksums
     ]:
         hint = (
-            "on each standby in turn, stop PostgreSQL during `appliance pause` and run `pg_checksums --enable`; then"
-            " switch over, and do the same on the old primary"
+            "on each standby in turn, pause the cluster, stop PostgreSQL, and run `pg_checksums --enable`; then"
+            " resume, switch over, and do the same on the old primary"
         )
         yield "integrity.checksums", False, f"data checksums are off on {', '.join(without)}", hint
 

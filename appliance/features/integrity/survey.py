@@ -5,7 +5,8 @@ import time
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from appliance.cluster.integrity.values import FILES_KEPT, RUNS_KEPT, DamagedFile, MemberDamage
+from appliance.cluster.integrity.values import FILES_KEPT, RUNS_KEPT, Baseline, DamagedFile, MemberDamage
+from appliance.cluster.records import Change
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.features.integrity import pages
@@ -108,6 +109,8 @@ class _Catalog(dict[str, Relation]):
 
     def __init__(self, session: Session, members: Collection[str]) -> None:
         self._session, self._members = session, sorted(members)
+        self.sound_lsn: dict[str, int] = {}
+        """by path: the lowest LSN of a version that a damaged page should have"""
 
     def __missing__(self, path: str) -> Relation:
         answers = self._session.ask_each(self._members, AskRelations((path,))).values()
@@ -133,6 +136,8 @@ def _reading(
                 raise PostgresError(f"the members differ in {path}, and none can read the catalog of that database")
             if kind == "invalid" or (kind and catalog[path].compared):
                 found[name][path][block], count = kind, count + 1
+                better = [p.lsn for p in by_member.values() if p.state == "valid" and p.digest != own.digest]
+                catalog.sound_lsn[path] = min(catalog.sound_lsn.get(path, 2**64), *better or [0])
         if count > _MOST_PAGES or any(len(files) > 2 * FILES_KEPT for files in found.values()):
             return found, True
     return found, False
@@ -153,29 +158,52 @@ def confirm(
         again = ((p, n) for p in paths for n in sorted({n for files in earlier.values() for n in files.get(p, ())}))
         later, _ = _reading(session, again, first, last, catalog := _Catalog(session, last.current))
         found = {name: _common(earlier[name], files) for name, files in later.items() if name in earlier}
-    records = {}
     for name, files in found.items():
-        listed = {
-            path: DamagedFile(
-                path,
-                pages.runs_of(kinds, RUNS_KEPT),
-                len(kinds),
-                tuple(sorted(set(kinds.values()))),
-                catalog[path].database,
-                catalog[path].name,
-            )
-            for path, kinds in sorted(files.items())
-        }
+        listed = {path: _described(session, path, kinds, last, catalog) for path, kinds in sorted(files.items())}
+        spread = []
         if cut or last.problems or name not in last.current:  # the sound version may not have been read
             listed |= {old.path: old for old in known.files_of(name) if cut or old.kinds != ("invalid",)}
+        else:
+            spread = [old for old in known.files_of(name) if _has_spread(session, name, old, files, catalog)]
         unfinished = name in known.members and known.members[name].more and (cut or name not in scanned)
-        records[name] = MemberDamage(
+        record = MemberDamage(
             session.state.members[name].incarnation, tuple(listed.values()), unfinished or (cut and bool(files))
         )
-    session.note(records)
+        session.note(name, record, (f"{each.relation} (database {each.database or 'all'})" for each in spread))
     if cut and not any(found.values()):
         raise PostgresError("too many relations changed during the check; run it again")
     return found, last
+
+
+def _described(session: Session, path: str, kinds: Mapping[int, str], last: Barrier, catalog: _Catalog) -> DamagedFile:
+    leader, relation, held = last.positions[session.leader], catalog[path], session.state.appointment
+    assert held is not None
+    return DamagedFile(
+        path,
+        pages.runs_of(kinds, RUNS_KEPT),
+        len(kinds),
+        tuple(sorted(set(kinds.values()))),
+        relation.database,
+        relation.name,
+        path[-1].isdecimal() and (relation.compared or relation is _UNKNOWN),
+        Baseline(held.epoch, leader.horizon_lsn, leader.next_xid, catalog.sound_lsn[path]),
+    )
+
+
+def _has_spread(
+    session: Session, member: str, old: DamagedFile, left: Mapping[str, Collection[int]], catalog: _Catalog
+) -> bool:
+    """PostgreSQL uses a zeroed or stale page without an error. WAL or a clone then makes all copies equal."""
+    since = [entry for entry in session.state.history if entry.epoch >= old.baseline.epoch]
+    if old.kinds == ("invalid",) or member not in {session.leader, *(entry.primary for entry in since)}:
+        return False
+    if any(
+        e.epoch > old.baseline.epoch and e.change in {Change.RESTORE, Change.UPGRADE, Change.ROLLBACK} for e in since
+    ):
+        return False
+    gone = (place for place in known_places([old]) if place[1] not in left.get(old.path, ()))
+    doubtful = any(pages.may_have_spread(each[member], old) for _, each in versions(session, (member,), gone))
+    return doubtful and catalog[old.path].compared
 
 
 def _common(first: Mapping[str, dict[int, str]], second: Mapping[str, dict[int, str]]) -> dict[str, dict[int, str]]:

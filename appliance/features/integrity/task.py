@@ -49,7 +49,7 @@ def _amcheck(binaries: Binaries, conninfo: str, progress: Progress) -> None:
         elif line.startswith(("heap table", "btree index")):
             subject = line
         elif subject and not line.startswith("pg_amcheck:"):
-            kept = errors if _NOT_CORRUPTION.search(line) else faults
+            kept = errors if _NOT_CORRUPTION.search(re.sub('".*"', "", line)) else faults
             kept += [f"{subject} {line}"] * (len(kept) < 3)
             subject = ""
 

@@ -16,3 +16,8 @@ def damage_in_words(state: ClusterState, members: Iterable[str]) -> str:
             f"{name} has {count} in {', '.join(dict.fromkeys(places)) or 'its files'}{', ...' * (len(known.files) > 3)}"
         )
     return "; ".join(parts)
+
+
+def spread_in_words(state: ClusterState) -> str:
+    relations = ", ".join(state.integrity.spread[:5])
+    return relations and f"the primary had damaged pages in {relations}, and may have passed them on to all members"

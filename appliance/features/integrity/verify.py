@@ -10,13 +10,14 @@ from appliance.cluster.config import stored_policy
 from appliance.features.integrity.messages import AskPageKeys, ForgetDamage, PageAnswer, RunPageJob
 from appliance.features.integrity.session import Session
 from appliance.features.integrity.survey import Barrier, Place, barrier, confirm, data_members
-from appliance.features.integrity.text import damage_in_words
+from appliance.features.integrity.text import damage_in_words, spread_in_words
 from appliance.frozen import frozen
 from appliance.node.features.transfer import PIECE_LIMIT_S, receive
 from appliance.node.runtime.cluster_access import Unanswered
 from appliance.postgres.util.errors import PostgresError
 from appliance.words import size
 
+_CORRUPTION = "pg_amcheck found corruption on {}: {}"
 _STALL_LIMIT_S = 3600.0
 
 
@@ -46,9 +47,14 @@ def verify(session: Session) -> Result:
     )
     notes += (f"{name} has no data checksums" for name in read if not first.positions[name].checksums)
     damaged = [name for name in session.state.integrity.damaged if name in named]
-    session.try_each(last.current & set(named) - set(damaged), ForgetDamage(), 0)
+    if len(last.current) == 1 and last.problems and not gaps:
+        gaps.append(f"{session.leader} was not compared, because no standby is available")
+    if any(each.more for each in session.state.integrity.members.values()):
+        gaps.append("there is too much damage to check all pages, so verify again after a repair")
+    if not gaps:
+        session.try_each(last.current & set(named) - set(damaged), ForgetDamage(), 0)
     corruption = _amcheck(session, named, last, gaps, notes) if scope.amcheck else None
-    faults = [damage_in_words(session.state, damaged), corruption or ""]
+    faults = [damage_in_words(session.state, damaged), spread_in_words(session.state), corruption or ""]
     summary = f"read {size(sum(read.values()))} on {', '.join(read)}{'' if any(faults) else ', and found no damage'}"
     message = "; ".join(filter(None, (*faults, *gaps, summary, *notes)))
     return Result(not gaps and not any(faults), message, not gaps, sum(read.values()), corruption)
@@ -108,7 +114,8 @@ def _run(session: Session, members: Collection[str], job: RunPageJob, phase: str
 
 def _amcheck(session: Session, named: Collection[str], last: Barrier, gaps: list[str], notes: list[str]) -> str | None:
     """Return the corruption, or None without a result. A standby is preferred."""
-    member = min(last.current, key=lambda name: (name not in named, name == session.leader, name))
+    before = {n for n in session.state.members if session.state.integrity.amcheck.startswith(_CORRUPTION.format(n, ""))}
+    member = min(last.current, key=lambda name: (name not in named, name not in before, name == session.leader, name))
     try:
         answer = _run(
             session, (member,), RunPageJob(secrets.token_hex(8), "amcheck"), f"running pg_amcheck on {member}"
@@ -118,4 +125,4 @@ def _amcheck(session: Session, named: Collection[str], last: Barrier, gaps: list
         return None
     corruption, skipped = json.loads(answer[member].text)
     notes.append(f"pg_amcheck ran on {member}{skipped and f', but not in {skipped}, where amcheck is not installed'}")
-    return f"pg_amcheck found corruption on {member}: {corruption}" if corruption else ""
+    return _CORRUPTION.format(member, corruption) if corruption else None if before - {member} else ""

@@ -37,7 +37,7 @@ from appliance.ha.agent import (
 )
 from appliance.ha.agent.lost_directory import discard_lost
 from appliance.ha.agent.operations import reload
-from appliance.ha.agent.page_repair import write_pages
+from appliance.ha.agent.page_repair import AbandonPages, write_pages
 from appliance.ha.agent.startup import REPLACED_KEPT_S
 from appliance.ha.model.abort import abort, abort_handover, running
 from appliance.ha.model.actions import (
@@ -101,6 +101,8 @@ def finish_job(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
     job = seen.job
     if job is None or (job.kind == "discard" and job.running):
         return None
+    if job.kind == "repair" and state.election is not None:
+        return Decision("abandoning the repair of pages for the primary election", (AbandonPages(),))
     if job.running:
         return Decision(startup.progress(job))
     given_up = startup.give_bootstrap_up(state, seen)
@@ -197,7 +199,9 @@ def discard_replaced(state: ClusterState, seen: Observation, policy: Policy) -> 
         return None
     if instance.restoring and (state.last_known is None or instance.lsn < state.last_known.lsn - NOT_ARCHIVED_BYTES):
         return None
-    if seen.replaced_kept_s < REPLACED_KEPT_S or seen.job is not None or state.integrity.damaged:
+    if seen.replaced_kept_s < REPLACED_KEPT_S or seen.job is not None:
+        return None
+    if state.integrity.damaged or state.integrity.spread:  # it may have the last sound copy of a page (R29)
         return None
     return Decision("removing the replaced data directory, which is no longer needed", (DiscardReplaced(),))
 

@@ -14,6 +14,11 @@ class WritePages(FeatureAction):
     """Run the job that writes the staged pages, and removes READY_FILE."""
 
 
+@frozen
+class AbandonPages(FeatureAction):
+    """Kill that job, and forget it."""
+
+
 def write_pages(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """No election waits for this, and the end of the operation also ends the attempts."""
     if not seen.pages_staged or seen.postmaster is not None or state.page_check is None:

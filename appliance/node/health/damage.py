@@ -24,12 +24,14 @@ _CORRUPTION = re.compile(
     r"|right sibling's left-link doesn't match|unexpected chunk (number|size)|could not access status of transaction"
 )
 """For a log whose lines have no SQLSTATE."""
-_OF_PAGES = re.compile(r"\d+ (checksum failures|invalid page|could not read block|index .* unexpected zero page)")
+_INVALID = re.compile(r"\d+ (checksum failures|invalid page)")
+_ABSENT = re.compile(r"\d+ (could not read block|index .* unexpected zero page)")
 
 
-def forget_pages(state_dir: Path) -> None:
+def forget_pages(state_dir: Path, *, repaired: bool) -> None:
     """Forget the errors about pages so far, after `verify` or `repair` has found this member sound."""
-    if _OF_PAGES.match(read_text(state_dir / "damage") or "0 invalid page"):
+    record = read_text(state_dir / "damage")
+    if record is None or _INVALID.match(record) or (repaired and _ABSENT.match(record)):
         (state_dir / "damage.cleared").touch()
         (state_dir / "damage").unlink(missing_ok=True)
 

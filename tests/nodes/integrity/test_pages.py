@@ -161,6 +161,26 @@ def test_a_page_that_is_damaged_everywhere_is_left_alone_and_the_others_are_repa
     expect_ok(trio.run("verify"))
 
 
+@pytest.mark.parametrize("cached", [True, False])
+def test_a_zeroed_page_that_the_primary_uses_again_is_not_taken_for_healed(trio, cached):
+    primary = trio.primary
+    trio.sql(primary, "CREATE TABLE small AS SELECT 1 AS n")
+    ((path,),) = trio.sql(primary, "SELECT pg_relation_filepath('small') FROM small")
+    trio.flush()
+    if not cached:
+        trio.stop(primary)
+        trio.start(primary)
+        trio.start_load()
+    damage(trio.data(primary) / path, "zero", 0)
+    assert not trio.run("verify").ok
+    trio.sql(primary, "INSERT INTO small VALUES (2)")
+    result, intact = trio.run("repair"), trio.sql(primary, "SELECT count(*) = 2 FROM small")[0][0]
+    assert (result.ok, "public.small" in result.message) == (intact, not intact)
+    assert cached or not intact
+    expect_ok(trio.run("verify", accept_loss=True))
+    trio.sql(primary, "DROP TABLE small")
+
+
 CHURN = (
     "CREATE TABLE churn AS SELECT n, point(n, n) p, ARRAY[n] a FROM generate_series(1, 8000) n",
     "CREATE INDEX churn_n ON churn (n)",

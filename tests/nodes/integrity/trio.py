@@ -78,7 +78,7 @@ class Trio:
             self.start(name)
         for name in NAMES:
             write_incarnation(self.data(name), Incarnation(f"inc-{name}"))
-        self._start_load()
+        self.start_load()
 
     def data(self, name):
         return self.directory / name / "data"
@@ -102,7 +102,7 @@ class Trio:
         with (self.data(name) / "postgresql.auto.conf").open("a") as file:
             file.write(text)
 
-    def _start_load(self):
+    def start_load(self):
         self.load.close()
         self.load.enter_context(pgbench(self.binaries, self.server(self.primary).dsn))
 
@@ -135,7 +135,7 @@ class Trio:
             self.start(old) if name == old else self.sql(name, "SELECT pg_reload_conf()")
         held = replace(self.state.appointment, node=new, epoch=self.state.epoch + 1)
         self.state = replace(self.state, epoch=held.epoch, appointment=held)
-        self._start_load()
+        self.start_load()
 
     def _restart(self, name):
         self.before_stop()
@@ -147,9 +147,11 @@ class Trio:
                 give(file)
         self.start(name)
 
-    def run(self, kind, *members, amcheck=False):
+    def run(self, kind, *members, amcheck=False, accept_loss=False):
         """Run an operation to its end, and again after a switchover or a kill, as the service does."""
-        begin = BeginPageCheck(str(next(self._numbers)), OperationKind(kind), Scope(members, 0, amcheck), Order("root"))
+        begin = BeginPageCheck(
+            str(next(self._numbers)), OperationKind(kind), Scope(members, 0, amcheck, accept_loss), Order("root")
+        )
         self.propose(begin)
         self._members = {
             name: Member(
