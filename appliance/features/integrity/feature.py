@@ -1,15 +1,37 @@
 """Find damaged pages, and repair them from another member."""
 
+from __future__ import annotations
+
+from datetime import datetime
+from typing import TYPE_CHECKING
+
 from appliance.features.declaration import Feature
 
-FEATURE: Feature = Feature(
+if TYPE_CHECKING:
+    from appliance.status.snapshot import NodeSnapshot
+
+
+def scheduled_s(shown: NodeSnapshot) -> float | None:
+    """Return the last scheduled time. One that passed before the configuration last changed is not made up for."""
+    due_s, at = shown.policy.integrity.verify.last_s(shown.wall_time), shown.state.config.at
+    return due_s if due_s and (not at or due_s > datetime.fromisoformat(at).timestamp()) else None
+
+
+def _active(shown: NodeSnapshot) -> bool:
+    state = shown.state
+    if state.integrity.members or state.page_check:
+        return True
+    if state.leader != shown.node:
+        return False
+    reports = (seen.report for seen in shown.reports.values())
+    suspect = state.backups.damage or any(each.notes.damage or (each.health and each.health.faults) for each in reports)
+    return bool((suspect or scheduled_s(shown)) and FEATURE.load(".occasions:due")(shown))
+
+
+FEATURE = Feature(
     "integrity",
     service=".service:IntegrityService",
-    active=lambda _config, snapshot, _: (
-        snapshot.state.integrity.members
-        or snapshot.state.page_check
-        or (snapshot.state.leader == snapshot.node and FEATURE.load(".occasions:due")(snapshot))
-    ),
+    active=lambda _config, snapshot, _: _active(snapshot),
     questions=tuple(
         f".messages:{name}"
         for name in (

@@ -1,11 +1,11 @@
 """When the leader starts a verify or a repair by itself. No I/O."""
 
 from collections.abc import Iterator
-from datetime import datetime
 
 from appliance.cluster.integrity.commands import BeginPageCheck
 from appliance.cluster.integrity.values import Scope
 from appliance.cluster.records import OperationKind, Order
+from appliance.features.integrity.feature import scheduled_s
 from appliance.ha.election.fitness import faults
 from appliance.ha.model.damage import DAMAGED_PAGES, NOTICED
 from appliance.status.snapshot import NodeSnapshot
@@ -43,10 +43,5 @@ def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, 
     chosen = tuple(name for name in damaged if not integrity.members[name].repeats(shown.wall_time))
     if chosen and policy.repair == "auto":
         yield OperationKind.REPAIR, chosen, "integrity.repair is auto", last_s
-    # A time that passed before the schedule was set is not made up for.
-    if (due_s := policy.verify.last_s(shown.wall_time)) and due_s > _unix_s(state.config.at):
+    if due_s := scheduled_s(shown):
         yield OperationKind.VERIFY, (), "scheduled", due_s
-
-
-def _unix_s(at: str) -> float:
-    return datetime.fromisoformat(at).timestamp() if at else 0.0

@@ -69,8 +69,14 @@ def test_r25_every_moment_is_restored_after_two_switchovers_and_a_forced_promoti
         (later := history.with_name("000000FF.history")).hardlink_to(history)
         assert "another site has taken over" in run(west, "backup", "expire", "--yes", code=1)
         later.unlink()
+        do(east, "config", "set", "backup.enabled=false")
         do(east, "link", "remove", "west")
-        sites.wait_until(lambda: (backups.backups(east) or {}).get("stanza") != archive.name, 20, "it left the stanza")
+        west.lose_host()
+        promote = ("promote-cluster", "--allow-data-loss", "--yes")
+        sites.wait_until(lambda: east.command(*promote).returncode == 0, LIMIT_S, "east is promoted")
+        do(east, "config", "set", "backup.enabled=true")
+        sites.wait_until(lambda: (backups.backups(east) or {}).get("backups"), LIMIT_S, "east has a backup")
+        assert _listed(east)["stanza"] != archive.name
 
 
 def test_with_separate_repositories_a_refusal_names_the_site_that_has_the_moment():

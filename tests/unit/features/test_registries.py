@@ -31,7 +31,9 @@ def test_every_request_has_exactly_one_spec():
 
 
 def test_every_operation_advances():
-    assert [kind for kind in OperationKind if not kind.moves_primary and spec_of(kind).advance is None] == []
+    """The integrity service advances its own operations, which are not in `under_way`."""
+    without = [kind for kind in OperationKind if not kind.moves_primary and spec_of(kind).advance is None]
+    assert without == [OperationKind.VERIFY, OperationKind.REPAIR]
 
 
 def test_every_feature_action_has_a_handler():

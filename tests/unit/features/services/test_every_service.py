@@ -11,10 +11,10 @@ from appliance.features.declaration import Feature
 from appliance.features.registry import FEATURES
 from tests.harness.features import Driver
 from tests.unit.api.building import published, witness
-from tests.unit.features.services.scenarios import ALL, WITH_JOBS, Backup, Citus, Declared, Link, Slots
+from tests.unit.features.services.scenarios import ALL, WITH_JOBS, Backup, Citus, Declared, Integrity, Link, Slots
 
 SERVICES = {feature.name: feature for feature in FEATURES if feature.service}
-PROPOSING = (Declared, Backup, Slots, Link, Citus)
+PROPOSING = (Declared, Backup, Slots, Link, Citus, Integrity)
 
 
 class Killed(BaseException):
@@ -86,7 +86,7 @@ def test_an_exception_in_each_action_is_reported_and_the_work_resumes(begin, sce
 @pytest.mark.parametrize("scenario", WITH_JOBS)
 def test_a_job_that_hangs_in_each_action_is_a_finding_and_its_facts_are_unknown(begin, scenario):
     def hang(node):
-        node.now_s += 2 * 86400
+        node.now_s += (31 if scenario is Integrity else 2) * 86400  # a throttled scan may take 30 days
         node.iterate()
         node.meanwhile = node.failures, node.report
 
@@ -107,7 +107,8 @@ def test_a_proposal_with_an_unknown_outcome_is_repeated_until_the_state_shows_it
     assert (sent > 0, node.failures) == (True, [])
     assert lost == "response" or not node.is_done()
     node.finish()
-    assert len(node.proposed) == (sent + 1 if lost == "request" else 1)
+    needed = 2 if scenario is Integrity else 1  # it begins an operation, and ends it
+    assert len(node.proposed) == (sent + needed if lost == "request" else needed)
 
 
 @pytest.mark.parametrize("scenario", ALL)
