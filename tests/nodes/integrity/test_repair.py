@@ -106,7 +106,7 @@ def test_a_page_that_is_damaged_everywhere_comes_from_a_backup():
     with Cluster() as cluster:
         backups.with_backups(cluster)
         primary = backups.up(cluster)
-        assert "verify: wed 03:00" in run(primary, "config", "show")
+        assert "wed 03:00" in run(primary, "config", "get", "integrity.verify")
         path, rows = new_table(cluster, "everywhere")
         for node in cluster:
             damage(node.data_dir / path, "flip", 5)
