@@ -71,7 +71,7 @@ def next_step(present, tape):
         ),
         OPENED,
         VERIFY,
-        ShareStanza("east-12345678", 1, 5.0),
+        ShareStanza("east-12345678", 2, 5.0),
         NoteDamage("v1", 4, {"pg2": tape.pick(DAMAGED, MemberDamage("inc-pg2"))}, 1.0, AT),
         EndPageCheck("v1", 4, Attempt(False, 2.0, 1.0, "damaged"), complete=True, at=AT),
         DiscardArtifacts("o1", tape.pick("copy", "database"), ORDER),

@@ -51,7 +51,9 @@ def values(kind):
     if hasattr(kind, "__members__"):
         return st.sampled_from(kind)
     hints = get_type_hints(kind)
-    return st.builds(kind, **{f.name: values(hints[f.name]) for f in fields(kind)})
+    parts = {f.name: values(hints[f.name]) for f in fields(kind) if hints[f.name] != kind | None}
+    nested = {f.name: st.none() | st.builds(kind, **parts) for f in fields(kind) if f.name not in parts}
+    return st.builds(kind, **parts, **nested)
 
 
 @pytest.mark.parametrize("kind", COMMANDS.values(), ids=COMMANDS)
