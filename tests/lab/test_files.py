@@ -22,6 +22,7 @@ from appliance.cluster.standby.steps import configured
 from appliance.config.instances import NAME, Instance
 from appliance.config.model import NodeConfig
 from appliance.features.sites.arbiter.config import ArbiterConfig
+from appliance.ha.agent.page_repair import STAGED_DIRECTORY
 from appliance.node.source.login import parse_passfile
 from appliance.status.cluster import cluster_view
 from tests.harness.sweeper import REPOSITORY
@@ -615,6 +616,7 @@ def test_a_contexts_file_that_cannot_be_merged_is_left_alone(save_context, tmp_p
 
 def test_destroy_knows_every_path_that_a_node_creates_next_to_its_data_directory():
     source = "".join(path.read_text() for path in (REPOSITORY / "appliance").rglob("*.py"))
-    created = {f".{suffix}" for suffix in re.findall(r'\bbeside\([\w.()]+, "([\w.]+)"\)', source)}
+    created = {f".{suffix}" for suffix in re.findall(r'\bbeside\([\w.()]+, "([\w.-]+)"\)', source)}
+    created.add(f".{STAGED_DIRECTORY}")
     variables = yaml.safe_load((ANSIBLE / "roles/appliance/vars/main.yml").read_text())
     assert set(variables["_appliance_data_suffixes"]) == created
