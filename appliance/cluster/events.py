@@ -127,12 +127,12 @@ def _short(key: str, value: object) -> Scalar:
 
 def _since(began: str, event: Event) -> Event:
     try:
-        return replace(event, seconds=round(_unix_s(event.at) - _unix_s(began), 3))
+        return replace(event, seconds=round(parse_unix_s(event.at) - parse_unix_s(began), 3))
     except ValueError:
         return event
 
 
-def _unix_s(at: str) -> float:
+def parse_unix_s(at: str) -> float:
     """Parse only the form that nodes write. What Python's own parser accepts differs between Python versions."""
     found = _UTC.fullmatch(at)
     if found is None:

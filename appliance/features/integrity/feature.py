@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import datetime
 from typing import TYPE_CHECKING
 
 from appliance.features.declaration import Feature
@@ -13,8 +12,10 @@ if TYPE_CHECKING:
 
 def scheduled_s(shown: NodeSnapshot) -> float | None:
     """Return the last scheduled time. One that passed before the configuration last changed is not made up for."""
+    from appliance.cluster import events  # the command line reads this file, and must start quickly
+
     due_s, at = shown.policy.integrity.verify.last_s(shown.wall_time), shown.state.config.at
-    return due_s if due_s and (not at or due_s > datetime.fromisoformat(at).timestamp()) else None
+    return due_s if due_s and (not at or due_s > events.parse_unix_s(at)) else None
 
 
 def _active(shown: NodeSnapshot) -> bool:
