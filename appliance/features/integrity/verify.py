@@ -18,6 +18,7 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.words import size
 
 _CORRUPTION = "pg_amcheck found corruption on {}: {}"
+_NO_CHECKSUMS = "changed bytes in its pages cannot be found (`appliance doctor` names the remedy)"
 _STALL_LIMIT_S = 3600.0
 
 
@@ -45,7 +46,12 @@ def verify(session: Session) -> Result:
     notes += (
         f"{name} is delayed, so it was not compared" for name in read if name not in {*last.current, *last.problems}
     )
-    notes += (f"{name} has no data checksums" for name in read if not first.positions[name].checksums)
+    unchecked = [
+        f"{name} has no data checksums, so {_NO_CHECKSUMS}"
+        for name in read
+        if name in named and not first.positions[name].checksums
+    ]
+    finding = ", and found no invalid page" if notes else ", and found no damage"
     damaged = [name for name in session.state.integrity.damaged if name in named]
     if len(last.current) == 1 and last.problems and not gaps:
         gaps.append(f"{session.leader} was not compared, because no standby is available")
@@ -55,9 +61,9 @@ def verify(session: Session) -> Result:
         session.try_each(last.current & set(named) - set(damaged), ForgetDamage(), 0)
     corruption = _amcheck(session, named, last, gaps, notes) if scope.amcheck else None
     faults = [damage_in_words(session.state, damaged), spread_in_words(session.state), corruption or ""]
-    summary = f"read {size(sum(read.values()))} on {', '.join(read)}{'' if any(faults) else ', and found no damage'}"
-    message = "; ".join(filter(None, (*faults, *gaps, summary, *notes)))
-    return Result(not gaps and not any(faults), message, not gaps, sum(read.values()), corruption)
+    problems = list(filter(None, (*faults, *gaps, *unchecked)))
+    summary = f"read {size(sum(read.values()))} on {', '.join(read) or 'no member'}{'' if problems else finding}"
+    return Result(not problems, "; ".join((*problems, summary, *notes)), not gaps, sum(read.values()), corruption)
 
 
 def scan(session: Session, named: Collection[str], first: Barrier) -> tuple[dict[str, int], Barrier]:

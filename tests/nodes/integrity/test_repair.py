@@ -13,6 +13,7 @@ from tests.harness.backups import LIMIT_S, run
 from tests.harness.cluster import Cluster
 from tests.harness.findings import await_finding
 from tests.harness.ledger import Ledger
+from tests.harness.outsider import as_postgres
 from tests.nodes.integrity.damage import PAGE, damage, digest_query, pgbench
 from tests.nodes.test_pooled_clients import pooled  # noqa: F401
 
@@ -100,6 +101,19 @@ def test_both_operations_survive_killed_nodes_and_a_failover(pooled):  # noqa: F
             run(cluster.primary(), "operations", "wait", operation, "--timeout", "3min", code=code)
             assert list(cluster.primary().view()["integrity"]["damage"]) == [member.name] * code
         expect_repaired(cluster, "killed", rows)
+
+
+def test_verify_fails_until_checksums_are_enabled_with_the_steps_of_the_manual(pooled):  # noqa: F811
+    cluster = pooled[0]
+    (_, rows), member = new_table(cluster, "unchecked"), cluster.standbys()[0]
+    for option, code in (("--disable", 1), ("--enable", 0)):
+        run(member, "pause", "--for", "1h")
+        as_postgres("pg_ctl", "stop", "-D", member.data_dir)
+        as_postgres("pg_checksums", option, "-D", member.data_dir)
+        run(member, "resume")
+        expect_repaired(cluster, "unchecked", rows)
+        output = run(member, "verify", "--rate", "0", code=code)
+        assert (f"{member.name} has no data checksums" in output, "found no" in output) == (code == 1, code == 0)
 
 
 def test_a_page_that_is_damaged_everywhere_comes_from_a_backup():
