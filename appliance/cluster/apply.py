@@ -85,6 +85,8 @@ from appliance.cluster.defects import COMMAND_FAILED, Defect
 from appliance.cluster.events import chronicled
 from appliance.cluster.integrity import steps as integrity
 from appliance.cluster.integrity.commands import IntegrityCommand
+from appliance.cluster.joint import steps as joint
+from appliance.cluster.joint.commands import JointCommand
 from appliance.cluster.links import steps as links
 from appliance.cluster.links.commands import (
     LinkCommand,
@@ -152,12 +154,17 @@ def refusal_of(state: ClusterState, command: Command) -> str | None:
 
 
 def _apply(state: ClusterState, command: Command) -> Applied:
+    answer = joint.step(state, command, _alone)
+    return Applied(state, refused=answer) if isinstance(answer, str) else Applied(answer)
+
+
+def _alone(state: ClusterState, command: Command) -> ClusterState | str:
     blocked = adoption.blocks(state, command) or upgrade.blocks(state, command) or sites.blocks(state, command)
     answer = blocked or citus.blocks(state, command) or _step(state, command)
     if isinstance(answer, str):
-        return Applied(state, refused=answer)
+        return answer
     answer = declared.settled(state, sites.settled(state, command, sharing.settled(state, answer)))
-    return Applied(chronicled(state, command, lost_slots.settled(state, answer)))
+    return chronicled(state, command, lost_slots.settled(state, answer))
 
 
 def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa: C901
@@ -274,6 +281,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return citus.step(state, command)
         case _ if isinstance(command, UpgradeCommand):
             return upgrade.step(state, command)
+        case _ if isinstance(command, JointCommand):
+            return "joint.moved: joint operations cannot be nested"
         case _:
             assert_never(command)
 

@@ -14,6 +14,7 @@ from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.citus.commands import CitusCommand
 from appliance.cluster.declared.commands import DropCommand
 from appliance.cluster.integrity.commands import IntegrityCommand
+from appliance.cluster.joint.commands import JointCommand
 from appliance.cluster.links.commands import LinkCommand
 from appliance.cluster.records import (
     BY_ITSELF,
@@ -469,6 +470,7 @@ Command = (
     | StartUnheld
     | CitusCommand
     | DropCommand
+    | JointCommand
 )
 
 

@@ -11,6 +11,7 @@ from appliance.cluster.backup.values import Backups, RestorePlan
 from appliance.cluster.citus.values import Citus
 from appliance.cluster.declared.values import Drop
 from appliance.cluster.integrity.values import Integrity
+from appliance.cluster.joint.values import Joint
 from appliance.cluster.links.values import Authorities, Link
 from appliance.cluster.records import (
     PAGE_CHECKS,
@@ -129,6 +130,8 @@ class ClusterState:
     drops: tuple[Drop, ...] = ()
     """the declared drops that the primary has not completed; empty before format 3"""
     integrity: Integrity = field(default_factory=Integrity)
+    joint: Joint | None = None
+    """the last operation with other clusters (R30)"""
 
     @property
     def primary(self) -> str | None:

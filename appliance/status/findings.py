@@ -11,6 +11,7 @@ from appliance.cluster.redaction import hidden_message
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
 from appliance.frozen import replace
+from appliance.ha.agent.connection_gate import HOLDS_CLIENTS
 from appliance.ha.election import clock_drift
 from appliance.ha.model import storage
 from appliance.ha.model.reports import NOT_ARCHIVED_BYTES, REPLAY_LIMIT_BYTES, Report
@@ -233,6 +234,8 @@ def _gated(name: str, report: Report) -> Finding:
     )
     if report.health is not None and report.health.holds_gate:
         hint = "this takes a minute at most; `appliance switchover --dry-run` shows what the standbys lack"
+    if report.gate == HOLDS_CLIENTS:
+        hint = "see `appliance operations` and `appliance citus status`"
     return Finding("primary.gated", "critical", name, f"{name} {report.gate}", hint)
 
 

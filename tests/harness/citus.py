@@ -121,14 +121,14 @@ class Groups:
 
 
 @contextmanager
-def citus_groups(bin_dir, sizes=(3, 3, 3), *, hosts=False, **citus):
+def citus_groups(bin_dir, sizes=(3, 3, 3), *, hosts=False, make=Cluster, **citus):
     """Yield the groups before their start. With `hosts`, each member has a network namespace."""
     network = Network(sum(sizes), "citus") if hosts else None
     with ExitStack() as stack:
         clusters = []
         for group, size in enumerate(sizes):
             first = sum(sizes[:group])
-            cluster = Cluster(
+            cluster = make(
                 size,
                 name=f"shard{group}" if group else "coordinator",
                 first=first + 1,

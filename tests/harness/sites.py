@@ -192,11 +192,11 @@ def two_sites():
 
 
 @contextmanager
-def small_sites(size=1, west_size=None, settings=None):
+def small_sites(size=1, west_size=None, settings=None, make=Cluster):
     """Yield two sites on loopback, before their start. `settings` are for east."""
     with (
-        Cluster(size, name="east", settings=settings) as east,
-        Cluster(west_size or size, name="west", first=4) as west,
+        make(size=size, name="east", settings=settings) as east,
+        make(size=west_size or size, name="west", first=4) as west,
         Cluster(1) as spare,
     ):
         arbiter = Arbiter(west.directory / "n7", spare["n1"].place)

@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 import psycopg
 from psycopg.conninfo import make_conninfo
 
+from appliance.postgres.util.binaries import find
 from tests.harness.cluster import Cluster
 from tests.harness.consumers import release
 from tests.harness.node import APPLICATION
@@ -35,13 +36,18 @@ exec '{real}' "$@"
 
 class UpgradeCluster(Cluster):
     def __init__(self, old, new, size=3, *, holds=False, **options):
-        self.new = release(new)
+        """`old` and `new` are major versions, or directories of programs."""
+        self.new = release(new) if isinstance(new, int) else find(new)
         # conda-forge lags behind Debian's updates, and can reject the schema of a later minor release.
-        self.binaries = release(old, debian=self.new.directory.is_relative_to(DEBIAN))
+        debian = self.new.directory.is_relative_to(DEBIAN)
+        self.binaries = release(old, debian=debian) if isinstance(old, int) else find(old)
         super().__init__(size, **options)
         for node in self:
             directory = self._wrapped(node) if holds else self.new.directory
-            node.config["postgresql"] |= {"bin_dir": str(self.binaries.directory), "bin_dirs": {new: str(directory)}}
+            node.config["postgresql"] |= {
+                "bin_dir": str(self.binaries.directory),
+                "bin_dirs": {self.new.major: str(directory)},
+            }
 
     def _wrapped(self, node):
         (directory := node.directory / "bin").mkdir()
@@ -65,7 +71,7 @@ class UpgradeCluster(Cluster):
     def run(self, *options, code=0):
         """Run `appliance upgrade postgres`, check its exit code, and return all that it printed."""
         node = next(node for node in self if node.running)
-        done = node.command("upgrade", "postgres", *options, "--yes", limit_s=LIMIT_S)
+        done = node.command("upgrade", "postgres", *options, "--yes", limit_s=4 * LIMIT_S)
         assert done.returncode == code, f"{done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 

@@ -45,17 +45,17 @@ def _conda_prefix(major: int) -> Path | None:
     return own
 
 
-def citus_bin_dir() -> Path:
+def citus_bin_dir(variable: str = CITUS) -> Path:
     """Return the programs of a PostgreSQL that has Citus. Raises LookupError."""
-    given = os.environ.get(CITUS, "")
+    given = os.environ.get(variable, "")
     try:
         if given and available_version(find(Path(given).absolute()), "citus", {}):
             return Path(given).absolute()
     except PostgresError as error:
-        raise LookupError(f"{CITUS}: {error}") from None
+        raise LookupError(f"{variable}: {error}") from None
     raise LookupError(
         f"{f'{given} has no Citus' if given else 'these tests need Citus'}; install Citus 13 or newer from your"
-        f" vendor's packages, and set {CITUS} to the bin directory of its PostgreSQL 16 or newer"
+        f" vendor's packages, and set {variable} to the bin directory of its PostgreSQL 16 or newer"
     )
 
 

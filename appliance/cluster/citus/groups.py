@@ -56,6 +56,8 @@ def awaits_cleanup(state: ClusterState) -> bool:
 
 def lone_restores(state: ClusterState) -> dict[str, int]:
     """On the coordinator: return the timelines of the groups' restores that are not acknowledged, by cluster name."""
+    if state.joint is not None and not state.joint.ended:  # the cards still have the timelines from before it
+        return {}
     links = linked_groups(state).values() if own_group(state) == COORDINATOR else ()
     restored = {link.peer: link.card.citus.facts.restored_timeline for link in links if link.card and link.card.citus}
     restored |= {state.name: state.backups.restored_timeline} if restored else {}

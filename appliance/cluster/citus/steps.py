@@ -15,6 +15,8 @@ from appliance.cluster.citus.groups import (
 from appliance.cluster.citus.values import COORDINATOR, CitusCard, Facts, RemovalStage
 from appliance.cluster.commands import Command
 from appliance.cluster.config import Policy
+from appliance.cluster.joint.roles import is_joint
+from appliance.cluster.links.commands import UseInvitation
 from appliance.cluster.links.values import Card, Link, LinkKind
 from appliance.cluster.records import Event
 from appliance.cluster.state import ClusterState
@@ -68,14 +70,18 @@ def unheld(state: ClusterState, operation: str) -> ClusterState:
 
 
 def blocks(state: ClusterState, command: Command) -> str | None:
-    if isinstance(command, BeginUpgrade) and own_group(state) is not None:
+    if isinstance(command, BeginUpgrade) and own_group(state) is not None and not is_joint(state, command.id):
         return "citus.unsupported: a major upgrade of a Citus group is not supported, as it would lose Citus' metadata"
+    busy = state.upgrade is not None or (state.joint is not None and not state.joint.ended)
+    if isinstance(command, ChangeRemoval | UseInvitation) and own_group(state) is not None and busy:
+        return "citus.busy: the groups cannot change during a restore or an unfinished upgrade; finish that first"
     return None
 
 
 def config_refused(state: ClusterState, policy: Policy) -> str | None:
     """The other groups depend on a linked group's number."""
-    if policy.citus is not None and (state.site is not None or state.upgrade is not None):
+    upgrading = state.upgrade is not None and own_group(state) is None
+    if policy.citus is not None and (state.site is not None or upgrading):
         return "citus: a cluster with a linked site or an unfinished major upgrade cannot become a Citus group"
     if linked_groups(state) and (policy.citus is None or policy.citus.group != own_group(state)):
         return "citus: a linked group cannot change its number or remove this section; see `appliance citus remove`"

@@ -20,7 +20,7 @@ from appliance.cluster.links.values import Card, Link, LinkKind
 from appliance.cluster.records import Event, Order
 from appliance.cluster.sites.roles import bound, link_of, peer_source
 from appliance.cluster.sites.steps import NOT_LINKED
-from appliance.cluster.sites.values import Cause, Site, Term
+from appliance.cluster.sites.values import FACTS_SINCE_FORMAT, Cause, Site, Term
 from appliance.cluster.standby.policy import SECTION as STANDBY_SECTION
 from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.state import ClusterState
@@ -180,6 +180,8 @@ def _end(state: ClusterState, command: EndLink, configure: Configure) -> Cluster
     unlinked = replace(state, links={}, site=None)
     if standby is None:
         return unlinked
+    if state.format >= FACTS_SINCE_FORMAT:  # nothing would advance the copies
+        unlinked = replace(unlinked, logical_slots=replace(state.logical_slots, kept={}))
     hosts, ports = (
         zip(*map(split_address, standby.source.addresses), strict=True) if standby.source.addresses else ((), ())
     )

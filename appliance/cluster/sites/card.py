@@ -48,6 +48,8 @@ def unwilling(state: ClusterState, policy: Policy) -> str:
         return "no arbiter is linked"
     if state.pause is not None or (held is not None and held.unguarded):
         return "the cluster is paused"
+    if state.upgrade is not None and (state.frozen or not state.upgrade.opened):
+        return "a major upgrade is running"
     if any(listed.wanted.failsafe for listed in state.sync):
         return "failsafe mode is still in force"
     if terms.after_s < LEAST_TTLS * policy.ttl_s:

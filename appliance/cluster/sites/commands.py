@@ -4,6 +4,7 @@ from typing import ClassVar
 
 from appliance.cluster.records import BY_ITSELF, Order
 from appliance.cluster.sites.values import FACTS_SINCE_FORMAT, SettingsCopy, Term
+from appliance.cluster.slots.values import KeptSlot
 from appliance.cluster.values import Position
 from appliance.frozen import frozen
 
@@ -67,4 +68,32 @@ class NoteSettings:
     order: Order = BY_ITSELF
 
 
-SiteCommand = BeginHandover | CancelHandover | HandOverSite | TakeTerm | ForceTerm | EndWait | NoteSettings
+@frozen
+class BeginSlotHandover(BeginHandover):
+    """The other site keeps copies of the logical slots (R21)."""
+
+    since_format: ClassVar[int] = 3
+    allow_slot_loss: bool = False
+
+
+@frozen
+class FollowSlots:
+    """Keep the primary site's logical slots, and no others."""
+
+    since_format: ClassVar[int] = 3
+    version: tuple[int, ...]
+    slots: tuple[KeptSlot, ...]
+    order: Order = BY_ITSELF
+
+
+SiteCommand = (
+    BeginSlotHandover
+    | FollowSlots
+    | BeginHandover
+    | CancelHandover
+    | HandOverSite
+    | TakeTerm
+    | ForceTerm
+    | EndWait
+    | NoteSettings
+)

@@ -7,14 +7,17 @@ from appliance.cluster import operations
 from appliance.cluster.backup.commands import BeginTask
 from appliance.cluster.commands import AdvanceOperation, Appoint, BootstrapFromBackup, Command, SetGuarded
 from appliance.cluster.config import policy_in_force
+from appliance.cluster.joint.roles import is_joint
 from appliance.cluster.links.values import LinkKind
 from appliance.cluster.records import Event, Phase
 from appliance.cluster.sites import settings
 from appliance.cluster.sites.card import wanted
 from appliance.cluster.sites.commands import (
     BeginHandover,
+    BeginSlotHandover,
     CancelHandover,
     EndWait,
+    FollowSlots,
     ForceTerm,
     HandOverSite,
     NoteSettings,
@@ -23,6 +26,7 @@ from appliance.cluster.sites.commands import (
 )
 from appliance.cluster.sites.roles import bound, follows, link_of, peer_card, peer_source, yields
 from appliance.cluster.sites.values import FACTS_SINCE_FORMAT, Cause, FailedHandover, SettingsCopy, Site, Term
+from appliance.cluster.slots.values import LogicalSlots
 from appliance.cluster.standby import steps as standby
 from appliance.cluster.standby.commands import AdoptHistory, NameStandbyLeader
 from appliance.cluster.standby.values import StandbyCluster, StandbyStage
@@ -50,7 +54,7 @@ def step(state: ClusterState, command: SiteCommand) -> ClusterState | str:
 def _step(state: ClusterState, site: Site, command: SiteCommand) -> ClusterState | str:
     match command:
         case BeginHandover():
-            return _begin_handover(state, site, command.id)
+            return _begin_handover(state, site, command)
         case CancelHandover():
             return replace(state, standby=None, site=_failed(site, command.order.reason))
         case HandOverSite():
@@ -64,6 +68,8 @@ def _step(state: ClusterState, site: Site, command: SiteCommand) -> ClusterState
             return promoted if site.waits else "site.moved: the site is not waiting for the other one"
         case NoteSettings():
             return _note_settings(state, site, command.copy)
+        case FollowSlots():
+            return _follow_slots(state, site, command)
         case _:
             assert_never(command)
 
@@ -72,7 +78,7 @@ def blocks(state: ClusterState, command: Command) -> str | None:
     """Return why a site link rules out a command of another kind, or None."""
     if state.site is None:
         return None
-    if isinstance(command, BeginUpgrade):
+    if isinstance(command, BeginUpgrade) and not is_joint(state, command.id):
         return "site.linked: a major upgrade would cut off the other site; run `appliance link remove` first"
     if isinstance(command, BootstrapFromBackup) or (isinstance(command, BeginTask) and state.standby is not None):
         return f"cluster.standby: this cluster follows site {state.site.peer}; take or restore backups there"
@@ -89,15 +95,34 @@ def _note_settings(state: ClusterState, site: Site, copy: SettingsCopy) -> Clust
     return replace(state, site=replace(site, copy=copy))
 
 
+def _follow_slots(state: ClusterState, site: Site, command: FollowSlots) -> ClusterState | str:
+    """The numbers are this site's own, because its members compare them with its count of adoptions."""
+    if not follows(state) or yields(state) or command.version[:1] != (site.term.number,):
+        return f"site.moved: this site takes no slots from {site.peer} for that term"
+    numbers, new = (
+        {slot.id: slot.number for slot in state.logical_slots.kept.values()},
+        state.logical_slots.adoptions + 1,
+    )
+    if command.version <= site.slots_version or numbers.keys() == {slot.id for slot in command.slots}:
+        return f"link.old: the slots of {site.peer} are already recorded"
+    kept = {slot.name: replace(slot, number=numbers.get(slot.id, new)) for slot in command.slots}
+    return replace(state, site=replace(site, slots_version=command.version), logical_slots=LogicalSlots(kept, new))
+
+
 def _failed(site: Site, reason: str) -> Site:
     return replace(site, handover="", failed=FailedHandover(site.handover, reason[:_REASON_LIMIT]))
 
 
-def _begin_handover(state: ClusterState, site: Site, name: str) -> ClusterState | str:
+def _begin_handover(state: ClusterState, site: Site, command: BeginHandover) -> ClusterState | str:
     if follows(state) or state.standby is not None or not state.initialised:
         return "site.busy: this site has no primary to hand over, or is changing its role"
-    demoting = standby.configured(state, peer_source(state))
-    return demoting if isinstance(demoting, str) else replace(demoting, site=replace(site, handover=name, failed=None))
+    carries = isinstance(command, BeginSlotHandover)
+    demoting = standby.configured(
+        replace(state, logical_slots=LogicalSlots()) if carries else state, peer_source(state)
+    )
+    needs = isinstance(command, BeginSlotHandover) and not command.allow_slot_loss
+    site = replace(site, handover=command.id, failed=None, needs_slots=needs)
+    return demoting if isinstance(demoting, str) else replace(demoting, site=site, logical_slots=state.logical_slots)
 
 
 def _hand_over(state: ClusterState, site: Site, end: Position) -> ClusterState | str:
@@ -255,7 +280,7 @@ def events_of(command: SiteCommand, after: ClusterState) -> Iterator[Event]:
     assert site is not None
     term = site.term
     match command:
-        case NoteSettings():
+        case NoteSettings() | FollowSlots():
             return
         case BeginHandover():
             kind, text = "site.switchover", f"site switchover {command.id} to {site.peer} has started"

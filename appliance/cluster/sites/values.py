@@ -89,6 +89,10 @@ class Site:
     """the keys that were set here to something else than the copy"""
     unusable: bool = False
     """the copy and this site's other settings make no valid configuration"""
+    slots_version: tuple[int, ...] = ()
+    """of the primary site's logical slots that this site keeps"""
+    needs_slots: bool = False
+    """the switchover in progress requires ready copies of the logical slots"""
 
 
 @frozen

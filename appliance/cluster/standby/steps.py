@@ -54,13 +54,13 @@ def bootstrapped(state: ClusterState, source: Source) -> ClusterState:
     """Turn a cluster that has just got its first data directory into a standby cluster."""
     (first,) = state.timelines
     return replace(
-        _without_lease(state),
+        without_lease(state),
         standby=StandbyCluster(StandbyStage.FOLLOWING, source),
         timelines=(replace(first, epoch=0, node=""),),
     )
 
 
-def _without_lease(state: ClusterState) -> ClusterState:
+def without_lease(state: ClusterState) -> ClusterState:
     sync = (SyncVersion(state.sync_now.version + 1, state.epoch, ASYNCHRONOUS),)
     return replace(state, lease=LeaseStatus.NONE, lease_over="", election=None, sync=sync, last_known=None, reached={})
 
@@ -148,7 +148,7 @@ def _name_leader(state: ClusterState, standby: StandbyCluster, command: NameStan
         standby = replace(standby, stage=StandbyStage.FOLLOWING, last_primary=held.node, end=held.ended)
     leader = replace(held, epoch=state.epoch + 1, node=member.name, incarnation=member.incarnation)
     leader = replace(leader, holders=frozenset(), before=(), ended=None, unguarded=False)
-    named = _without_lease(replace(state, epoch=leader.epoch, appointment=leader, standby=standby))
+    named = without_lease(replace(state, epoch=leader.epoch, appointment=leader, standby=standby))
     if not command.operation:
         return named
     done = f"{member.name} is the standby leader"

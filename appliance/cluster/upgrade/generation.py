@@ -8,6 +8,8 @@ from appliance.cluster.backup.values import Backups
 from appliance.cluster.config import read_policy, stored_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.records import Change, Config, HistoryEntry, Lost
+from appliance.cluster.sites.roles import follows
+from appliance.cluster.standby.steps import without_lease
 from appliance.cluster.state import CONFIGS_KEPT, HISTORY_LIMIT, ClusterState
 from appliance.cluster.upgrade.commands import RestoreGeneration, SwitchGeneration
 from appliance.cluster.upgrade.values import Generation, Previous, Stage, Stopped, Upgrade
@@ -22,13 +24,23 @@ from appliance.cluster.values import (
 )
 from appliance.frozen import replace
 
+NOTHING_KEPT = Stopped("", Position(0, 0))
+"""A standby site without a kept member rolls back by copying the primary site."""
+
+
+def last_checkpoint(state: ClusterState) -> Position | None:
+    """Return the old primary's shutdown checkpoint, also if that primary is in the other site."""
+    if state.upgrade is not None and not state.upgrade.plan.primary and state.upgrade.converted is not None:
+        return state.upgrade.converted.source.checkpoint
+    return state.appointment.ended if state.appointment is not None else None
+
 
 def stopped_with_primary(state: ClusterState, name: str, found: Stopped | None) -> bool:
     """Return whether the member's known directory is shut down at the primary's shutdown checkpoint."""
     member, held = state.members.get(name), state.appointment
     if found is None or member is None or held is None or not member.incarnation:
         return False
-    return (found.incarnation, found.checkpoint) == (member.incarnation, held.ended)
+    return (found.incarnation, found.checkpoint) == (member.incarnation, last_checkpoint(state))
 
 
 def way_back(state: ClusterState) -> Stopped | None:
@@ -67,23 +79,47 @@ def switch(state: ClusterState, upgrade: Upgrade, command: SwitchGeneration) -> 
     if (refused := _switch_refused(state, upgrade, command)) is not None:
         return refused
     start, reason = Position(1, converted.bundle.checkpoint_lsn), f"upgraded to PostgreSQL {plan.new_major}"
-    incarnations = {built.member: built.incarnation for built in (converted, *command.carried)}
-    entry = HistoryEntry(at, Change.UPGRADE, state.epoch + 1, 1, 0, plan.primary, plan.primary, reason, opened_at=at)
+    own = (converted, *command.carried) if plan.primary else command.carried
+    incarnations = {built.member: built.incarnation for built in own}
+    first = plan.primary or _standby_leader(state, incarnations, but=plan.kept)
+    entry = HistoryEntry(at, Change.UPGRADE, state.epoch + 1, 1, 0, first, first, reason, opened_at=at)
     begun = _begun(_configured(state, plan.document, entry), entry, start, incarnations, command.wanted)
     waiting = {name: replace(member, rebuilding=False) for name, member in begun.members.items() if name == plan.kept}
     kept_id = command.kept.incarnation if plan.kept and command.kept is not None else ""
     previous = Previous(state.system_identifier, state.timelines, kept_id, state.config.document, state.backups)
-    return replace(
+    switched = replace(
         begun,
         members={**begun.members, **waiting},
         system_identifier=converted.bundle.system_identifier,
         generation=Generation(state.generation.number + 1, plan.new_major, start),
-        timelines=(Timeline(1, entry.epoch, plan.primary, parent=0, switch_lsn=0),),
+        timelines=(Timeline(1, entry.epoch if plan.primary else 0, plan.primary, parent=0, switch_lsn=0),),
         lease=LeaseStatus.HELD,
         lease_over="",
         backups=Backups(retired=state.backups.retired),
-        upgrade=replace(upgrade, stage=Stage.SWITCHED, epoch=entry.epoch, previous=previous),
+        upgrade=replace(
+            upgrade,
+            stage=Stage.SWITCHED if plan.primary else Stage.OPEN,
+            opened=not plan.primary,
+            epoch=entry.epoch,
+            previous=previous,
+        ),
     )
+    return _of_site(switched)
+
+
+def _standby_leader(state: ClusterState, usable: Mapping[str, str], but: str = "") -> str:
+    names = (name for name, member in state.members.items() if member.role is not NodeRole.WITNESS)
+    return min(names, key=lambda name: (name not in usable, name == but, name != state.standby_leader, name))
+
+
+def _of_site(state: ClusterState) -> ClusterState:
+    """Forget the sites' positions of the last generation. A standby cluster's appointment has no lease (R24)."""
+    if state.site is not None:
+        state = replace(state, site=replace(state.site, lossless=(), unconfirmed=(), gave_up=False))
+    if state.standby is None or state.appointment is None:
+        return state
+    standby, held = replace(state.standby, last_primary="", end=None), replace(state.appointment, holders=frozenset())
+    return without_lease(replace(state, standby=standby, appointment=held, reclone=frozenset()))
 
 
 def _switch_refused(state: ClusterState, upgrade: Upgrade, command: SwitchGeneration) -> str | None:
@@ -94,8 +130,10 @@ def _switch_refused(state: ClusterState, upgrade: Upgrade, command: SwitchGenera
         standby = built.member not in {plan.primary, plan.kept}
         if not (usable and standby and stopped_with_primary(state, built.member, built.source)):
             return f"upgrade.standby: the new directory of {built.member} does not match the primary's"
-    if plan.kept and not stopped_with_primary(state, plan.kept, command.kept):
+    if plan.kept and (plan.primary or command.kept) and not stopped_with_primary(state, plan.kept, command.kept):
         return f"upgrade.keep_back: {plan.kept} has not stopped at the primary's shutdown checkpoint"
+    if not plan.primary:
+        return None
     if command.wanted.k < needed or not command.wanted.members <= {built.member for built in command.carried}:
         return f"upgrade.standby: commits wait for {needed} of the standbys, and fewer are upgraded"
     return synchronous.sync_set_refused(state, read_policy(plan.document), command.wanted, plan.primary)
@@ -106,20 +144,24 @@ def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -
     plan, previous, held, at = upgrade.plan, upgrade.previous, state.appointment, command.at
     assert previous is not None
     assert held is not None
-    if command.kept != way_back(state):
+    if command.kept != way_back(state) and not (follows(state) and command.kept == NOTHING_KEPT):
         return f"upgrade.keep_back: {plan.kept} no longer has the data directory that was kept"
     if state.lease in UNENDED:
         return f"lease.held: {held.node} holds the lease of epoch {held.epoch}"
     if (refused := may_still_write(state) or config_conflict(state, previous)) is not None:
         return refused
-    end, reason = command.kept.checkpoint, f"rolled back to PostgreSQL {plan.old_major}"
-    entry = HistoryEntry(at, Change.ROLLBACK, state.epoch + 1, end.timeline, 0, held.node, plan.kept, reason)
+    assert upgrade.converted is not None
+    usable = {plan.kept: command.kept.incarnation} if command.kept.incarnation else {}
+    end, reason = upgrade.converted.source.checkpoint, f"rolled back to PostgreSQL {plan.old_major}"
+    entry = HistoryEntry(
+        at, Change.ROLLBACK, state.epoch + 1, end.timeline, 0, held.node, _standby_leader(state, usable), reason
+    )
     entry = replace(entry, opened_at=at, lost=_lost(state, upgrade))
     document = restored_document(state, previous)
     wanted = synchronous.first(stored_policy(state.config))
     backups = replace(previous.backups.unlisted(), second=None)  # it is named again if it is still enabled
-    return replace(
-        _begun(_configured(state, document, entry), entry, end, {plan.kept: command.kept.incarnation}, wanted),
+    restored = replace(
+        _begun(_configured(state, document, entry), entry, end, usable, wanted),
         system_identifier=previous.system_identifier,
         generation=Generation(state.generation.number + 1, plan.old_major),
         timelines=previous.timelines,
@@ -128,10 +170,11 @@ def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -
         backups=backups.retiring(state.backups.stanza, command.now_s),
         upgrade=None,
     )
+    return _of_site(restored)
 
 
 def _lost(state: ClusterState, upgrade: Upgrade) -> Lost | None:
-    if not upgrade.may_have_writes:
+    if not upgrade.may_have_writes or state.standby is not None:
         return None
     operation, start = next(o for o in state.operations if o.id == upgrade.operation), state.generation.start
     assert start is not None
@@ -145,7 +188,7 @@ def _begun(
 ) -> ClusterState:
     """Appoint the generation's first primary, and void every directory that `incarnations` does not list."""
     policy = stored_policy(state.config)
-    held = elections.without_election(policy, entry.epoch, entry.primary, incarnations[entry.primary], start)
+    held = elections.without_election(policy, entry.epoch, entry.primary, incarnations.get(entry.primary, ""), start)
     void = {m.name for m in state.members.values() if m.role is not NodeRole.WITNESS} - incarnations.keys()
     return replace(
         state,

@@ -17,7 +17,9 @@ from appliance.cluster.commands import (
     StartOperation,
     UseToken,
 )
+from appliance.cluster.joint.roles import is_joint, peers
 from appliance.cluster.records import OperationKind, Phase
+from appliance.cluster.sites.roles import follows
 from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade import generation
 from appliance.cluster.upgrade.commands import (
@@ -95,14 +97,18 @@ def step(state: ClusterState, command: UpgradeCommand) -> ClusterState | str:
             return _expect(upgrade, command.stage) or _fail(state, upgrade, Phase.FAILED, command.reason, command.at)
         case SwitchGeneration():
             switched = _expect(upgrade, Stage.CARRY) or generation.switch(state, upgrade, command)
-            members = ", ".join((upgrade.plan.primary, *(built.member for built in command.carried)))
+            members = (
+                ", ".join(filter(None, (upgrade.plan.primary, *(built.member for built in command.carried))))
+                or "new copies"
+            )
             detail = f"starting PostgreSQL {upgrade.plan.new_major} on {members}"
             return _marked(switched, upgrade, Phase.RUNNING, command.at, detail)
         case BeginRollback():
             return _begin_rollback(state, upgrade, command)
         case RestoreGeneration():
             restored = _expect(upgrade, Stage.ROLLBACK) or generation.restore(state, upgrade, command)
-            detail = f"promoting {upgrade.plan.kept} on PostgreSQL {upgrade.plan.old_major}"
+            doing = "following the primary site" if follows(state) else f"promoting {upgrade.plan.kept}"
+            detail = f"{doing} on PostgreSQL {upgrade.plan.old_major}"
             return _marked(restored, upgrade, Phase.ELECTING, command.at, detail)
         case BeginFinish():
             refused = _expect(upgrade, Stage.UNFINISHED, Stage.FINISH)
@@ -124,8 +130,15 @@ def _begin(state: ClusterState, command: BeginUpgrade) -> ClusterState | str:
         return f"upgrade.unfinished: the last upgrade is in phase {state.upgrade.stage}; {_FINISH_FIRST}"
     if state.adoption is not None:
         return "adopt.running: the adoption is unfinished; run `appliance adopt finish` first"
-    if held is None or not state.has_source or (state.primary, held.epoch) != (plan.primary, command.epoch):
+    primary = "" if follows(state) and state.standby_leader is not None else state.primary
+    if (
+        held is None
+        or not (state.has_source or primary == "")
+        or (primary, held.epoch) != (plan.primary, command.epoch)
+    ):
         return "epoch.moved: there is no primary, or it has changed; try again"
+    if state.site is not None and state.site.handover:
+        return "site.busy: a site switchover is in progress; wait for it"
     if command.config_version != state.config.version:
         return "config.version: the configuration has changed during the checks; try again"
     standbys = {member.name for member in state.members.values() if member.incarnation} - {plan.primary}
@@ -142,6 +155,8 @@ def _advance(state: ClusterState, upgrade: Upgrade, command: AdvanceUpgrade) -> 
     assert held is not None
     after: ClusterState | str
     match upgrade.stage:
+        case Stage.PREPARE if not plan.primary:  # the primary site's decision starts the next phase (R30)
+            after = state
         case Stage.PREPARE if state.lease is LeaseStatus.HELD and held.epoch == upgrade.epoch:
             stopping = replace(upgrade, stage=Stage.STOP, deadline_s=command.now_s + plan.max_stop_s)
             after = _busy(state, upgrade.operation) or replace(state, upgrade=stopping)
@@ -162,7 +177,7 @@ def _advance(state: ClusterState, upgrade: Upgrade, command: AdvanceUpgrade) -> 
 
 
 def _serving(state: ClusterState, upgrade: Upgrade) -> ClusterState:
-    waits = upgrade.plan.kept != ""
+    waits = upgrade.plan.kept != "" or (follows(state) and state.joint is not None and state.joint.keeps_back)
     return replace(state, upgrade=replace(upgrade, stage=Stage.UNFINISHED)) if waits else _finishing(state, upgrade)
 
 
@@ -186,7 +201,9 @@ def _begin_rollback(state: ClusterState, upgrade: Upgrade, command: BeginRollbac
     plan, order, cancelled = upgrade.plan, command.order, f"rolled back by operation {command.id}"
     if upgrade.previous is None:
         return _started(_fail(state, upgrade, Phase.CANCELLED, cancelled, order.at), command, "nothing was switched")
-    if generation.way_back(state) is None:
+    if peers(state) and not (is_joint(state, command.id) and command.id != upgrade.operation):
+        return "joint.alone: linked clusters roll back together; run `appliance upgrade postgres --rollback`"
+    if generation.way_back(state) is None and not follows(state):
         stanza = upgrade.previous.backups.stanza
         remedy = f"; bootstrap a new cluster from backup stanza {stanza} instead" if stanza else ""
         return f"upgrade.keep_back: no member is kept on PostgreSQL {plan.old_major}{remedy}"

@@ -49,6 +49,7 @@ class UpgradePlan:
     old_major: int
     new_major: int
     primary: str
+    """empty in a standby site, which takes the converted catalogs of the primary site"""
     kept: str
     """the standby that stays on the old version; empty for none"""
     max_stop_s: float

@@ -6,7 +6,7 @@ FEATURE = Feature(
     "citus",
     service=".runtime.service:CitusService",
     active=lambda _config, snapshot, _: snapshot.policy.citus,
-    questions=(".rules.admission:AskCitus",),
+    questions=(".rules.admission:AskCitus", ".rules.admission:RecordPoint"),
     answers=(".rules.admission:CitusAnswer",),
     operations={
         "citus_rebalance": ".rules.admission:REBALANCE",

@@ -11,7 +11,6 @@ from appliance.features.link.server import is_old
 from appliance.features.link.token import Ticket
 from appliance.features.link.wire import OPEN_LIMIT_S, Connection, DeclinedError, Identity
 from appliance.frozen import replace
-from appliance.ha.model.citus import GroupView
 from appliance.ha.model.link_messages import Answer, Watch
 from appliance.ha.model.links import LinkSeen
 from appliance.node.runtime.clock import boottime_s
@@ -61,7 +60,7 @@ class Watcher:
         self.member = min(card.members)
         """the one that is asked, normally the Raft leader"""
         self._answered, self._heard_s, self._problem = False, boottime_s(), "no answer yet"
-        self._groups: tuple[GroupView, ...] = ()
+        self._last = Answer(card)
 
     def note(self, card: Card) -> bool:
         """Keep the higher card. Return whether it says something new."""
@@ -70,7 +69,8 @@ class Watcher:
             return not known.says_the_same(self.card)
 
     def seen(self) -> LinkSeen:
-        return LinkSeen(self.card, self._answered, boottime_s() - self._heard_s, self._problem, self._groups)
+        last, silent_s = self._last, boottime_s() - self._heard_s
+        return LinkSeen(self.card, self._answered, silent_s, self._problem, last.groups, last.capabilities, last.joint)
 
     def connect(self, member: str) -> Connection:
         card = self.card
@@ -102,7 +102,7 @@ class Watcher:
             self.note(checked(answer.card, self.card.cluster))
             if not answer.current:
                 return "" if answer.leader == self.member else answer.leader
-            self._groups = answer.groups
+            self._last = answer
             version, self._answered, self._heard_s, self._problem = answer.version, True, boottime_s(), ""
             self._on_answer(question, sent_s, answer)
             time.sleep(max(0.0, sent_s + (_RETRY_S if question.takes_over else _LEAST_GAP_S) - boottime_s()))

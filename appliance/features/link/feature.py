@@ -6,7 +6,7 @@ FEATURE = Feature(
     "link",
     service=".service:LinkService",
     active=lambda _config, snapshot, _: snapshot.state.links,
-    serves=("LinkConnection", "link_accept"),
+    serves=("LinkConnection", "link_accept", "restore", "upgrade"),
     operations={
         "link_invite": ".rules.admission:INVITE",
         "link_accept": ".rules.admission:ACCEPT",

@@ -10,7 +10,7 @@ from appliance.cluster.links.values import Card
 from appliance.frozen import frozen
 from appliance.ha.model.citus import HoldSeen
 from appliance.ha.model.link_messages import Answer, Watch
-from appliance.status.snapshot import OperatorAnswer
+from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 
 VERSION = 1
 """Raised only for a change that an older peer would misread. A release also speaks the version before its own."""
@@ -49,6 +49,7 @@ class AskSwitchover:
     reason: str
     dry_run: bool
     allow_unfit: bool = False
+    allow_slot_loss: bool = False
 
 
 @frozen
@@ -59,6 +60,25 @@ class AskHold:
     reads: bool
     cooldown_s: float
     timeout_s: float
+
+
+@frozen
+class AskJoint:
+    """Ask for the checks of the receiver's part in a joint operation. Needs the capability `joint`."""
+
+    request: OperatorRequest
+
+
+@frozen
+class AskBundlePiece:
+    """Ask a member of the primary site for its upgrade's catalogs. Needs the capability `joint`."""
+
+    offset: int
+
+
+@frozen
+class BundlePiece:
+    base64: str = field(repr=False)
 
 
 @frozen
@@ -80,6 +100,9 @@ _KINDS: Mapping[str, type] = {
         OperatorAnswer,
         AskHold,
         HoldSeen,
+        AskJoint,
+        AskBundlePiece,
+        BundlePiece,
         Declined,
     )
 }

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Protocol
 
 from appliance.cluster.apply import apply
+from appliance.cluster.joint.values import SINCE_FORMAT as JOINT_SINCE_FORMAT
 from appliance.cluster.links.card import card_of
 from appliance.cluster.links.commands import UseInvitation
 from appliance.cluster.links.values import Card, Link, LinkKind
@@ -12,14 +13,15 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.features.link import client, token
 from appliance.features.link.client import Changes, Watcher
-from appliance.features.link.messages import Accept, Declined, LinkError
+from appliance.features.link.joint import Joints
+from appliance.features.link.messages import Accept, AskJoint, Declined, LinkError
 from appliance.features.link.rules.admission import AcceptRequest
 from appliance.features.link.server import LinkServer
 from appliance.features.link.wire import DeclinedError, Identity
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check
-from appliance.ha.model.link_messages import Answer, Watch
+from appliance.ha.model.link_messages import JOINT, Answer, Watch
 from appliance.ha.model.requests import Request
 from appliance.node.features.service import Job, LinkConnection, Node, Runtime, Service
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, PROPOSE_LIMIT_S
@@ -54,7 +56,7 @@ class LinkService(Service):
         self.server = LinkServer(self._own, self._find, self._handle, self._log)
         self.watchers: Mapping[str, Watcher] = {}
         """replaced, never changed"""
-        self._changes = Changes()
+        self._changes, self._joints = Changes(), Joints(node, runtime)
         self._news: object = None
         self._cards: tuple[ClusterState | None, dict[str, Card]] = (None, {})
         self._up: set[str] = set()
@@ -83,7 +85,8 @@ class LinkService(Service):
     def announce(self, state: ClusterState, news: object) -> None:
         """Answer the open watches if a card or `news` has changed. For the control loop."""
         self._news = news
-        self._changes.note(([self._card(state, 0, name) for name in self.watchers if name in state.links], news))
+        cards = [self._card(state, 0, name) for name in self.watchers if name in state.links]
+        self._changes.note((cards, news, state.joint))
 
     def answer(self, _peer: str, question: LinkConnection) -> None:
         self.server.receive(question.connection)
@@ -108,8 +111,13 @@ class LinkService(Service):
             view = self._cluster.view()
             return self._part(link).question(link, Watch(self._card(view.state, view.index, link.id)))
 
+        def on_answer(watch: Watch, sent_s: float, answer: Answer) -> None:
+            self._part(link).heard(link, watch, sent_s, answer)
+            if answer.joint is not None:
+                self._joints.join(link, answer.joint)
+
         assert link.card is not None
-        return Watcher(link.id, link.card, own, question, lambda *answered: self._part(link).heard(link, *answered))
+        return Watcher(link.id, link.card, own, question, on_answer)
 
     def _log(self, problem: str) -> None:
         if boottime_s() - self._logged_s > _LOG_EVERY_S:
@@ -122,6 +130,8 @@ class LinkService(Service):
                 return self._use(link, message)
             case Watch():
                 return self._answer(link, message)
+            case AskJoint(request):
+                return self._joints.check(link, request)
             case _:
                 return self._part(link).handle(link, message)
 
@@ -134,7 +144,11 @@ class LinkService(Service):
         current = complete is not None and self._cluster.confirms_leadership(BARRIER_LIMIT_S)
         view = self._cluster.view()
         answer = Answer(self._card(view.state, view.index, link.id), version, current, view.leader or "")
-        return complete(view.state, answer) if complete is not None and current else answer
+        answer = complete(view.state, answer) if complete is not None and current else answer
+        if view.state.format < JOINT_SINCE_FORMAT:
+            return answer
+        standing = view.state.joint.standing if view.state.joint and link.id in view.state.joint.links else None
+        return replace(answer, capabilities=(*answer.capabilities, JOINT), joint=standing)
 
     def _use(self, link: Link, accept: Accept) -> Answer | Declined:
         """Check the secret here first, so that a stranger adds nothing to the log."""
@@ -159,7 +173,8 @@ class LinkService(Service):
 
     def examine(self, request: Request, context: RequestContext) -> tuple[Request, tuple[Check, ...]]:
         """Present the token to the inviter. The link is recorded afterwards, so a refusal leaves nothing here."""
-        assert isinstance(request, AcceptRequest)
+        if not isinstance(request, AcceptRequest):
+            return self._joints.examine(request, context, self.watchers)
         assert context.linked.authorities is not None
         own = card_of(replace(context.state, authorities=context.linked.authorities), self._cluster.view().index, "")
         versions = {seen.report.server_version // 10000 for seen in context.reports.values()} - {0}

@@ -17,6 +17,9 @@ _STOPPED = "State that this site is powered off. The cluster cannot verify that.
 def switchover(
     to: Annotated[str, typer.Option(metavar="SITE", help="Make this site the primary site.")],
     allow_unfit: Annotated[bool, typer.Option("--allow-unfit", help="Accept that no member there is fit.")] = False,
+    allow_slot_loss: Annotated[
+        bool, typer.Option("--allow-slot-loss", help="Accept that logical slots are not ready there.")
+    ] = False,
     reason: Reason = "",
     yes: Yes = False,
     dry_run: DryRun = False,
@@ -30,7 +33,7 @@ def switchover(
     from appliance.features.sites import cli
 
     manner = RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output)
-    return cli.switchover(named("--to", to), reason, manner, allow_unfit=allow_unfit)
+    return cli.switchover(named("--to", to), reason, manner, allow_unfit=allow_unfit, allow_slot_loss=allow_slot_loss)
 
 
 @app.command()

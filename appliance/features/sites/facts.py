@@ -1,11 +1,18 @@
 """What a site adds to its link messages once all of its members can log it (R25)."""
 
+from collections.abc import Mapping
+
 from appliance.cluster.sites import settings
 from appliance.cluster.sites.roles import follows
 from appliance.cluster.sites.values import FACTS_SINCE_FORMAT
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
+from appliance.ha.election.eligibility import leader_candidates
 from appliance.ha.model.link_messages import SETTINGS, Answer, Watch
+from appliance.ha.model.links import SiteSlots
+from appliance.ha.model.predicates import primary_report
+from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.ha.slots.sites import MOST_SLOTS
 
 
 def copied(state: ClusterState) -> tuple[int, ...]:
@@ -31,3 +38,23 @@ def in_answer(state: ClusterState, watch: Watch, answer: Answer) -> Answer:
         conflict=settings.conflict(state),
     )
     return replace(answer, progress=progress, capabilities=(SETTINGS,))
+
+
+def slots_of(state: ClusterState, reports: Mapping[str, ReportSeen], index: int) -> SiteSlots | None:
+    if state.format < FACTS_SINCE_FORMAT or state.site is None:
+        return None
+    fresh = {name: seen for name, seen in reports.items() if seen.age_s <= FRESH_S}
+    slots, kept = SiteSlots((state.site.term.number, state.recovery.number, index)), state.logical_slots.kept
+    if follows(state):
+        found = [fresh[name].report.logical for name in leader_candidates(state, fresh)]
+        names = frozenset(kept if found else ()).intersection(*(each.ready(state) if each else () for each in found))
+        creating = any(seen.report.logical and seen.report.logical.creating for seen in fresh.values())
+        return replace(slots, ready=frozenset(kept[name].id for name in names), creating=creating)
+    slots = replace(slots, kept=tuple(sorted(kept.values(), key=lambda slot: (slot.number, slot.name))[:MOST_SLOTS]))
+    primary, ids = primary_report(state, fresh) if state.primary else None, {slot.id for slot in slots.kept}
+    if primary is None or primary.logical is None:
+        return slots
+    report = replace(primary.logical, copies=tuple(copy for copy in primary.logical.copies if copy.id in ids), seeds=())
+    return replace(
+        slots, report=report, address=state.members[primary.node].postgres, next_xid=primary.vitals.transactions
+    )

@@ -20,6 +20,7 @@ router = Router(prefix="/api/v1/site", dependencies=[TOKEN])
 class SiteSwitchoverBody(Body):
     to: Annotated[Name, Field(description="The name of the standby site.")]
     allow_unfit: Annotated[bool, Field(description="Accept that every candidate of that site is unfit.")] = False
+    allow_slot_loss: Annotated[bool, Field(description="Accept that logical slots are not ready there.")] = False
     reason: Text = ""
 
 
@@ -37,7 +38,7 @@ class SiteResumeBody(Body):
 @router.post("/switchover", response_model=None, responses=ORDERED)
 async def switch_site(asked: Submitted, body: SiteSwitchoverBody) -> JSONResponse:
     """Start making the standby site the primary site, without data loss. Either site takes this request."""
-    return await _submit(asked, SiteSwitchover(body.to, body.allow_unfit), body.reason)
+    return await _submit(asked, SiteSwitchover(body.to, body.allow_unfit, body.allow_slot_loss), body.reason)
 
 
 @router.post("/promote", response_model=None, responses=ORDERED)

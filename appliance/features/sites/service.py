@@ -1,5 +1,6 @@
 """A node's part in a site link: its questions and confirmations, the passwords, and the probe."""
 
+from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -9,7 +10,14 @@ from appliance.cluster.sites.roles import follows, link_of, peer_source, yields
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.features.link.client import Watcher
-from appliance.features.link.messages import AskPasswords, AskSwitchover, LinkError, Passwords
+from appliance.features.link.messages import (
+    AskBundlePiece,
+    AskPasswords,
+    AskSwitchover,
+    BundlePiece,
+    LinkError,
+    Passwords,
+)
 from appliance.features.link.service import LinkService
 from appliance.features.sites import facts
 from appliance.features.sites.passwords import PasswordFetch
@@ -21,13 +29,17 @@ from appliance.ha.model.link_messages import Answer, Watch
 from appliance.ha.model.links import DOWN_S
 from appliance.ha.model.observation import Alert
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
+from appliance.node.features.transfer import read_piece
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.source import hosts
 from appliance.node.source.login import linked_login
+from appliance.postgres.jobs.upgrade_directory import WorkDirectory
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot, OperatorAnswer, OperatorRequest
 
+_PIECE_BYTES = 180 << 10
+"""In base64, it fits into a message."""
 _RELAY_LIMIT_S = 8.0
 _PROBE_EVERY_S = 3.0
 _PROBE_LIMIT_S = 120.0
@@ -111,6 +123,7 @@ class SiteService(Service):
             reports = self._reports()
             why = unable(state, reports, self._lease.of_site(state)) if follows(state) else ""
             progress = replace(progress_of(state, reports), no_takeover=why and f"is not ready: {why}")
+            progress = replace(progress, slots=facts.slots_of(state, reports, answer.card.index))
             return facts.in_answer(state, watch, replace(answer, confirmed=confirmed, progress=progress))
 
         return complete
@@ -119,9 +132,12 @@ class SiteService(Service):
         match message, link.kind:
             case AskPasswords(), LinkKind.SITE if self._local.credentials is not None:
                 return Passwords(self._local.credentials.to_json())
+            case AskBundlePiece(offset), LinkKind.SITE:
+                piece = read_piece(WorkDirectory(self.node.config.postgresql.data_dir).bundle, offset)
+                return BundlePiece(b64encode(piece[:_PIECE_BYTES]).decode())
             case AskSwitchover() as asked, LinkKind.SITE if not follows(self._cluster.view().state):
                 requester = f"{asked.requester[:100]} at {link.peer}"
-                wish = SiteSwitchover(asked.to[:64], asked.allow_unfit)
+                wish = SiteSwitchover(asked.to[:64], asked.allow_unfit, asked.allow_slot_loss)
                 return self.node.submit(
                     OperatorRequest(asked.id[:128], requester, wish, asked.reason[:1000], asked.dry_run)
                 )
@@ -134,7 +150,15 @@ class SiteService(Service):
         watcher = self._watcher(state)
         if not isinstance(wish, SiteSwitchover) or not follows(state) or watcher is None or not watcher.seen().up:
             return None
-        asked = AskSwitchover(request.id, wish.to, request.requester, request.reason, request.dry_run, wish.allow_unfit)
+        asked = AskSwitchover(
+            request.id,
+            wish.to,
+            request.requester,
+            request.reason,
+            request.dry_run,
+            wish.allow_unfit,
+            wish.allow_slot_loss,
+        )
         try:
             with watcher.connect(watcher.member) as connection:
                 answer: OperatorAnswer = connection.ask(asked, OperatorAnswer, _RELAY_LIMIT_S)

@@ -5,6 +5,7 @@ from contextlib import suppress
 from datetime import datetime
 
 from appliance.cluster.lsn import format_lsn
+from appliance.cluster.sites.roles import follows
 from appliance.cluster.slots.lost import is_lost
 from appliance.cluster.slots.steps import KEPT_LIMIT
 from appliance.cluster.slots.values import KeptSlot, SlotSpec, is_table_sync
@@ -72,7 +73,8 @@ def logical_views(present: CurrentStatus) -> Iterator[LogicalSlotView]:
         found = {
             m: (report, copies[kept.id]) for m, (report, copies) in reported.items() if report and kept.id in copies
         }
-        lost = is_lost(kept) or (len(found) == len(reported) and not any(copy.exists for _, copy in found.values()))
+        nowhere = len(found) == len(reported) and not any(copy.exists for _, copy in found.values())
+        lost = is_lost(kept) or (nowhere and not follows(state))
         members = tuple(_copy_view(member, found.get(member), lost=lost) for member in reported)
         confirmed = (Position(report.timeline, copy.confirmed_lsn) for report, copy in found.values())
         lsn = max((shared_lsn(state, position, state.appointment.timeline) for position in confirmed), default=0)
@@ -113,7 +115,8 @@ def logical_findings(present: CurrentStatus) -> Iterator[Finding]:
         message = f"{KEPT_LIMIT} logical slots are kept, and further ones do not survive a failover"
         yield Finding("slot.too_many", "degraded", "", message, "drop slots, or list some in ignore_slots")
     for view in logical_views(present):
-        yield from _about_slot(present, view, present.state.logical_slots.kept[view.name])
+        if not follows(present.state):
+            yield from _about_slot(present, view, present.state.logical_slots.kept[view.name])
         for copy in () if view.lost or is_table_sync(view.name) else view.members:
             if copy.state != "ready" and (copy.reason or _is_up(present, copy.member)):
                 waiting.setdefault((copy.member, copy.reason, copy.detail), []).append(view.name)

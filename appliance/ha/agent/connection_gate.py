@@ -17,6 +17,8 @@ from appliance.ha.model.observation import InstanceSeen, Observation
 from appliance.ha.model.predicates import appointed, may_resume, was_given
 from appliance.ha.slots.agent import preparation
 
+HOLDS_CLIENTS = "rejects client connections until all Citus groups are ready"
+
 
 def admits(state: ClusterState, seen: Observation) -> bool:
     """Return whether the gate should be open. If PostgreSQL is stopped, answer for a primary restarted in place."""
@@ -102,8 +104,10 @@ def kept_clear(decision: Decision, seen: Observation) -> Decision:
 def why_closed(state: ClusterState, seen: Observation) -> str:
     """Describe what the gate of a primary waits for; empty if it is open or this node is not the primary."""
     instance = seen.instance
-    if instance is None or instance.in_recovery or instance.admits or appointed(state, seen) is None:
+    if instance is None or instance.in_recovery or appointed(state, seen) is None:
         return ""
+    if instance.admits:
+        return HOLDS_CLIENTS if instance.holds_clients else ""
     if seen.health is not None and seen.health.holds_gate:
         return "is unfit, and rejects client connections until a fitter standby has its WAL and takes over"
     if _awaits_upgrade(state, seen):

@@ -1,6 +1,7 @@
 """Place the files of logical slots before a standby starts (R21). This rule delays a start, so it is in the core."""
 
 from appliance.cluster.config import Policy
+from appliance.cluster.sites.roles import follows
 from appliance.cluster.state import ClusterState
 from appliance.ha.model.actions import Decision
 from appliance.ha.model.logical_slots import Fetch
@@ -13,7 +14,11 @@ _BLOCKED_FETCH_S = 5.0
 def place_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Give a stopped standby the slots that it lacks. No election waits for this, and blocked commits only briefly."""
     logical = seen.logical
-    if logical.fetch is None or state.election is not None or state.primary in {None, seen.me.name}:
+    if (
+        logical.fetch is None
+        or state.election is not None
+        or (state.primary in {None, seen.me.name} and not follows(state))
+    ):
         return None
     if logical.fetch is Fetch.DUE:
         return Decision("fetching the files of logical slots", (FetchSlots(),))

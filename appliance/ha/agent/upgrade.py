@@ -1,7 +1,9 @@
 """A member's part in a major upgrade (R22). The steps are performed in appliance/features/upgrade."""
 
+from appliance.cluster.citus.groups import own_group
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
+from appliance.cluster.upgrade.generation import last_checkpoint
 from appliance.cluster.upgrade.values import Stage, Stopped, Upgrade
 from appliance.cluster.values import UNENDED, Appointment, NodeRole, Position
 from appliance.frozen import frozen, replace
@@ -19,6 +21,7 @@ _DOING = {
     Step.CARRY: "building the new data directory",
     Step.INSTALL: "installing the new data directory",
     Step.SET_ASIDE: "setting the data directory aside",
+    Step.CITUS: "restoring the metadata of Citus",
     Step.ANALYZE: "gathering minimal statistics",
     Step.REMOVE_OLD: "removing the old data directory",
     Step.TEND: "updating statistics and extensions",
@@ -75,7 +78,7 @@ def _before_switch(
 
 def _stop_standby(state: ClusterState, seen: Observation) -> Decision:
     """Only a clean shutdown after replaying the primary's shutdown checkpoint records that checkpoint."""
-    ended, instance = state.appointment.ended if state.appointment is not None else None, seen.instance
+    ended, instance = last_checkpoint(state), seen.instance
     if seen.stopping_s is not None:
         return Decision("upgrade: waiting for PostgreSQL to stop")
     if instance is None or ended is None or instance.replayed_lsn <= ended.lsn:
@@ -87,6 +90,8 @@ def _after_switch(
     state: ClusterState, seen: Observation, policy: Policy, upgrade: Upgrade, own: UpgradeSeen | None
 ) -> Decision | None:
     if seen.me.name == upgrade.kept:
+        if seen.postmaster is not None and not upgrade.plan.primary:  # it has missed the shutdown checkpoint
+            return stop_for(seen, "upgrade", policy)
         return Decision(f"kept stopped on PostgreSQL {upgrade.plan.old_major} for a rollback of the upgrade")
     if upgrade.stage is Stage.ROLLBACK:
         return Decision("upgrade: waiting for the rollback")
@@ -127,9 +132,14 @@ def _due(state: ClusterState, seen: Observation) -> Step | None:
     if upgrade.previous is None:
         return None
     tends = upgrade.stage in {Stage.SWITCHED, Stage.OPEN} and not instance.in_recovery
-    is_open = upgrade.opened and instance.admits
+    is_open = upgrade.opened and instance.admits and not instance.holds_clients
     # The old directory cannot start any more, and its tablespace files would keep pg_rewind from running.
-    wanted = {Step.ANALYZE: tends, Step.REMOVE_OLD: is_open, Step.TEND: tends and is_open}
+    wanted = {
+        Step.CITUS: tends and own_group(state) is not None,
+        Step.ANALYZE: tends,
+        Step.REMOVE_OLD: is_open,
+        Step.TEND: tends and is_open,
+    }
     left = (step for step, due in wanted.items() if due)
     return next((step for step in left if own is None or not (step in own.record.done or own.failure(step))), None)
 

@@ -24,6 +24,7 @@ from appliance.cluster.commands import (
 )
 from appliance.cluster.defects import Defect
 from appliance.cluster.events import whom
+from appliance.cluster.joint.values import WAITING
 from appliance.cluster.records import Operation, OperationKind, Order, Phase
 from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
 from appliance.frozen import replace
@@ -32,6 +33,7 @@ from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.adoption import advance_adoption
 from appliance.ha.leader.backup_schedule import name_stanza, start_due
 from appliance.ha.leader.failover import appoint, depose_silent_primary, drop_target, open_election
+from appliance.ha.leader.joint import advance_joint
 from appliance.ha.leader.links import note_links
 from appliance.ha.leader.operations import take_turns
 from appliance.ha.leader.restore import advance_restore
@@ -201,6 +203,7 @@ RULES: tuple[Rule, ...] = (
     take_term,
     lead_site,
     note_links,
+    advance_joint,
     abandon_bootstrap,
     depose_silent_primary,
     advance_upgrade,
@@ -252,7 +255,10 @@ def _tried(rule: Rule, now: Situation) -> Plan | Defect | None:
         answer = rule(now)
     except Exception as error:  # noqa: BLE001  it would stop each Raft leader in turn
         return Defect(rule.__name__, error)
-    return apply(now.state, answer.commands[0]).defect or answer if answer is not None and answer.commands else answer
+    if answer is None or not answer.commands:
+        return answer
+    tried = apply(now.state, answer.commands[0])
+    return None if (tried.refused or "").startswith(WAITING) else tried.defect or answer
 
 
 def _abort(rule: Rule, now: Situation, reason: str) -> Command | None:

@@ -2,6 +2,7 @@
 
 from appliance.cluster.commands import StartOperation
 from appliance.cluster.records import OperationKind, Phase, RestartWish
+from appliance.cluster.sites.roles import follows
 from appliance.cluster.slots.values import is_table_sync
 from appliance.cluster.state import ClusterState
 from appliance.ha.model.logical_slots import Readiness
@@ -16,7 +17,7 @@ def restart_for_slots(now: Situation) -> Plan | None:
     if not state.logical_slots.kept or not now.policy.logical.restart_standbys or state.pause is not None:
         return None
     busy = any(operation.task is None or operation.kind is OperationKind.REINIT for operation in state.under_way)
-    if busy or state.appointment is None or state.primary is None or not state.settled:
+    if busy or state.appointment is None or (state.primary is None and not follows(state)) or not state.settled:
         return None
     for name in sorted(state.members):
         series = _series(now, name)

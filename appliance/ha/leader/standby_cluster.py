@@ -51,8 +51,9 @@ def _replace(now: Situation, leader: str) -> Plan | None:
 
 
 def _reporting(now: Situation, leader: str) -> list[str]:
+    kept = now.state.upgrade.kept if now.state.upgrade is not None else ""
     members = (m for m in now.state.members.values() if m.role is not NodeRole.WITNESS and m.name != leader)
-    heard = ((m, now.reports[m.name]) for m in members if m.name in now.reports and not m.nofailover)
+    heard = ((m, now.reports[m.name]) for m in members if m.name in now.reports and not m.nofailover and m.name != kept)
     return sorted(m.name for m, seen in heard if seen.age_s <= now.policy.failure_timeout_s and not seen.report.ending)
 
 

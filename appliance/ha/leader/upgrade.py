@@ -5,9 +5,12 @@ from collections.abc import Callable, Iterable, Mapping
 from appliance.cluster import elections
 from appliance.cluster.apply import refusal_of
 from appliance.cluster.backup.restore import may_still_write
+from appliance.cluster.citus.groups import own_group
 from appliance.cluster.commands import AdvanceOperation
+from appliance.cluster.joint.roles import peers
 from appliance.cluster.records import Operation, Order, Phase
 from appliance.cluster.refusal import Refusal
+from appliance.cluster.sites.roles import follows
 from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.commands import (
     AdvanceUpgrade,
@@ -16,9 +19,9 @@ from appliance.cluster.upgrade.commands import (
     RestoreGeneration,
     SwitchGeneration,
 )
-from appliance.cluster.upgrade.generation import config_conflict, way_back
+from appliance.cluster.upgrade.generation import NOTHING_KEPT, config_conflict, stopped_with_primary, way_back
 from appliance.cluster.upgrade.values import OPEN_LIMIT_S, Built, Stage, Stopped, Upgrade
-from appliance.cluster.values import UNENDED, LeaseStatus, Member, NodeRole
+from appliance.cluster.values import ASYNCHRONOUS, UNENDED, LeaseStatus, Member, NodeRole
 from appliance.ha.election.sync_selection import wanted_next
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, ReportSeen
@@ -33,6 +36,8 @@ _STATISTICS_SHARE = 0.15
 """Of the whole stop. Sampling takes longer for larger tables, and the stop must not grow with them."""
 _PROMOTE_LIMIT_S = 600.0
 _FINISH_SILENCE_S = 60.0
+_REPLAY_LIMIT_S = 60.0
+_ROLL_BACK = "fix the cause, or run `appliance upgrade postgres --rollback` where the upgrade was started"
 
 
 def data_members(state: ClusterState) -> list[Member]:
@@ -52,6 +57,8 @@ def stopped_directory(reports: Mapping[str, ReportSeen], name: str) -> Stopped |
 def rollback_obstacle(state: ClusterState, reports: Mapping[str, ReportSeen], upgrade: Upgrade) -> str:
     """Return why a rollback after the switch would stop the cluster in vain, or an empty string."""
     kept, primary = way_back(state), state.appointment.node if state.appointment is not None else ""
+    if kept is None and follows(state):
+        return ""
     if kept is None or kept != stopped_directory(reports, upgrade.kept):
         return f"its node must run, with PostgreSQL {upgrade.plan.old_major} installed and its data directory unchanged"
     if may_still_write(state) and (primary not in reports or reports[primary].age_s > FRESH_S):
@@ -66,17 +73,19 @@ def advance_upgrade(now: Situation) -> Plan | None:
     upgrade = now.state.upgrade
     if upgrade is None:
         return None
-    plan = _RULES[upgrade.stage](now, upgrade)
+    follower = now.state.standby_leader is not None
+    plan = (_FOLLOWER_RULES if follower else _RULES)[upgrade.stage](now, upgrade)
     if plan is not None or not upgrade.stage.frozen:
         return plan
-    if upgrade.stage is not Stage.ROLLBACK and _is_late(now, upgrade):
+    if upgrade.stage is not Stage.ROLLBACK and not follower and _is_late(now, upgrade):
         return _fail(upgrade, f"--max-stop ({upgrade.plan.max_stop_s:g} s) was reached in phase {upgrade.stage}")
     return Plan(f"upgrade {upgrade.operation} is in phase {upgrade.stage}")
 
 
 def _prepare(now: Situation, upgrade: Upgrade) -> Plan | None:
     state, names = now.state, [member.name for member in data_members(now.state)]
-    if state.lease is not LeaseStatus.HELD or state.epoch != upgrade.epoch or state.running_operation() is not None:
+    moved = state.lease is not LeaseStatus.HELD or state.epoch != upgrade.epoch or state.running_operation() is not None
+    if moved and upgrade.plan.primary:
         return _fail(upgrade, "the primary has changed")
     if problem := _problem(now, upgrade, names, Step.PREPARE):
         return _fail(upgrade, problem)
@@ -132,6 +141,9 @@ def _open(now: Situation, upgrade: Upgrade) -> Plan | None:
         missing_s = max(silence_s(now.leader), waited_s - upgrade.plan.max_stop_s) if has_run else waited_s
         return _give_up_start(now, upgrade) if missing_s > OPEN_LIMIT_S else None
     own, wanted = _own(now, upgrade, report.node), state.sync_now.wanted
+    if own_group(state) is not None and Step.CITUS not in own.record.done:
+        problem = own.failure(Step.CITUS) if _is_awaited(now, upgrade) else ""
+        return _fail(upgrade, f"cannot restore the metadata of Citus: {problem}; {_ROLL_BACK}") if problem else None
     standbys = {member.name for member in data_members(state) if member.incarnation} - {report.node}
     streaming = {sender.member for sender in report.senders if sender.streaming}
     redundant = len(streaming & wanted.members) >= wanted.k and bool(streaming or not standbys)
@@ -148,6 +160,8 @@ def _give_up_start(now: Situation, upgrade: Upgrade) -> Plan | None:
     if not _is_awaited(now, upgrade):
         return None
     reason = f"no primary has started on PostgreSQL {upgrade.plan.new_major}"
+    if peers(now.state):
+        return _fail(upgrade, f"{reason}; {_ROLL_BACK}")
     if upgrade.may_have_writes or rollback_obstacle(now.state, now.reports, upgrade):
         return _fail(upgrade, f"{reason}; see `appliance status`")
     order = Order(reason=reason, at=now.wall_time)
@@ -160,7 +174,8 @@ def _tend(now: Situation, upgrade: Upgrade) -> Plan | None:
     if problem := own.failure(Step.TEND):
         return _fail(upgrade, f"{serves}, but its statistics and extensions must be updated manually: {problem}")
     kept = f"; {plan.kept} stays on {plan.old_major} until `appliance upgrade postgres --finish`" if plan.kept else ""
-    return _advance(now, upgrade, f"{serves}{kept}") if Step.TEND in own.record.done else None
+    held = (seen := now.reports.get(now.state.primary or "")) is not None and seen.report.gate
+    return _advance(now, upgrade, f"{serves}{kept}") if Step.TEND in own.record.done and not held else None
 
 
 def _finish(now: Situation, upgrade: Upgrade) -> Plan | None:
@@ -187,6 +202,8 @@ def _roll_back(now: Situation, upgrade: Upgrade) -> Plan | None:
     if (conflict := config_conflict(now.state, upgrade.previous)) is not None:
         return _fail(upgrade, f"{Refusal.parse(conflict).message}; {stays}")
     kept, problem = stopped_directory(now.reports, upgrade.kept), f"{upgrade.kept} is not ready"
+    if follows(now.state) and way_back(now.state) is None:
+        kept = NOTHING_KEPT
     if kept is not None:
         command = RestoreGeneration(upgrade.number, kept, now.wall_s)
         if (refused := refusal_of(now.state, command)) is None:
@@ -194,6 +211,34 @@ def _roll_back(now: Situation, upgrade: Upgrade) -> Plan | None:
         problem = Refusal.parse(refused).message
     late = _waited_s(now, upgrade) > upgrade.plan.max_stop_s + now.policy.depose_after_s
     return _fail(upgrade, f"{problem}; {stays}") if late else None
+
+
+def _follow(now: Situation, upgrade: Upgrade) -> Plan | None:
+    """The primary site has switched, so this cannot fail. A member that missed the checkpoint is reinitialized."""
+    state, plan = now.state, upgrade.plan
+    names = [m.name for m in data_members(state) if m.name != plan.kept and stops_in_time(m)]
+    carried = {name: built for name in names if fresh(now, name) and (built := _own(now, upgrade, name).record.built)}
+    kept = stopped_directory(now.reports, plan.kept)
+    awaited = [name for name in names if name not in carried and not _own(now, upgrade, name).failure(Step.CARRY)]
+    working = not carried and any(fresh(now, name) and _own(now, upgrade, name).runs(Step.CARRY) for name in awaited)
+    waited_s = min(now.leader.leading_s, now.wall_s - state.joint.since_s if state.joint else 0.0)
+    if working or ((awaited or (plan.kept and kept is None)) and waited_s < _REPLAY_LIMIT_S):
+        return None
+    usable = tuple(built for name, built in carried.items() if stopped_with_primary(state, name, built.source))
+    command = SwitchGeneration(
+        upgrade.number, usable, kept if stopped_with_primary(state, plan.kept, kept) else None, ASYNCHRONOUS
+    )
+    return Plan(f"upgrade {upgrade.operation}: switching to PostgreSQL {plan.new_major}", (command,))
+
+
+def _await_stream(now: Situation, upgrade: Upgrade) -> Plan | None:
+    report, major = primary_report(now.state, now.reports), upgrade.plan.new_major
+    if report is not None and report.streaming:
+        return _advance(now, upgrade, f"{report.node} follows the primary site on PostgreSQL {major}")
+    late = _waited_s(now, upgrade) > _PROMOTE_LIMIT_S
+    return (
+        _fail(upgrade, f"the site does not stream on PostgreSQL {major} yet; see `appliance status`") if late else None
+    )
 
 
 _RULES: Mapping[Stage, Callable[[Situation, Upgrade], Plan | None]] = {
@@ -207,6 +252,7 @@ _RULES: Mapping[Stage, Callable[[Situation, Upgrade], Plan | None]] = {
     Stage.FINISH: _finish,
     Stage.ROLLBACK: _roll_back,
 }
+_FOLLOWER_RULES = {**_RULES, Stage.CARRY: _follow, Stage.OPEN: _await_stream}
 
 
 def await_old_version(now: Situation, operation: Operation) -> Plan | None:
@@ -218,6 +264,8 @@ def await_old_version(now: Situation, operation: Operation) -> Plan | None:
     if state.primary is not None and report is not None and report.status == "running" and not report.gate:
         detail = "; ".join((*causes, f"{state.primary} is the primary on PostgreSQL {state.generation.major}"))
         phase = Phase.FAILED if causes else Phase.DONE
+    elif state.standby_leader is not None and report is not None and report.streaming:
+        phase, detail = Phase.DONE, f"{report.node} follows the primary site on PostgreSQL {state.generation.major}"
     elif now.leader.waits_s.get(operation.id, 0.0) > _PROMOTE_LIMIT_S:
         phase, detail = Phase.FAILED, "no primary accepts writes; see `appliance explain`"
     else:

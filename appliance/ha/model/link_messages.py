@@ -1,5 +1,6 @@
 """The link messages that confirm a site's term (R25)."""
 
+from appliance.cluster.joint.values import Standing
 from appliance.cluster.links.values import Card
 from appliance.cluster.values import Position
 from appliance.frozen import frozen
@@ -8,6 +9,8 @@ from appliance.ha.model.links import Arbitration, Progress
 
 SETTINGS = "settings"
 """A capability: the site sends and logs the settings that follow the term's owner."""
+JOINT = "joint"
+"""A capability: the cluster takes part in restores and upgrades of several clusters (R30)."""
 
 
 @frozen
@@ -44,3 +47,4 @@ class Answer:
     groups: tuple[GroupView, ...] = ()
     """a Citus worker's own status; from the coordinator, that of all groups"""
     capabilities: tuple[str, ...] = ()
+    joint: Standing | None = None

@@ -5,15 +5,20 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from appliance.cluster.backup.values import Window
+from appliance.cluster.joint.values import Standing
 from appliance.cluster.links.values import Authorities, Card
 from appliance.cluster.sites.values import SettingsCopy, Term
+from appliance.cluster.slots.values import KeptSlot
 from appliance.cluster.values import Position, Timeline
 from appliance.frozen import frozen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.citus import GroupView
+from appliance.ha.model.logical_slots import LogicalReport
 
 SITE_SLOT = "site_appliance"
 """Keeps WAL for the other site on every possible primary. No member's slot can have this name."""
+FEEDBACK_SLOT = "site_feedback"
+"""The other site streams through it while it keeps logical slots, whose catalog rows it then protects."""
 DOWN_S = 5.0
 """A peer answers every second. This allows for a Raft election there."""
 
@@ -29,10 +34,28 @@ class LinkSeen:
     problem: str = ""
     groups: tuple[GroupView, ...] = ()
     """from a Citus group's last answer"""
+    capabilities: tuple[str, ...] = ()
+    joint: Standing | None = None
 
     @property
     def up(self) -> bool:
         return self.answered and self.silent_s <= DOWN_S
+
+
+@frozen
+class SiteSlots:
+    """A site's logical slots (R21)."""
+
+    version: tuple[int, ...]
+    """the sender's term, quorum recovery and log index"""
+    kept: tuple[KeptSlot, ...] = ()
+    report: LogicalReport | None = None
+    """the primary's, as are the next two"""
+    address: str = ""
+    next_xid: int = 0
+    ready: frozenset[str] = frozenset()
+    """the IDs that are ready on every member of the standby site that may become primary"""
+    creating: bool = False
 
 
 @frozen
@@ -71,6 +94,8 @@ class Progress:
     """the primary's statement about that stanza (R18)"""
     windows: tuple[Window, ...] = ()
     """its newest recovery windows"""
+    slots: SiteSlots | None = None
+    """None before state format 3"""
 
     @property
     def furthest(self) -> Position | None:
@@ -89,6 +114,8 @@ class Arbitration:
     """since then, or since its start"""
     position: Position | None = None
     """the last position that the holder has reported"""
+    system_identifier: str = ""
+    """under which it counts"""
 
 
 @frozen

@@ -181,6 +181,8 @@ class InstanceSeen:
     """the version of the loaded synchronous set; 0: this server is not meant to be primary"""
     refuses_writes: bool = False
     """new transactions default to read-only because the disk is almost full"""
+    holds_clients: bool = False
+    """the Citus databases reject clients (R30)"""
     admits: bool = True
     """the loaded configuration has an open connection gate (R5a)"""
     applications: bool = False

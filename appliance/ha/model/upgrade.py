@@ -17,6 +17,8 @@ class UpgradeStep(StrEnum):
     INSTALL = "install"
     SET_ASIDE = "set_aside"
     """keep a directory that cannot be upgraded as the replaced one, so that the member is cloned"""
+    CITUS = "citus"
+    """restore its metadata, which pg_upgrade leaves out"""
     ANALYZE = "analyze"
     """gather minimal statistics"""
     REMOVE_OLD = "remove_old"

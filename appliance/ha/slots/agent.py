@@ -4,6 +4,7 @@ from itertools import takewhile
 
 from appliance.cluster.config import Policy
 from appliance.cluster.records import Change, HistoryEntry
+from appliance.cluster.sites.values import Cause
 from appliance.cluster.slots.values import is_table_sync
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment
@@ -35,6 +36,8 @@ def _may_be_ahead(state: ClusterState, held: Appointment, *, holds_back: bool) -
 
     Earlier failovers at about the same position count too: their winners were lost before they skipped any WAL.
     """
+    if held.ends_standby and state.site is not None:
+        return state.site.term.cause is not Cause.SWITCHOVER
     recent = takewhile(lambda e: e.start and e.start.lsn + _UNWRITTEN_BYTES > held.start.lsn, state.history[-2::-1])
     earlier = (entry for entry in recent if entry.change is not Change.SWITCHOVER)
     last = () if held.has_all_wal else state.history[-1:]

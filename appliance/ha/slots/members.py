@@ -2,10 +2,13 @@
 
 from collections.abc import Iterator, Mapping
 
+from appliance.cluster.sites.values import FACTS_SINCE_FORMAT
 from appliance.cluster.slots.values import SINCE_FORMAT
+from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent, parted_at
 from appliance.cluster.values import NodeRole, Position
+from appliance.ha.model.links import SiteSlots
 from appliance.ha.model.logical_slots import CopySeen, Readiness
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 
@@ -14,8 +17,15 @@ STANDBY_DECODING = 16
 
 
 def is_enabled(state: ClusterState) -> bool:
-    """An adoption that can still be undone must leave no copies to the old manager. Slots stay at their source."""
-    return state.initialised and state.format >= SINCE_FORMAT and state.adoption is None and state.standby is None
+    """An adoption that can still be undone must leave no copies to the old manager. Slots stay at their source,
+    unless that is a linked site. Their copies are dropped when the link ends."""
+    copies = state.format >= FACTS_SINCE_FORMAT and state.logical_slots.adoptions > 0
+    return (
+        state.initialised
+        and state.format >= SINCE_FORMAT
+        and state.adoption is None
+        and (state.standby is None or copies)
+    )
 
 
 def keeps_copies(state: ClusterState, name: str, major: int) -> bool:
@@ -46,16 +56,24 @@ def shared_lsn(state: ClusterState, there: Position, timeline: int) -> int:
 class Elsewhere:
     """The copies that the other members have reported, by slot ID."""
 
-    def __init__(self, state: ClusterState, reports: Mapping[str, ReportSeen], me: str) -> None:
+    def __init__(
+        self, state: ClusterState, reports: Mapping[str, ReportSeen], me: str, site: SiteSlots | None = None
+    ) -> None:
         self._state = state
-        self._found: dict[str, list[tuple[ReportSeen, int, CopySeen]]] = {}
+        self._found: dict[str, list[tuple[str, int, CopySeen]]] = {}
+        """with the member and its timeline; the name is empty if its report is old"""
         for name in sorted(reports.keys() & state.members.keys() - {me}):
             if (logical := reports[name].report.logical) is not None:
                 for copy in logical.copies:
-                    self._found.setdefault(copy.id, []).append((reports[name], logical.timeline, copy))
+                    self._found.setdefault(copy.id, []).append(
+                        (name * (reports[name].age_s <= FRESH_S), logical.timeline, copy)
+                    )
+        if site is not None and site.report is not None:
+            for copy in site.report.copies:
+                self._found.setdefault(copy.id, []).append((SOURCE, site.report.timeline, copy))
 
     def _fresh(self, slot: str) -> Iterator[tuple[str, CopySeen]]:
-        return ((seen.report.node, copy) for seen, _, copy in self._found.get(slot, ()) if seen.age_s <= FRESH_S)
+        return ((name, copy) for name, _, copy in self._found.get(slot, ()) if name)
 
     def position(self, slot: str, timeline: int) -> int:
         """Return how far the consumer has confirmed the history of `timeline`. An old report is a lower bound."""
@@ -75,7 +93,7 @@ class Elsewhere:
         ready = [
             n for n, copy in self._fresh(slot) if copy.readiness is Readiness.READY and copy.two_phase == two_phase
         ]
-        return min(ready, key=lambda name: name != self._state.primary, default="")
+        return min(ready, key=lambda name: name not in {self._state.primary, SOURCE}, default="")
 
     def on(self, member: str, slot: str) -> CopySeen | None:
         return next((copy for name, copy in self._fresh(slot) if name == member), None)

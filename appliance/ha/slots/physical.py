@@ -14,12 +14,13 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.model.actions import Action, Checkpoint, Decision
 from appliance.ha.model.archiving import ARCHIVE_SLOT
-from appliance.ha.model.links import SITE_SLOT
+from appliance.ha.model.links import FEEDBACK_SLOT, SITE_SLOT
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import may_complete_archive, me, wait_after_failed_checkpoint
 from appliance.ha.model.reports import Report, ReportSeen, SlotSeen
 from appliance.ha.model.storage import MIB, YIELD_FLOORS, hoards, least_room, slot_share_bytes, wal_floors
 from appliance.ha.slots.actions import AdvanceSlots, ClearSlotXmin, CreateSlots, DropSlots, PinCatalog
+from appliance.ha.slots.sites import serves_feedback
 
 _PAUSE_S = 5.0
 """Retry failed slot creation after this time. Other clients may be using all available slots."""
@@ -91,7 +92,7 @@ def slots_problem(state: ClusterState, seen: Observation, policy: Policy) -> str
 def owners(state: ClusterState, policy: Policy) -> dict[str, str]:
     """Map each managed slot to its owner: a member's name, `configuration` or `link`."""
     configured = dict.fromkeys((*policy.slots, ARCHIVE_SLOT), "configuration")
-    return configured | {SITE_SLOT: "link"} | {slot_name(name): name for name in state.members}
+    return configured | {SITE_SLOT: "link", FEEDBACK_SLOT: "link"} | {slot_name(name): name for name in state.members}
 
 
 def reported(state: ClusterState, seen: Observation, policy: Policy) -> tuple[SlotSeen, ...]:
@@ -124,7 +125,9 @@ def needed_from(state: ClusterState, primary: Report | None, reports: Mapping[st
 def _missing(state: ClusterState, seen: Observation, policy: Policy) -> tuple[str, ...]:
     """Return the missing slots, with those of members first because commits may wait for them."""
     missing = () if seen.instance is None else _wanted(state, seen, policy) - seen.instance.slots
-    return tuple(sorted(missing, key=lambda name: (name in {*policy.slots, ARCHIVE_SLOT, SITE_SLOT}, name)))
+    return tuple(
+        sorted(missing, key=lambda name: (name in {*policy.slots, ARCHIVE_SLOT, SITE_SLOT, FEEDBACK_SLOT}, name))
+    )
 
 
 def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset[str]:
@@ -138,7 +141,7 @@ def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset
     archive = (
         (ARCHIVE_SLOT,) if seen.keeps_unarchived and state.format >= 2 and may_complete_archive(state, seen) else ()
     )
-    site = (SITE_SLOT,) if state.site is not None else ()
+    site = (SITE_SLOT, FEEDBACK_SLOT) if serves_feedback(state) else (SITE_SLOT,) if state.site is not None else ()
     return frozenset((*(slot_name(m.name) for m in here), *policy.slots, *archive, *site))
 
 
@@ -149,7 +152,14 @@ def former_slots(state: ClusterState) -> frozenset[str]:
 def _ours(state: ClusterState, policy: Policy) -> frozenset[str]:
     """Return the slots known to be managed: those of current and former members and configuration versions."""
     former = former_slots(state)
-    named = (*map(slot_name, (*state.members, *state.removed)), *former, *policy.slots, ARCHIVE_SLOT, SITE_SLOT)
+    named = (
+        *map(slot_name, (*state.members, *state.removed)),
+        *former,
+        *policy.slots,
+        ARCHIVE_SLOT,
+        SITE_SLOT,
+        FEEDBACK_SLOT,
+    )
     return frozenset() if ANY_SLOT in policy.ignore_slots else frozenset(named) - policy.ignore_slots
 
 
@@ -165,7 +175,7 @@ def _behind(state: ClusterState, seen: Observation, wanted: frozenset[str]) -> t
     if seen.archived is not None:
         needed[ARCHIVE_SLOT] = seen.archived.lsn
     if seen.linked.site.peer is not None:
-        needed[SITE_SLOT] = seen.linked.site.peer.oldest_lsn
+        needed[SITE_SLOT] = needed[FEEDBACK_SLOT] = seen.linked.site.peer.oldest_lsn
     end_lsn = instance.replayed_lsn if instance.in_recovery else instance.lsn
     found = []
     for name in sorted(wanted & instance.idle_slots & instance.slot_wal.keys() & needed.keys()):
@@ -215,7 +225,7 @@ def release_wal(state: ClusterState, seen: Observation, policy: Policy) -> Decis
         return Decision(reason, (DropSlots(tuple(map(slot_name, members))), Checkpoint()))
     if state.site is not None and (much := kept.get(SITE_SLOT, 0)) and (short or much > share):
         reason = f"{least_room(seen.storage)}; releasing {much // MIB} MiB of WAL retained for site {state.site.peer}"
-        return Decision(reason, (DropSlots((SITE_SLOT,)), Checkpoint()))
+        return Decision(reason, (DropSlots((SITE_SLOT, *(instance.idle_slots & {FEEDBACK_SLOT}))), Checkpoint()))
     if short and instance.doomed_slots:
         doomed = ", ".join(sorted(instance.doomed_slots))
         return Decision(

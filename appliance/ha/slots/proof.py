@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
+from appliance.ha.model.links import FEEDBACK_SLOT, SiteSlots
 from appliance.ha.model.logical_slots import CopySeen, Readiness
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen
@@ -30,7 +31,7 @@ def is_pinned(state: ClusterState, reports: Mapping[str, ReportSeen], me: str, u
     """Return whether every physical slot between this standby and the primary protects `xmin`; None if unknown."""
     member = me
     for _ in state.members:
-        seen = reports.get(upstream or state.primary or "")
+        seen = reports.get(upstream or state.leader or "")
         if seen is None or seen.report.logical is None:
             return None
         pins = {pin.slot: pin.catalog_xmin for pin in seen.report.logical.pins}
@@ -40,6 +41,13 @@ def is_pinned(state: ClusterState, reports: Mapping[str, ReportSeen], me: str, u
             return True
         member, upstream = seen.report.node, seen.report.upstream
     return None
+
+
+def is_pinned_at_site(site: SiteSlots | None, xmin: int) -> bool | None:
+    """Return whether the other site's primary protects `xmin` for this site; None if unknown."""
+    if site is None or site.report is None:
+        return None
+    return any(pin.slot == FEEDBACK_SLOT and reaches(xmin, pin.catalog_xmin) for pin in site.report.pins)
 
 
 def horizon(there: CopySeen | None, next_xid: int) -> int:

@@ -18,6 +18,8 @@ from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume
 from appliance.ha.model.reports import Report, ReportSeen
 
+_OTHER_VERSION = "runs another major version of PostgreSQL"
+
 
 @frozen
 class _Confirmation:
@@ -49,6 +51,8 @@ class Memory:
     _statement_s: float = -math.inf
     _confirmed_peer_s: float = -math.inf
     _shares_settings: bool = False
+    _system: str = ""
+    """Positions count only under this site's system identifier, which a major upgrade changes (R22)."""
 
     def heard(self, kind: LinkKind, watch: Watch, sent_s: float, answer: Answer) -> None:
         own, theirs, arbitration = watch.card.site, answer.card.site, answer.arbitration
@@ -58,14 +62,18 @@ class Memory:
                 self._confirmations[kind] = _Confirmation(answer.confirmed, sent_s, after_s)
             if kind is LinkKind.ARBITER and arbitration is not None:
                 self._arbitration, term = arbitration, arbitration.term
-                if term is not None and term.owner == arbitration.holder != watch.card.cluster:
+                same = not self._system or arbitration.system_identifier in {"", self._system}
+                if same and term is not None and term.owner == arbitration.holder != watch.card.cluster:
                     self._note(term.number, None, arbitration.position, sent_s - arbitration.silence_s)
             elif kind is LinkKind.SITE and theirs is not None and answer.progress is not None:
                 self._shares_settings = SETTINGS in watch.capabilities and SETTINGS in answer.capabilities
                 is_standby = theirs.term.owner == watch.card.cluster
                 # A site that is still yielding reports the WAL of its own primary.
                 position = answer.progress.furthest if theirs.stopped or not is_standby else None
-                self._note(theirs.term.number, answer.progress, position, sent_s, may_fall=is_standby)
+                if self._system and answer.card.system_identifier not in {"", self._system}:
+                    self._of_term = _OfTerm(theirs.term.number, Progress(objection=_OTHER_VERSION))
+                else:
+                    self._note(theirs.term.number, answer.progress, position, sent_s, may_fall=is_standby)
 
     def _note(
         self, term: int, progress: Progress | None, position: Position | None, at_s: float, *, may_fall: bool = False
@@ -82,6 +90,9 @@ class Memory:
         assert state.site is not None
         held, number, primary = state.appointment, state.site.term.number, reports.get(state.primary or "")
         with self._lock:
+            if self._system not in {"", state.system_identifier}:
+                self._of_term = _OfTerm()
+            self._system = state.system_identifier
             if follows(state) or state.last_primary is None or held is None:
                 self._primary_s = -math.inf
             elif may_resume(state, seen) and is_writable(seen) and (held.opened or seen.opened_lsn is not None):

@@ -12,12 +12,13 @@ from appliance.cluster.addresses import split_address
 from appliance.cluster.citus.groups import awaits_cleanup, digest, linked_epochs, trusted
 from appliance.cluster.citus.policy import CitusPolicy
 from appliance.cluster.citus.values import Trusted
+from appliance.cluster.joint.values import DRAINED
 from appliance.cluster.json_values import from_json
 from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.postgres.client.conninfo import keywords
-from appliance.postgres.config.settings import CA_BUNDLE, CITUS_CONNINFO, SUPERUSER, Settings
+from appliance.postgres.config.settings import CA_BUNDLE, CITUS_CONNINFO, HELD, SUPERUSER, Settings
 from appliance.postgres.util.files import write_if_changed
 from raft import certificates
 
@@ -68,10 +69,15 @@ class Access:
             "citus.local_hostname": split_address(self._config.postgres_address)[0],
             TRUST: digest(groups),
         }
+        # R30: while a group drains, PgBouncer and the other groups still complete their transactions.
+        joint = state.joint if state.joint is not None and state.joint.holds_clients else None
+        users = SUPERUSER if joint is not None and joint.standing.cleared >= DRAINED else "all"
+        logins = (f"hostssl {databases} {users} {each} cert clientname=DN map={_MAP}" for each in networks)
+        gate = (f"local {databases} all reject", f"host {databases} all all reject") if joint is not None else ()
         return replace(
             settings,
-            parameters={**settings.parameters, **parameters},
-            peer_hba=(*closed, *(f"hostssl {databases} all {each} cert clientname=DN map={_MAP}" for each in networks)),
+            parameters={**settings.parameters, **parameters, **({HELD: users} if gate else {})},
+            peer_hba=(*closed, *logins, *gate),
             ident=(*_subjects(groups), *settings.ident),
             peer_ca="".join(_readable(each.pem) for each in groups if each.group != policy.group),
         )

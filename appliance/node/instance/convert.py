@@ -112,6 +112,7 @@ def instance_seen(answer: Answer, state: ClusterState) -> InstanceSeen:
         sync_version=answer.sync_version,
         refuses_writes=answer.refuses_writes,
         admits=answer.admits,
+        holds_clients=answer.holds_clients,
         applications=answer.applications > 0,
         conf_load_time=answer.conf_load_time,
         receiver_pid=answer.receiver_pid,

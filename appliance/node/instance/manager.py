@@ -29,6 +29,7 @@ from appliance.ha.model.observation import Alert, LostSeen, Observation, Pending
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.source import SourceSeen
 from appliance.ha.model.storage import Room, is_full, may_hang
+from appliance.ha.slots.sites import with_feedback
 from appliance.node.instance.archive_keeper import ArchiveKeeper
 from appliance.node.instance.archive_settings import archive_parameters
 from appliance.node.instance.citus_access import Access
@@ -240,7 +241,7 @@ class LocalPostgres:
         standby, held, address = state.standby, state.appointment, self.source.address
         assert standby is not None
         assert held is not None
-        settings, source = self.settings(state, policy.of_standby_leader(), ""), standby.source
+        settings, source = self.settings(state, policy.of_standby_leader(), ""), with_feedback(state, standby.source)
         restore = source.restore_command if standby.adopted else ""
         cleanup = {"archive_cleanup_command": source.archive_cleanup_command} if source.archive_cleanup_command else {}
         hurry = {"wal_retrieve_retry_interval": "200ms"} if standby.stage is StandbyStage.DRAINING else {}
@@ -590,7 +591,14 @@ class LocalPostgres:
 
     def fetch_slots(self, state: ClusterState) -> None:
         control = inspect(self.data_dir, self.binaries, afresh=True).control
-        self.logical.fetch(lambda member: self.database_of(state, member), control)
+        site = self.logical.site
+
+        def conninfo_of(member: str) -> str:
+            if member == SOURCE and site is not None:
+                return self.source.login.conninfo(site.address, database=True)
+            return self.database_of(state, member)
+
+        self.logical.fetch(conninfo_of, control)
 
     def replaced_kept_s(self) -> float | None:
         """Return the age in seconds of a replaced directory that is kept or partly removed; None if none (R12)."""

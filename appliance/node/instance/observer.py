@@ -264,10 +264,11 @@ class Observer:
     ) -> Observation:
         """Add the observations that concern only a server which runs with the appliance's settings."""
         seen = self._with_wal_end(self._with_upkeep(seen, state, policy, reports, now_s), state, now_s)
+        seen = replace(seen, linked=self.linked(state, seen, reports))
         seen = replace(seen, logical=self._local.logical.observe(state, policy, seen, self.answer, reports))
         segment_bytes = control.wal_segment_bytes if control is not None else 0
         source = self._local.observe_source(state, policy, seen, reports, segment_bytes)
-        seen = replace(seen, source=source, linked=self.linked(state, seen, reports))
+        seen = replace(seen, source=source)
         if self.health is not None:
             major = self._local.binaries.major if self.answer is not None or self._local.monitor.refusal else 0
             seen = self.health.observe(seen, state, policy, reports, self._pid, major)

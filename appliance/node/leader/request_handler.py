@@ -132,7 +132,7 @@ class RequestHandler:
                 if feature.examines(wish, context.state):
                     wish, more = feature.load(feature.examiner)(wish, context, ClusterAccess(self._replica))
                     checks += more
-            if (service := self.serving(wish.kind)) is not None:
+            if spec.refused_by(checks) is None and (service := self.serving(wish.kind)) is not None:
                 wish, more = service.examine(wish, context)
                 checks += more
         if spec.refused_by(checks) is None and context.dry_run:

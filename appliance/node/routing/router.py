@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from concurrent.futures import Future
 from threading import Condition
 
+from appliance.cluster.joint.roles import drains
 from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.values import OPEN_LIMIT_S
 from appliance.config.model import NodeConfig
@@ -58,10 +59,14 @@ class Router:
         if vip := self._vips.get("replica"):
             vip.hold(now_s, targets.replica_address_s(present, vip.address))
         if self._pooler is not None:
-            if self._frozen and not shown.state.frozen:  # an upgrade may be given up within the same epoch
+            if draining := drains(shown.state):
+                self.drained(shown.state)
+            if self._frozen and not (
+                shown.state.frozen or draining
+            ):  # an upgrade may be given up within the same epoch
                 self._draining = (None, [])
                 self._pooler.allow_resume()
-            self._frozen = shown.state.frozen
+            self._frozen = shown.state.frozen or draining
             if (restarting := targets.restarting(shown.state)) != self._restarting:
                 with self._restart_changed:
                     if self._restarting and targets.hands_over(shown.state) is None:

@@ -11,10 +11,12 @@ from appliance.cluster.config import Policy
 from appliance.cluster.names import slot_name
 from appliance.cluster.slots.values import KeptSlot
 from appliance.cluster.spelling import pg_integer
+from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.agent import hold_back
 from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.links import FEEDBACK_SLOT, SiteSlots
 from appliance.ha.model.logical_slots import Fetch, LogicalSeen
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.reports import ReportSeen
@@ -23,6 +25,7 @@ from appliance.ha.slots import proof
 from appliance.ha.slots.actions import PinCatalog, PrepareSlots
 from appliance.ha.slots.members import STANDBY_DECODING, Elsewhere, is_enabled, keeps_copies, sends_feedback
 from appliance.ha.slots.physical import former_slots
+from appliance.ha.slots.sites import other_site, serves_feedback
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.slots import promotion
 from appliance.node.slots.files import SlotFetch, Source
@@ -64,6 +67,7 @@ class LogicalWatch:
         self._fetch_for: object = None
         self._fetch_s = self._fetching_s = 0.0
         self._tried = False
+        self.site: SiteSlots | None = None
         self._consumer_wait_s = CONSUMER_WAIT_S
         self.fetch_errors: Mapping[str, str] = {}
 
@@ -142,6 +146,7 @@ class LogicalWatch:
             return frozenset()
         direct = (m.name for m in state.members.values() if (m.tags.get("replicatefrom") or self._me) == self._me)
         names = frozenset(slot_name(name) for name in direct if sends_feedback(state, name, self._major))
+        names |= {FEEDBACK_SLOT} if serves_feedback(state) else set()
         return names - {slot_name(self._me), *(slot.name for slot in answer.slots if slot.has_xmin)}
 
     def pin(self, action: PinCatalog) -> None:
@@ -198,16 +203,20 @@ class LogicalWatch:
         if self._fetch is not None:
             self._fetching_s = now_s if self._fetch.thread.is_alive() else self._fetching_s
             return Fetch.RUNNING if self._fetch.thread.is_alive() else Fetch.FETCHED
+        self.site = other_site(state, seen.linked)
         self._sources = self._find_sources(state, reports)
         return Fetch.DUE if self._sources and is_enabled(state) and keeps_copies(state, self._me, self._major) else None
 
     def _find_sources(
         self, state: ClusterState, reports: Mapping[str, ReportSeen]
     ) -> dict[str, tuple[int, list[KeptSlot]]]:
-        elsewhere, found = Elsewhere(state, reports, self._me), dict[str, tuple[int, list[KeptSlot]]]()
+        elsewhere, found = Elsewhere(state, reports, self._me, self.site), dict[str, tuple[int, list[KeptSlot]]]()
         for name, kept in sorted(state.logical_slots.kept.items()):
             if (source := elsewhere.source(kept.id)) and not os.path.exists(slot_directory(self._data_dir, name)):
-                found.setdefault(source, (reports[source].report.timeline, []))[1].append(kept)
+                report = (
+                    self.site.report if self.site and self.site.report and source == SOURCE else reports[source].report
+                )
+                found.setdefault(source, (report.timeline, []))[1].append(kept)
         return found
 
     def fetch(self, conninfo: Callable[[str], str], control: ControlData | None) -> None:

@@ -21,6 +21,7 @@ from appliance.ha.model.predicates import needs_rebuild, primary_report, promote
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.source import NO_SOURCE, SourceReport, SourceSeen
 from appliance.ha.model.storage import may_hang
+from appliance.ha.slots.sites import with_feedback
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.source.drain import Drain
 from appliance.node.source.hosts import Server
@@ -149,7 +150,7 @@ class SourceWatch:
         if own is None and same_cluster(state, seen) and directory.incarnation and not promoted_by_hand(state, seen):
             own = Position(directory.timeline, max(directory.checkpoint_lsn, directory.min_recovery_lsn))
         return Question(
-            source=standby.source,
+            source=with_feedback(state, standby.source),
             login=self.login,
             system_identifier=state.system_identifier,
             data_dir=self._config.postgresql.data_dir,

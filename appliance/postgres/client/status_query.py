@@ -9,7 +9,7 @@ from appliance.cluster.lsn import parse_lsn
 from appliance.frozen import frozen
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.pending_restart import FixedParameter
-from appliance.postgres.config.settings import ADMITS, ON_COMMAND_LINE, SUPERUSER, SYNC_NAMES, SYNC_VERSION
+from appliance.postgres.config.settings import ADMITS, HELD, ON_COMMAND_LINE, SUPERUSER, SYNC_NAMES, SYNC_VERSION
 
 SHOWN_SYNC_VERSION = f"""
 CASE WHEN current_setting('{SYNC_NAMES}', true) = current_setting('synchronous_standby_names')
@@ -53,7 +53,7 @@ SELECT row_to_json(seen) FROM (
     current_setting('synchronized_standby_slots', true) AS synchronized_slots,
     {SHOWN_SYNC_VERSION} AS sync_version,
     current_setting('appliance.refuses_writes', true) AS refuses_writes,
-    current_setting('{ADMITS}', true) AS admits,
+    current_setting('{ADMITS}', true) AS admits, current_setting('{HELD}', true) AS held,
     (SELECT count(*) {APPLICATIONS}) AS applications,
     pg_snapshot_xmax(pg_current_snapshot()) AS transactions,
     c.timeline_id AS checkpoint_timeline,
@@ -167,6 +167,7 @@ class ServerStatus:
     """The loaded value of `appliance.refuses_writes`."""
     admits: bool = True
     """The loaded value of `appliance.admits`. A server that was started without it has no connection gate."""
+    holds_clients: bool = False
     applications: int = 0
     """Application sessions that remain from before the connection gate closed; 0 while it is open."""
     paused_with: Mapping[str, int] = field(default_factory=dict)
@@ -225,6 +226,7 @@ def read_answer(answer: str, known: StatusCache, server_version: int) -> tuple[S
         primary_conninfo=row["primary_conninfo"],
         sync_version=read_sync_version(row["sync_version"]),
         refuses_writes=row.get("refuses_writes") == "on",
+        holds_clients=bool(row.get("held")),
         admits=row.get("admits") != "off",
         applications=row.get("applications", 0) if row.get("admits") == "off" else 0,
         connections=row.get("applications", 0),

@@ -41,6 +41,8 @@ SYNC_NAMES = "appliance.sync_names"
 """The `synchronous_standby_names` written with that version. If the loaded value differs, the set is not loaded."""
 NOBODY = 'ANY 1 ("appliance: not the primary")'
 """`synchronous_standby_names` of a server that is not the elected primary. No member has this name (R5, T7)."""
+HELD = "appliance.citus_admitted"
+"""Set while a Citus group rejects clients: the roles that may still log in with a certificate (R30)."""
 ADMITS = "appliance.admits"
 """Shows whether the hba file that was written with it accepts application connections."""
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_$]*(\.[A-Za-z_][A-Za-z0-9_$]*)*")

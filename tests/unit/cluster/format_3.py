@@ -18,10 +18,14 @@ from appliance.cluster.declared.commands import DeclareDrops, EndDrops
 from appliance.cluster.declared.values import Drop
 from appliance.cluster.integrity.commands import BeginPageCheck, EndPageCheck, NoteDamage
 from appliance.cluster.integrity.values import DamagedFile, MemberDamage, Run, Scope
+from appliance.cluster.joint.commands import BeginJoint, ClearBarrier, FailJoint, ReachBarrier
+from appliance.cluster.joint.values import DRAINED, READY, JointKind
 from appliance.cluster.records import OperationKind
+from appliance.cluster.sites.commands import BeginSlotHandover, FollowSlots
+from appliance.cluster.slots.values import KeptSlot, SlotSpec
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
-from tests.unit.cluster import citus, sites
+from tests.unit.cluster import citus, joints, sites
 from tests.unit.cluster.backups import CATALOG, ORDER, STAGED, enabled, restore, staging
 from tests.unit.cluster.building import AT, BACKUP, PLAN, STANZA, state
 
@@ -29,6 +33,7 @@ COMMANDS = {
     *(NoteAssessedCatalog, BeginRepositoryTask, BeginDamagedRestore, RestoreVerified, BootstrapDamaged),
     *(AcknowledgeRestores, DeclareDrops, EndDrops, NameSecondStanza, KeepArtifact, DiscardArtifacts),
     *(ShareStanza, BeginPageCheck, NoteDamage, EndPageCheck),
+    *(BeginJoint, ReachBarrier, ClearBarrier, FailJoint, BeginSlotHandover, FollowSlots),
 }
 VERIFY = BeginPageCheck("v1", OperationKind.VERIFY, Scope(), ORDER)
 DAMAGED = MemberDamage("inc-pg2", (DamagedFile("base/5/20000", (Run(3, 2),), 2, ("zeroed",)),))
@@ -42,6 +47,12 @@ def with_second():
     return replace(first, config=replace(first.config, document=document))
 
 
+def _preparing():
+    (first, steps), _ = joints.citus_upgrade()
+    ready = apply(first, steps[0]).state
+    return ready, apply(ready, ClearBarrier("u", READY, 1.0)).state
+
+
 def phases():
     return [
         enabled(),
@@ -49,6 +60,8 @@ def phases():
         enabled(sites.following()),
         apply(apply(with_second(), VERIFY).state, OPEN).state,
         enabled(citus.coordinator(), restored_timeline=2),
+        sites.linked(),
+        *_preparing(),
         ClusterState(members=state().members),
     ]
 
@@ -69,6 +82,12 @@ def next_step(present, tape):
         replace(
             OPEN, kind=OperationKind.EXTRACT, selection=Selection("shop", into="new"), second=tape.pick(False, True)
         ),
+        joints.begin(present, JointKind.RESTORE, restore()),
+        ReachBarrier("u", DRAINED),
+        ClearBarrier("u", READY, 1.0),
+        FailJoint("u", READY, tape.pick(0, READY), "why"),
+        BeginSlotHandover("h1", 1),
+        FollowSlots((2, 0, 9), (KeptSlot("feed", "a1", SlotSpec("app", "pgoutput"), 5),)),
         OPENED,
         VERIFY,
         ShareStanza("east-12345678", 2, 5.0),

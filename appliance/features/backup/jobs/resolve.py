@@ -8,6 +8,7 @@ from appliance.features.backup import windows
 from appliance.features.backup.jobs import targets
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
 from appliance.features.backup.jobs.listing import Listed, list_repository
+from appliance.features.backup.jobs.points import last_point
 from appliance.features.backup.jobs.space import check_space
 from appliance.features.backup.jobs.specs import (
     Resolve,
@@ -32,7 +33,10 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
     """Check a restore without changing anything."""
     Repository(site).check_version(binaries.major)
     try:
-        listed = list_repository(site, binaries, spec.listing)
+        listed = list_repository(site, binaries, spec.listing, commit_times=not spec.finds_point)
+        if spec.finds_point:
+            wal = ArchivedWal(Repository(site, spec.listing.stanza), binaries, _LOCATE_LIMIT_S)
+            return Result(point=last_point(wal, listed.history, spec.target))
         plan = windows.resolve(spec.listing.stanza, spec.target, listed.history, listed.catalog)
         plan, reached = _located(site, binaries, plan, listed, current=spec.listing.forks is not None)
     except TargetError as error:

@@ -17,6 +17,7 @@ from appliance.cluster.backup.values import (
     Staged,
     Target,
 )
+from appliance.cluster.citus.points import ConsistentPoint
 from appliance.cluster.json_values import from_json, to_json
 from appliance.cluster.values import Position
 from appliance.features.backup.rules.messages import Server
@@ -123,6 +124,7 @@ class Resolve:
     database: str | None = None
     """for an open or an extract: the only one to restore, or empty for all"""
     moves_copy: bool = False
+    finds_point: bool = False
 
 
 @frozen
@@ -279,6 +281,7 @@ class Result:
     files: tuple[OutputFile, ...] = ()
     dsn: str = ""
     stored_config: str = ""
+    point: ConsistentPoint | None = None
     """the annotation of the backup of `plan`"""
 
 

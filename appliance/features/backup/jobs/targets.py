@@ -20,6 +20,8 @@ _DISORDER_S = 2.0
 """Concurrent commits take their time before their position. A larger step backwards is a change of the clock."""
 _NEARBY_SEGMENTS = 8
 _CHOICES_SHOWN = 6
+_POINT_BYTES = 160
+"""A restore point's record, and a page header within it."""
 
 
 @frozen
@@ -78,7 +80,9 @@ def locate(wal: ArchivedWal, plan: RestorePlan, *, current: bool = True) -> Targ
             return replace(target, lsn=_time(own, plan))
         if target.kind == "name":
             return replace(target, lsn=_name(own, plan))
-        if target.kind == "lsn" and not target.timeline:
+        if target.kind == "lsn" and target.name:
+            _check_point(own, target)
+        elif target.kind == "lsn" and not target.timeline:
             _check_position(own, target)
         elif target.kind == "latest" and target.timeline:
             _check_timeline_end(own, plan)
@@ -179,6 +183,14 @@ def _name(own: _Span, plan: RestorePlan) -> int:
         where = f"not in the newest recovery window of timeline {plan.timeline}"
         raise TargetError(f"{target_in_words(target)} is {where}; it is at {_choices(wal, points.values())}")
     return lsn
+
+
+def _check_point(own: _Span, target: Target) -> None:
+    """The position comes from another cluster's record, so the restore point must really end there."""
+    first_lsn, size = target.lsn - _POINT_BYTES, own.history.segment_bytes
+    found = (own.wal.restore_points(own.history, n, target.name) for n in {first_lsn // size, (target.lsn - 1) // size})
+    if not any(first_lsn <= lsn < target.lsn for positions in found for lsn in positions):
+        raise TargetError(f"the archive does not have restore point {target.name} at {format_lsn(target.lsn)}")
 
 
 def _check_position(own: _Span, target: Target) -> None:

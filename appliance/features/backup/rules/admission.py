@@ -9,10 +9,16 @@ from appliance.cluster.backup import restore as stored
 from appliance.cluster.backup.commands import BeginDamagedRestore, BeginRepositoryTask, BeginTask
 from appliance.cluster.backup.values import RestorePlan, Target, Task
 from appliance.cluster.citus.groups import is_removed, linked_groups
+from appliance.cluster.citus.points import ConsistentPoint
+from appliance.cluster.joint.commands import BeginJoint
+from appliance.cluster.joint.values import JointKind
+from appliance.cluster.links.values import Link
 from appliance.cluster.records import OperationKind, Right
 from appliance.cluster.refusal import Refusal
+from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import absent_checks
+from appliance.ha.admission.joint import Share, joint_checks, jointly
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.leader import backup_schedule as schedule
 from appliance.ha.leader import restore
@@ -75,7 +81,18 @@ class RestoreRequest:
     second: bool = False
     from_open: str = ""
     """instead of `target`: the operation that opened the copy"""
+    share: Share = Share()
+    point: ConsistentPoint | None = None
+    """of all Citus groups; set by the Raft leader"""
     kind: Literal["restore"] = "restore"
+
+    def covers_groups(self, state: ClusterState) -> bool:
+        return bool(linked_groups(state)) and not is_removed(state) and not self.allow_data_loss
+
+    def for_peer(self, link: Link, context: RequestContext) -> "RestoreRequest":
+        assert self.point is not None
+        group = next(number for number, each in linked_groups(context.state).items() if each.id == link.id)
+        return replace(self, target=self.point.target(group), member="", plan=None, share=Share(relayed=True))
 
 
 def enabled_check(context: RequestContext, *, second: bool = False) -> Check:
@@ -193,16 +210,24 @@ def _not_open(request: RestoreRequest, context: RequestContext) -> str:
 def _citus(request: RestoreRequest, context: RequestContext) -> tuple[Check, ...]:
     if not linked_groups(context.state) or is_removed(context.state):
         return ()
-    detail = "only this Citus group is restored, which splits the later distributed transactions and shard moves"
-    remedy = "" if request.allow_data_loss else "; to accept that, pass --allow-data-loss"
-    return (Check("citus.restored", "", request.allow_data_loss, detail + remedy),)
+    if request.allow_data_loss:
+        detail = "only this Citus group is restored, which splits the later distributed transactions and shard moves"
+        return (Check("citus.restored", "", True, detail),)
+    alone, target = "; or restore this group alone with --allow-data-loss, which splits transactions", request.target
+    refusals = tuple(joint_checks(request.share, context, "citus.restored", alone))
+    if refusals or request.share.relayed or (target.kind in {"time", "latest"} and not request.from_open):
+        return refusals
+    return (Check("citus.restored", "", False, f"to restore all Citus groups, use --to TIME or --latest{alone}"),)
 
 
-def _restore_command(request: RestoreRequest, context: RequestContext) -> BeginTask:
+def _restore_command(request: RestoreRequest, context: RequestContext) -> BeginTask | BeginJoint:
     timeline = free_timeline(context.state, context.reports)
     task = Task(request.member, plan=request.plan, delta=request.delta, timeline=timeline)
     begin = BeginDamagedRestore if request.allow_damage else BeginTask
-    return begin(context.id, OperationKind.RESTORE, task, context.order)
+    command = begin(context.id, OperationKind.RESTORE, task, context.order)
+    return (
+        jointly(JointKind.RESTORE, request.share, command, context) if request.covers_groups(context.state) else command
+    )
 
 
 BACKUP = OperationSpec(BackupRequest, _backup_checks, _backup_command, schedule.watch, conflicts=conflicts.REPOSITORY)

@@ -3,6 +3,7 @@
 from typing import Literal
 
 from appliance.cluster.backup.values import Catalog, Damage, RestorePlan, Target
+from appliance.cluster.citus.points import ConsistentPoint
 from appliance.frozen import frozen
 
 RESULT = "result"
@@ -38,6 +39,8 @@ class ResolveTarget:
     database: str | None = None
     """for an open or an extract: the only one to restore, or empty for all"""
     moves_copy: bool = False
+    finds_point: bool = False
+    """only find the last consistent point of all Citus groups up to the target"""
 
 
 @frozen
@@ -109,6 +112,7 @@ class BackupAnswer:
     """in `catalog`, or of the backup of `plan`"""
     stored_config: str = ""
     has_second: bool = False
+    point: ConsistentPoint | None = None
 
 
 BackupQuestion = (

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.backup.values import RestorePlan, Target
+from appliance.cluster.citus.values import COORDINATOR
 from appliance.cluster.config import merged, read_policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.state import ClusterState
@@ -36,6 +37,7 @@ from appliance.features.backup.rules.recovery import (
 from appliance.features.backup.rules.repository_tasks import PinRequest, UnpinRequest
 from appliance.features.backup.runtime.archive import FLUSH_LIMIT_S
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
+from appliance.features.backup.runtime.groups import chosen_point, new_point
 from appliance.features.backup.soundness import damage_in_words, override, remedy, unreplaced
 from appliance.features.backup.windows import target_in_words
 from appliance.frozen import replace
@@ -82,7 +84,11 @@ def examine(wish: requests.Request, context: RequestContext, cluster: ClusterAcc
             answer = ask(cluster, (member,), PlanExpiry(wish.label, pin, wish.second), _RESOLVE_LIMIT_S)[member]
             return wish, (_check("backup.expire" if pin is None else "backup.pin", member, answer),)
         case CheckRequest():
-            checks = [*_access(context, cluster, context.policy.backup), *_archive(context, cluster, second=False)]
+            checks = [
+                *_access(context, cluster, context.policy.backup),
+                *new_point(context.state, cluster),
+                *_archive(context, cluster, second=False),
+            ]
             more = _archive(context, cluster, second=True) if context.state.backups.second else ()
             return wish, (*checks, *map(_of_second, more))
         case _:
@@ -166,6 +172,11 @@ def _bootstrap(wish: requests.Bootstrap, context: RequestContext, cluster: Clust
         elif answer.stored_config:
             detail = "the backup's cluster configuration is not used, because --with-config is not given"
             checks.append(Check("restore.config", "", True, detail))
+        citus = read_policy(wish.document).citus
+        if citus is not None and citus.group == COORDINATOR and wish.target.kind in {"time", "latest"} and wish.plan:
+            checks.append(
+                replace(chosen_point(context.state, cluster, wish.node, wish.stanza, wish.target)[1], ok=True)
+            )
     return wish, (*_access(context, cluster, read_policy(wish.document).backup), *checks)
 
 
@@ -202,7 +213,16 @@ def _reinit(wish: requests.Reinit, context: RequestContext, cluster: ClusterAcce
 
 def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAccess) -> Examined:
     state, copy = context.state, context.state.backups.open_copy
-    flushed = [_flushed(context, cluster), *([_flushed(context, cluster, second=True)] if wish.second else [])]
+    leads = wish.covers_groups(state) and not wish.share.relayed
+    flushed = [replace(check, ok=True) for check in new_point(state, cluster)] if leads else []  # it allows an undo
+    flushed += [_flushed(context, cluster), *([_flushed(context, cluster, second=True)] if wish.second else [])]
+    if leads:
+        stanza = state.backups.of(second=wish.second).stanza
+        point, chosen = chosen_point(state, cluster, candidates(wish, context)[0], stanza, wish.target)
+        flushed.append(chosen)
+        if point is None:
+            return wish, tuple(flushed)
+        wish = replace(wish, point=point, target=replace(point.target(COORDINATOR), backup=wish.target.backup))
     if wish.from_open and copy is not None and (plan := copy.plan) is not None:
         known = (each for part in state.backups.repositories if part.stanza == plan.stanza for each in part.damage)
         damage = tuple(each for each in known if each.name == plan.backup.label)

@@ -205,7 +205,10 @@ class BackupService(Service):
         if question.stanza != listing.stanza or wanted not in {0, listing.timeline}:
             listing = Listing(question.stanza, wanted)
         result = self._context.query(
-            Resolve(listing, question.target, question.delta, question.database, question.moves_copy), QUERY_LIMIT_S
+            Resolve(
+                listing, question.target, question.delta, question.database, question.moves_copy, question.finds_point
+            ),
+            QUERY_LIMIT_S,
         )
         if result.code:
             return BackupAnswer(result.message, result.code, plan=result.plan)
@@ -214,6 +217,7 @@ class BackupService(Service):
             plan=result.plan,
             reached=result.reached,
             damage=result.damage,
+            point=result.point,
             stored_config=result.stored_config,
             has_second=self._context.site.has_second,
         )

@@ -194,7 +194,9 @@ class TaskRunner:
                 run.outcome = _succeeded(run.operation, self._context.result(_JOB), self._context.shown.state.format)
             else:
                 self._fail(run, seen.error or "no reason was given", seen.seconds)
-        if run.outcome is not None and boottime_s() >= run.report_s:
+        joint = self._context.shown.state.joint
+        waits = isinstance(run.outcome, RestoreStaged) and joint and not joint.ended and joint.standing.waiting
+        if run.outcome is not None and boottime_s() >= run.report_s and not waits:
             self._context.propose(run.outcome)
             run.report_s = boottime_s() + 1.0  # again, unless the state shows the result by then
 

@@ -59,6 +59,11 @@ class AskCitus:
 
 
 @frozen
+class RecordPoint:
+    """Asks the coordinator's primary for a consistent point of all groups now."""
+
+
+@frozen
 class CitusAnswer:
     checks: tuple[Check, ...]
     jobs: Mapping[str, int] = field(default_factory=dict)

@@ -58,6 +58,11 @@ def running_job(session: Session) -> RebalanceJob | None:
     return job if job is not None and job.running else None
 
 
+def moves_shards(session: Session) -> bool:
+    """Policy 2 is the drop of a finished move's source."""
+    return running_job(session) is not None or bool(session.ask("SELECT FROM pg_dist_cleanup WHERE policy_type <> 2"))
+
+
 def has_data(session: Session) -> bool:
     return bool(session.ask(_OWN_SHARD))
 

@@ -68,6 +68,7 @@ class Duty(ABC):
 
     name: str
     """completes "cannot …" in an alert"""
+    patience_s, least_retry_s = _PATIENCE_S, 0.02
 
     def __init__(self, shared: Shared) -> None:
         self.shared, self.sessions = shared, Sessions(shared.config)
@@ -76,7 +77,7 @@ class Duty(ABC):
         self.job = Job(type(self).__name__.lower(), self._run, _ROUND_LIMIT_S, autonomous=True)
 
     @abstractmethod
-    def step(self, now: Round, failures: list[str]) -> float:
+    def step(self, now: Round, failures: list[str], /) -> float:
         """Do one round, and return the seconds until the next. Add to `failures`, or raise PostgresError."""
 
     def rest(self) -> None:
@@ -107,7 +108,7 @@ class Duty(ABC):
             return wait_s
         self._failing_s = self._failing_s or boottime_s()
         failed_s, problem = boottime_s() - self._failing_s, f"cannot {self.name}: {failures[0]}"
-        if failed_s > _PATIENCE_S and problem != self.problem:
+        if failed_s > self.patience_s and problem != self.problem:
             self.problem = problem
             self.shared.events.emit("citus.failed", "warning", error=problem)
-        return min(0.02 + failed_s / 4, _IDLE_S)
+        return min(self.least_retry_s + failed_s / 4, _IDLE_S)

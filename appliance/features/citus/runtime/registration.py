@@ -4,6 +4,7 @@ from typing import assert_never
 
 from appliance.cluster.addresses import join_address
 from appliance.cluster.citus.values import COORDINATOR
+from appliance.cluster.joint.roles import drains
 from appliance.features.citus.rules.rows import Add, Drop, Move, other_steps, registration
 from appliance.features.citus.runtime import catalog, removal
 from appliance.features.citus.runtime.duty import Duty, Round
@@ -20,7 +21,7 @@ class Registration(Duty):
 
     def step(self, now: Round, failures: list[str]) -> float:
         switching = (seen.up and seen.card.citus and seen.card.citus.switchover for seen in now.links.values())
-        if now.policy.group != COORDINATOR or any(switching):
+        if now.policy.group != COORDINATOR or any(switching) or drains(now.state):
             return _EVERY_S
         waits_s = [self._converge(now, database, failures) for database in now.databases]
         if now.state.citus.removal is not None:

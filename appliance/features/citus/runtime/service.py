@@ -13,14 +13,17 @@ from appliance.features.citus.rules.admission import (
     AskCitus,
     CitusAnswer,
     RebalanceRequest,
+    RecordPoint,
     RemoveGroupRequest,
 )
 from appliance.features.citus.rules.rows import cards_of
 from appliance.features.citus.runtime import rebalance
+from appliance.features.citus.runtime.barriers import Barriers
 from appliance.features.citus.runtime.duty import Round, Shared
 from appliance.features.citus.runtime.hold_request import HoldRequest
 from appliance.features.citus.runtime.keeper import Keeper
 from appliance.features.citus.runtime.mover import Mover
+from appliance.features.citus.runtime.points import Points
 from appliance.features.citus.runtime.recovery import Recovery
 from appliance.features.citus.runtime.registration import Registration
 from appliance.features.link.client import checked
@@ -37,6 +40,8 @@ from appliance.ha.model.requests import Request
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.runtime.cluster_access import ClusterAccess, Unanswered
+from appliance.postgres.client.primary_session import reason
+from appliance.postgres.util.errors import PostgresError
 from appliance.status.cluster import cluster_view
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
@@ -44,6 +49,7 @@ from appliance.status.snapshot import NodeSnapshot
 _RESOLVE_EVERY_S = 30.0
 _RESOLVE_LIMIT_S = 600.0
 _VIEW_LASTS_S = 0.5
+_POINT_ATTEMPTS, _POINT_RETRY_WITHIN_S = 5, 2.0
 _HINT = "the node keeps trying; PostgreSQL's log on that member has the details"
 
 
@@ -56,7 +62,8 @@ class CitusService(Service):
         self._shared = shared
         self._keeper, self._mover = Keeper(shared, self._access, lambda: node.local.monitor.database), Mover(shared)
         self._recovery, self._registration = Recovery(shared), Registration(shared)
-        self._duties = (self._keeper, self._mover, self._recovery, self._registration)
+        self._barriers, self._points = Barriers(shared), Points(shared)
+        self._duties = (self._keeper, self._mover, self._recovery, self._registration, self._barriers, self._points)
         self._hold = HoldRequest(self._links, node.cluster, node.wake)
         self._inputs: dict[str, object] = {}
         self._groups: tuple[float, tuple[GroupView, ...]] = (-_VIEW_LASTS_S, ())
@@ -80,6 +87,8 @@ class CitusService(Service):
         if self._changed("state", (state.citus, state.links, state.config.version, groups, loaded)):
             self._keeper.wake()
             self._cards_changed()
+        if self._changed("joint", (state.joint, state.upgrade is None, self._inputs["role"])):
+            self._barriers.wake()
         yield Job("dns", partial(self._resolve, state), _RESOLVE_LIMIT_S, groups)
 
     def _resolve(self, state: ClusterState, _: IsCurrent) -> float:
@@ -160,10 +169,26 @@ class CitusService(Service):
             raise LinkError("another group is switching over")
         return answer
 
-    def answer(self, _peer: str, asked: AskCitus) -> CitusAnswer:
+    def answer(self, _peer: str, asked: AskCitus | RecordPoint) -> CitusAnswer:
+        if isinstance(asked, RecordPoint):
+            return self._record_point()
         answer = rebalance.answer(self._shared, asked)
         self._keeper.wake()
         return answer
+
+    def _record_point(self) -> CitusAnswer:
+        problem = "it is not the open primary"
+        for _ in range(_POINT_ATTEMPTS):
+            began_s = boottime_s()
+            try:
+                if (now := self._now()) is not None:
+                    self._points.record(now)
+                    return CitusAnswer(())
+            except PostgresError as error:
+                problem = reason(error)
+            if boottime_s() - began_s > _POINT_RETRY_WITHIN_S:
+                break
+        return CitusAnswer((Check("restore.point", "", False, f"cannot record a new point of all groups: {problem}"),))
 
 
 def examine(request: Request, context: RequestContext, cluster: ClusterAccess) -> tuple[Request, tuple[Check, ...]]:

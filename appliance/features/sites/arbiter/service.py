@@ -105,10 +105,13 @@ class Arbiter:
             asks = any(now_s - at_s <= DOWN_S for name, at_s in self._asked_s.items() if name != site)
             self._asked_s[site], takes_over = now_s, watch.takes_over and not asks
             record, confirms = arbitrate(record, cards, site, now_s - self._confirmed_s, takes_over=takes_over)
-        position = self._position if record.holder == stored.record.holder else None
+        system = watch.card.system_identifier if confirms else stored.system_identifier
+        same = record.holder == stored.record.holder and stored.system_identifier in {"", system}
+        position = self._position if same else None
+        stored = replace(stored, system_identifier=system)
         if confirms and watch.position is not None:
             position = max(position or watch.position, watch.position)
-        if record != stored.record:
+        if record != stored.record or not same:
             self._store.write(replace(stored, record=record, position=position))
         elif now_s - self._stored_s >= _STORE_POSITION_S:
             self._stored_s = now_s
@@ -119,6 +122,6 @@ class Arbiter:
             self._changes.note(object())
             confirmed = f"confirming {record.holder}" if record.holder == record.term.owner else "not confirmed yet"
             self._log(f"term {record.term.number} belongs to {record.term.owner} ({record.term.cause}), {confirmed}")
-        arbitration = Arbitration(record.term, record.holder, boottime_s() - self._confirmed_s, position)
+        arbitration = Arbitration(record.term, record.holder, boottime_s() - self._confirmed_s, position, system)
         confirmed_term = record.term.number if confirms and record.term is not None else 0
         return Answer(self._card(self.find(link.id)), version, True, confirmed=confirmed_term, arbitration=arbitration)

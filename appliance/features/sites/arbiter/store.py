@@ -31,6 +31,8 @@ class Stored:
     """the holder's, a few seconds old"""
     version: int = 0
     """orders the arbiter's cards"""
+    system_identifier: str = ""
+    """under which `position` counts; a major upgrade changes it"""
 
 
 class Store:

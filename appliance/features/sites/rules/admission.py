@@ -8,7 +8,7 @@ from appliance.cluster.config import read_policy
 from appliance.cluster.links.values import LinkKind
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.sites import settings
-from appliance.cluster.sites.commands import BeginHandover, ForceTerm
+from appliance.cluster.sites.commands import BeginHandover, BeginSlotHandover, ForceTerm
 from appliance.cluster.sites.roles import peer_card
 from appliance.cluster.sites.steps import NOT_LINKED
 from appliance.cluster.sites.values import Site
@@ -16,6 +16,7 @@ from appliance.cluster.slots.lost import SLOTS_LOST
 from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.values import NodeRole, Position
 from appliance.features.link.rules.admission import applies
+from appliance.features.sites.facts import slots_of
 from appliance.frozen import frozen
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.agent.sites import ANSWER_TTLS, heard_card, is_up
@@ -26,6 +27,7 @@ from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import Conflicts
 from appliance.ha.model.reports import REPLAY_LIMIT_BYTES
+from appliance.ha.slots.sites import not_ready, other_site
 
 _NOT_LINKED = Check("site.none", "", False, Refusal.parse(NOT_LINKED).message)
 
@@ -34,6 +36,7 @@ _NOT_LINKED = Check("site.none", "", False, Refusal.parse(NOT_LINKED).message)
 class SiteSwitchover:
     to: str
     allow_unfit: bool = False
+    allow_slot_loss: bool = False
     kind: Literal["site_switchover"] = "site_switchover"
 
     @property
@@ -53,7 +56,9 @@ def _number(context: RequestContext) -> int:
     return context.state.site.term.number if context.state.site is not None else 0
 
 
-def _begin(_request: SiteSwitchover, context: RequestContext) -> BeginHandover:
+def _begin(request: SiteSwitchover, context: RequestContext) -> BeginHandover:
+    if context.state.format >= BeginSlotHandover.since_format and other_site(context.state, context.linked):
+        return BeginSlotHandover(context.id, _number(context), context.order, request.allow_slot_loss)
     return BeginHandover(context.id, _number(context), context.order)
 
 
@@ -84,6 +89,11 @@ def _peer_checks(request: SiteSwitchover, context: RequestContext, site: Site) -
         if peer.fault:
             remedy = " (accepted)" if request.allow_unfit else "; correct that, or use --allow-unfit"
             yield Check("site.unfit", "", request.allow_unfit, f"{site.peer} has no fit member: {peer.fault}{remedy}")
+        if names := not_ready(state, peer.slots):
+            remedy = (
+                " (accepted)" if request.allow_slot_loss else "; see `appliance slots` there, or use --allow-slot-loss"
+            )
+            yield Check("site.slots", "", request.allow_slot_loss, f"{site.peer} has no ready copy of {names}{remedy}")
         if notice := peer.conflict if context.linked.site.shares_settings else _not_copied(site.peer):
             yield Check("site.settings", "", True, notice)
 
@@ -96,8 +106,10 @@ def _force(request: ForceRequest, context: RequestContext) -> ForceTerm:
     return ForceTerm(_number(context), bool(request.stopped), context.order)
 
 
-def _force_conflicts(_request: ForceRequest, context: RequestContext) -> Conflicts:
-    standby = context.state.standby
+def _force_conflicts(request: ForceRequest, context: RequestContext) -> Conflicts:
+    standby, joint = context.state.standby, context.state.joint
+    if request.stopped and joint is not None and not joint.ended:
+        return conflicts.always(conflicts.Outcome.CANCEL)
     return conflicts.EXCLUSIVE if standby is not None and standby.stage is StandbyStage.FOLLOWING else conflicts.NONE
 
 
@@ -158,11 +170,19 @@ def _loss_checks(context: RequestContext, site: Site) -> Iterator[Check]:
     yield Check("site.position", "", True, f"this site has WAL up to {data_loss.shown(own)}")
     yield Check("site.loss", "", True, _loss(context, site, seen.known, own))
     state = context.state
+    if state.upgrade is not None and state.upgrade.previous is None:
+        old, new = state.upgrade.plan.old_major, state.upgrade.plan.new_major
+        yield Check("site.loss", "", True, f"this site stays on PostgreSQL {old}, so all commits on {new} are lost")
     data = {member.name for member in state.members.values() if member.role is not NodeRole.WITNESS}
     if missing := ", ".join(sorted(data - set(voters(state, context.reports)))):
         yield Check("site.position", "", True, f"{missing}: cannot vote now, and may have more WAL")
-    if declared := read_policy(settings.inherited(state, context.order).config.document).logical.declared:
-        yield Check("slot.lost", "", True, SLOTS_LOST.format(", ".join(sorted(declared))))
+    declared = read_policy(settings.inherited(state, context.order).config.document).logical.declared
+    slots = slots_of(state, context.reports, 0)
+    ready = {name for name, slot in state.logical_slots.kept.items() if slots is not None and slot.id in slots.ready}
+    if lost := {*declared, *state.logical_slots.kept} - ready:
+        yield Check("slot.lost", "", True, SLOTS_LOST.format(", ".join(sorted(lost))))
+    if ready:
+        yield Check("site.slots", "", True, "the consumers of logical slots may have received commits that are lost")
     uncopied = site.copy is None and site.term.owner == site.peer
     if notice := _not_copied(state.authorities.cluster) if uncopied else settings.conflict(state):
         yield Check("site.settings", "", True, notice)

@@ -3,6 +3,7 @@
 from typing import Literal
 
 from appliance.cluster.lsn import format_lsn
+from appliance.cluster.sites.roles import follows
 from appliance.cluster.slots.commands import CancelReset, ForgetSlots
 from appliance.frozen import frozen
 from appliance.ha.admission.spec import OperationSpec, RequestContext
@@ -24,6 +25,8 @@ class DropSlot:
 
 def _checks(request: DropSlot, context: RequestContext) -> tuple[Check, ...]:
     slots, name = context.state.logical_slots, request.name
+    if follows(context.state):
+        return (Check("cluster.standby", "", False, "this site only keeps copies; run this in the primary site"),)
     if name not in slots.kept and (request.reset or name not in slots.reset):
         return (Check("slot.unknown", "", False, f"no logical slot {name!r} is kept: see `appliance slots`"),)
     read = name in slots.kept and Elsewhere(context.state, context.reports, "").is_read(slots.kept[name].id)

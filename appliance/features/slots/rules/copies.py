@@ -96,7 +96,10 @@ def fate(survey: Survey, slot: LocalSlot) -> Fate:
         return Fate.RELEASE if stays and not _was_declared(survey, slot.name) else Fate.DROP
     if not wanted or (survey.in_recovery and not slot.read and slot.age_s < UNKNOWN_S):
         return Fate.LEAVE
-    return Fate.ADOPT if kept is None else _namesake(survey, kept, slot)
+    found = Fate.ADOPT if kept is None else _namesake(survey, kept, slot)
+    if state.last_primary is None and found is not Fate.CLAIM:  # only the primary site decides which slots are kept
+        return Fate.LEAVE if mark is None else Fate.DROP
+    return found
 
 
 def _was_declared(survey: Survey, name: str) -> bool:
@@ -138,7 +141,7 @@ def to_forget(survey: Survey, held: Mapping[str, str]) -> tuple[str, ...]:
     forgotten that way, because it would then be created again with a gap.
     """
     found = []
-    for name, kept in survey.kept.items():
+    for name, kept in survey.kept.items() if survey.state.last_primary is not None else ():
         slot = survey.copy_of(kept)
         idle = not survey.elsewhere.is_read(kept.id) and (slot is None or not slot.read)
         dropped = slot is None and held.get(name) == kept.id and idle and name not in survey.policy.declared
@@ -153,6 +156,8 @@ def to_forget(survey: Survey, held: Mapping[str, str]) -> tuple[str, ...]:
 
 def to_create(survey: Survey) -> dict[str, SlotSpec]:
     """Return the declared and reset slots that do not exist yet. A kept slot is never created again automatically."""
+    if survey.state.last_primary is None:
+        return {}
     wanted = {**survey.state.logical_slots.reset, **survey.policy.declared}
     gone = {slot.name for slot in inherited(survey)}
     return {name: spec for name, spec in wanted.items() if name not in survey.kept and name not in gone}

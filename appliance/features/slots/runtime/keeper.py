@@ -19,6 +19,7 @@ from appliance.ha.model.logical_slots import LogicalReport, Mark, Pin
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import FRESH_S
 from appliance.ha.slots.members import STANDBY_DECODING, Elsewhere, keeps_copies
+from appliance.ha.slots.sites import other_site
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.node.slots import marks
 from appliance.node.slots.promotion import set_flags
@@ -93,7 +94,7 @@ class Keeper:
         self._since_s = {key: self._since_s.get(key, now_s) for key in (*unknown, *wanted)}
         slots = {name: replace(slot, age_s=now_s - self._since_s.get(name, now_s)) for name, slot in found.items()}
         where = (polled.in_recovery, instance.timeline, polled.end_lsn)
-        elsewhere = Elsewhere(state, shown.reports, shown.node)
+        elsewhere = Elsewhere(state, shown.reports, shown.node, other_site(state, shown.seen.linked))
         return Survey(state, shown.policy.logical, shown.node, self._major, *where, slots, elsewhere, polled.databases)
 
     def _write_mark(self, name: str, mark: Mark | None) -> None:
@@ -206,6 +207,7 @@ class Keeper:
         waiting = any(
             s.report.logical and s.report.logical.creating and s.age_s <= FRESH_S for s in shown.reports.values()
         )
+        waiting |= (site := other_site(survey.state, shown.seen.linked)) is not None and site.creating
         if waiting and self._major >= STANDBY_DECODING and boottime_s() - self._logged_s >= 1.0:
             self._logged_s = boottime_s()
             self._monitor.execute("SELECT pg_log_standby_snapshot()")

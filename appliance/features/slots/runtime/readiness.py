@@ -2,13 +2,16 @@
 
 from collections.abc import Callable, Mapping
 
+from appliance.cluster.sites.roles import follows
 from appliance.cluster.slots.values import KeptSlot
+from appliance.cluster.standby.values import SOURCE
 from appliance.features.slots.rules import copies
 from appliance.features.slots.rules.copies import SEED_PREFIX, LocalSlot, Survey
 from appliance.ha.model.logical_slots import CopySeen, Readiness
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.slots import proof
 from appliance.ha.slots.members import STANDBY_DECODING
+from appliance.ha.slots.sites import other_site
 from appliance.node.runtime.clock import boottime_s
 from appliance.status.snapshot import NodeSnapshot
 
@@ -29,7 +32,9 @@ class ReadinessWatch:
         """By ID of a missing copy: the slot's position, and when its consumer was last known to be active."""
         self._needed: dict[str, int | None] = {}
         """By slot ID: the catalog_xmin from which a standby's copy is proven; None until it is protected."""
-        self._epoch = 0
+        self._epoch = (0, 0)
+        self._unlinked_lsn: int | None = None
+        """How far this member of a standby site had replayed when its link went down."""
         self._adoptions = (0, 0.0)
 
     def copies(
@@ -38,8 +43,17 @@ class ReadinessWatch:
         adoptions, held = survey.state.logical_slots.adoptions, survey.state.appointment
         if adoptions != self._adoptions[0]:
             self._adoptions = (adoptions, boottime_s())
-        if held is not None and held.opened and held.epoch != self._epoch and survey.in_recovery:
-            self._epoch, self._needed = held.epoch, {}
+        if held is not None and held.opened and (held.epoch, held.timeline) != self._epoch and survey.in_recovery:
+            self._epoch, self._needed = (held.epoch, held.timeline), {}
+        # The other site may have removed the protection and set it again, unseen.
+        unlinked = follows(survey.state) and other_site(survey.state, shown.seen.linked) is None
+        if (
+            self._unlinked_lsn is not None
+            and follows(survey.state)
+            and (not unlinked or survey.end_lsn > self._unlinked_lsn)
+        ):
+            self._needed = {}
+        self._unlinked_lsn = survey.end_lsn if unlinked else None
         self._watch_consumers(survey)
         found = []
         for _, kept in sorted(survey.kept.items()):
@@ -99,15 +113,13 @@ class ReadinessWatch:
 
     def _is_proven(self, shown: NodeSnapshot, survey: Survey, kept: KeptSlot, slot: LocalSlot) -> bool:
         """The primary has kept all catalog rows from its own horizon on, and keeps them for this copy once pinned."""
-        state, primary = survey.state, primary_report(survey.state, shown.reports)
         if not survey.in_recovery:
             if self._needed.get(kept.id, 0) is None:  # promoted without a proof
                 self._needed[kept.id] = proof.horizon(None, shown.report.vitals.transactions)
-        elif primary is not None and state.primary is not None and shown.report.streaming:
-            pinned = proof.is_pinned(state, shown.reports, survey.me, shown.report.upstream, slot.catalog_xmin)
+        else:
+            pinned, horizon = _protection(shown, survey, kept, slot.catalog_xmin)
             if pinned and self._needed.get(kept.id) is None:
-                there = survey.elsewhere.on(primary.node, kept.id)
-                self._needed[kept.id] = proof.horizon(there, primary.vitals.transactions)
+                self._needed[kept.id] = horizon
             elif pinned is False:
                 self._needed[kept.id] = None
         if survey.in_recovery:
@@ -116,3 +128,17 @@ class ReadinessWatch:
             return True
         needed = self._needed[kept.id]
         return needed is not None and proof.reaches(slot.catalog_xmin, needed)
+
+
+def _protection(shown: NodeSnapshot, survey: Survey, kept: KeptSlot, xmin: int) -> tuple[bool | None, int]:
+    """Return whether all slots on the way to the primary protect `xmin`, if that is known, and its horizon."""
+    state, primary = survey.state, primary_report(survey.state, shown.reports)
+    near = state.standby_leader == survey.me or proof.is_pinned(
+        state, shown.reports, survey.me, shown.report.upstream, xmin
+    )
+    if follows(state) and (site := other_site(state, shown.seen.linked)) is not None:
+        far = proof.is_pinned_at_site(site, xmin)
+        return far is not False and near and far, proof.horizon(survey.elsewhere.on(SOURCE, kept.id), site.next_xid)
+    if primary is None or state.primary is None or not shown.report.streaming:
+        return None, 0
+    return near, proof.horizon(survey.elsewhere.on(primary.node, kept.id), primary.vitals.transactions)

@@ -45,7 +45,7 @@ WHERE relkind = 'r' AND oid < 16384 AND relname <> 'pg_largeobject'
 def check(spec: UpgradeSpec, progress: Progress) -> UpgradeChecked:
     server, checks = own_server(spec), list[Check]()
     stages = [_layout(spec), _space(spec, server), _archive(spec, server)]
-    stages += [_replication(spec, server)] if spec.member == spec.plan.primary else []
+    stages += [_replication(spec, server), _citus(spec, server)] if spec.member == spec.plan.primary else []
     for stage in (*stages, _trial(spec, server, progress)):
         checks += (Check(code, spec.member, ok, detail) for code, ok, detail in stage)
         if not all(each.ok for each in checks):
@@ -123,7 +123,8 @@ def _archive(spec: UpgradeSpec, server: Server) -> _Found:
 
 
 def _replication(spec: UpgradeSpec, server: Server) -> _Found:
-    if prepared := server.column("SELECT gid FROM pg_prepared_xacts ORDER BY prepared LIMIT 5"):
+    own = "gid NOT LIKE 'citus\\_%'" if read_policy(spec.plan.document).citus else "true"  # the nodes finish those
+    if prepared := server.column(f"SELECT gid FROM pg_prepared_xacts WHERE {own} ORDER BY prepared LIMIT 5"):  # noqa: S608
         yield "upgrade.prepared", False, f"prepared transactions exist ({', '.join(prepared)}); commit or roll back"
     old, keeps = f"PostgreSQL {spec.old.major}", spec.old.major >= _KEEPS_LOGICAL_STATE
     query = "SELECT slot_name, active FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary"
@@ -139,6 +140,17 @@ def _replication(spec: UpgradeSpec, server: Server) -> _Found:
     for name in () if keeps else server.column("SELECT subname FROM pg_subscription"):
         detail = f"subscription {name} would lose its position in an upgrade from {old}; drop it first"
         yield "upgrade.subscription", False, detail
+
+
+def _citus(spec: UpgradeSpec, server: Server) -> _Found:
+    citus = read_policy(spec.plan.document).citus
+    for (database,) in server.everywhere("SELECT current_database() FROM pg_extension WHERE extname = 'citus'"):
+        if citus is None or database not in citus.databases:
+            yield "upgrade.extension", False, f"Citus' metadata in {database} would be lost; add it to citus.databases"
+        elif not server.ask("SELECT FROM pg_namespace WHERE nspname = 'public'", database):
+            yield "upgrade.extension", False, f"Citus saves its metadata in the schema public; create it in {database}"
+        elif server.ask("SELECT FROM pg_dist_background_job WHERE state IN ('scheduled', 'running')", database):
+            yield "citus.busy", False, f"a rebalance is running in {database}; wait for it, or stop it"
 
 
 def _trial(spec: UpgradeSpec, server: Server, progress: Progress) -> _Found:
@@ -184,6 +196,8 @@ def _extensions(spec: UpgradeSpec, server: Server, trial: Server) -> _Found:
     for name, version in sorted(set(server.everywhere("SELECT extname, extversion FROM pg_extension"))):
         if name not in available:
             yield "upgrade.extension", False, f"extension {name} is missing; {remedy}, or drop it"
+        elif name == "citus" and available[name] != version:
+            yield "upgrade.extension", False, f"Citus must stay at version {version}; {remedy}"
         elif available[name] != version and spec.member == spec.plan.primary:
             action = "is updated" if spec.plan.update_extensions else "can be updated (--update-extensions)"
             yield "upgrade.extension", True, f"extension {name} {version} {action} to {available[name]}"

@@ -5,17 +5,25 @@ from dataclasses import field
 from typing import Literal
 
 from appliance.cluster.apply import apply
+from appliance.cluster.citus.groups import own_group
+from appliance.cluster.commands import Command
 from appliance.cluster.config import flat, read_policy
 from appliance.cluster.config_input import changed
+from appliance.cluster.joint.roles import leading_link, peers
+from appliance.cluster.joint.values import JointKind
+from appliance.cluster.links.values import Link, LinkKind
 from appliance.cluster.records import Right
 from appliance.cluster.refusal import Refusal
+from appliance.cluster.sites.roles import follows
+from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.commands import BeginFinish, BeginRollback, BeginUpgrade
-from appliance.cluster.upgrade.generation import conflict_message, restored_document
+from appliance.cluster.upgrade.generation import conflict_message, restored_document, way_back
 from appliance.cluster.upgrade.values import Previous, Upgrade, UpgradePlan
 from appliance.cluster.values import Member
 from appliance.features.upgrade.rules.messages import EXAMINE_LIMIT_S, TRIAL_LIMIT_S
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import config_checks
+from appliance.ha.admission.joint import Share, joint_checks, jointly
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.election.sync_selection import may_be_waited_for
 from appliance.ha.leader import upgrade as leader
@@ -42,8 +50,16 @@ class UpgradeRequest:
     allow_data_loss: bool = False
     derived_stop_s: float = 0.0
     subscribes: bool = False
-    """these two are set by the Raft leader"""
+    version: str = ""
+    """these three are set by the Raft leader"""
+    share: Share = Share()
     kind: Literal["upgrade"] = "upgrade"
+
+    def for_peer(self, link: Link, context: RequestContext) -> "UpgradeRequest":
+        """Each cluster chooses its own member to keep. The leading one accepts a loss, and limits the stop."""
+        keeps = self.action != "start" or bool(plan_of(self, context).kept)
+        accepted = self.allow_data_loss or link.kind is LinkKind.SITE
+        return replace(self, keep_back=None if keeps else "", allow_data_loss=accepted, share=Share(True, keeps))
 
     @property
     def tests_s(self) -> float:
@@ -67,7 +83,7 @@ def plan_of(request: UpgradeRequest, context: RequestContext) -> UpgradePlan:
 
 
 def _standbys(context: RequestContext) -> list[Member]:
-    return [member for member in leader.data_members(context.state) if member.name != context.state.primary]
+    return [member for member in leader.data_members(context.state) if member.name != context.state.leader]
 
 
 def _can_be_kept(member: Member) -> bool:
@@ -79,12 +95,29 @@ def _remaining(context: RequestContext, kept: str) -> int:
 
 
 def _default_kept(context: RequestContext) -> str:
-    needed = max(1, context.policy.synchronous_node_count)
+    needed = 0 if follows(context.state) else max(1, context.policy.synchronous_node_count)
     spare = (m for m in _standbys(context) if _can_be_kept(m) and _remaining(context, m.name) >= needed)
     return max(((member.nosync, member.name) for member in spare), default=(False, ""))[1]
 
 
-def _command(request: UpgradeRequest, context: RequestContext) -> BeginUpgrade | BeginFinish | BeginRollback:
+def _is_joint(request: UpgradeRequest, state: ClusterState) -> bool:
+    """A rollback before the switch only cancels the upgrade. A Citus group needs the barriers also without workers."""
+    switched = state.upgrade is not None and state.upgrade.previous is not None
+    if request.action == "finish" and leading_link(state) is not None:
+        return request.share.relayed
+    linked = bool(peers(state)) or own_group(state) is not None
+    return linked and (request.action == "start" or switched or request.share.relayed)
+
+
+def _command(request: UpgradeRequest, context: RequestContext) -> Command:
+    command, kind = (
+        _own_command(request, context),
+        JointKind("upgrade" if request.action == "start" else request.action),
+    )
+    return jointly(kind, request.share, command, context) if _is_joint(request, context.state) else command
+
+
+def _own_command(request: UpgradeRequest, context: RequestContext) -> BeginUpgrade | BeginFinish | BeginRollback:
     state = context.state
     if request.action == "finish":
         return BeginFinish(context.id, state.upgrades, context.order)
@@ -105,6 +138,12 @@ def _checks(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ..
     if foreign := sorted(request.patch.keys() - {"postgresql"}):
         detail = f"{foreign[0]}: an upgrade changes only `postgresql`; use `appliance config set` for other settings"
         return (Check("config.invalid", "", False, detail),)
+    if _is_joint(request, context.state):
+        refusal = (
+            ("site.linked", "; or run `appliance link remove`") if context.state.site else ("citus.unsupported", "")
+        )
+        if failed := tuple(joint_checks(request.share, context, *refusal)):
+            return failed
     if (refused := apply(context.state, _command(request, context)).refused) is not None:
         code, message = Refusal.parse(refused)
         return (Check(code, "", False, message),)
@@ -113,7 +152,11 @@ def _checks(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ..
     members = tuple(_member_check(context, member) for member in leader.data_members(context.state))
     if request.action == "finish":
         return (*members, _finish_check(context))
-    return (*members, *_plan_checks(context, plan_of(request, context)))
+    plan = plan_of(request, context)
+    if request.share.keeps_back and plan.primary and not plan.kept:
+        detail = "this group can spare no standby, so no group could roll back; add one, or use --keep-back none"
+        return (Check("upgrade.keep_back", "", False, detail),)
+    return (*members, *_plan_checks(context, plan))
 
 
 def _member_check(context: RequestContext, member: Member) -> Check:
@@ -121,8 +164,8 @@ def _member_check(context: RequestContext, member: Member) -> Check:
     if seen is None or seen.age_s > FRESH_S:
         return Check("upgrade.member", name, False, "is not reporting; start its node, or remove the member")
     report = seen.report
-    if upgrade is not None and name != context.state.primary:
-        return Check("upgrade.member", name, context.state.primary is not None, f"is {report.status}")
+    if upgrade is not None and name != context.state.leader:
+        return Check("upgrade.member", name, context.state.leader is not None, f"is {report.status}")
     if report.wants_rebuild or not (report.streaming or report.restoring or report.in_recovery is False):
         problem = f"is not ready: {report.doing}"
     elif upgrade is not None:
@@ -152,6 +195,7 @@ def _plan_checks(context: RequestContext, plan: UpgradePlan) -> Iterator[Check]:
     back = f"{plan.kept} stays on PostgreSQL {plan.old_major} for a rollback"
     without = "no standby is kept back, so only a backup can undo the upgrade"
     without += "" if context.policy.backup.enabled else "; backups are not enabled"
+    without = without if plan.primary else "no standby is kept back, so a rollback would copy this site again"
     yield Check("upgrade.keep_back", "", not problem, problem or (back if plan.kept else without))
     if plan.document != state.config.document:
         found = config_checks(state, plan.document, None, context.right, context.election_max_s)
@@ -178,6 +222,8 @@ def _rollback_checks(context: RequestContext) -> Iterator[Check]:
         return
     obstacle = leader.rollback_obstacle(state, context.reports, upgrade)
     outcome = f"becomes the primary; {_loss(context, upgrade)}; unlogged tables are emptied"
+    if follows(state):
+        outcome = "becomes the standby leader" if way_back(state) else "no member is kept, so the site is copied again"
     yield Check("upgrade.keep_back", upgrade.kept, not obstacle, obstacle or outcome)
     others = f"the other members need PostgreSQL {upgrade.plan.old_major}, and are reinitialized"
     yield Check("upgrade.member", "", True, f"{others}; each keeps its present data directory for at least an hour")

@@ -34,7 +34,11 @@ def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> t
     if len({answer.version for answer in answers.values()} - {""}) > 1:
         versions = ", ".join(f"{name} has {answer.version}" for name, answer in answers.items() if answer.version)
         checks += (Check("upgrade.programs", "", False, f"{versions}; install the same version everywhere"),)
-    if first_failed(checks) is not None:
+    version = min(answer.version for answer in answers.values())
+    if not plan.primary and version and version != wish.version:
+        detail = f"this site has {version}, and the primary site {wish.version}; install the same version everywhere"
+        checks += (Check("upgrade.programs", "", False, detail),)
+    if first_failed(checks) is not None or not plan.primary:
         return wish, checks
     rehearsed = _ask(cluster, (plan.primary,), CheckUpgrade(plan, rehearse=True))[plan.primary]
     checks += rehearsed.checks
@@ -48,13 +52,16 @@ def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> t
     fits = expected_s <= limit_s
     limit = f"the upgrade is given up after {limit_s:g} s" if fits else f"raise --max-stop, which is {limit_s:g} s"
     stop = Check("upgrade.stop", "", fits, f"reads and writes stop for about {expected_s} s; {limit}")
-    return replace(wish, derived_stop_s=limit_s, subscribes=answers[plan.primary].subscribes), (*checks, stop)
+    return replace(wish, derived_stop_s=limit_s, version=version, subscribes=answers[plan.primary].subscribes), (
+        *checks,
+        stop,
+    )
 
 
 def _try_old_version(state: ClusterState, cluster: ClusterAccess) -> tuple[Check, ...]:
     """Test the restored settings on the kept member. The old version's libraries may have been removed meanwhile."""
     upgrade = state.upgrade
-    if upgrade is None or upgrade.previous is None:
+    if upgrade is None or upgrade.previous is None or not upgrade.kept:
         return ()
     question, old = Examine(restored_document(state, upgrade.previous), {}), f"PostgreSQL {upgrade.plan.old_major}"
     result: Examined | Unanswered = cluster.ask(upgrade.kept, question, TRIAL_LIMIT_S)

@@ -4,7 +4,7 @@ from appliance.cluster.apply import apply, refusal_of
 from appliance.cluster.commands import Command, NotePosition
 from appliance.cluster.records import Order
 from appliance.cluster.sites import settings
-from appliance.cluster.sites.commands import CancelHandover, EndWait, HandOverSite, NoteSettings, TakeTerm
+from appliance.cluster.sites.commands import CancelHandover, EndWait, FollowSlots, HandOverSite, NoteSettings, TakeTerm
 from appliance.cluster.sites.roles import awaited_end, follows, yields
 from appliance.cluster.sites.values import Cause, Site
 from appliance.cluster.standby.commands import ElectAfterDrain, NameStandbyLeader
@@ -19,6 +19,7 @@ from appliance.ha.leader.sites.progress import best_position, lacking_bytes, pro
 from appliance.ha.leader.sites.takeover import has_been_silent
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.slots.sites import not_ready, other_site
 
 HANDOVER_LIMIT_S = 10.0
 """Writes stay stopped for this long while the other site does not confirm the last WAL."""
@@ -68,7 +69,7 @@ def lead_site(now: Situation) -> Plan | None:
     if site.waits:
         return _end_wait(now, site)
     if follows(state):
-        return _note_settings(now, site)
+        return _note_settings(now, site) or _follow_slots(now, site)
     return None if state.last_primary is not None else _promote(now, site)
 
 
@@ -89,6 +90,13 @@ def _note_settings(now: Situation, site: Site) -> Plan | None:
     return _if_applied(now, f"recording the settings of {site.peer}", NoteSettings(peer.settings))
 
 
+def _follow_slots(now: Situation, site: Site) -> Plan | None:
+    slots = other_site(now.state, now.linked)
+    return slots and _if_applied(
+        now, f"recording the logical slots of {site.peer}", FollowSlots(slots.version, slots.kept)
+    )
+
+
 def _hand_over(now: Situation, site: Site) -> Plan | None:
     state, held, peer = now.state, now.state.appointment, now.linked.site.peer
     assert held is not None
@@ -97,6 +105,8 @@ def _hand_over(now: Situation, site: Site) -> Plan | None:
     least_copy = settings.version_of(state) if now.linked.site.shares_settings else ()
     if held.ended is None or not has_stopped(state):
         reason = f"{held.node} did not shut down cleanly"
+    elif site.needs_slots and peer is not None and peer.confirms and (names := not_ready(state, peer.slots)):
+        reason = f"{site.peer} has no ready copy of {names}"
     elif peer is not None and peer.confirms == held.ended and peer.copied >= least_copy:
         reason = f"{site.peer} has all WAL of {held.node}"
         return Plan(reason, (HandOverSite(site.handover, held.ended, _order(now, reason)),))

@@ -54,6 +54,7 @@ class SettingsWatch:
             state.logical_slots,
             state.adoption,
             state.backups.stanza,
+            state.joint,
             state.upgrade and state.upgrade.gated,
             policy.citus
             and (trusted(state), linked_epochs(state), state.citus, state.appointment, self._local.citus.resolved),

@@ -1,0 +1,36 @@
+"""Find the last consistent point of all Citus groups in the coordinator's archive (R27)."""
+
+import math
+
+from appliance.cluster.backup.values import Target
+from appliance.cluster.citus.points import ARCHIVE_LIMIT_S, ConsistentPoint, recorded_points
+from appliance.features.backup.jobs.archived_wal import ArchivedWal, UnreadableError
+from appliance.features.backup.jobs.targets import segment_at
+from appliance.features.backup.windows import History, TargetError, target_in_words
+
+
+def last_point(wal: ArchivedWal, current: History, target: Target) -> ConsistentPoint:
+    """A time without a timeline means the data that were in use then, also on a history that was given up."""
+    until_s = target.unix_s if target.kind == "time" else math.inf
+    any_history, problem = target.kind == "time" and not target.timeline, "the archive has none"
+    try:
+        for history, segments in sorted(wal.timelines.items(), key=lambda each: -each[0].timeline):
+            if not any_history and not current.contains(history.timeline, 0):
+                continue
+            start_lsn = history.forks[-1].lsn if history.forks else 0
+            whole = range(segments[0], segments[-1] + 1)
+            last = whole[-1] if math.isinf(until_s) else segment_at(wal, history, whole, until_s + ARCHIVE_LIMIT_S)
+            records = (each for n in segments[::-1] if n <= last for each in wal.records(history, n, "XLOG")[::-1])
+            for point in recorded_points(
+                text.removeprefix("RESTORE_POINT ") for lsn, text in records if lsn >= start_lsn
+            ):
+                own = point.groups[0]
+                if point.unix_ms <= round(min(until_s, 1e12) * 1000, 3) and (
+                    any_history or current.contains(own.timeline, own.lsn)
+                ):
+                    return point
+    except UnreadableError as error:
+        problem = str(error)
+    except TimeoutError:
+        problem = "there is none nearby, so name an earlier time"
+    raise TargetError(f"cannot find a consistent point of all Citus groups up to {target_in_words(target)}: {problem}")

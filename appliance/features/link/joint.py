@@ -1,0 +1,92 @@
+"""Start a joint operation (R30). The other clusters only check it, and join once the leading one has logged it."""
+
+from collections.abc import Mapping
+from functools import partial
+from queue import SimpleQueue
+from typing import Any
+
+from appliance.cluster.joint.commands import BeginJoint
+from appliance.cluster.joint.roles import leading_link
+from appliance.cluster.joint.values import JointKind, Standing
+from appliance.cluster.links.values import Link
+from appliance.features.link.client import Watcher
+from appliance.features.link.messages import AskJoint, LinkError
+from appliance.frozen import replace
+from appliance.ha.admission.spec import RequestContext
+from appliance.ha.leader.operations import spec_of
+from appliance.ha.model.checks import Check
+from appliance.ha.model.requests import REPOSITORY_WAIT_S, Request
+from appliance.node.features.service import IsCurrent, Job, Node, Runtime
+from appliance.node.leader.coordinator import PROPOSE_LIMIT_S
+from appliance.node.runtime.cluster_access import Refused
+from appliance.status.snapshot import OperatorAnswer, OperatorRequest
+
+KINDS = ("restore", "upgrade")
+"""Their requests have the field `share` and the method `for_peer`."""
+_KEPT = 8
+
+
+class Joints:
+    """Called on pool threads and on the links' threads."""
+
+    def __init__(self, node: Node, runtime: Runtime) -> None:
+        self._node, self._runtime = node, runtime
+        self._checked: tuple[BeginJoint, ...] = ()
+
+    def examine(
+        self, request: Any, context: RequestContext, watchers: Mapping[str, Watcher]
+    ) -> tuple[Request, tuple[Check, ...]]:
+        to_command = spec_of(request.kind).to_command
+        if to_command is None or not isinstance(command := to_command(request, context), BeginJoint):
+            return request, ()
+        if not command.joint.leads:
+            self._checked = (command, *self._checked)[:_KEPT]
+            return request, ()
+        links, checks, finished = [context.state.links[name] for name in command.joint.links], list[Check](), []
+        answers = {link.id: SimpleQueue[OperatorAnswer]() for link in links}
+        limit_s = max(REPOSITORY_WAIT_S, getattr(request, "tests_s", 0.0))
+        for link in links:
+            asked = OperatorRequest(
+                context.id, context.order.requester, request.for_peer(link, context), context.order.reason
+            )
+            ask = partial(_ask, watchers[link.id], asked, limit_s, answers[link.id])
+            self._runtime.run_once(Job(f"check {context.id} in {link.peer}", ask, 2 * limit_s))
+        for link in links:
+            answer = answers[link.id].get(timeout=2 * limit_s)
+            if command.joint.kind is JointKind.FINISH and answer.code == "upgrade.none":
+                finished.append(link.id)
+            elif answer.outcome != "accepted":
+                checks.append(Check(answer.code, "", False, f"{link.peer}: {answer.message}"))
+            else:
+                checks += (replace(c, candidate=f"{link.peer} {c.candidate}".strip()) for c in answer.checks)
+        return replace(request, share=replace(request.share, finished=tuple(finished))), tuple(checks)
+
+    def check(self, link: Link, request: OperatorRequest) -> OperatorAnswer:
+        leader = leading_link(self._node.cluster.view().state)
+        if leader is None or leader.id != link.id or request.wish.kind not in KINDS:
+            raise LinkError(f"{link.peer} cannot lead this operation")
+        requester = f"{request.requester[:100]} at {link.peer}"
+        return self._node.submit(replace(request, requester=requester, dry_run=True))
+
+    def join(self, link: Link, theirs: Standing) -> None:
+        """An unknown outcome is tried again with the next answer."""
+        state = self._node.cluster.view().state
+        command = next((each for each in self._checked if each.joint.standing.id == theirs.id), None)
+        if command is None or link.id not in command.joint.links:
+            return
+        if not theirs.problem and not any(each.id == theirs.id for each in state.operations):
+            outcome = self._node.cluster.propose(command, PROPOSE_LIMIT_S)
+            if not isinstance(outcome, Refused) or outcome.index is None:
+                return
+            self._node.events.emit("joint.refused", "warning", operation=theirs.id, reason=outcome.reason)
+        self._checked = tuple(each for each in self._checked if each.joint.standing.id != theirs.id)
+
+
+def _ask(
+    watcher: Watcher, request: OperatorRequest, limit_s: float, answers: SimpleQueue[OperatorAnswer], _: IsCurrent
+) -> None:
+    try:
+        with watcher.connect(watcher.member) as connection:
+            answers.put(connection.ask(AskJoint(request), OperatorAnswer, limit_s))
+    except LinkError as error:
+        answers.put(OperatorAnswer("refused", request.id, "link.down", str(error)))
