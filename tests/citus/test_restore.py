@@ -25,8 +25,7 @@ def backed_up():
         for cluster in groups.clusters:
             backups.with_backups(cluster, repository)
         create_tables(groups.start().link())
-        for cluster in groups.clusters:
-            backups.wait_restorable(cluster)
+        groups.wait_until(lambda: all(backups.backups(node)["windows"] for node in groups.nodes), "all have a backup")
         yield groups
 
 

@@ -11,7 +11,9 @@ from appliance.features.backup.recovery.names import DATABASES, FIRST_USER_OID, 
 
 SHOWN = 1000
 _CHANGES_SHOWN = 100
-_ROW = re.compile(rb"\nrmgr: Heap [^,]*, tx: +(\d+)[^d]*desc: (?:DELETE|UPDATE|HOT_UPDATE)[^#\n]*#0: rel \d+/(\d+/\d+)")
+_ROW = re.compile(
+    rb"\nrmgr: Heap [^,]*+, tx: ++(\d++)[^d]*+desc: (?:DELETE|UPDATE|HOT_UPDATE)[^#\n]*+#0: rel \d+/(\d+/\d+)"
+)
 _CATALOG_BLOCK = re.compile(rb"/(?:1259|1262|2615) blk ")
 _CATALOG = re.compile(
     rb"\nrmgr: .*?/ *(\d+), tx: +(\d+), lsn: ([0-9A-F]{1,8}/[0-9A-F]{1,8}), [^d]*desc: (\w+)(?: .*?off:? (\d+))?"
@@ -69,7 +71,8 @@ class Search:
 
     def feed(self, text: bytes, record: Callable[[int, int], bytes]) -> None:
         """Take whole lines, each after a line break. `record` returns the bytes for a position and a length."""
-        for (xid, file), count in Counter(_ROW.findall(text)).items():
+        changes_rows = b"UPDATE" in text or b"DELETE" in text  # much faster than the pattern, as in a bulk load
+        for (xid, file), count in Counter(_ROW.findall(text) if changes_rows else ()).items():
             rows = self._rows[xid]
             rows[file] = rows.get(file, 0) + count
         done = 0

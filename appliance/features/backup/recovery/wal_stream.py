@@ -1,6 +1,7 @@
 """Run pg_waldump over a long range of the archive, while the next segments are downloaded."""
 
 import re
+import shutil
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -72,13 +73,14 @@ class WalStream:
         argv = [
             "timeout",
             str(_BATCH_LIMIT_S),
+            *(("stdbuf", "--output=64K") if shutil.which("stdbuf") else ()),  # it would wake this process every 4 kB
             self.binaries.tool("pg_waldump"),
             f"--path={self.directory}",
             f"--timeline={self.history.timeline}",
         ]
         argv += (f"--start={format_lsn(start_lsn)}", f"--end={format_lsn(end_lsn)}")
         pipe, env = subprocess.PIPE, environment({"TZ": "UTC"})
-        with subprocess.Popen(argv, stdout=pipe, stderr=pipe, env=env, pipesize=_CHUNK_BYTES) as process:
+        with subprocess.Popen(argv, stdout=pipe, stderr=pipe, env=env, pipesize=2 * _CHUNK_BYTES) as process:
             assert process.stdout is not None
             if skip_first:
                 process.stdout.readline()
