@@ -18,7 +18,7 @@
     - name: Check that this is not a Citus group
       ansible.builtin.assert:
         that: not _appliance_citus
-        fail_msg: a major upgrade of a Citus group is not supported
+        fail_msg: install the new PostgreSQL and Citus, and run `appliance upgrade postgres` at the coordinator
         quiet: true
 
     - name: Check that one cluster is selected
@@ -139,6 +139,7 @@
         - "{{ '--max-stop=' ~ appliance_upgrade_max_stop if appliance_upgrade_max_stop else '' }}"
         - "{{ [appliance_upgrade_set] | flatten | map('regex_replace', '^', '--set=') | list }}"
         - "{{ '--update-extensions' if appliance_upgrade_extensions | bool else '' }}"
+        - "{{ '--keep-current' if appliance_upgrade_keep_current | bool else '' }}"
       finish: [--finish]
       rollback: [--rollback, "{{ '--allow-data-loss' if appliance_upgrade_allow_data_loss | bool else '' }}"]
     uninstalled: >-

@@ -29,7 +29,7 @@ from appliance.cluster.records import (
 from appliance.cluster.sites.values import Site
 from appliance.cluster.slots.values import LogicalSlots
 from appliance.cluster.standby.values import StandbyCluster, StandbyStage
-from appliance.cluster.upgrade.values import Generation, Upgrade
+from appliance.cluster.upgrade.values import Generation, Stage, Upgrade
 from appliance.cluster.values import (
     ASYNCHRONOUS,
     Appointment,
@@ -169,6 +169,12 @@ class ClusterState:
     def frozen(self) -> bool:
         """Whether a major upgrade keeps the cluster without a primary (R22)."""
         return self.upgrade is not None and self.upgrade.stage.frozen
+
+    @property
+    def catches_up(self) -> bool:
+        """Whether a lossless rollback of an upgrade keeps clients away (R31)."""
+        own = self.upgrade
+        return own is not None and (own.stage is Stage.CATCH_UP or bool(own.current and own.current.verified_lsn))
 
     @property
     def timeline_history(self) -> tuple[HistoryEntry, ...]:

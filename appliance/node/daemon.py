@@ -314,7 +314,9 @@ class _Node:
             self._binaries = self._validator.binaries = self._gateway.binaries = binaries
             for part in (self._local, self._router):
                 part.use(binaries)
-        return seen
+        own = state.upgrade
+        subscribes = bool(own and own.current and own.current.running and own.plan.kept == self._config.name)
+        return seen and replace(seen, subscribes=subscribes, drained=state.catches_up and self._router.drained(state))
 
     def _amend(self, report: Report) -> Report:
         if alerts := (*self._notifier.alerts, *self._threads.alerts):

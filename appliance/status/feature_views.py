@@ -213,6 +213,11 @@ class UpgradeView:
     kept: str | None
     """the standby that stays on the old version"""
     operation: str
+    keep_current: bool = False
+    lag_bytes: int | None = None
+    """of the kept standby; null unless it is current and connected"""
+    not_current: str = ""
+    """why a rollback can no longer be lossless"""
 
 
 Outcome = Literal["lossless", "lossy", "manual", "no_quorum", "unknown"]

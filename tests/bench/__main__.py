@@ -13,6 +13,7 @@ without 50 logical slots, and measures when a subscriber resumes. `routes` measu
 clients of each route write again. `prewarm` compares the throughput after a switchover with and without pg_prewarm.
 `growth` compares failover and rejoin with 750 MB, 7.5 GB and 1,000 connections; it needs 30 GB of disk space.
 `upgrade` compares the write stop of a major upgrade with a bare `pg_upgrade --link` of the same data.
+`keep-current`, `sites-upgrade` and `citus-upgrade` compare its variants. `citus-points` measures consistent points.
 `zones` loses the primary's zone of a stretched cluster, with 80 ms between the zones, and `zones-load` is
 `load` on that cluster; both need root. So do `sites`, which switches over, loses a site and compares local failovers
 with two linked sites and an arbiter, and `sites-load`. `citus` switches over and fails over a Citus worker; it needs
@@ -40,6 +41,7 @@ from tests.bench.backup.recovery import recovery
 from tests.bench.backup.speed import against_release, speed
 from tests.bench.backup.window import window
 from tests.bench.citus import citus
+from tests.bench.citus_points import citus_points
 from tests.bench.compare import compare
 from tests.bench.databases import databases
 from tests.bench.events import EVENTS, PARTITIONS, Seen, form, host_lost
@@ -47,6 +49,8 @@ from tests.bench.growth import growth
 from tests.bench.health import health
 from tests.bench.idle import idle
 from tests.bench.integrity import integrity
+from tests.bench.keep_current import keep_current
+from tests.bench.linked_upgrade import citus_upgrade, sites_upgrade
 from tests.bench.load import load, overload
 from tests.bench.operating import commands, configuration, scale
 from tests.bench.page import page
@@ -86,6 +90,10 @@ ON_REQUEST = (
     "sites",
     "sites-load",
     "citus",
+    "citus-points",
+    "citus-upgrade",
+    "sites-upgrade",
+    "keep-current",
     "limits",
 )
 LOADS = {"zones-load": zones_load, "sites-load": sites_load}
@@ -132,8 +140,21 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         yield from window(runs)
     yield from adopt(runs, options.megabytes, options.mode) if "adopt" in wanted else ()
     yield from (run(options.minutes) for name, run in LOADS.items() if name in wanted)
-    for benchmark in (slots, routes, prewarm, growth, upgrade, zones, sites, citus):
-        yield from benchmark(runs) if benchmark.__name__ in wanted else ()
+    for benchmark in (
+        slots,
+        routes,
+        prewarm,
+        growth,
+        upgrade,
+        zones,
+        sites,
+        citus,
+        citus_points,
+        citus_upgrade,
+        sites_upgrade,
+        keep_current,
+    ):
+        yield from benchmark(runs) if benchmark.__name__.replace("_", "-") in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:
         yield from _partitions(cuts, runs, settings, config)
 

@@ -109,6 +109,12 @@ class UpgradeCluster(Cluster):
         assert {node.name: major_of(node) for node in self.data()} == {node.name: major for node in self.data()}
         return primary
 
+    def on_kept(self, name):
+        """Connect to the private server of a member that is kept current."""
+        port = self[name].place.postgres_port
+        host = str(self[name].directory / f"run/old{port}")
+        return psycopg.connect(host=host, port=port, user="postgres", dbname=APPLICATION, autocommit=True)
+
     def amcheck(self):
         self.primary().order("CREATE EXTENSION IF NOT EXISTS amcheck", database=APPLICATION)
         for node in self.data():

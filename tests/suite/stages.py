@@ -129,6 +129,8 @@ AREAS = {
     "upgrade": (
         "unit/features/upgrade",
         "model/test_upgrade.py",
+        "model/test_joint.py",
+        "nodes/sites/test_upgrade.py",
         "nodes/upgrade",
         _SERVICES,
         _LIFECYCLES,

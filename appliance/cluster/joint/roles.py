@@ -19,6 +19,23 @@ def leading_link(state: ClusterState) -> Link | None:
     return next(iter(peers(state)), None) if follows(state) or COORDINATOR in linked_groups(state) else None
 
 
+def showed_old_version(state: ClusterState, link: Link) -> bool:
+    """Return whether the peer last served the version from before this cluster's unfinished upgrade."""
+    upgrade, card = state.upgrade, link.card
+    if upgrade is None or upgrade.previous is None or card is None:
+        return False
+    if card.citus is not None:
+        return card.citus.facts.postgresql == upgrade.plan.old_major
+    return card.system_identifier == upgrade.previous.system_identifier
+
+
+def missed_rollback(state: ClusterState) -> bool:
+    """Return whether the leading cluster has rolled back without this one, whose promise was overruled."""
+    joint, link = state.joint, leading_link(state)
+    overruled = joint is not None and joint.kind is JointKind.ROLLBACK and joint.standing.aborted
+    return overruled and link is not None and showed_old_version(state, link)
+
+
 def is_joint(state: ClusterState, operation: str) -> bool:
     return state.joint is not None and state.joint.standing.id == operation
 
@@ -36,6 +53,8 @@ def due_barrier(state: ClusterState) -> int:
     """Return the barrier that a Citus group's primary works towards; 0 for none."""
     if state.joint is None or not holds_clients(state) or state.joint.standing.waiting:
         return 0
-    last = barriers.STARTED if state.joint.kind is JointKind.UPGRADE else barriers.DECISION
+    last = (
+        barriers.STARTED if state.joint.kind is JointKind.UPGRADE and state.upgrade is not None else barriers.DECISION
+    )
     after = {barriers.READY: barriers.DRAINED, barriers.DRAINED: barriers.QUIET, last: barriers.SETTLED}
     return after.get(state.joint.standing.cleared, 0)

@@ -112,7 +112,7 @@ def _barriers(state: ClusterState, joint: Joint, command: Command, after: Cluste
     """Return the barrier that a command reaches, and the one that must be cleared before it applies."""
     own, is_group = joint.standing, own_group(state) is not None
     upgrades = state.upgrade is not None and state.upgrade.operation == own.id
-    if isinstance(command, AdvanceUpgrade) and upgrades and command.stage is Stage.SWITCHED:
+    if isinstance(command, AdvanceUpgrade) and upgrades and is_group and command.stage is Stage.SWITCHED:
         return STARTED, STARTED
     if joint.ended:
         return 0, 0
@@ -146,12 +146,15 @@ def _reached(state: ClusterState, joint: Joint, barrier: int) -> ClusterState:
 
 def _clear(state: ClusterState, joint: Joint, command: ClearBarrier, alone: Alone) -> ClusterState | str:
     own, upgrade = replace(joint.standing, cleared=command.barrier), state.upgrade
+    if command.barrier == SETTLED:  # only now is it known that no group was left behind
+        state = replace(
+            state, citus=replace(state.citus, acknowledged={**state.citus.acknowledged, **command.timelines})
+        )
     if not joint.standing.cleared < DECISION <= command.barrier:
         return replace(state, joint=replace(joint, standing=own, since_s=command.now_s))
     decided = replace(
         state,
         joint=replace(joint, standing=replace(own, converted=command.converted), since_s=command.now_s, held=""),
-        citus=replace(state.citus, acknowledged={**state.citus.acknowledged, **command.timelines}),
     )
     if joint.held:
         return _encoded(decided, joint.held, command.at, alone)

@@ -30,7 +30,9 @@ def settled(before: ClusterState, after: ClusterState) -> ClusterState:
     if after.format < SINCE_FORMAT or after.last_primary is None or not after.history:
         return after
     entry = after.history[-1]
-    went_back = entry.change in {Change.RESTORE, Change.ROLLBACK} and entry.lost is not None
+    went_back = entry.change in {Change.RESTORE, Change.ROLLBACK} and (
+        entry.lost is not None or after.generation.subscribed
+    )
     if went_back and before.epoch < entry.epoch:
         return _recorded(after, (_lost(after, slot) for slot in after.logical_slots.kept.values()))
     # No copies are kept during an adoption.

@@ -1,7 +1,9 @@
 """The log commands of a major upgrade. They are part of the union in appliance.cluster.commands."""
 
+from typing import ClassVar
+
 from appliance.cluster.records import Order
-from appliance.cluster.upgrade.values import Built, Stage, Stopped, UpgradePlan
+from appliance.cluster.upgrade.values import Built, Current, Stage, Stopped, UpgradePlan
 from appliance.cluster.values import SyncSet
 from appliance.frozen import frozen
 
@@ -76,6 +78,41 @@ class BeginFinish:
     order: Order
 
 
+@frozen
+class BeginCurrentUpgrade(BeginUpgrade):
+    since_format: ClassVar[int] = 3
+
+
+@frozen
+class ChangeCurrent:
+    """Record a step of the primary or the kept member, unless anything that it has read has changed since."""
+
+    since_format: ClassVar[int] = 3
+    number: int
+    operation: str
+    stage: Stage
+    epoch: int
+    before: Current
+    after: Current
+
+
+@frozen
+class EndSubscriptions:
+    since_format: ClassVar[int] = 3
+    generation: int
+    problem: str = ""
+    at: str = ""
+
+
 UpgradeCommand = (
-    BeginUpgrade | AdvanceUpgrade | FailUpgrade | SwitchGeneration | BeginRollback | RestoreGeneration | BeginFinish
+    BeginCurrentUpgrade
+    | ChangeCurrent
+    | EndSubscriptions
+    | BeginUpgrade
+    | AdvanceUpgrade
+    | FailUpgrade
+    | SwitchGeneration
+    | BeginRollback
+    | RestoreGeneration
+    | BeginFinish
 )

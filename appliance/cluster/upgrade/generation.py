@@ -12,7 +12,7 @@ from appliance.cluster.sites.roles import follows
 from appliance.cluster.standby.steps import without_lease
 from appliance.cluster.state import CONFIGS_KEPT, HISTORY_LIMIT, ClusterState
 from appliance.cluster.upgrade.commands import RestoreGeneration, SwitchGeneration
-from appliance.cluster.upgrade.values import Generation, Previous, Stage, Stopped, Upgrade
+from appliance.cluster.upgrade.values import SLOT_PREFIX, Generation, Previous, Stage, Stopped, Upgrade
 from appliance.cluster.values import (
     UNENDED,
     LeaseStatus,
@@ -49,7 +49,8 @@ def way_back(state: ClusterState) -> Stopped | None:
     if upgrade is None or upgrade.previous is None or upgrade.converted is None or upgrade.kept not in state.members:
         return None
     incarnation = upgrade.previous.kept_incarnation
-    return Stopped(incarnation, upgrade.converted.source.checkpoint) if incarnation else None
+    sealed = upgrade.current and upgrade.current.sealed
+    return Stopped(incarnation, (sealed or upgrade.converted.source).checkpoint) if incarnation else None
 
 
 def restored_document(state: ClusterState, previous: Previous) -> Mapping[str, object]:
@@ -146,13 +147,18 @@ def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -
     assert held is not None
     if command.kept != way_back(state) and not (follows(state) and command.kept == NOTHING_KEPT):
         return f"upgrade.keep_back: {plan.kept} no longer has the data directory that was kept"
+    if upgrade.diverged and (own := upgrade.current) and (own.sealed is None or (own.verified_lsn and not own.audited)):
+        return f"upgrade.keep_back: {plan.kept} has not stopped, or the last WAL is not checked"
     if state.lease in UNENDED:
         return f"lease.held: {held.node} holds the lease of epoch {held.epoch}"
     if (refused := may_still_write(state) or config_conflict(state, previous)) is not None:
         return refused
     assert upgrade.converted is not None
     usable = {plan.kept: command.kept.incarnation} if command.kept.incarnation else {}
-    end, reason = upgrade.converted.source.checkpoint, f"rolled back to PostgreSQL {plan.old_major}"
+    end, reason = (
+        (command.kept if usable else upgrade.converted.source).checkpoint,
+        f"rolled back to PostgreSQL {plan.old_major}",
+    )
     entry = HistoryEntry(
         at, Change.ROLLBACK, state.epoch + 1, end.timeline, 0, held.node, _standby_leader(state, usable), reason
     )
@@ -160,11 +166,16 @@ def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -
     document = restored_document(state, previous)
     wanted = synchronous.first(stored_policy(state.config))
     backups = replace(previous.backups.unlisted(), second=None)  # it is named again if it is still enabled
+    slots = {n: s for n, s in state.logical_slots.kept.items() if not (upgrade.current and n.startswith(SLOT_PREFIX))}
+    continued = end.timeline if upgrade.diverged else None  # the kept member has written the end of this timeline
     restored = replace(
         _begun(_configured(state, document, entry), entry, end, usable, wanted),
         system_identifier=previous.system_identifier,
-        generation=Generation(state.generation.number + 1, plan.old_major),
-        timelines=previous.timelines,
+        generation=Generation(state.generation.number + 1, plan.old_major, subscribed=upgrade.diverged),
+        logical_slots=replace(state.logical_slots, kept=slots),
+        timelines=tuple(
+            replace(each, node=plan.kept) if each.number == continued else each for each in previous.timelines
+        ),
         lease=LeaseStatus.RELEASED,
         lease_over=reason,
         backups=backups.retiring(state.backups.stanza, command.now_s),
@@ -174,7 +185,7 @@ def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -
 
 
 def _lost(state: ClusterState, upgrade: Upgrade) -> Lost | None:
-    if not upgrade.may_have_writes or state.standby is not None:
+    if not upgrade.may_have_writes or state.standby is not None or (upgrade.current and upgrade.current.audited):
         return None
     operation, start = next(o for o in state.operations if o.id == upgrade.operation), state.generation.start
     assert start is not None

@@ -17,22 +17,25 @@ from appliance.cluster.commands import (
     StartOperation,
     UseToken,
 )
-from appliance.cluster.joint.roles import is_joint, peers
+from appliance.cluster.joint.roles import is_joint, missed_rollback, peers
 from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.sites.roles import follows
 from appliance.cluster.state import ClusterState
-from appliance.cluster.upgrade import generation
+from appliance.cluster.upgrade import current, generation
 from appliance.cluster.upgrade.commands import (
     AdvanceUpgrade,
+    BeginCurrentUpgrade,
     BeginFinish,
     BeginRollback,
     BeginUpgrade,
+    ChangeCurrent,
+    EndSubscriptions,
     FailUpgrade,
     RestoreGeneration,
     SwitchGeneration,
     UpgradeCommand,
 )
-from appliance.cluster.upgrade.values import SINCE_FORMAT, Stage, Upgrade
+from appliance.cluster.upgrade.values import SINCE_FORMAT, Current, Stage, Upgrade
 from appliance.cluster.values import LeaseStatus
 from appliance.cluster.zones.commands import BeginZoneFailover, SetZoneOut
 from appliance.frozen import replace
@@ -49,6 +52,9 @@ _CHANGES = (
     | SetZoneOut
     | BeginZoneFailover
 )
+_OfUpgrade = (
+    ChangeCurrent | AdvanceUpgrade | FailUpgrade | SwitchGeneration | BeginRollback | RestoreGeneration | BeginFinish
+)
 _FINISH_FIRST = "run `appliance upgrade postgres --finish` first"
 
 
@@ -61,7 +67,9 @@ def blocks(state: ClusterState, command: Command) -> str | None:
     running = f"upgrade.running: upgrade {upgrade.operation} is in phase {stage}; wait until it has ended"
     if stage.frozen:
         return running if isinstance(command, _CHANGES | Rebuild | Rebuilt | ChangeSync) else None
-    opens = not upgrade.opened and any(operation.id == upgrade.operation for operation in state.under_way)
+    opens = (not upgrade.opened or stage is Stage.CATCH_UP) and any(
+        operation.id == upgrade.operation for operation in state.under_way
+    )
     fails_over = kind is OperationKind.FAILOVER or isinstance(command, BeginZoneFailover)
     if opens and isinstance(command, _CHANGES) and not fails_over:
         return running
@@ -87,10 +95,18 @@ def _members_of(command: Command) -> tuple[str, ...]:
 def step(state: ClusterState, command: UpgradeCommand) -> ClusterState | str:
     if isinstance(command, BeginUpgrade):
         return _begin(state, command)
+    if isinstance(command, EndSubscriptions):
+        return current.end_subscriptions(state, command)
     upgrade = state.upgrade
     if upgrade is None or upgrade.number != command.number:
         return "upgrade.none: no upgrade of PostgreSQL is in progress or unfinished"
+    return _step(state, upgrade, command)
+
+
+def _step(state: ClusterState, upgrade: Upgrade, command: _OfUpgrade) -> ClusterState | str:
     match command:
+        case ChangeCurrent():
+            return current.change(state, upgrade, command)
         case AdvanceUpgrade():
             return _expect(upgrade, command.stage) or _advance(state, upgrade, command)
         case FailUpgrade():
@@ -108,7 +124,8 @@ def step(state: ClusterState, command: UpgradeCommand) -> ClusterState | str:
         case RestoreGeneration():
             restored = _expect(upgrade, Stage.ROLLBACK) or generation.restore(state, upgrade, command)
             doing = "following the primary site" if follows(state) else f"promoting {upgrade.plan.kept}"
-            detail = f"{doing} on PostgreSQL {upgrade.plan.old_major}"
+            verified = f"; no commit is lost, and {own.compared}" if (own := upgrade.current) and own.audited else ""
+            detail = f"{doing} on PostgreSQL {upgrade.plan.old_major}{verified}"
             return _marked(restored, upgrade, Phase.ELECTING, command.at, detail)
         case BeginFinish():
             refused = _expect(upgrade, Stage.UNFINISHED, Stage.FINISH)
@@ -144,9 +161,15 @@ def _begin(state: ClusterState, command: BeginUpgrade) -> ClusterState | str:
     standbys = {member.name for member in state.members.values() if member.incarnation} - {plan.primary}
     if plan.kept and plan.kept not in standbys:
         return f"upgrade.keep_back: {plan.kept} is not a standby; name one, or use --keep-back none"
-    upgrade = Upgrade(state.upgrades + 1, plan, command.id, held.epoch)
-    current = replace(state.generation, major=plan.old_major)
-    begun = replace(state, upgrade=upgrade, upgrades=upgrade.number, generation=current)
+    upgrade = Upgrade(
+        state.upgrades + 1,
+        plan,
+        command.id,
+        held.epoch,
+        current=Current() if isinstance(command, BeginCurrentUpgrade) else None,
+    )
+    present = replace(state.generation, major=plan.old_major)
+    begun = replace(state, upgrade=upgrade, upgrades=upgrade.number, generation=present)
     return _started(begun, command, f"preparing the upgrade from PostgreSQL {plan.old_major} to {plan.new_major}")
 
 
@@ -193,7 +216,7 @@ def _fail(state: ClusterState, upgrade: Upgrade, phase: Phase, reason: str, at: 
     elif not upgrade.opened:
         state = replace(state, upgrade=replace(upgrade, stage=Stage.SWITCHED))
     elif upgrade.stage is not Stage.FINISH:
-        state = _serving(state, upgrade)
+        state = _serving(state, current.without_attempt(upgrade))
     return operations.marked(state, upgrade.operation, phase, at, reason[-_DETAIL_LIMIT:])
 
 
@@ -201,25 +224,34 @@ def _begin_rollback(state: ClusterState, upgrade: Upgrade, command: BeginRollbac
     plan, order, cancelled = upgrade.plan, command.order, f"rolled back by operation {command.id}"
     if upgrade.previous is None:
         return _started(_fail(state, upgrade, Phase.CANCELLED, cancelled, order.at), command, "nothing was switched")
-    if peers(state) and not (is_joint(state, command.id) and command.id != upgrade.operation):
+    if (
+        peers(state)
+        and not missed_rollback(state)
+        and not (is_joint(state, command.id) and command.id != upgrade.operation)
+    ):
         return "joint.alone: linked clusters roll back together; run `appliance upgrade postgres --rollback`"
     if generation.way_back(state) is None and not follows(state):
         stanza = upgrade.previous.backups.stanza
         remedy = f"; bootstrap a new cluster from backup stanza {stanza} instead" if stanza else ""
         return f"upgrade.keep_back: no member is kept on PostgreSQL {plan.old_major}{remedy}"
-    if upgrade.may_have_writes and not command.allow_data_loss:
+    lossless = upgrade.diverged and not command.allow_data_loss
+    if lossless and upgrade.current is not None and (problem := upgrade.current.problem):
+        return f"loss.unconfirmed: {plan.kept} is no longer current: {problem}; accept the loss with --allow-data-loss"
+    if upgrade.may_have_writes and not (command.allow_data_loss or lossless):
         return (
             f"loss.unconfirmed: a rollback loses everything that was written on PostgreSQL {plan.new_major};"
             " accept that with --allow-data-loss"
         )
     if (refused := _expect(upgrade, Stage.SWITCHED, Stage.OPEN, Stage.UNFINISHED)) is not None:
         return refused
-    stopping = replace(state, upgrade=replace(upgrade, stage=Stage.ROLLBACK))
+    stopping = replace(state, upgrade=replace(upgrade, stage=Stage.CATCH_UP if lossless else Stage.ROLLBACK))
     for other in (other for other in state.under_way if other.id != command.id):
         stopping = operations.marked(stopping, other.id, Phase.CANCELLED, order.at, cancelled)
     if any(operation.id == command.id for operation in state.under_way):
         return _marked(stopping, upgrade, Phase.STOPPING, order.at, order.reason)
-    return _started(stopping, command, f"stopping PostgreSQL {plan.new_major}")
+    return _started(
+        stopping, command, f"stopping PostgreSQL {plan.new_major}" + f" once {plan.kept} has caught up" * lossless
+    )
 
 
 def cancel(state: ClusterState, command: CancelOperation) -> ClusterState | str:
@@ -238,6 +270,9 @@ def after_quorum_recovery(state: ClusterState, at: str) -> ClusterState:
         return state
     if upgrade.previous is not None:
         upgrade = replace(upgrade, previous=replace(upgrade.previous, kept_incarnation=""))
+        upgrade = replace(
+            upgrade, current=upgrade.current and replace(upgrade.current, problem="the quorum was recovered")
+        )
     return _fail(replace(state, upgrade=upgrade), upgrade, Phase.FAILED, "quorum recovery", at)
 
 

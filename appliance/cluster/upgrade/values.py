@@ -9,6 +9,8 @@ from appliance.cluster.values import Position, Timeline
 from appliance.frozen import frozen
 
 SINCE_FORMAT = 2
+SLOT_PREFIX = "keep_current_"
+"""Of the kept member's logical slots."""
 OPEN_LIMIT_S = 30.0
 """After the switch: the time for a primary to start, and for its standbys to connect."""
 
@@ -22,6 +24,8 @@ class Generation:
     """0 until the first upgrade begins"""
     start: Position | None = None
     """the shutdown checkpoint that pg_upgrade wrote"""
+    subscribed: bool = False
+    """these data were kept current, and still have the subscriptions and outdated materialized views"""
 
 
 class Stage(StrEnum):
@@ -36,6 +40,8 @@ class Stage(StrEnum):
     UNFINISHED = "unfinished"
     """the kept member waits for `--finish` or `--rollback`"""
     FINISH = "finish"
+    CATCH_UP = "catch_up"
+    """before a lossless rollback: clients are rejected until the kept member has every commit"""
     ROLLBACK = "rollback"
 
     @property
@@ -104,6 +110,25 @@ class Previous:
 
 
 @frozen
+class Current:
+    """The kept member follows the new version by logical replication (R31)."""
+
+    published: str = ""
+    """while the publications exist: a digest of what they do not carry, such as the roles"""
+    problem: str = ""
+    """why a rollback can no longer be lossless; final"""
+    running: bool = False
+    """the kept member may run its private server"""
+    verified_lsn: int = 0
+    """it has every commit up to here, and the sequences; this and the rest are of one attempt at a rollback"""
+    compared: str = ""
+    audited: bool = False
+    """the new version has stopped without a later write"""
+    sealed: Stopped | None = None
+    """the kept directory, ready to be promoted"""
+
+
+@frozen
 class Upgrade:
     number: int
     """counts the upgrades that began, so that a member can tell leftover files from a log that is behind"""
@@ -120,6 +145,12 @@ class Upgrade:
     """set by the switch"""
     opened: bool = False
     """the connection gate may have been open on the new version"""
+    current: Current | None = None
+
+    @property
+    def diverged(self) -> bool:
+        """Whether the kept member may have left the old primary's shutdown checkpoint."""
+        return self.current is not None and self.opened
 
     @property
     def kept(self) -> str:

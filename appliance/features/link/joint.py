@@ -6,7 +6,7 @@ from queue import SimpleQueue
 from typing import Any
 
 from appliance.cluster.joint.commands import BeginJoint
-from appliance.cluster.joint.roles import leading_link
+from appliance.cluster.joint.roles import leading_link, showed_old_version
 from appliance.cluster.joint.values import JointKind, Standing
 from appliance.cluster.links.values import Link
 from appliance.features.link.client import Watcher
@@ -53,7 +53,8 @@ class Joints:
             self._runtime.run_once(Job(f"check {context.id} in {link.peer}", ask, 2 * limit_s))
         for link in links:
             answer = answers[link.id].get(timeout=2 * limit_s)
-            if command.joint.kind is JointKind.FINISH and answer.code == "upgrade.none":
+            is_back = command.joint.kind is JointKind.ROLLBACK and showed_old_version(context.state, link)
+            if answer.code == "upgrade.none" and (is_back or command.joint.kind is JointKind.FINISH):
                 finished.append(link.id)
             elif answer.outcome != "accepted":
                 checks.append(Check(answer.code, "", False, f"{link.peer}: {answer.message}"))

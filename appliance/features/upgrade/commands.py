@@ -19,6 +19,9 @@ def postgres(
             metavar="MEMBER", help="Keep this standby on the old version, or none. Default: a standby that is spare."
         ),
     ] = None,
+    keep_current: Annotated[
+        bool, typer.Option("--keep-current", help="Replicate to the kept standby, so that a rollback loses nothing.")
+    ] = False,
     max_stop: Annotated[
         str | None,
         typer.Option(metavar="DURATION", help="Give up after this downtime. Default: derived from the rehearsal."),
@@ -54,8 +57,10 @@ def postgres(
 
     if (to is not None) + finish + rollback != 1:
         raise CommandError(Code.USAGE, "give exactly one of --to MAJOR, --finish and --rollback")
-    if to is None and (keep_back is not None or max_stop is not None or settings or update_extensions):
-        raise CommandError(Code.USAGE, "--keep-back, --max-stop, --set and --update-extensions need --to")
+    if to is None and (keep_back is not None or max_stop is not None or settings or update_extensions or keep_current):
+        raise CommandError(
+            Code.USAGE, "--keep-back, --keep-current, --max-stop, --set and --update-extensions need --to"
+        )
     if allow_data_loss and not rollback:
         raise CommandError(Code.USAGE, "--allow-data-loss needs --rollback")
     if finish:
@@ -72,6 +77,7 @@ def postgres(
             "config": patch_of(settings or ()),
             "update_extensions": update_extensions,
             "reason": reason,
+            **({"keep_current": True} if keep_current else {}),  # 0.2.0 refuses the key
         }
         question = f"Stop the cluster and upgrade it to PostgreSQL {to}?"
         change = ChangeRequest("upgrade", _PATH, body, question, limit_s=EXAMINE_LIMIT_S + 60)

@@ -5,9 +5,9 @@ from appliance.features.declaration import Feature
 FEATURE = Feature(
     "upgrade",
     service=".runtime.service:UpgradeService",
-    active=lambda _config, snapshot, _: snapshot.state.upgrade,
-    questions=(".rules.messages:CheckUpgrade", ".rules.messages:AskBundle"),
-    answers=(".rules.messages:UpgradeChecked",),
+    active=lambda _config, snapshot, _: snapshot.state.upgrade or snapshot.state.generation.subscribed,
+    questions=(".rules.messages:CheckUpgrade", ".rules.messages:AskBundle", ".rules.messages:MatchKept"),
+    answers=(".rules.messages:UpgradeChecked", ".rules.messages:KeptMatched"),
     serves=("PerformStep",),
     operations={"upgrade": ".rules.admission:SPEC"},
     examiner=".runtime.examine:examine",

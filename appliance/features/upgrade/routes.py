@@ -11,6 +11,7 @@ from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, Name, Text
 from appliance.api.v1.submission import BEGUN, begin_operation
 from appliance.cluster.records import Right
+from appliance.cluster.upgrade.commands import BeginCurrentUpgrade
 from appliance.cluster.upgrade.values import SINCE_FORMAT
 from appliance.features.upgrade.rules.admission import UpgradeRequest
 
@@ -25,6 +26,7 @@ class UpgradeBody(Body):
     max_stop_s: Annotated[float, Field(ge=0, le=86400, description="0 derives the limit from the rehearsal.")] = 0.0
     config: dict[str, Any] = Field({}, description="A merge patch that applies to the new version.")
     update_extensions: bool = False
+    keep_current: Annotated[bool, Field(description="Replicate to the kept standby, for a lossless rollback.")] = False
     reason: Text = ""
 
 
@@ -40,7 +42,15 @@ class RollbackBody(Body):
 @router.post("/upgrades", status_code=202, response_model=None, responses=BEGUN)
 async def upgrade(asked: Submitted, body: UpgradeBody) -> JSONResponse:
     """Upgrade PostgreSQL to a new major version. The response follows the checks and the rehearsal."""
-    request = UpgradeRequest("start", body.to, body.keep_back, body.max_stop_s, body.config, body.update_extensions)
+    request = UpgradeRequest(
+        "start",
+        body.to,
+        body.keep_back,
+        body.max_stop_s,
+        body.config,
+        body.update_extensions,
+        keep_current=body.keep_current,
+    )
     return await _submit(asked, request, body.reason)
 
 
@@ -58,7 +68,8 @@ async def roll_back_upgrade(asked: Submitted, body: RollbackBody = RollbackBody(
 
 async def _submit(asked: Submission, request: UpgradeRequest, reason: str) -> JSONResponse:
     asked.expect(Right.ADMIN)
-    if asked.dispatcher.gateway.published().state.format < SINCE_FORMAT:  # the Raft leader might not understand it
+    needed = BeginCurrentUpgrade.since_format if request.keep_current else SINCE_FORMAT
+    if asked.dispatcher.gateway.published().state.format < needed:  # the Raft leader might not understand it
         hint = "start every member, and upgrade pg-appliance on it first"
-        raise ProblemError(problem(409, "upgrade.format", "a major upgrade needs state format 2", hint=hint))
+        raise ProblemError(problem(409, "upgrade.format", f"this upgrade needs state format {needed}", hint=hint))
     return await begin_operation(asked, request, reason)

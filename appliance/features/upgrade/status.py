@@ -5,10 +5,12 @@ from collections.abc import Iterator
 from appliance.cluster.records import Operation
 from appliance.cluster.upgrade.generation import way_back
 from appliance.cluster.upgrade.values import Stage
+from appliance.ha.leader.upgrade import kept_lag_bytes
 from appliance.ha.model.upgrade import UpgradeStep
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import UpgradeView
 from appliance.status.snapshot import Finding
+from appliance.words import size
 
 _STEPS = {
     Stage.PREPARE: "preparing",
@@ -23,8 +25,9 @@ _STEPS = {
 def upgrade_view(present: CurrentStatus) -> UpgradeView | None:
     if (upgrade := present.state.upgrade) is None:
         return None
-    plan = upgrade.plan
-    return UpgradeView(plan.old_major, plan.new_major, upgrade.stage, plan.kept or None, upgrade.operation)
+    plan, problem = upgrade.plan, upgrade.current.problem if upgrade.current else ""
+    current = upgrade.current is not None, None if problem else kept_lag_bytes(present.state, present.heard()), problem
+    return UpgradeView(plan.old_major, plan.new_major, upgrade.stage, plan.kept or None, upgrade.operation, *current)
 
 
 def stop_findings(present: CurrentStatus) -> tuple[Finding] | None:
@@ -39,7 +42,9 @@ def stop_findings(present: CurrentStatus) -> tuple[Finding] | None:
 
 def upgrade_findings(present: CurrentStatus) -> Iterator[Finding]:
     upgrade = present.state.upgrade
-    if upgrade is not None and upgrade.kept and not upgrade.stage.frozen:
+    if upgrade is not None and upgrade.kept and upgrade.diverged and (view := upgrade_view(present)):
+        yield from () if upgrade.stage.frozen else _current_findings(view)
+    elif upgrade is not None and upgrade.kept and not upgrade.stage.frozen:
         plan, undo = upgrade.plan, ", or `--rollback`" if way_back(present.state) else ""
         message = (
             f"the upgrade to PostgreSQL {plan.new_major} is unfinished: {plan.kept} is stopped on {plan.old_major}"
@@ -55,12 +60,25 @@ def upgrade_findings(present: CurrentStatus) -> Iterator[Finding]:
             yield Finding("upgrade.step_failed", "degraded", name, message, "fix the cause; restart its node process")
 
 
+def _current_findings(view: UpgradeView) -> Iterator[Finding]:
+    kept, finish = view.kept or "", "run `appliance upgrade postgres --finish`"
+    lag = "" if view.lag_bytes is None else f", and is {size(view.lag_bytes)} of WAL behind"
+    message = f"the upgrade to PostgreSQL {view.new_major} is unfinished: {kept} stays on {view.old_major}{lag}"
+    yield Finding("upgrade.unfinished", "degraded", "", message, f"{finish}, or `--rollback`")
+    if view.not_current:
+        message = f"a rollback would lose data, because {kept} is no longer current: {view.not_current}"
+        yield Finding("upgrade.not_current", "degraded", kept, message, f"{finish}, or `--rollback --allow-data-loss`")
+    elif view.lag_bytes is None:
+        message = f"{kept} is not applying the changes of all databases, so a lossless rollback is not possible now"
+        yield Finding("upgrade.not_following", "degraded", kept, message, "see kept.log in its state directory")
+
+
 def upgrade_progress(present: CurrentStatus, operation: Operation) -> tuple[tuple[str, ...], int, str]:
     """Return the steps, how many are done, and what is happening."""
     upgrade, detail = present.state.upgrade, operation.marks[-1].detail
     working = ((name, seen.report.upgrade) for name, seen in sorted(present.heard().items()))
     detail += "".join(f" · {name}: {own.progress}" for name, own in working if own and own.running and own.progress)
-    if upgrade is None or upgrade.stage is Stage.ROLLBACK:
+    if upgrade is None or upgrade.stage in {Stage.CATCH_UP, Stage.ROLLBACK}:
         return ("stopping", "promoting"), int(upgrade is None), detail
     if upgrade.stage not in _STEPS:
         return ("finishing",), 0, detail

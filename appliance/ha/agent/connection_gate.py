@@ -40,6 +40,8 @@ def standby_admits(state: ClusterState, seen: Observation) -> bool:
 
 def _awaits_upgrade(state: ClusterState, seen: Observation) -> bool:
     """R22: the log records that the new version is open before a client can write to it."""
+    if state.catches_up and may_resume(state, seen) is not None and (seen.upgrade is None or seen.upgrade.drained):
+        return True  # R31
     instance = seen.instance
     is_open = instance is not None and not instance.in_recovery and instance.admits
     return state.upgrade is not None and state.upgrade.gated and may_resume(state, seen) is not None and not is_open
@@ -110,6 +112,8 @@ def why_closed(state: ClusterState, seen: Observation) -> str:
         return HOLDS_CLIENTS if instance.holds_clients else ""
     if seen.health is not None and seen.health.holds_gate:
         return "is unfit, and rejects client connections until a fitter standby has its WAL and takes over"
+    if state.catches_up:
+        return "rejects client connections, because the upgrade is being rolled back"
     if _awaits_upgrade(state, seen):
         return "rejects client connections until the upgrade has minimal statistics and a streaming standby"
     if _is_replicated(state, seen) and state.logical_slots.kept:

@@ -89,6 +89,8 @@ def _stop_standby(state: ClusterState, seen: Observation) -> Decision:
 def _after_switch(
     state: ClusterState, seen: Observation, policy: Policy, upgrade: Upgrade, own: UpgradeSeen | None
 ) -> Decision | None:
+    if seen.me.name == upgrade.plan.kept and upgrade.current is not None and upgrade.current.running:
+        return Decision(f"kept on PostgreSQL {upgrade.plan.old_major}, and subscribed to the new version")
     if seen.me.name == upgrade.kept:
         if seen.postmaster is not None and not upgrade.plan.primary:  # it has missed the shutdown checkpoint
             return stop_for(seen, "upgrade", policy)
@@ -96,7 +98,8 @@ def _after_switch(
     if upgrade.stage is Stage.ROLLBACK:
         return Decision("upgrade: waiting for the rollback")
     if own is not None and not own.record.replaced:
-        gives_up = own.failure(Step.CARRY) or Step.SET_ASIDE in own.record.begun
+        diverged = upgrade.diverged and seen.me.name == upgrade.plan.kept
+        gives_up = diverged or own.failure(Step.CARRY) or Step.SET_ASIDE in own.record.begun
         step = Step.INSTALL if own.record.built is not None else Step.SET_ASIDE if gives_up else Step.CARRY
         if step is not Step.INSTALL and (seen.contact_s is None or seen.contact_s > policy.failure_timeout_s):
             return Decision("upgrade: waiting for contact with the other members")
@@ -115,10 +118,15 @@ def tend_upgrade(state: ClusterState, seen: Observation, policy: Policy) -> Deci
     own = seen.upgrade
     if seen.contact_s is None or (step := _due(state, seen)) is None:
         return None
-    if own is not None and (step in own.record.done or own.runs(step) or own.failure(step)):
+    if own is not None and (step in own.record.done or own.runs(step) or _is_given_up(own, step)):
         return None
     decision = _run(step, seen)
     return replace(decision, actions=(MendRoles(), *decision.actions)) if step is Step.TEND else decision
+
+
+def _is_given_up(own: UpgradeSeen, step: Step) -> bool:
+    """No client can connect without the metadata of Citus."""
+    return bool(own.failure(step)) and step is not Step.CITUS
 
 
 def _due(state: ClusterState, seen: Observation) -> Step | None:
@@ -141,7 +149,9 @@ def _due(state: ClusterState, seen: Observation) -> Step | None:
         Step.TEND: tends and is_open,
     }
     left = (step for step, due in wanted.items() if due)
-    return next((step for step in left if own is None or not (step in own.record.done or own.failure(step))), None)
+    return next(
+        (step for step in left if own is None or not (step in own.record.done or _is_given_up(own, step))), None
+    )
 
 
 def _stopped_for(step: Step, seen: Observation, policy: Policy) -> Decision:

@@ -3,7 +3,7 @@
 from appliance.cluster.apply import refusal_of
 from appliance.cluster.joint.commands import ClearBarrier, FailJoint
 from appliance.cluster.joint.roles import drains, holds_clients
-from appliance.cluster.joint.values import DECISION, DONE, QUIET, STARTED, Joint, JointKind, Standing
+from appliance.cluster.joint.values import DECISION, DONE, QUIET, SETTLED, STARTED, Joint, JointKind, Standing
 from appliance.ha.model.situation import Plan, Situation
 
 _JOIN_LIMIT_S = 20.0
@@ -50,7 +50,8 @@ def _clearance(now: Situation, joint: Joint, peers: dict[str, Standing | None]) 
 def _problem(now: Situation, joint: Joint, link: str, theirs: Standing | None) -> str:
     own, name, seen = joint.standing, now.state.links[link].peer, now.linked.links.get(link)
     if not joint.leads and own.reached >= DECISION:  # only the leading cluster can release it from its promise
-        return f"{name}: {theirs.problem}" if theirs is not None and theirs.aborted else ""
+        released = theirs is not None and (theirs.aborted or (own.reached == SETTLED > theirs.reached))
+        return f"{name}: {theirs.problem}" if theirs is not None and theirs.problem and released else ""
     if own.cleared >= DECISION and not own.waiting:  # this cluster does its own part first
         return ""
     if theirs is not None and theirs.problem:
@@ -67,7 +68,8 @@ def _overdue(now: Situation, joint: Joint) -> str:
     if drains(state) and own.cleared < QUIET:
         late, what = waited_s > _DRAIN_LIMIT_S, "ended their sessions and prepared transactions"
     elif joint.held and joint.kind is JointKind.UPGRADE and state.upgrade is not None:
-        late, what = joint.leads and now.wall_s > state.upgrade.deadline_s, "converted their data within --max-stop"
+        given = joint.leads and state.upgrade.plan.awaits_statistics  # otherwise each cluster has its own limit
+        late, what = given and now.wall_s > state.upgrade.deadline_s, "converted their data within --max-stop"
     elif joint.held:
         late, what = joint.leads and waited_s > _STOP_LIMIT_S, "stopped"
     else:

@@ -3,6 +3,7 @@
 from appliance.cluster.backup.commands import Restored
 from appliance.cluster.backup.restore import may_still_write, unusable
 from appliance.cluster.commands import AdvanceOperation
+from appliance.cluster.joint.roles import is_joint
 from appliance.cluster.records import Operation, Phase
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import UNENDED
@@ -69,6 +70,7 @@ def _await_primary(now: Situation, operation: Operation) -> Plan | None:
         earlier = [t.number for t in state.timelines if t.number < state.backups.restored_timeline]
         opened = [t.number for t in state.timelines if t.number in earlier and t.switch_lsn is not None]
         undo = f"; to undo, run `appliance restore --latest --timeline {opened[-1]}`" if opened else ""
+        undo += ", which returns to the last point of all groups" * bool(undo and is_joint(state, operation.id))
         parts = (f"{state.primary} is the primary", state.backups.reached, f"the standbys are being rebuilt{undo}")
         return _end(now, operation, Phase.DONE, "; ".join(filter(None, parts)))
     if now.leader.waits_s.get(operation.id, 0.0) <= _PROMOTE_LIMIT_S:

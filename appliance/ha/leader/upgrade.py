@@ -54,12 +54,18 @@ def stopped_directory(reports: Mapping[str, ReportSeen], name: str) -> Stopped |
     return seen.report.upgrade.stopped if seen is not None and seen.age_s <= FRESH_S and seen.report.upgrade else None
 
 
+def kept_lag_bytes(state: ClusterState, reports: Mapping[str, ReportSeen]) -> int | None:
+    seen = reports.get(state.primary or "")
+    return seen.report.upgrade.kept_lag_bytes if seen and seen.age_s <= FRESH_S and seen.report.upgrade else None
+
+
 def rollback_obstacle(state: ClusterState, reports: Mapping[str, ReportSeen], upgrade: Upgrade) -> str:
     """Return why a rollback after the switch would stop the cluster in vain, or an empty string."""
     kept, primary = way_back(state), state.appointment.node if state.appointment is not None else ""
     if kept is None and follows(state):
         return ""
-    if kept is None or kept != stopped_directory(reports, upgrade.kept):
+    runs = upgrade.diverged and upgrade.kept in reports and reports[upgrade.kept].age_s <= FRESH_S
+    if kept is None or not (runs or kept == stopped_directory(reports, upgrade.kept)):
         return f"its node must run, with PostgreSQL {upgrade.plan.old_major} installed and its data directory unchanged"
     if may_still_write(state) and (primary not in reports or reports[primary].age_s > FRESH_S):
         return f"{primary} may still accept writes (failsafe mode or a pause); start its node, or fail over first"
@@ -141,6 +147,9 @@ def _open(now: Situation, upgrade: Upgrade) -> Plan | None:
         missing_s = max(silence_s(now.leader), waited_s - upgrade.plan.max_stop_s) if has_run else waited_s
         return _give_up_start(now, upgrade) if missing_s > OPEN_LIMIT_S else None
     own, wanted = _own(now, upgrade, report.node), state.sync_now.wanted
+    if upgrade.current is not None and not upgrade.current.published:
+        reason = upgrade.current.problem or "the publications for --keep-current were not created in time"
+        return _give_up_start(now, upgrade, reason) if upgrade.current.problem or waited_s > 2 * OPEN_LIMIT_S else None
     if own_group(state) is not None and Step.CITUS not in own.record.done:
         problem = own.failure(Step.CITUS) if _is_awaited(now, upgrade) else ""
         return _fail(upgrade, f"cannot restore the metadata of Citus: {problem}; {_ROLL_BACK}") if problem else None
@@ -156,10 +165,10 @@ def _open(now: Situation, upgrade: Upgrade) -> Plan | None:
     return _advance(now, upgrade, f"{report.node} accepts clients; updating statistics")
 
 
-def _give_up_start(now: Situation, upgrade: Upgrade) -> Plan | None:
+def _give_up_start(now: Situation, upgrade: Upgrade, reason: str = "") -> Plan | None:
     if not _is_awaited(now, upgrade):
         return None
-    reason = f"no primary has started on PostgreSQL {upgrade.plan.new_major}"
+    reason = reason or f"no primary has started on PostgreSQL {upgrade.plan.new_major}"
     if peers(now.state):
         return _fail(upgrade, f"{reason}; {_ROLL_BACK}")
     if upgrade.may_have_writes or rollback_obstacle(now.state, now.reports, upgrade):
@@ -173,6 +182,10 @@ def _tend(now: Situation, upgrade: Upgrade) -> Plan | None:
     serves = f"the cluster runs PostgreSQL {plan.new_major}"
     if problem := own.failure(Step.TEND):
         return _fail(upgrade, f"{serves}, but its statistics and extensions must be updated manually: {problem}")
+    if upgrade.current is not None and own.kept_lag_bytes is None and Step.TEND in own.record.done:
+        late = _waited_s(now, upgrade) > _FINISH_SILENCE_S
+        problem = upgrade.current.problem or "see `appliance status`" * late
+        return _fail(upgrade, f"{serves}, but {plan.kept} does not follow it: {problem}") if problem else None
     kept = f"; {plan.kept} stays on {plan.old_major} until `appliance upgrade postgres --finish`" if plan.kept else ""
     held = (seen := now.reports.get(now.state.primary or "")) is not None and seen.report.gate
     return _advance(now, upgrade, f"{serves}{kept}") if Step.TEND in own.record.done and not held else None
@@ -181,7 +194,7 @@ def _tend(now: Situation, upgrade: Upgrade) -> Plan | None:
 def _finish(now: Situation, upgrade: Upgrade) -> Plan | None:
     """The members keep the bundle until all of them run the new version."""
     waiting = [member.name for member in data_members(now.state) if not _serves(now, member)]
-    if not waiting:
+    if not waiting and not (upgrade.current and upgrade.current.published):
         return _advance(now, upgrade, f"all members run PostgreSQL {upgrade.plan.new_major}")
     lost = [name for name in waiting if _silent_s(now, name) > _FINISH_SILENCE_S]
     if not lost or not _is_awaited(now, upgrade):
@@ -194,6 +207,14 @@ def _serves(now: Situation, member: Member) -> bool:
     if seen is None or not member.incarnation or seen.report.incarnation != member.incarnation:
         return False
     return seen.report.streaming or seen.report.restoring or seen.report.in_recovery is False
+
+
+def _catch_up(now: Situation, upgrade: Upgrade) -> Plan | None:
+    assert upgrade.current is not None
+    late = _waited_s(now, upgrade) > upgrade.plan.max_stop_s
+    problem = upgrade.current.problem or f"{upgrade.kept} has not caught up in {upgrade.plan.max_stop_s:g} s" * late
+    problem = problem or "the primary has failed" * (now.state.primary is None)
+    return _fail(upgrade, f"{problem}; PostgreSQL {upgrade.plan.new_major} stays in use") if problem else None
 
 
 def _roll_back(now: Situation, upgrade: Upgrade) -> Plan | None:
@@ -250,6 +271,7 @@ _RULES: Mapping[Stage, Callable[[Situation, Upgrade], Plan | None]] = {
     Stage.OPEN: _tend,
     Stage.UNFINISHED: lambda _now, _upgrade: None,
     Stage.FINISH: _finish,
+    Stage.CATCH_UP: _catch_up,
     Stage.ROLLBACK: _roll_back,
 }
 _FOLLOWER_RULES = {**_RULES, Stage.CARRY: _follow, Stage.OPEN: _await_stream}
@@ -262,7 +284,15 @@ def await_old_version(now: Situation, operation: Operation) -> Plan | None:
         return None
     causes = [mark.detail for mark in operation.marks if mark.phase is Phase.STOPPING]
     if state.primary is not None and report is not None and report.status == "running" and not report.gate:
-        detail = "; ".join((*causes, f"{state.primary} is the primary on PostgreSQL {state.generation.major}"))
+        if state.generation.subscribed:
+            return None  # the primary refreshes the materialized views
+        detail = "; ".join(
+            (
+                *causes,
+                f"{state.primary} is the primary on PostgreSQL {state.generation.major}",
+                *operation.marks[-1].detail.split("; ")[1:],
+            )
+        )
         phase = Phase.FAILED if causes else Phase.DONE
     elif state.standby_leader is not None and report is not None and report.streaming:
         phase, detail = Phase.DONE, f"{report.node} follows the primary site on PostgreSQL {state.generation.major}"

@@ -88,7 +88,10 @@ class Conflicts:
     def _refusal(self, state: ClusterState, other: Operation) -> Check | None:
         outcome, upgrade = self.against(other.kind), state.upgrade
         if other.kind is OperationKind.UPGRADE and outcome & (Outcome.REFUSE_STOPPING | Outcome.REFUSE_UNTIL_OPEN):
-            if upgrade and (upgrade.stage.frozen or (Outcome.REFUSE_UNTIL_OPEN in outcome and not upgrade.opened)):
+            if upgrade and (
+                upgrade.stage.frozen
+                or (Outcome.REFUSE_UNTIL_OPEN in outcome and (not upgrade.opened or state.catches_up))
+            ):
                 detail = f"upgrade {other.id} is in phase {upgrade.stage}; wait until it has ended"
                 return Check("upgrade.running", "", False, detail)
             return None

@@ -66,6 +66,12 @@ class UpgradeSeen:
     """the error of each step that has failed repeatedly in this node process"""
     stopped: Stopped | None = None
     """only in reports: the data directory, if PostgreSQL is shut down cleanly"""
+    subscribes: bool = False
+    """this is the kept member, and may run its private server"""
+    drained: bool = False
+    """the poolers are paused for a lossless rollback"""
+    kept_lag_bytes: int | None = None
+    """only in the primary's reports: how far a current kept member is behind; None while it is not connected"""
 
     @property
     def converts(self) -> bool:

@@ -134,7 +134,8 @@ def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset
     """Return the slots that this node needs. A nofailover standby needs only those of its cascading standbys."""
     assert seen.instance is not None
     others = (m for m in state.members.values() if m.name != seen.me.name and m.role is not NodeRole.WITNESS)
-    here = [m for m in others if seen.away.get(m.name, 0.0) <= policy.member_slots_ttl_s]
+    diverged = state.upgrade.kept if state.upgrade is not None and state.upgrade.diverged else ""
+    here = [m for m in others if seen.away.get(m.name, 0.0) <= policy.member_slots_ttl_s and m.name != diverged]
     if seen.instance.in_recovery and me(state, seen).nofailover and state.standby_leader != seen.me.name:
         return frozenset(slot_name(m.name) for m in here if m.tags.get("replicatefrom") == seen.me.name)
     # A node that only knows format 1 would never drop this slot.

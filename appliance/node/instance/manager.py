@@ -40,7 +40,7 @@ from appliance.node.slots.watch import LogicalWatch
 from appliance.node.source import jobs as source_jobs
 from appliance.node.source.login import first_credentials
 from appliance.node.source.watch import SourceWatch
-from appliance.postgres.client.conninfo import conninfo
+from appliance.postgres.client.conninfo import conninfo, keywords
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.config.check_settings import remove_leftovers
@@ -231,6 +231,7 @@ class LocalPostgres:
             slot_wal_mb=self.room.slot_wal_mb,
             refuses_writes=self.room.refuses_writes,
             admits=self.admits,
+            serves_kept=state.upgrade is not None and state.upgrade.current is not None,
             source_roles=self._source_roles(state),
         )
         if policy.citus is None:
@@ -333,6 +334,11 @@ class LocalPostgres:
     def database_of(self, state: ClusterState, member: str) -> str:
         """Return the connection string for SQL on another member. Thread-safe."""
         return self._conninfo(state, member, database=True)
+
+    def publisher_of(self, state: ClusterState, member: str, database: str) -> str:
+        """Return the connection string for a subscription to another member. Thread-safe."""
+        own = {"user": REPLICATION_ROLE, "dbname": database, "application_name": "appliance kept member"}
+        return f"{self.database_of(state, member)} {keywords(own)} target_session_attrs=primary"
 
     def settings_differ(self, state: ClusterState, policy: Policy, upstream: str) -> bool:
         """Return whether the files differ from the desired settings, or are not known to have been reloaded."""

@@ -535,8 +535,8 @@ class Observer:
     def _directory(self, found: Directory, guard: GuardStatus | None, upgrade: UpgradeSeen | None) -> DirectorySeen:
         found, incarnation = identified(found, self._local.data_dir)
         stray = found.postmaster_pid if guard is not None and guard.postmaster is None else None
-        if upgrade is not None and upgrade.runs(UpgradeStep.CONVERT):
-            stray = None  # R22: the server that pg_upgrade starts on a private socket
+        if upgrade is not None and (upgrade.runs(UpgradeStep.CONVERT) or upgrade.subscribes):
+            stray = None  # R22, R31: a server on a private socket
         return directory_seen(found, incarnation, stray or 0)
 
     def _replaced_kept_s(self, now_s: float) -> float | None:

@@ -59,7 +59,7 @@ def reader(present: CurrentStatus, address: str) -> str | None:
 
 def hands_over(state: ClusterState) -> int | None:
     """Return the epoch whose primary is being stopped on purpose, if any."""
-    if (state.frozen or drains(state)) and state.appointment is not None:
+    if (state.frozen or state.catches_up or drains(state)) and state.appointment is not None:
         return state.appointment.epoch
     operation = state.running_operation()
     return operation.epoch if operation is not None and operation.phase is Phase.STOPPING else None

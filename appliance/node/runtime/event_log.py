@@ -29,6 +29,8 @@ CATALOGUE = frozenset(
         "citus.hold_ended",
         "citus.hold_started",
         "citus.recovered",
+        "citus.point",
+        "joint.refused",
         "citus.row_added",
         "citus.row_moved",
         "citus.row_removed",

@@ -181,6 +181,8 @@ class Settings:
     """In a standby cluster: the source's replication role and rewind role, with which the members log in too."""
     peer_hba: tuple[str, ...] = ()
     """Lines for the members of all Citus groups. They come before `hba`, and are behind the connection gate."""
+    serves_kept: bool = False
+    """The replication role may connect to every database, for the subscriptions of an upgrade's kept member."""
     peer_ca: str | None = None
     """If set, PostgreSQL trusts these CAs as well as the certificate's."""
 
@@ -382,7 +384,9 @@ def _rendered(data_dir: Path, settings: Settings, floor: ControlData | None) -> 
     return {
         **_bundle(settings),
         # Written early, so that the hba file is already closed whenever `appliance.admits` shows off.
-        HBA_FILE: _file([*_own_hba(network), *_source_hba(settings, network), *_applications_hba(settings, network)]),
+        HBA_FILE: _file(
+            [*_own_hba(settings, network), *_source_hba(settings, network), *_applications_hba(settings, network)]
+        ),
         IDENT_FILE: _file([*_own_ident(), *settings.ident]),
         REPLICATION_FILE: _file(private),
         INCLUDE_FILE: _file(lines),
@@ -405,10 +409,10 @@ def _file(lines: list[str]) -> str:
     return _HEAD + "".join(f"{line}\n" for line in lines)
 
 
-def _own_hba(network: str) -> list[str]:
+def _own_hba(settings: Settings, network: str) -> list[str]:
     return [
         f"local all {SUPERUSER} peer map=appliance",
-        f"{network} replication {REPLICATION_ROLE} all scram-sha-256",
+        f"{network} replication{',all' * settings.serves_kept} {REPLICATION_ROLE} all scram-sha-256",
         f"{network} postgres {REWIND_ROLE} all scram-sha-256",
         f"local all {REPLICATION_ROLE},{REWIND_ROLE} reject",
         f"host all {REPLICATION_ROLE},{REWIND_ROLE} all reject",

@@ -24,8 +24,10 @@ from appliance.cluster.records import OperationKind
 from appliance.cluster.sites.commands import BeginSlotHandover, FollowSlots
 from appliance.cluster.slots.values import KeptSlot, SlotSpec
 from appliance.cluster.state import ClusterState
+from appliance.cluster.upgrade.commands import BeginCurrentUpgrade, ChangeCurrent, EndSubscriptions
+from appliance.cluster.upgrade.values import Generation
 from appliance.frozen import replace
-from tests.unit.cluster import citus, joints, sites
+from tests.unit.cluster import citus, joints, sites, upgrades
 from tests.unit.cluster.backups import CATALOG, ORDER, STAGED, enabled, restore, staging
 from tests.unit.cluster.building import AT, BACKUP, PLAN, STANZA, state
 
@@ -34,10 +36,12 @@ COMMANDS = {
     *(AcknowledgeRestores, DeclareDrops, EndDrops, NameSecondStanza, KeepArtifact, DiscardArtifacts),
     *(ShareStanza, BeginPageCheck, NoteDamage, EndPageCheck),
     *(BeginJoint, ReachBarrier, ClearBarrier, FailJoint, BeginSlotHandover, FollowSlots),
+    *(BeginCurrentUpgrade, ChangeCurrent, EndSubscriptions),
 }
 VERIFY = BeginPageCheck("v1", OperationKind.VERIFY, Scope(), ORDER)
 DAMAGED = MemberDamage("inc-pg2", (DamagedFile("base/5/20000", (Run(3, 2),), 2, ("zeroed",)),))
 OPEN = BeginRepositoryTask("o1", OperationKind.OPEN, Task("pg2", plan=PLAN), ORDER)
+_NOT_CURRENT = upgrades.changing(upgrades.kept_current(), problem="the schema was changed")
 OPENED = KeepArtifact(Artifact("o1", "copy", "pg2", 9e9, plan=PLAN, dsn="port=2"), "opened", AT)
 
 
@@ -61,6 +65,7 @@ def phases():
         apply(apply(with_second(), VERIFY).state, OPEN).state,
         enabled(citus.coordinator(), restored_timeline=2),
         sites.linked(),
+        replace(upgrades.kept_current(), generation=Generation(1, 17, subscribed=True)),
         *_preparing(),
         ClusterState(members=state().members),
     ]
@@ -88,6 +93,9 @@ def next_step(present, tape):
         FailJoint("u", READY, tape.pick(0, READY), "why"),
         BeginSlotHandover("h1", 1),
         FollowSlots((2, 0, 9), (KeptSlot("feed", "a1", SlotSpec("app", "pgoutput"), 5),)),
+        upgrades.BEGIN_CURRENT,
+        _NOT_CURRENT,
+        EndSubscriptions(1),
         OPENED,
         VERIFY,
         ShareStanza("east-12345678", 2, 5.0),

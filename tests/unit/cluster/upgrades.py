@@ -5,15 +5,18 @@ from appliance.cluster.commands import Release
 from appliance.cluster.records import Order
 from appliance.cluster.upgrade.commands import (
     AdvanceUpgrade,
+    BeginCurrentUpgrade,
     BeginFinish,
     BeginRollback,
     BeginUpgrade,
+    ChangeCurrent,
     FailUpgrade,
     RestoreGeneration,
     SwitchGeneration,
 )
 from appliance.cluster.upgrade.values import Built, Bundle, Stage, Stopped, UpgradePlan
 from appliance.cluster.values import Position
+from appliance.frozen import replace
 from tests.unit.cluster.building import LSN, next_command, sync, synchronous
 
 END, BUNDLE = Position(2, LSN), Bundle("sha", 9, "7423474350493399999", 2 * LSN)
@@ -32,6 +35,7 @@ COMMANDS = (
     Release(5, "pg1", ""),
     RestoreGeneration(1, KEPT),
 )
+BEGIN_CURRENT = BeginCurrentUpgrade("u", COMMANDS[0].plan, 4, 1, Order())
 
 
 def phases():
@@ -53,3 +57,16 @@ def next_step(present, tape):
     endings = (FailUpgrade(1, stage, "why"), BeginFinish("f", 1, Order()), BeginRollback("r", 1, False, Order()))
     own = tape.pick(*COMMANDS, *endings, AdvanceUpgrade(1, stage))
     return own if tape.pick(True, True, False) else next_command(present, tape)
+
+
+def changing(present, **changes):
+    own = present.upgrade
+    return ChangeCurrent(1, own.operation, own.stage, present.epoch, own.current, replace(own.current, **changes))
+
+
+def kept_current():
+    """Return an unfinished upgrade with --keep-current."""
+    present = synchronous(format=3)
+    for command in (BEGIN_CURRENT, *COMMANDS[1:8]):
+        present = apply(present, command).state
+    return apply(present, changing(present, published="digest", running=True)).state

@@ -92,6 +92,7 @@ appliance_upgrade_to: 0
 appliance_upgrade_keep_back: ""
 appliance_upgrade_max_stop: ""
 appliance_upgrade_set: []
+appliance_upgrade_keep_current: false
 appliance_upgrade_extensions: false
 appliance_upgrade_allow_data_loss: false
 

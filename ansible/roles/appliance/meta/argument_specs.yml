@@ -358,6 +358,10 @@ argument_specs:
         type: list
         elements: str
         default: []
+      appliance_upgrade_keep_current:
+        description: For upgrade_postgres.yml, replicate to the kept standby, so that a rollback loses nothing.
+        type: bool
+        default: false
       appliance_upgrade_extensions:
         description: For upgrade_postgres.yml, run ALTER EXTENSION UPDATE in every database afterwards.
         type: bool

@@ -281,8 +281,8 @@ class Result:
     files: tuple[OutputFile, ...] = ()
     dsn: str = ""
     stored_config: str = ""
-    point: ConsistentPoint | None = None
     """the annotation of the backup of `plan`"""
+    point: ConsistentPoint | None = None
 
 
 def encode(site: Site, spec: Spec) -> str:

@@ -102,6 +102,8 @@ def enabled_check(context: RequestContext, *, second: bool = False) -> Check:
         return Check("cluster.standby", "", False, detail)
     if not context.policy.backup.enabled:
         detail = "backups are not enabled: run `appliance config set backup.enabled=true`"
+        if context.state.standby is not None:
+            detail = "a standby cluster has no backups: use those of its source, or run `appliance promote-cluster`"
         return Check("backup.disabled", "", False, detail)
     if second and not context.policy.backup.second:
         detail = "the second repository is not enabled: run `appliance config set backup.second=true`"

@@ -46,4 +46,5 @@ def chosen_point(
         return None, Check(
             "restore.point", "", False, f"{detail}; name a later time, or bootstrap new clusters from it"
         )
-    return point, Check("restore.point", "", True, f"all {len(now)} groups are restored to {moment}{early}")
+    undo = "an undo lacks the commits after the last point before the stop"
+    return point, Check("restore.point", "", True, f"all {len(now)} groups are restored to {moment}{early}; {undo}")

@@ -5,7 +5,7 @@ from typing import assert_never
 from appliance.cluster.addresses import join_address
 from appliance.cluster.citus.values import COORDINATOR
 from appliance.cluster.joint.roles import drains
-from appliance.features.citus.rules.rows import Add, Drop, Move, other_steps, registration
+from appliance.features.citus.rules.rows import Add, Drop, Move, are_synced, other_steps, registration
 from appliance.features.citus.runtime import catalog, removal
 from appliance.features.citus.runtime.duty import Duty, Round
 from appliance.features.citus.runtime.session import Session
@@ -14,6 +14,11 @@ _EVERY_S = 5.0
 _BUSY_S = 0.5
 _ADD_LIMIT_S = 3600.0
 """Citus copies the definition of every distributed object to a new worker."""
+_RESTART_SYNC = """
+SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'Citus Metadata Sync Daemon'
+  AND datname = current_database() AND backend_start < pg_conf_load_time()
+"""
+"""It never reloads its settings, so it would keep trying without the certificate that a new primary gets later."""
 
 
 class Registration(Duty):
@@ -32,6 +37,8 @@ class Registration(Duty):
 
     def _converge(self, now: Round, database: str, failures: list[str]) -> float:
         rows, wanted = catalog.node_rows(self.sessions[database]), now.wanted(database)
+        if not are_synced(rows):
+            self.sessions[database].ask(_RESTART_SYNC)
         for step in other_steps(rows, wanted):
             row = step if isinstance(step, Add) else step.row
             with self.sessions.attempt(f"the {row.role} of group {row.group} in database {database}", failures):

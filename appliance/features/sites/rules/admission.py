@@ -178,10 +178,11 @@ def _loss_checks(context: RequestContext, site: Site) -> Iterator[Check]:
         yield Check("site.position", "", True, f"{missing}: cannot vote now, and may have more WAL")
     declared = read_policy(settings.inherited(state, context.order).config.document).logical.declared
     slots = slots_of(state, context.reports, 0)
-    ready = {name for name, slot in state.logical_slots.kept.items() if slots is not None and slot.id in slots.ready}
-    if lost := {*declared, *state.logical_slots.kept} - ready:
+    if lost := declared.keys() - state.logical_slots.kept.keys():
         yield Check("slot.lost", "", True, SLOTS_LOST.format(", ".join(sorted(lost))))
-    if ready:
+    if names := not_ready(state, slots):
+        yield Check("slot.lost", "", True, f"these logical slots are not ready here, and may need a reset: {names}")
+    if state.logical_slots.kept:
         yield Check("site.slots", "", True, "the consumers of logical slots may have received commits that are lost")
     uncopied = site.copy is None and site.term.owner == site.peer
     if notice := _not_copied(state.authorities.cluster) if uncopied else settings.conflict(state):

@@ -5,6 +5,7 @@ from typing import Literal
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.sites.roles import follows
 from appliance.cluster.slots.commands import CancelReset, ForgetSlots
+from appliance.cluster.upgrade.values import SLOT_PREFIX
 from appliance.frozen import frozen
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.model import conflicts
@@ -27,6 +28,10 @@ def _checks(request: DropSlot, context: RequestContext) -> tuple[Check, ...]:
     slots, name = context.state.logical_slots, request.name
     if follows(context.state):
         return (Check("cluster.standby", "", False, "this site only keeps copies; run this in the primary site"),)
+    if context.state.upgrade is not None and context.state.upgrade.current and name.startswith(SLOT_PREFIX):
+        return (
+            Check("upgrade.unfinished", "", False, "the upgrade needs this slot until `upgrade postgres --finish`"),
+        )
     if name not in slots.kept and (request.reset or name not in slots.reset):
         return (Check("slot.unknown", "", False, f"no logical slot {name!r} is kept: see `appliance slots`"),)
     read = name in slots.kept and Elsewhere(context.state, context.reports, "").is_read(slots.kept[name].id)

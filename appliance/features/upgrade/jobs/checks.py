@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from appliance.cluster.config import read_policy
+from appliance.features.upgrade.current.checks import keep_current_checks
 from appliance.features.upgrade.jobs.pg_upgrade import pg_upgrade
 from appliance.features.upgrade.jobs.prepare import create_like
 from appliance.features.upgrade.jobs.server import Server, own_server, with_server
@@ -46,6 +47,7 @@ def check(spec: UpgradeSpec, progress: Progress) -> UpgradeChecked:
     server, checks = own_server(spec), list[Check]()
     stages = [_layout(spec), _space(spec, server), _archive(spec, server)]
     stages += [_replication(spec, server), _citus(spec, server)] if spec.member == spec.plan.primary else []
+    stages += [keep_current_checks(spec, server)] if spec.keep_current else []
     for stage in (*stages, _trial(spec, server, progress)):
         checks += (Check(code, spec.member, ok, detail) for code, ok, detail in stage)
         if not all(each.ok for each in checks):

@@ -1,8 +1,8 @@
 """SQL on this member's server, and on the temporary servers of the checks."""
 
 import time
-from collections.abc import Callable, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from appliance.features.upgrade.jobs.pg_upgrade import isolated, private_directory, session_options
@@ -31,9 +31,17 @@ class Server:
 
     def ask(self, sql: str, database: str = "postgres", parameters: Sequence[str] = ()) -> list[tuple[str, ...]]:
         """Return the rows, with NULL as an empty string. Raises PostgresError."""
-        until_s = time.monotonic() + _LIMIT_S
-        with closing(SqlConnection.connect(self.conninfo(database), until_s)) as session:
-            return [tuple(value or "" for value in row) for row in session.ask(sql, parameters, until_s)]
+        with self.session(database) as ask:
+            return ask(sql, *parameters)
+
+    @contextmanager
+    def session(
+        self, database: str = "postgres", settings: str = "", limit_s: float = _LIMIT_S
+    ) -> Iterator[Callable[..., list[tuple[str, ...]]]]:
+        """Yield a function of a statement and its parameters."""
+        until_s = time.monotonic() + limit_s
+        with closing(SqlConnection.connect(self.conninfo(database, settings), until_s)) as wire:
+            yield lambda sql, *given: [tuple(value or "" for value in row) for row in wire.ask(sql, given, until_s)]
 
     def column(self, sql: str, database: str = "postgres") -> list[str]:
         return [row[0] for row in self.ask(sql, database)]

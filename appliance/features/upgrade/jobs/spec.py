@@ -38,6 +38,7 @@ class UpgradeSpec:
     """the ID that the old directory must have"""
     late: bool = False
     """the new version already runs on the primary"""
+    keep_current: bool = False
 
     @property
     def old(self) -> Binaries:

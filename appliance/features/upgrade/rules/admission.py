@@ -7,16 +7,16 @@ from typing import Literal
 from appliance.cluster.apply import apply
 from appliance.cluster.citus.groups import own_group
 from appliance.cluster.commands import Command
-from appliance.cluster.config import flat, read_policy
+from appliance.cluster.config import flat, merged, read_policy
 from appliance.cluster.config_input import changed
-from appliance.cluster.joint.roles import leading_link, peers
+from appliance.cluster.joint.roles import leading_link, missed_rollback, peers
 from appliance.cluster.joint.values import JointKind
 from appliance.cluster.links.values import Link, LinkKind
 from appliance.cluster.records import Right
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.sites.roles import follows
 from appliance.cluster.state import ClusterState
-from appliance.cluster.upgrade.commands import BeginFinish, BeginRollback, BeginUpgrade
+from appliance.cluster.upgrade.commands import BeginCurrentUpgrade, BeginFinish, BeginRollback, BeginUpgrade
 from appliance.cluster.upgrade.generation import conflict_message, restored_document, way_back
 from appliance.cluster.upgrade.values import Previous, Upgrade, UpgradePlan
 from appliance.cluster.values import Member
@@ -34,6 +34,7 @@ from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, REPLAY_LIMIT_BYTES
 from appliance.words import size
 
+_LOGICAL = {"postgresql": {"parameters": {"wal_level": "logical"}}}
 Action = Literal["start", "finish", "rollback"]
 
 
@@ -48,6 +49,7 @@ class UpgradeRequest:
     patch: Mapping[str, object] = field(default_factory=dict, hash=False)
     update_extensions: bool = False
     allow_data_loss: bool = False
+    keep_current: bool = False
     derived_stop_s: float = 0.0
     subscribes: bool = False
     version: str = ""
@@ -68,7 +70,7 @@ class UpgradeRequest:
 
 def plan_of(request: UpgradeRequest, context: RequestContext) -> UpgradePlan:
     state, report = context.state, primary_report(context.state, context.reports)
-    document = state.config.document
+    document = merged(state.config.document, _LOGICAL) if request.keep_current else state.config.document
     return UpgradePlan(
         old_major=report.server_version // 10000 if report is not None else 0,
         new_major=request.to,
@@ -103,7 +105,7 @@ def _default_kept(context: RequestContext) -> str:
 def _is_joint(request: UpgradeRequest, state: ClusterState) -> bool:
     """A rollback before the switch only cancels the upgrade. A Citus group needs the barriers also without workers."""
     switched = state.upgrade is not None and state.upgrade.previous is not None
-    if request.action == "finish" and leading_link(state) is not None:
+    if (request.action == "finish" and leading_link(state) is not None) or missed_rollback(state):
         return request.share.relayed
     linked = bool(peers(state)) or own_group(state) is not None
     return linked and (request.action == "start" or switched or request.share.relayed)
@@ -123,7 +125,8 @@ def _own_command(request: UpgradeRequest, context: RequestContext) -> BeginUpgra
         return BeginFinish(context.id, state.upgrades, context.order)
     if request.action == "rollback":
         return BeginRollback(context.id, state.upgrades, request.allow_data_loss, context.order)
-    return BeginUpgrade(context.id, plan_of(request, context), state.epoch, state.config.version, context.order)
+    begin = BeginCurrentUpgrade if request.keep_current else BeginUpgrade
+    return begin(context.id, plan_of(request, context), state.epoch, state.config.version, context.order)
 
 
 def _conflicts(request: UpgradeRequest, context: RequestContext) -> Conflicts:
@@ -138,6 +141,11 @@ def _checks(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ..
     if foreign := sorted(request.patch.keys() - {"postgresql"}):
         detail = f"{foreign[0]}: an upgrade changes only `postgresql`; use `appliance config set` for other settings"
         return (Check("config.invalid", "", False, detail),)
+    if request.action == "start" and context.state.standby is not None and context.state.site is None:
+        detail = "a standby cluster cannot be upgraded; link it to its source, or bootstrap it from the upgraded source"
+        return (Check("cluster.standby", "", False, detail),)
+    if request.keep_current and (problem := _cannot_stay_current(request, context)):
+        return (Check("upgrade.keep_current", "", False, problem),)
     if _is_joint(request, context.state):
         refusal = (
             ("site.linked", "; or run `appliance link remove`") if context.state.site else ("citus.unsupported", "")
@@ -148,15 +156,30 @@ def _checks(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ..
         code, message = Refusal.parse(refused)
         return (Check(code, "", False, message),)
     if request.action == "rollback":
-        return tuple(_rollback_checks(context))
+        return tuple(_rollback_checks(request, context))
     members = tuple(_member_check(context, member) for member in leader.data_members(context.state))
     if request.action == "finish":
         return (*members, _finish_check(context))
     plan = plan_of(request, context)
+    command = flat(request.patch).get("postgresql.parameters.archive_command")
+    if request.share.relayed and plan.primary and command and "$" not in str(command):
+        detail = "all groups would get this archive_command; let it choose the place, as with $(cat FILE)"
+        return (Check("upgrade.archive", "", False, detail),)
     if request.share.keeps_back and plan.primary and not plan.kept:
         detail = "this group can spare no standby, so no group could roll back; add one, or use --keep-back none"
         return (Check("upgrade.keep_back", "", False, detail),)
     return (*members, *_plan_checks(context, plan))
+
+
+def _cannot_stay_current(request: UpgradeRequest, context: RequestContext) -> str:
+    state = context.state
+    if state.format < BeginCurrentUpgrade.since_format:
+        return "--keep-current needs state format 3; upgrade pg-appliance on every member first"
+    if state.site is not None or own_group(state) is not None:
+        return "--keep-current covers one cluster, not linked sites or Citus; upgrade without it"
+    if request.update_extensions:
+        return "--update-extensions changes the schema, which ends --keep-current; update them after --finish"
+    return "" if plan_of(request, context).kept else "--keep-current needs a spare standby to keep; see --keep-back"
 
 
 def _member_check(context: RequestContext, member: Member) -> Check:
@@ -211,17 +234,26 @@ def _finish_check(context: RequestContext) -> Check:
     stanza = upgrade.previous.backups.stanza if upgrade.previous is not None else ""
     left = f"backup stanza {stanza} stays for backup.keep" if stanza else "the cluster has no backup of it"
     detail = f"the last data directory of PostgreSQL {upgrade.plan.old_major} is given up, and with it the rollback"
+    detail += " of all linked clusters" * bool(peers(context.state))
     return Check("upgrade.keep_back", upgrade.kept, True, f"{detail}; {left}")
 
 
-def _rollback_checks(context: RequestContext) -> Iterator[Check]:
+def _rollback_checks(request: UpgradeRequest, context: RequestContext) -> Iterator[Check]:
     state, upgrade = context.state, context.state.upgrade
     assert upgrade is not None
     if upgrade.previous is None:
         yield Check("upgrade.keep_back", "", True, "nothing has been switched, so nothing is lost")
         return
     obstacle = leader.rollback_obstacle(state, context.reports, upgrade)
-    outcome = f"becomes the primary; {_loss(context, upgrade)}; unlogged tables are emptied"
+    lossless, lag_bytes = (
+        upgrade.diverged and not request.allow_data_loss,
+        leader.kept_lag_bytes(state, context.reports),
+    )
+    if lossless and (lag_bytes is None or lag_bytes > REPLAY_LIMIT_BYTES):
+        behind = "is not connected to a primary" if lag_bytes is None else f"is {size(lag_bytes)} of WAL behind"
+        obstacle = obstacle or f"{behind}; wait for it, or accept the loss with --allow-data-loss"
+    loss = "it is verified first that no commit is lost" if lossless else _loss(context, upgrade)
+    outcome = f"becomes the primary; {loss}; unlogged tables are emptied"
     if follows(state):
         outcome = "becomes the standby leader" if way_back(state) else "no member is kept, so the site is copied again"
     yield Check("upgrade.keep_back", upgrade.kept, not obstacle, obstacle or outcome)
@@ -233,6 +265,8 @@ def _rollback_checks(context: RequestContext) -> Iterator[Check]:
 def _loss(context: RequestContext, upgrade: Upgrade) -> str:
     if not upgrade.may_have_writes:
         return "no commit is lost"
+    if upgrade.diverged:
+        return "the commits that it has not applied are lost, and sequences can repeat values"
     start, report = context.state.generation.start, primary_report(context.state, context.reports)
     end = report or context.state.last_known
     amount = f" (at least {size(max(0, end.lsn - start.lsn))} of WAL)" if start and end else ""

@@ -1,5 +1,8 @@
 """The messages between nodes for an upgrade."""
 
+from collections.abc import Mapping
+from dataclasses import field
+
 from appliance.cluster.upgrade.values import UpgradePlan
 from appliance.frozen import frozen
 from appliance.ha.model.checks import Check
@@ -14,6 +17,7 @@ EXAMINE_LIMIT_S = CHECK_LIMIT_S + REHEARSAL_LIMIT_S + 30.0
 class CheckUpgrade:
     plan: UpgradePlan
     rehearse: bool = False
+    keep_current: bool = False
 
     @property
     def limit_s(self) -> float:
@@ -35,3 +39,21 @@ class AskBundle:
     """Asks for a piece of the bundle. The response is its bytes, and is empty if the member does not have them."""
 
     offset: int
+
+
+@frozen
+class MatchKept:
+    """Asks a current kept member to set these sequences, and to check these row counts."""
+
+    database: str
+    sequences: tuple[tuple[str, ...], ...]
+    """the arguments of setval()"""
+    counts: Mapping[str, str] = field(default_factory=dict)
+    tables: int = 0
+    """in the database"""
+
+
+@frozen
+class KeptMatched:
+    reason: str = ""
+    """why it does not match"""

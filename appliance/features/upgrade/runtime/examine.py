@@ -29,7 +29,11 @@ def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> t
     if wish.action == "rollback":
         return wish, _try_old_version(context.state, cluster)
     plan = plan_of(wish, context)
-    answers = _ask(cluster, (member.name for member in data_members(context.state)), CheckUpgrade(plan))
+    answers = _ask(
+        cluster,
+        (member.name for member in data_members(context.state)),
+        CheckUpgrade(plan, keep_current=wish.keep_current),
+    )
     checks = tuple(check for answer in answers.values() for check in answer.checks)
     if len({answer.version for answer in answers.values()} - {""}) > 1:
         versions = ", ".join(f"{name} has {answer.version}" for name, answer in answers.items() if answer.version)

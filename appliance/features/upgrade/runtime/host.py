@@ -82,7 +82,8 @@ class Host:
             if policy.backup.enabled:
                 Repository(site_of(self.config, new, policy)).check_version(new.major)
             code, step = ("upgrade.rehearsal", REHEARSE) if question.rehearse else ("upgrade.check", CHECK)
-            result = self.run(self.spec(step, plan), lambda _: time.monotonic() < until_s)
+            spec = replace(self.spec(step, plan), keep_current=question.keep_current)
+            result = self.run(spec, lambda _: time.monotonic() < until_s)
         except (PostgresError, OSError) as error:
             shutil.rmtree(scratch_directory(self.config.postgresql.data_dir), ignore_errors=True)
             return self._failed(code, str(error))

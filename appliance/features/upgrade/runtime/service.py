@@ -1,23 +1,32 @@
 """Check this member for an upgrade, and perform the steps that need the new version's programs."""
 
+from collections.abc import Iterator
+
 from appliance.cluster.config import stored_policy
 from appliance.cluster.json_values import from_json
 from appliance.cluster.links.values import LinkKind
 from appliance.cluster.sites.roles import link_of
 from appliance.cluster.upgrade.values import Built
 from appliance.features.upgrade import statistics
+from appliance.features.upgrade.current.rounds import JOB, Rounds
 from appliance.features.upgrade.jobs.server import Server
-from appliance.features.upgrade.rules.messages import AskBundle, CheckUpgrade
+from appliance.features.upgrade.rules.messages import AskBundle, CheckUpgrade, MatchKept
 from appliance.features.upgrade.runtime import transfer
 from appliance.features.upgrade.runtime.host import Host
 from appliance.frozen import replace
+from appliance.ha.model.observation import Alert
+from appliance.ha.model.reports import Report
 from appliance.ha.model.upgrade import UpgradeStep as Step
-from appliance.node.features.service import Node, Runtime, Service
+from appliance.node.features.service import Job, Node, Runtime, Service
 from appliance.node.features.transfer import read_piece
 from appliance.node.instance.upgrade_steps import PerformStep
 from appliance.node.runtime.local_state import new_incarnation
 from appliance.postgres.client import citus_upgrade
 from appliance.postgres.jobs.upgrade_directory import WorkDirectory
+from appliance.status.snapshot import NodeSnapshot
+
+_ROUND_LIMIT_S = 86400.0
+"""It may refresh materialized views."""
 
 
 class UpgradeService(Service):
@@ -25,8 +34,32 @@ class UpgradeService(Service):
         super().__init__(node, runtime)
         self._host = Host(node.config, lambda: node.local.parameters)
         self._work = WorkDirectory(node.config.postgresql.data_dir)
+        self._current = Rounds(node, runtime, self._host.programs)
 
-    def answer(self, _peer: str, question: CheckUpgrade | AskBundle | PerformStep) -> object:
+    def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
+        state = shown.state
+        if (state.upgrade and state.upgrade.current) or state.generation.subscribed:
+            yield Job(
+                JOB,
+                self._current.run,
+                _ROUND_LIMIT_S,
+                (state.upgrade, state.epoch, state.lease, bool(shown.report.gate)),
+            )
+        else:
+            self._current.error = ""
+
+    def alerts(self) -> Iterator[Alert]:
+        if error := self._current.error:
+            yield Alert("upgrade.step_failed", f"cannot keep the old version current: {error}", "the node keeps trying")
+
+    def amend(self, report: Report) -> Report:
+        return replace(
+            report, upgrade=report.upgrade and replace(report.upgrade, kept_lag_bytes=self._current.lag_bytes)
+        )
+
+    def answer(self, _peer: str, question: CheckUpgrade | AskBundle | MatchKept | PerformStep) -> object:
+        if isinstance(question, MatchKept):
+            return self._current.match(question)
         if isinstance(question, AskBundle):
             return read_piece(self._work.bundle, question.offset)
         if isinstance(question, CheckUpgrade):

@@ -91,10 +91,9 @@ def _note_settings(now: Situation, site: Site) -> Plan | None:
 
 
 def _follow_slots(now: Situation, site: Site) -> Plan | None:
-    slots = other_site(now.state, now.linked)
-    return slots and _if_applied(
-        now, f"recording the logical slots of {site.peer}", FollowSlots(slots.version, slots.kept)
-    )
+    if (slots := other_site(now.state, now.linked)) is None:
+        return None
+    return _if_applied(now, f"recording the logical slots of {site.peer}", FollowSlots(slots.version, slots.kept))
 
 
 def _hand_over(now: Situation, site: Site) -> Plan | None:

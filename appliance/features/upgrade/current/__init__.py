@@ -1,0 +1,1 @@
+"""`--keep-current`: the kept member follows the new version by logical replication (R31)."""

@@ -1,0 +1,170 @@
+"""The job of --keep-current. Each round does what the cluster state asks of this member, and logs the result."""
+
+from collections.abc import Callable
+from functools import partial
+
+from appliance.cluster.commands import Command
+from appliance.cluster.records import Order
+from appliance.cluster.slots.commands import ForgetSlots
+from appliance.cluster.state import ClusterState
+from appliance.cluster.upgrade.commands import ChangeCurrent, EndSubscriptions, FailUpgrade
+from appliance.cluster.upgrade.values import SLOT_PREFIX, Current, Stage, Stopped, Upgrade
+from appliance.cluster.values import UNENDED
+from appliance.features.upgrade.current import publisher
+from appliance.features.upgrade.current.subscriber import Subscriber
+from appliance.features.upgrade.jobs.server import Server
+from appliance.features.upgrade.rules.messages import TRIAL_LIMIT_S, KeptMatched, MatchKept
+from appliance.frozen import replace
+from appliance.node.features.service import IsCurrent, Node, Runtime
+from appliance.node.leader.coordinator import PROPOSE_LIMIT_S
+from appliance.node.runtime.clock import boottime_s, wall_time
+from appliance.node.runtime.cluster_access import Applied, Unanswered
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+
+JOB = "keep current"
+_EVERY_S = 2.0
+_BUSY_S = 0.05
+_PATIENCE_S = 5.0
+
+
+class Rounds:
+    def __init__(self, node: Node, runtime: Runtime, programs: Callable[[int], Binaries]) -> None:
+        self._node, self._runtime, self._programs = node, runtime, programs
+        self._subscriber: Subscriber | None = None
+        self._sealed: tuple[str, Stopped | None] = ("", None)
+        self._worked_s, self._lag = boottime_s(), (0.0, 0)
+        self.error = ""
+
+    @property
+    def lag_bytes(self) -> int | None:
+        return self._lag[1] if boottime_s() - self._lag[0] < _PATIENCE_S else None
+
+    def run(self, is_current: IsCurrent) -> float:
+        state = self._node.cluster.view().state
+        try:
+            self._round(state, is_current)
+            self._worked_s, self.error = boottime_s(), ""
+        except (PostgresError, OSError) as error:
+            self.error = str(error) if boottime_s() - self._worked_s > _PATIENCE_S else ""
+        clients_wait = state.upgrade is not None and (state.frozen or state.catches_up or state.upgrade.gated)
+        return _BUSY_S if clients_wait and not self.error else _EVERY_S
+
+    def _round(self, state: ClusterState, is_current: IsCurrent) -> None:
+        config, shown, upgrade, held = self._node.config, self._runtime.snapshot, state.upgrade, state.appointment
+        if shown is None or held is None or shown.seen.contact_s is None:
+            return
+        instance, server = (
+            shown.seen.instance,
+            Server(config.postgresql.socket_dir, config.postgresql.port, state.generation.major),
+        )
+        leads = state.primary == config.name and held.opened and instance is not None and not instance.in_recovery
+        leads = leads and shown.state.epoch == state.epoch
+        if upgrade is None or upgrade.current is None:
+            if leads and state.generation.subscribed and not shown.report.gate:
+                problem = publisher.end_subscriptions(server)
+                self._propose(EndSubscriptions(state.generation.number, problem, wall_time()))
+        elif config.name == upgrade.plan.kept and (upgrade.kept or upgrade.current.running):
+            self._as_kept(state, upgrade, upgrade.current)
+        elif state.catches_up and held.node == config.name:
+            closed = leads and instance is not None and not instance.admits and not instance.applications
+            try:
+                self._prove(state, upgrade, server if closed else None, is_current)
+            except PostgresError as error:
+                reason = f"{error}; PostgreSQL {upgrade.plan.new_major} stays in use"
+                if is_current():
+                    self._propose(FailUpgrade(upgrade.number, upgrade.stage, reason, wall_time()))
+        elif leads and upgrade.previous is not None and not state.frozen:
+            self._as_primary(state, upgrade, upgrade.current, server)
+
+    def _as_primary(self, state: ClusterState, upgrade: Upgrade, own: Current, server: Server) -> None:
+        if own.problem or upgrade.stage is Stage.FINISH:
+            self._lag = (0.0, 0)
+            if own.published:
+                publisher.unpublish(server)
+                slots = (slot.id for name, slot in state.logical_slots.kept.items() if name.startswith(SLOT_PREFIX))
+                self._propose(ForgetSlots(tuple(slots), order=Order(at=wall_time())))
+                self._change(state, replace(own, published=""))
+        elif not own.published:
+            self._change(
+                state,
+                replace(own, problem=self.error[:500])
+                if self.error
+                else replace(own, published=publisher.publish(server)),
+            )
+        elif upgrade.opened and (problem := publisher.problem(server, own.published)):
+            self._change(state, replace(own, problem=problem))
+        elif upgrade.opened and (lag_bytes := publisher.lag_bytes(server)) is not None:
+            self._lag = boottime_s(), lag_bytes
+
+    def _prove(self, state: ClusterState, upgrade: Upgrade, closed: Server | None, is_current: IsCurrent) -> None:
+        """Everything is read after `verified_lsn`, and the audit shows that nothing was written after it."""
+        own, held = upgrade.current, state.appointment
+        assert own is not None
+        assert held is not None
+        if own.verified_lsn and not own.audited and state.lease not in UNENDED:
+            if held.ended is None:
+                raise PostgresError(f"{held.node} did not shut down cleanly")
+            data_dir = self._node.config.postgresql.data_dir
+            publisher.audit(self._programs(upgrade.plan.new_major), data_dir, own.verified_lsn, held.ended)
+            self._change(state, replace(own, audited=True))
+        elif not own.verified_lsn and not own.problem and closed is not None:
+            verified_lsn = publisher.await_kept(closed, is_current)
+            if problem := publisher.problem(closed, own.published):
+                self._change(state, replace(own, problem=problem))
+            else:
+                self._change(state, replace(own, verified_lsn=verified_lsn, compared=self._compare(upgrade, closed)))
+
+    def _compare(self, upgrade: Upgrade, server: Server) -> str:
+        compared = tables = 0
+        for question in publisher.expectations(server):
+            answer = self._node.cluster.ask(upgrade.kept, question, TRIAL_LIMIT_S)
+            if isinstance(answer, Unanswered) or answer.reason:
+                raise PostgresError(f"{upgrade.kept}: {answer.reason}")
+            compared, tables = compared + len(question.counts), tables + question.tables
+        return f"the row counts of {compared} of {tables} tables were compared"
+
+    def _as_kept(self, state: ClusterState, upgrade: Upgrade, own: Current) -> None:
+        if not upgrade.diverged or upgrade.previous is None or own.sealed is not None:
+            return
+        if self._subscriber is None or not self._subscriber.runs:
+            self._subscriber = Subscriber(self._node.config, self._programs(upgrade.plan.old_major))
+        subscriber, seals = self._subscriber, upgrade.stage is Stage.ROLLBACK
+        if upgrade.stage is Stage.FINISH or (own.problem and not seals):
+            subscriber.stop()
+            if own.running:
+                self._change(state, replace(own, running=False))
+            return
+        if not subscriber.runs and not (seals and self._sealed[0] == upgrade.operation):
+            # Only the log shows that this state is the newest, and it keeps the member from replacing the directory.
+            if self._change(state, replace(own, running=True)):
+                subscriber.start(upgrade.previous.kept_incarnation)
+                self._runtime.run_soon(JOB)
+        elif seals:
+            if subscriber.runs:
+                self._sealed = upgrade.operation, subscriber.seal(lossless=own.verified_lsn > 0)
+            self._change(state, replace(own, running=False, sealed=self._sealed[1]))
+        elif state.primary and (
+            problem := subscriber.follow(state, partial(self._node.local.publisher_of, state, state.primary))
+        ):
+            self._change(state, replace(own, problem=problem))
+
+    def match(self, question: MatchKept) -> KeptMatched:
+        if self._subscriber is None:
+            return KeptMatched("its node process has just started")
+        try:
+            self._subscriber.match(question)
+        except PostgresError as error:
+            return KeptMatched(str(error))
+        return KeptMatched()
+
+    def _change(self, state: ClusterState, after: Current) -> bool:
+        upgrade = state.upgrade
+        assert upgrade is not None
+        assert upgrade.current is not None
+        return self._propose(
+            ChangeCurrent(upgrade.number, upgrade.operation, upgrade.stage, state.epoch, upgrade.current, after)
+        )
+
+    def _propose(self, command: Command) -> bool:
+        return isinstance(self._node.cluster.propose(command, PROPOSE_LIMIT_S), Applied)

@@ -1,0 +1,139 @@
+"""The statements of --keep-current."""
+# ruff: noqa: S608
+
+from appliance.cluster.upgrade.values import SLOT_PREFIX
+from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
+
+NAME = "appliance_upgrade"
+"""Of the publication, the subscription, the event triggers and their schema."""
+QUIET = "-c session_replication_role=replica"
+"""The user's event triggers do not fire."""
+REPLICATED = "datallowconn AND datconnlimit <> -2 AND (NOT datistemplate OR datname = 'postgres')"
+"""A connection to a template would make CREATE DATABASE fail."""
+DATABASES = f"SELECT datname, '{SLOT_PREFIX}' || left(md5(datname), 16) FROM pg_database WHERE {REPLICATED} ORDER BY 1"
+RELATIONS = "SELECT c.oid::regclass FROM pg_class c WHERE c.oid >= 16384"
+TABLES = f"{RELATIONS} AND relkind = 'r' AND relpersistence = 'p'"
+NO_IDENTITY = "relreplident <> 'f' AND pg_get_replica_identity_index(c.oid) IS NULL"
+GENERATED_IDENTITY = """EXISTS (
+  SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND (relreplident = 'f'
+    OR attnum IN (SELECT unnest(indkey) FROM pg_index WHERE indexrelid = pg_get_replica_identity_index(c.oid))))"""
+"""From PostgreSQL 18 on, a published table with it cannot be updated."""
+_UNSAFE = """(relreplident <> 'f' AND NOT EXISTS (
+  SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
+    AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END)
+  OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''))"""
+"""Covers both of them, and locks no table."""
+
+PUBLISH = f"""
+DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
+  CREATE SCHEMA {NAME};
+  IF NOT has_database_privilege('{REPLICATION_ROLE}', current_database(), 'CONNECT') THEN
+    EXECUTE format('GRANT CONNECT ON DATABASE %I TO {REPLICATION_ROLE}', current_database());
+  END IF;
+  CREATE PUBLICATION {NAME} FOR ALL TABLES;
+  CREATE FUNCTION {NAME}.note_change() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $$
+  DECLARE
+    objects text[];
+    mark text := format('{NAME}.%I', pg_current_xact_id() || ' ' || tg_tag);
+  BEGIN
+    IF tg_tag IN ('REFRESH MATERIALIZED VIEW', 'REINDEX') OR (session_user, current_setting('application_name'))
+      = (current_user, 'appliance') OR to_regtype(mark) IS NOT NULL THEN
+      objects := '{{}}';
+    ELSIF tg_event = 'sql_drop' THEN
+      objects := ARRAY(SELECT object_identity FROM pg_event_trigger_dropped_objects()
+        WHERE NOT is_temporary AND original);
+    ELSE
+      objects := ARRAY(SELECT coalesce(object_identity, '') FROM pg_event_trigger_ddl_commands());
+    END IF;
+    IF EXISTS (SELECT FROM unnest(objects) o WHERE o !~ '(^| on )(pg_temp(_[0-9]+)?|{NAME})[.]') THEN
+      EXECUTE format('CREATE TYPE %s AS ENUM ()', mark);
+    END IF;
+    IF to_regtype(mark) IS NOT NULL AND tg_tag <> 'DROP PUBLICATION' AND EXISTS ({TABLES} AND {_UNSAFE}) THEN
+      DROP PUBLICATION IF EXISTS {NAME};
+    END IF;
+  END$$;
+  CREATE EVENT TRIGGER {NAME} ON ddl_command_end EXECUTE FUNCTION {NAME}.note_change();
+  CREATE EVENT TRIGGER {NAME}_drop ON sql_drop EXECUTE FUNCTION {NAME}.note_change();
+  ALTER EVENT TRIGGER {NAME} ENABLE ALWAYS;
+  ALTER EVENT TRIGGER {NAME}_drop ENABLE ALWAYS;
+END IF; END$do$
+"""
+"""A change of the schema leaves an empty type as its mark: it takes no shared lock, and no consumer receives it.
+
+If the change could make UPDATE and DELETE fail, its own transaction drops the publication.
+"""
+CREATE_SLOT = """
+SELECT pg_create_logical_replication_slot($1, 'pgoutput')
+WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)
+"""
+UNPUBLISH = f"""
+DO $$BEGIN IF to_regnamespace('{NAME}') IS NOT NULL THEN
+  DROP EVENT TRIGGER IF EXISTS {NAME};
+  DROP EVENT TRIGGER IF EXISTS {NAME}_drop;
+  DROP PUBLICATION IF EXISTS {NAME};
+  DROP SCHEMA {NAME} CASCADE;
+  IF (SELECT datacl IS NOT NULL FROM pg_database WHERE datname = current_database()) THEN
+    EXECUTE format('REVOKE CONNECT ON DATABASE %I FROM {REPLICATION_ROLE}', current_database());
+  END IF;
+END IF; END$$
+"""
+_OWN_SLOTS = f"FROM pg_replication_slots WHERE starts_with(slot_name, '{SLOT_PREFIX}')"
+DROP_SLOTS = f"SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replication_slot(slot_name) {_OWN_SLOTS}"
+SLOTS = f"""
+SELECT slot_name, active, confirmed_flush_lsn, pg_current_wal_flush_lsn() {_OWN_SLOTS} AND wal_status <> 'lost'
+"""
+_OWN_ROLES = f"('{REPLICATION_ROLE}', '{REWIND_ROLE}')"
+SHARED = f"""
+SELECT md5(string_agg(line, ' ' ORDER BY line COLLATE "C")) FROM (
+  SELECT (to_jsonb(r) - 'rolvaliduntil')::text || concat(extract(epoch FROM rolvaliduntil))
+  FROM pg_authid r WHERE rolname NOT IN {_OWN_ROLES}
+  UNION ALL SELECT m::text FROM pg_auth_members m WHERE member::regrole::text NOT IN {_OWN_ROLES}
+  UNION ALL SELECT s::text FROM pg_db_role_setting s WHERE setrole::regrole::text NOT IN {_OWN_ROLES}
+  UNION ALL SELECT t::text FROM pg_tablespace t
+  UNION ALL SELECT d::text FROM pg_shdescription d
+  UNION ALL SELECT (oid, datname, datdba, datistemplate, datallowconn, datconnlimit, datacl)::text FROM pg_database
+) AS lines (line)
+"""
+STANDING = f"""
+SELECT coalesce(
+  (SELECT 'the schema was changed by ' || substring(typname FROM ' (.*)') FROM pg_type
+    WHERE typnamespace = to_regnamespace('{NAME}') AND typtype = 'e' ORDER BY oid LIMIT 1),
+  (SELECT 'a large object was created' FROM pg_largeobject_metadata LIMIT 1)
+), md5(concat(
+  ARRAY(SELECT (oid, relowner) FROM pg_class WHERE relkind IN ('r', 'p', 'v') AND relpersistence <> 't' ORDER BY oid),
+  ARRAY(SELECT (oid, xmin) FROM pg_event_trigger ORDER BY oid),
+  ARRAY(SELECT (oid, xmin) FROM pg_publication ORDER BY oid)
+))
+"""
+"""The digest covers what fires no event trigger: REASSIGN OWNED, and changes of the event triggers themselves."""
+
+WRITERS = """
+SELECT 'a session of ' || coalesce(usename, backend_type) || ' is still writing' FROM pg_stat_activity
+WHERE backend_xid IS NOT NULL AND backend_type <> 'autovacuum worker'
+UNION ALL SELECT 'a transaction is prepared' FROM pg_prepared_xacts
+"""
+SEQUENCES = f"{RELATIONS} AND relkind = 'S' AND relpersistence <> 't'"
+ADVANCE_SEQUENCES = """
+DO $$DECLARE owned record; BEGIN FOR owned IN
+  SELECT DISTINCT seqrelid::regclass AS sequence, attrelid::regclass AS tab, attname FROM pg_sequence
+  JOIN pg_depend ON (classid, objid, refclassid) = ('pg_class'::regclass, seqrelid, 'pg_class'::regclass)
+  JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
+  WHERE seqincrement > 0 AND atttypid::regtype::text IN ('smallint', 'integer', 'bigint')
+LOOP
+  EXECUTE format('SELECT setval(%L, max(%I)) FROM %s HAVING max(%2$I) >= (SELECT last_value FROM %1$s)',
+    owned.sequence, owned.attname, owned.tab);
+END LOOP; END$$
+"""
+VIEWS = """
+WITH RECURSIVE uses (oid, depth) AS (
+  SELECT oid, 0 FROM pg_class WHERE relkind = 'm'
+  UNION SELECT ev_class, depth + 1 FROM uses JOIN pg_depend ON (refclassid, refobjid) = ('pg_class'::regclass, uses.oid)
+  JOIN pg_rewrite r ON (classid, objid) = ('pg_rewrite'::regclass, r.oid) AND ev_class <> uses.oid WHERE depth < 100
+)
+SELECT oid::regclass FROM uses JOIN pg_class USING (oid) WHERE relkind = 'm' AND relispopulated
+GROUP BY oid ORDER BY max(depth), oid
+"""
+SUBSCRIPTION = f"""
+SELECT FROM pg_subscription, pg_database d WHERE d.oid = subdbid AND (subname, datname) = ('{NAME}', current_database())
+"""

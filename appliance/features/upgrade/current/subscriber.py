@@ -1,0 +1,155 @@
+"""The kept member's private server. It has no clients, archiving or preloaded libraries, and ends with the node."""
+
+import shutil
+import subprocess
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from appliance.cluster.lsn import parse_lsn
+from appliance.cluster.state import ClusterState
+from appliance.cluster.timelines import descent
+from appliance.cluster.upgrade.values import Stopped
+from appliance.cluster.values import Position
+from appliance.config.model import NodeConfig
+from appliance.features.upgrade.current import sql
+from appliance.features.upgrade.jobs.pg_upgrade import isolated
+from appliance.features.upgrade.jobs.server import Server
+from appliance.features.upgrade.rules.messages import MatchKept
+from appliance.postgres.config.settings import STANDBY_SIGNAL, directory_options, needed, server_environment
+from appliance.postgres.datadir.control import ControlState, read_control
+from appliance.postgres.datadir.directory import processes_in
+from appliance.postgres.datadir.incarnation import stored_incarnation
+from appliance.postgres.jobs.upgrade_directory import WorkDirectory
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text, remove_durably, write_atomically
+from appliance.postgres.util.log_errors import last_words
+
+_UNTIL_END_OF_INPUT = 'exec 3<&0 </dev/null; (read -r _ <&3; kill -INT $$) & exec "$@" 3<&-'
+_SETTINGS = (
+    "shared_preload_libraries=", "autovacuum=on", "wal_retrieve_retry_interval=1s", "wal_writer_delay=20ms",
+    "log_checkpoints=off", "log_statement=none", "wal_log_hints=on",
+)  # fmt: skip
+_EXACT_TEXT = "options='-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c statement_timeout=0'"
+_LIMIT_S = 600.0
+
+
+class Subscriber:
+    """One job uses it, apart from `match`. Methods raise PostgresError and OSError."""
+
+    def __init__(self, config: NodeConfig, binaries: Binaries) -> None:
+        section, self._binaries = config.postgresql, binaries
+        self._data_dir, self._private = section.data_dir, section.socket_dir / f"old{section.port}"
+        self._server = Server(self._private, section.port, binaries.major)
+        self._followed_file, self.log = WorkDirectory(section.data_dir).root / "followed", config.state_dir / "kept.log"
+        self._process: subprocess.Popen[bytes] | None = None
+        self._following: object = None
+
+    @property
+    def runs(self) -> bool:
+        return self._process is not None and self._process.poll() is None
+
+    def start(self, incarnation: str) -> None:
+        if stored_incarnation(self._data_dir).id != incarnation:
+            raise PostgresError("the data directory is not the one that was kept")
+        self.stop()
+        for slot in (self._data_dir / "pg_replslot").iterdir():  # they would retain all WAL
+            shutil.rmtree(slot)
+        remove_durably(self._data_dir / STANDBY_SIGNAL)
+        self._private.mkdir(mode=0o700, parents=True, exist_ok=True)
+        (self._private / "hba").write_text("local all all trust\n")
+        limits = needed(read_control(self._binaries, self._data_dir))
+        workers = dict.fromkeys(
+            ("max_logical_replication_workers", "max_replication_slots"), limits["max_worker_processes"]
+        )
+        settings = (*_SETTINGS, *(f"{name}={value}" for name, value in {**limits, **workers}.items()))
+        argv = [self._binaries.tool("postgres"), *directory_options(self._data_dir), *isolated(self._private)]
+        argv += ["-h", "", "-k", str(self._private), "-p", str(self._server.port), *(f"--{each}" for each in settings)]
+        with self.log.open("wb") as log:
+            self._process = subprocess.Popen(
+                ["/bin/sh", "-c", _UNTIL_END_OF_INPUT, "sh", *argv], cwd="/",
+                stdin=subprocess.PIPE, stdout=log, stderr=log, env=server_environment(), start_new_session=True,
+            )  # fmt: skip
+        self._await(lambda: self._server.ask("SELECT 1"), "start")
+
+    def _await(self, condition: Callable[[], object], what: str) -> None:
+        until_s = time.monotonic() + _LIMIT_S
+        while self.runs and time.monotonic() < until_s:
+            with suppress(PostgresError):
+                if condition():
+                    return
+            time.sleep(0.02)
+        raise PostgresError(f"PostgreSQL {self._binaries.major} does not {what}: {last_words(self.log)}")
+
+    def stop(self) -> None:
+        """Also wait for the server of an earlier node process."""
+        self._following = None
+        if self._process is not None:
+            try:
+                self._process.communicate(timeout=_LIMIT_S)
+            except subprocess.TimeoutExpired:
+                raise PostgresError(f"PostgreSQL {self._binaries.major} does not stop") from None
+            self._process = None
+        if (self._data_dir / "postmaster.pid").exists() and processes_in(self._data_dir):
+            raise PostgresError(f"PostgreSQL {self._binaries.major} is still stopping")
+        shutil.rmtree(self._private, ignore_errors=True)
+
+    def follow(self, state: ClusterState, publisher: Callable[[str], str]) -> str:
+        """Subscribe to the present primary. Return why that would be wrong, or an empty string."""
+        held = state.appointment
+        if held is None or not held.opened or self._following == (held.epoch, publisher("")):
+            return ""
+        applied_lsn, nodes = self._disable(), {each.number: each.node for each in state.timelines}
+        followed = int(read_text(self._followed_file) or held.timeline)
+        steps = descent(state.timelines, held.timeline, followed)
+        # A primary that is elected again keeps all of its WAL, and the subscriptions have reconnected by themselves.
+        ahead = any(applied_lsn > (step.switch_lsn or 0) and step.node != nodes.get(step.parent) for step in steps)
+        if ahead or (followed != held.timeline and (not steps or steps[-1].parent != followed)):
+            return f"it may have commits that the new primary {held.node} lacks"
+        write_atomically(self._followed_file, str(held.timeline))
+        for database, slot in self._server.ask(sql.DATABASES):
+            with self._server.session(database, sql.QUIET) as ask:
+                source = ask("SELECT quote_literal($1::text)", f"{publisher(database)} {_EXACT_TEXT}")[0][0]
+                if ask(sql.SUBSCRIPTION):
+                    ask(f"ALTER SUBSCRIPTION {sql.NAME} CONNECTION {source}")
+                    ask(f"ALTER SUBSCRIPTION {sql.NAME} ENABLE")
+                else:
+                    options = f"copy_data = false, create_slot = false, slot_name = {slot}, streaming = off"
+                    ask(f"CREATE SUBSCRIPTION {sql.NAME} CONNECTION {source} PUBLICATION {sql.NAME} WITH ({options})")
+        self._following = held.epoch, publisher("")
+        return ""
+
+    def _disable(self) -> int:
+        """Return the end of the last commit that any database has applied."""
+        self._following = None
+        for database in self._server.column(sql.DATABASES):
+            with self._server.session(database, sql.QUIET) as ask:
+                if ask(sql.SUBSCRIPTION):
+                    ask(f"ALTER SUBSCRIPTION {sql.NAME} DISABLE")
+        workers = "SELECT pg_terminate_backend(pid) FROM pg_stat_subscription WHERE pid IS NOT NULL"
+        self._await(lambda: not self._server.ask(workers), "stop its subscriptions")
+        origins = "pg_replication_origin_status JOIN pg_subscription ON external_id = 'pg_' || oid"
+        return parse_lsn(self._server.column(f"SELECT max(remote_lsn) FROM {origins}")[0] or "0/0")  # noqa: S608
+
+    def match(self, wanted: MatchKept) -> None:
+        with self._server.session(wanted.database) as ask:
+            for table, count in wanted.counts.items():
+                name = ask("SELECT $1::regclass", table)[0][0]
+                if (own := ask(f"SELECT count(*) FROM ONLY {name}")[0][0]) != count:  # noqa: S608
+                    raise PostgresError(f"{table} in database {wanted.database} has {own} rows instead of {count}")
+            ask("BEGIN")
+            for sequence in wanted.sequences:
+                ask("SELECT setval($1::regclass, $2, $3)", *sequence)
+            ask("COMMIT")
+
+    def seal(self, *, lossless: bool) -> Stopped:
+        """Stop for the promotion. Without the primary's sequences, move them past the replicated rows."""
+        self._disable()
+        for database in () if lossless else self._server.column(sql.DATABASES):
+            self._server.ask(sql.ADVANCE_SEQUENCES, database)
+        self.stop()
+        control = read_control(self._binaries, self._data_dir)
+        if control.state is not ControlState.SHUT_DOWN:
+            raise PostgresError(f"PostgreSQL {self._binaries.major} did not shut down cleanly: {last_words(self.log)}")
+        return Stopped(stored_incarnation(self._data_dir).id, Position(control.timeline, control.checkpoint_lsn))
