@@ -67,7 +67,7 @@ def test_restores_to_random_times_keep_the_balance(backed_up):
         groups.settled()
 
 
-def test_a_point_within_a_distributed_commit_is_completed_before_clients_connect(backed_up):
+def test_no_client_finds_a_part_that_was_prepared_just_before_the_restore(backed_up):
     groups = backed_up
     groups.settled()
     with groups.primary(0).superuser("app") as recovery, groups.primary(2).superuser("app") as worker:

@@ -130,6 +130,7 @@ AREAS = {
         "unit/features/upgrade",
         "model/test_upgrade.py",
         "model/test_joint.py",
+        "model/test_keep_current.py",
         "nodes/sites/test_upgrade.py",
         "nodes/upgrade",
         _SERVICES,

@@ -147,7 +147,8 @@ def _open(now: Situation, upgrade: Upgrade) -> Plan | None:
         missing_s = max(silence_s(now.leader), waited_s - upgrade.plan.max_stop_s) if has_run else waited_s
         return _give_up_start(now, upgrade) if missing_s > OPEN_LIMIT_S else None
     own, wanted = _own(now, upgrade, report.node), state.sync_now.wanted
-    if upgrade.current is not None and not upgrade.current.published:
+    may_wait = not (upgrade.current and upgrade.current.problem) or _is_awaited(now, upgrade)  # else it cannot go back
+    if upgrade.current is not None and may_wait and (upgrade.current.problem or not upgrade.current.published):
         reason = upgrade.current.problem or "the publications for --keep-current were not created in time"
         return _give_up_start(now, upgrade, reason) if upgrade.current.problem or waited_s > 2 * OPEN_LIMIT_S else None
     if own_group(state) is not None and Step.CITUS not in own.record.done:
@@ -283,9 +284,12 @@ def await_old_version(now: Situation, operation: Operation) -> Plan | None:
     if state.upgrade is not None:
         return None
     causes = [mark.detail for mark in operation.marks if mark.phase is Phase.STOPPING]
-    if state.primary is not None and report is not None and report.status == "running" and not report.gate:
-        if state.generation.subscribed:
-            return None  # the primary refreshes the materialized views
+    serves = state.primary is not None and report is not None and report.status == "running" and not report.gate
+    if serves and state.generation.subscribed:
+        if now.leader.waits_s.get(operation.id, 0.0) <= _PROMOTE_LIMIT_S:
+            return None
+        phase, detail = Phase.FAILED, "the old version serves, but its materialized views are not refreshed yet"
+    elif serves:
         detail = "; ".join(
             (
                 *causes,

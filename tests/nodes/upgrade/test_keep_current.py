@@ -193,12 +193,14 @@ def test_a_writer_behind_the_gate_or_a_missing_row_keeps_the_new_version(cluster
 
 def test_a_schema_change_breaks_no_statement_and_ends_the_way_back(cluster):
     primary = cluster["n1"]
-    primary.sql("CREATE TABLE keyless (n int)")
-    assert "would fail on public.keyless" in cluster.upgrade("--keep-current", "--dry-run", code=4)
+    primary.sql("CREATE TABLE keyless (n int); CREATE TABLE loose (j json); ALTER TABLE loose REPLICA IDENTITY FULL")
+    refused = " ".join(cluster.upgrade("--keep-current", "--dry-run", code=4).split())
+    assert all(text in refused for text in ("would fail on public.keyless", "public.loose needs a primary key"))
     assert "spare standby" in cluster.upgrade("--keep-current", "--keep-back", "none", code=4)
-    primary.sql("DROP TABLE keyless")
+    primary.sql("DROP TABLE keyless, loose")
     cluster.upgrade("--keep-current")
     everywhere(primary, "CREATE TABLE keyless AS SELECT 1 n; UPDATE keyless SET n = 2; DELETE FROM keyless")
+    primary.order("CREATE EXTENSION hstore; CREATE TABLE pairs AS SELECT 'a=>b'::hstore", "app")
     assert "CREATE TABLE AS" in await_finding(cluster, primary, "upgrade.not_current")["message"]
     assert "no longer current" in cluster.run("--rollback", code=4)
     cluster.wait_until(lambda: not local_slots(primary), LIMIT_S, "the slots retain no WAL")
@@ -206,6 +208,7 @@ def test_a_schema_change_breaks_no_statement_and_ends_the_way_back(cluster):
     cluster.run("--finish")
     assert (cluster.wait_clean(17), digests(cluster["n3"])[0][0][:3]) == (primary, expected[0][0][:3])
     assert primary.sql("SELECT FROM pg_event_trigger") == primary.sql("SELECT FROM pg_publication") == []
+    assert primary.order("SELECT hstore -> 'a' FROM pairs WHERE NOT EXISTS (TABLE pg_largeobject)", "app") == [("b",)]
 
 
 def test_backups_continue_after_the_rollback():

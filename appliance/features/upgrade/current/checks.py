@@ -6,16 +6,19 @@ from collections.abc import Iterator
 from appliance.features.upgrade.current import sql
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
+from appliance.postgres.client.primary_session import reason
 from appliance.postgres.config.settings import effective
+from appliance.postgres.util.errors import PostgresError
 
 _CODE = "upgrade.keep_current"
 _SHOWN = 5
 _TRIGGERS = "EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled IN ('A', 'R'))"
 _REFERENCES = "EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND contype = 'f')"
+_HAS_KEY = "EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate)"
 _NOTES = (
     "a change of the schema, the roles or the databases ends the lossless rollback",
     "until --finish, no database can be dropped, renamed or copied, and wal_level stays logical afterwards",
-    "after a rollback, the consumers of logical slots must resynchronize",
+    "after a rollback, the consumers of logical slots must resynchronize, and the WAL archive has a gap",
 )
 
 
@@ -29,6 +32,11 @@ def keep_current_checks(spec: UpgradeSpec, server: Server) -> Iterator[tuple[str
             if names := server.column(query, database):
                 more = f" and {len(names) - _SHOWN} more" * (len(names) > _SHOWN)
                 yield _CODE, ok, f"database {database}: {text.format(', '.join(names[:_SHOWN]) + more)}"
+        for table in server.column(f"{sql.TABLES} AND relreplident = 'f' AND NOT {_HAS_KEY}", database):
+            try:
+                server.ask(f"SELECT DISTINCT * FROM {table} LIMIT 0", database)
+            except PostgresError as error:
+                yield _CODE, False, f"database {database}: {table} needs a primary key: {reason(error)}"
     if others := server.column(f"SELECT datname FROM pg_database WHERE datallowconn AND NOT ({sql.REPLICATED})"):
         yield _CODE, True, f"a rollback gives up the changes in template databases: {', '.join(others)}"
     yield from ((_CODE, True, note) for note in _NOTES)
@@ -41,6 +49,7 @@ def _rules(spec: UpgradeSpec) -> Iterator[tuple[bool, str, str]]:
         yield False, f"{sql.TABLES} AND {sql.GENERATED_IDENTITY}", "the replica identity of {} has a generated column"
     if spec.plan.old_major >= 15:
         yield False, f"{sql.TABLES} AND relrowsecurity AND relforcerowsecurity", "{} forces row level security"
+    yield False, f"{sql.TABLES} AND relam <> 2", "only heap tables are replicated, and not {}"
     yield False, f"{sql.TABLES} AND {_TRIGGERS}", "the ALWAYS or REPLICA triggers of {} would fire on the kept member"
     yield False, "SELECT oid FROM pg_largeobject_metadata LIMIT 1", "large objects, such as {}, are not replicated"
     subscriptions = (

@@ -21,13 +21,16 @@ _COMPARED_BYTES, _COMPARED_TABLES = 32 << 20, 200
 _BATCH = 500
 _WRITE = re.compile(
     r"rmgr: (?:Heap2?|Sequence) .*desc: (?:MULTI_|HOT_)?(?:INSERT|UPDATE|DELETE|TRUNCATE|LOG)"
-    r"(?!.* rel \d+/\d+/(?:2619|2840|3429|3430) )"
+    r"(?:.* rel \d+/\d+/(\d+) )?"
 )
-"""The exceptions are the files of the statistics, which autovacuum writes."""
+_STATISTICS = {2619, 2840, 3429, 3430}
+"""The files that autovacuum writes to."""
+_FIRST_USER_FILE = 16384
+_DURABLY = f"{sql.QUIET} -c synchronous_commit=on"
 _REFRESH_LIMIT_S = 86400.0
 
 
-def publish(server: Server) -> str:
+def publish(server: Server, binaries: Binaries, data_dir: Path, start: Position) -> str:
     """Return the digest. A slot can decode only what follows its publication."""
     digests = []
     for database, slot in server.ask(sql.DATABASES):
@@ -35,6 +38,9 @@ def publish(server: Server) -> str:
             ask(sql.PUBLISH)
             ask(sql.CREATE_SLOT, slot)
             digests.append(ask(sql.STANDING)[0][1])
+    end = Position(start.timeline, max(parse_lsn(slot[2]) for slot in server.ask(sql.SLOTS)))
+    if any(file >= _FIRST_USER_FILE for file in _written(binaries, data_dir, start.lsn, end)):
+        raise PostgresError("a local session or a background worker wrote before the replication began; stop it first")
     return _digest(server, digests)
 
 
@@ -42,10 +48,12 @@ def _digest(server: Server, digests: list[str]) -> str:
     return f"{server.column(sql.SHARED)[0]} {hashlib.sha256(' '.join(digests).encode()).hexdigest()[:32]}"
 
 
-def unpublish(server: Server) -> None:
-    for database in server.column(sql.DATABASES):
-        with server.session(database, f"{sql.QUIET} -c synchronous_commit=on") as ask:
-            ask(sql.UNPUBLISH)
+def unpublish(server: Server, *, finish: bool) -> None:
+    """The trigger's function stays until the finish, because a running migration may still call it."""
+    for database in server.databases():
+        with server.session(database, _DURABLY) as ask:
+            for statement in (sql.UNPUBLISH, sql.REMOVE) if finish else (sql.UNPUBLISH,):
+                ask(statement)
     server.ask(sql.DROP_SLOTS)
 
 
@@ -59,7 +67,11 @@ def problem(server: Server, published: str) -> str:
         if change or slot not in slots:
             return f"{change or 'the primary has no valid slot for it'} in database {database}"
         digests.append(digest)
-    return "" if _digest(server, digests) == published else "an owner, an event trigger or a publication has changed"
+    return (
+        ""
+        if _digest(server, digests) == published
+        else "an owner, event trigger, publication or materialized view has changed"
+    )
 
 
 def lag_bytes(server: Server) -> int | None:
@@ -110,20 +122,28 @@ def expectations(server: Server) -> Iterator[MatchKept]:
 
 def audit(binaries: Binaries, data_dir: Path, start_lsn: int, end: Position) -> None:
     """Raise PostgresError if a session that the connection gate does not cover has written before the shutdown."""
+    if _written(binaries, data_dir, start_lsn, end) - _STATISTICS:
+        raise PostgresError("a local session or a background worker wrote during the rollback; stop it first")
+
+
+def _written(binaries: Binaries, data_dir: Path, start_lsn: int, end: Position) -> set[int]:
+    """Return the file numbers of the changed tables and sequences."""
+    files = set[int]()
 
     def check(line: str) -> None:
-        if _WRITE.match(line):
-            raise PostgresError("a local session or a background worker wrote during the rollback; stop it first")
+        if found := _WRITE.match(line):
+            files.add(int(found[1] or _FIRST_USER_FILE))
 
     span = (f"--timeline={end.timeline}", f"--start={format_lsn(start_lsn)}", f"--end={format_lsn(end.lsn)}")
     stream([binaries.tool("pg_waldump"), f"--path={data_dir}/pg_wal", *span], check, silence_limit_s=60.0)
+    return files
 
 
 def end_subscriptions(server: Server) -> str:
     """On the old version after a rollback. Return which materialized views could not be refreshed."""
     failures = []
     for database in server.column(sql.DATABASES):
-        with server.session(database, sql.QUIET, _REFRESH_LIMIT_S) as ask:
+        with server.session(database, f"{_DURABLY} -c lock_timeout=10s", _REFRESH_LIMIT_S) as ask:
             if ask(sql.SUBSCRIPTION):
                 ask(f"ALTER SUBSCRIPTION {sql.NAME} SET (slot_name = NONE)")
                 ask(f"DROP SUBSCRIPTION {sql.NAME}")

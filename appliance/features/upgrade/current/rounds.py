@@ -24,6 +24,8 @@ from appliance.postgres.util.errors import PostgresError
 
 JOB = "keep current"
 _EVERY_S = 2.0
+_FAILED, _STOPPED = "failed", "stopped"
+"""In place of the digest, while some objects are left."""
 _BUSY_S = 0.05
 _PATIENCE_S = 5.0
 
@@ -80,18 +82,17 @@ class Rounds:
     def _as_primary(self, state: ClusterState, upgrade: Upgrade, own: Current, server: Server) -> None:
         if own.problem or upgrade.stage is Stage.FINISH:
             self._lag = (0.0, 0)
-            if own.published:
-                publisher.unpublish(server)
+            finish = upgrade.stage is Stage.FINISH
+            if own.published and (finish or own.published != _STOPPED):
+                publisher.unpublish(server, finish=finish)
                 slots = (slot.id for name, slot in state.logical_slots.kept.items() if name.startswith(SLOT_PREFIX))
                 self._propose(ForgetSlots(tuple(slots), order=Order(at=wall_time())))
-                self._change(state, replace(own, published=""))
-        elif not own.published:
-            self._change(
-                state,
-                replace(own, problem=self.error[:500])
-                if self.error
-                else replace(own, published=publisher.publish(server)),
-            )
+                self._change(state, replace(own, published="" if finish else _STOPPED))
+        elif not own.published and self.error:
+            self._change(state, replace(own, published=_FAILED, problem=self.error[:500]))
+        elif not own.published and (start := state.generation.start) is not None:
+            place = self._programs(upgrade.plan.new_major), self._node.config.postgresql.data_dir
+            self._change(state, replace(own, published=publisher.publish(server, *place, start)))
         elif upgrade.opened and (problem := publisher.problem(server, own.published)):
             self._change(state, replace(own, problem=problem))
         elif upgrade.opened and (lag_bytes := publisher.lag_bytes(server)) is not None:
@@ -128,7 +129,7 @@ class Rounds:
         if not upgrade.diverged or upgrade.previous is None or own.sealed is not None:
             return
         if self._subscriber is None or not self._subscriber.runs:
-            self._subscriber = Subscriber(self._node.config, self._programs(upgrade.plan.old_major))
+            self._subscriber = Subscriber(self._node.config, upgrade.plan.old_major, self._programs)
         subscriber, seals = self._subscriber, upgrade.stage is Stage.ROLLBACK
         if upgrade.stage is Stage.FINISH or (own.problem and not seals):
             subscriber.stop()
@@ -153,7 +154,7 @@ class Rounds:
         if self._subscriber is None:
             return KeptMatched("its node process has just started")
         try:
-            self._subscriber.match(question)
+            self._subscriber.match(question, self._node.cluster.view().state.epoch)
         except PostgresError as error:
             return KeptMatched(str(error))
         return KeptMatched()

@@ -13,16 +13,16 @@ REPLICATED = "datallowconn AND datconnlimit <> -2 AND (NOT datistemplate OR datn
 DATABASES = f"SELECT datname, '{SLOT_PREFIX}' || left(md5(datname), 16) FROM pg_database WHERE {REPLICATED} ORDER BY 1"
 RELATIONS = "SELECT c.oid::regclass FROM pg_class c WHERE c.oid >= 16384"
 TABLES = f"{RELATIONS} AND relkind = 'r' AND relpersistence = 'p'"
-NO_IDENTITY = "relreplident <> 'f' AND pg_get_replica_identity_index(c.oid) IS NULL"
-GENERATED_IDENTITY = """EXISTS (
-  SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND (relreplident = 'f'
-    OR attnum IN (SELECT unnest(indkey) FROM pg_index WHERE indexrelid = pg_get_replica_identity_index(c.oid))))"""
+_IDENTITY = """
+SELECT unnest(indkey) FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
+  AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
+"""
+NO_IDENTITY = f"relreplident <> 'f' AND NOT EXISTS ({_IDENTITY})"
+GENERATED_IDENTITY = f"""EXISTS (SELECT FROM pg_attribute
+  WHERE attrelid = c.oid AND attgenerated <> '' AND (relreplident = 'f' OR attnum IN ({_IDENTITY})))"""
 """From PostgreSQL 18 on, a published table with it cannot be updated."""
-_UNSAFE = """(relreplident <> 'f' AND NOT EXISTS (
-  SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
-    AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END)
-  OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''))"""
-"""Covers both of them, and locks no table."""
+_UNSAFE = f"({NO_IDENTITY} OR current_setting('server_version_num')::int >= 180000 AND {GENERATED_IDENTITY})"
+_MARKS = f"FROM pg_largeobject WHERE pageno = 0 AND position('{NAME}:'::bytea IN data) = 1"
 
 PUBLISH = f"""
 DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
@@ -35,22 +35,25 @@ DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
   SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $$
   DECLARE
     objects text[];
-    mark text := format('{NAME}.%I', pg_current_xact_id() || ' ' || tg_tag);
+    role text := current_setting('session_replication_role');
   BEGIN
     IF tg_tag IN ('REFRESH MATERIALIZED VIEW', 'REINDEX') OR (session_user, current_setting('application_name'))
-      = (current_user, 'appliance') OR to_regtype(mark) IS NOT NULL THEN
-      objects := '{{}}';
+      = (current_user, 'appliance') THEN
+      RETURN;
     ELSIF tg_event = 'sql_drop' THEN
       objects := ARRAY(SELECT object_identity FROM pg_event_trigger_dropped_objects()
         WHERE NOT is_temporary AND original);
     ELSE
       objects := ARRAY(SELECT coalesce(object_identity, '') FROM pg_event_trigger_ddl_commands());
     END IF;
-    IF EXISTS (SELECT FROM unnest(objects) o WHERE o !~ '(^| on )(pg_temp(_[0-9]+)?|{NAME})[.]') THEN
-      EXECUTE format('CREATE TYPE %s AS ENUM ()', mark);
+    IF NOT EXISTS (SELECT FROM unnest(objects) o WHERE o !~ '(^| on )pg_temp(_[0-9]+)?[.]') THEN
+      RETURN;
     END IF;
-    IF to_regtype(mark) IS NOT NULL AND tg_tag <> 'DROP PUBLICATION' AND EXISTS ({TABLES} AND {_UNSAFE}) THEN
+    PERFORM lo_from_bytea(0, ('{NAME}:' || tg_tag)::bytea);
+    IF tg_tag <> 'DROP PUBLICATION' AND EXISTS ({TABLES} AND {_UNSAFE}) THEN
+      PERFORM set_config('session_replication_role', 'replica', true);
       DROP PUBLICATION IF EXISTS {NAME};
+      PERFORM set_config('session_replication_role', role, true);
     END IF;
   END$$;
   CREATE EVENT TRIGGER {NAME} ON ddl_command_end EXECUTE FUNCTION {NAME}.note_change();
@@ -59,7 +62,7 @@ DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
   ALTER EVENT TRIGGER {NAME}_drop ENABLE ALWAYS;
 END IF; END$do$
 """
-"""A change of the schema leaves an empty type as its mark: it takes no shared lock, and no consumer receives it.
+"""A change of the schema leaves a large object as its mark: it takes no shared lock, and no consumer receives it.
 
 If the change could make UPDATE and DELETE fail, its own transaction drops the publication.
 """
@@ -72,7 +75,13 @@ DO $$BEGIN IF to_regnamespace('{NAME}') IS NOT NULL THEN
   DROP EVENT TRIGGER IF EXISTS {NAME};
   DROP EVENT TRIGGER IF EXISTS {NAME}_drop;
   DROP PUBLICATION IF EXISTS {NAME};
-  DROP SCHEMA {NAME} CASCADE;
+END IF; END$$
+"""
+REMOVE = f"""
+DO $$BEGIN IF to_regnamespace('{NAME}') IS NOT NULL THEN
+  PERFORM lo_unlink(loid) {_MARKS};
+  DROP FUNCTION IF EXISTS {NAME}.note_change();
+  DROP SCHEMA {NAME};
   IF (SELECT datacl IS NOT NULL FROM pg_database WHERE datname = current_database()) THEN
     EXECUTE format('REVOKE CONNECT ON DATABASE %I FROM {REPLICATION_ROLE}', current_database());
   END IF;
@@ -90,6 +99,7 @@ SELECT md5(string_agg(line, ' ' ORDER BY line COLLATE "C")) FROM (
   FROM pg_authid r WHERE rolname NOT IN {_OWN_ROLES}
   UNION ALL SELECT m::text FROM pg_auth_members m WHERE member::regrole::text NOT IN {_OWN_ROLES}
   UNION ALL SELECT s::text FROM pg_db_role_setting s WHERE setrole::regrole::text NOT IN {_OWN_ROLES}
+  UNION ALL SELECT p::text FROM pg_parameter_acl p
   UNION ALL SELECT t::text FROM pg_tablespace t
   UNION ALL SELECT d::text FROM pg_shdescription d
   UNION ALL SELECT (oid, datname, datdba, datistemplate, datallowconn, datconnlimit, datacl)::text FROM pg_database
@@ -97,11 +107,15 @@ SELECT md5(string_agg(line, ' ' ORDER BY line COLLATE "C")) FROM (
 """
 STANDING = f"""
 SELECT coalesce(
-  (SELECT 'the schema was changed by ' || substring(typname FROM ' (.*)') FROM pg_type
-    WHERE typnamespace = to_regnamespace('{NAME}') AND typtype = 'e' ORDER BY oid LIMIT 1),
+  (SELECT 'the schema was changed by ' || split_part(encode(data, 'escape'), ':', 2) {_MARKS}
+    ORDER BY loid LIMIT 1),
   (SELECT 'a large object was created' FROM pg_largeobject_metadata LIMIT 1)
 ), md5(concat(
-  ARRAY(SELECT (oid, relowner) FROM pg_class WHERE relkind IN ('r', 'p', 'v') AND relpersistence <> 't' ORDER BY oid),
+  ARRAY(SELECT (oid, relowner, relispopulated) FROM pg_class
+    WHERE relkind IN ('r', 'p', 'v', 'm', 'S') AND relpersistence <> 't' ORDER BY oid),
+  ARRAY(SELECT (oid, nspowner) FROM pg_namespace WHERE nspname !~ '^pg_' ORDER BY oid),
+  ARRAY(SELECT (oid, proowner) FROM pg_proc WHERE oid >= 16384 AND NOT pg_is_other_temp_schema(pronamespace)
+    ORDER BY oid),
   ARRAY(SELECT (oid, xmin) FROM pg_event_trigger ORDER BY oid),
   ARRAY(SELECT (oid, xmin) FROM pg_publication ORDER BY oid)
 ))
@@ -116,13 +130,14 @@ UNION ALL SELECT 'a transaction is prepared' FROM pg_prepared_xacts
 SEQUENCES = f"{RELATIONS} AND relkind = 'S' AND relpersistence <> 't'"
 ADVANCE_SEQUENCES = """
 DO $$DECLARE owned record; BEGIN FOR owned IN
-  SELECT DISTINCT seqrelid::regclass AS sequence, attrelid::regclass AS tab, attname FROM pg_sequence
+  SELECT DISTINCT seqrelid::regclass AS sequence, attrelid::regclass AS tab, attname, seqmax FROM pg_sequence
   JOIN pg_depend ON (classid, objid, refclassid) = ('pg_class'::regclass, seqrelid, 'pg_class'::regclass)
   JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
   WHERE seqincrement > 0 AND atttypid::regtype::text IN ('smallint', 'integer', 'bigint')
+    AND EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indkey[0] = attnum)
 LOOP
-  EXECUTE format('SELECT setval(%L, max(%I)) FROM %s HAVING max(%2$I) >= (SELECT last_value FROM %1$s)',
-    owned.sequence, owned.attname, owned.tab);
+  EXECUTE format('SELECT setval(%L, max(%I)) FROM %s WHERE %2$I BETWEEN (SELECT last_value FROM %1$s) AND %4$s',
+    owned.sequence, owned.attname, owned.tab, owned.seqmax);
 END LOOP; END$$
 """
 VIEWS = """

@@ -38,13 +38,17 @@ _LIMIT_S = 600.0
 class Subscriber:
     """One job uses it, apart from `match`. Methods raise PostgresError and OSError."""
 
-    def __init__(self, config: NodeConfig, binaries: Binaries) -> None:
-        section, self._binaries = config.postgresql, binaries
+    def __init__(self, config: NodeConfig, major: int, programs: Callable[[int], Binaries]) -> None:
+        section, self._programs = config.postgresql, programs
         self._data_dir, self._private = section.data_dir, section.socket_dir / f"old{section.port}"
-        self._server = Server(self._private, section.port, binaries.major)
+        self._server = Server(self._private, section.port, major)
         self._followed_file, self.log = WorkDirectory(section.data_dir).root / "followed", config.state_dir / "kept.log"
         self._process: subprocess.Popen[bytes] | None = None
-        self._following: object = None
+        self._following: tuple[int, str] | None = None
+
+    @property
+    def _binaries(self) -> Binaries:
+        return self._programs(self._server.major)
 
     @property
     def runs(self) -> bool:
@@ -132,7 +136,9 @@ class Subscriber:
         origins = "pg_replication_origin_status JOIN pg_subscription ON external_id = 'pg_' || oid"
         return parse_lsn(self._server.column(f"SELECT max(remote_lsn) FROM {origins}")[0] or "0/0")  # noqa: S608
 
-    def match(self, wanted: MatchKept) -> None:
+    def match(self, wanted: MatchKept, epoch: int) -> None:
+        if self._following is None or self._following[0] != epoch:
+            raise PostgresError("it has not checked the history of this primary yet")
         with self._server.session(wanted.database) as ask:
             for table, count in wanted.counts.items():
                 name = ask("SELECT $1::regclass", table)[0][0]

@@ -137,7 +137,7 @@ def _conflicts(request: UpgradeRequest, context: RequestContext) -> Conflicts:
     return conflicts.always(Outcome.CANCEL) if switched else replace(conflicts.EXCLUSIVE, upgrade=Outcome.CANCEL)
 
 
-def _checks(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ...]:
+def _unsupported(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ...]:
     if foreign := sorted(request.patch.keys() - {"postgresql"}):
         detail = f"{foreign[0]}: an upgrade changes only `postgresql`; use `appliance config set` for other settings"
         return (Check("config.invalid", "", False, detail),)
@@ -150,8 +150,13 @@ def _checks(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ..
         refusal = (
             ("site.linked", "; or run `appliance link remove`") if context.state.site else ("citus.unsupported", "")
         )
-        if failed := tuple(joint_checks(request.share, context, *refusal)):
-            return failed
+        return tuple(joint_checks(request.share, context, *refusal))
+    return ()
+
+
+def _checks(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ...]:
+    if failed := _unsupported(request, context):
+        return failed
     if (refused := apply(context.state, _command(request, context)).refused) is not None:
         code, message = Refusal.parse(refused)
         return (Check(code, "", False, message),)
