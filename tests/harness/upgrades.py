@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import subprocess
 from contextlib import ExitStack, contextmanager
 
@@ -27,6 +28,9 @@ HOLDS = {
     "open": ("n1", "vacuumdb", "*--analyze-only*"),
 }
 """By name: the node, and the program that waits before it runs if its arguments match. n1 is the primary."""
+SURVIVED = ("prepare", "stop", "carry", "switched", "open")
+"""An upgrade goes on if a node process restarts at these points within PATIENT's timeouts."""
+PATIENT = {"ttl": "30s", "failure_timeout": "12s"}
 _LEFT = (".upgrade", ".rehearsal")
 _WRAPPER = """#!/bin/sh
 case "$*" in {pattern}) while [ -e '{hold}' ]; do : > '{hold}.reached'; sleep 0.05; done;; esac
@@ -91,6 +95,21 @@ class UpgradeCluster(Cluster):
             hold.unlink()
             hold.with_suffix(".reached").unlink(missing_ok=True)
 
+    def disturbed(self, points, disturb, *options):
+        """Run one upgrade, call `disturb` with the working node at each of these points, and return its ID."""
+        first, *later = points
+        for point in later:
+            (self.directory / point).touch()
+        with self.held(first, *options) as operation:
+            disturb(self[HOLDS[first][0]])
+        for point in later:
+            hold = self.directory / point
+            self.wait_until(hold.with_suffix(".reached").exists, LIMIT_S, f"the upgrade reaches {point}")
+            disturb(self[HOLDS[point][0]])
+            hold.unlink()
+            hold.with_suffix(".reached").unlink()
+        return operation
+
     def ended(self, operation):
         def result():
             found = next(node for node in self if node.running).get(f"operations/{operation}")
@@ -123,6 +142,12 @@ class UpgradeCluster(Cluster):
             argv = [self.new.tool("pg_amcheck"), *place, "--heapallindexed", APPLICATION]
             done = subprocess.run(argv, capture_output=True, text=True, timeout=LIMIT_S, check=False)
             assert (done.returncode, done.stdout) == (0, ""), done
+
+
+def restart(*nodes):
+    for node in set(nodes):
+        node.end(signal.SIGKILL)
+        node.start()
 
 
 def major_of(node):

@@ -80,7 +80,7 @@ def test_a_site_that_is_promoted_before_its_conversion_says_what_it_loses():
         sites.start()
         sites.link().sql("CREATE TABLE kept AS SELECT 1")
         with sites.east.held("convert") as operation:
-            assert "cancel it there" in run(sites["n4"], "operations", "cancel", operation, code=4)
+            assert "cancel it there" in run(sites["n4"], "operations", "cancel", operation, "--yes", code=4)
             sites.power_off(sites.east)
         words = ("site", "promote", "--allow-data-loss", "--stopped", "east")
         plan = sites.wait_until(lambda: run(sites["n4"], *words, "--dry-run"), LIMIT_S, "it may be promoted")

@@ -1,6 +1,5 @@
 """R31: a rollback after --keep-current loses nothing, or is refused."""
 
-import signal
 import threading
 from contextlib import suppress
 
@@ -12,7 +11,7 @@ from tests.harness.backups import run
 from tests.harness.consumers import local_slots, slots
 from tests.harness.findings import await_finding
 from tests.harness.ledger import Ledger
-from tests.harness.upgrades import LIMIT_S, UpgradeCluster, poolers, with_poolers
+from tests.harness.upgrades import LIMIT_S, PATIENT, SURVIVED, UpgradeCluster, poolers, restart, with_poolers
 
 pytestmark = pytest.mark.timeout(900)
 DATABASES = ("app", "Second one", "tři'")
@@ -105,7 +104,7 @@ def test_a_rollback_loses_nothing_and_fails_no_pooled_client(old, new):
 
 @pytest.fixture(scope="module")
 def _shared():
-    with UpgradeCluster(16, 17, holds=True) as cluster:
+    with UpgradeCluster(16, 17, holds=True, settings=PATIENT) as cluster:
         prepared(cluster.up())
         yield cluster
 
@@ -118,25 +117,10 @@ def cluster(_shared):
     return _shared
 
 
-def restart(*nodes):
-    for node in nodes:
-        node.end(signal.SIGKILL)
-        node.start()
-
-
-@pytest.mark.parametrize(
-    ("point", "phase", "victim"),
-    [
-        ("carry", "catch_up", "n3"),
-        ("switched", "catch_up", "n1"),
-        ("open", "rollback", "n3"),
-        ("prepare", "rollback", "n1"),
-    ],
-)
-def test_kills_in_the_upgrade_and_in_its_rollback_lose_nothing(cluster, point, phase, victim):
+@pytest.mark.parametrize(("points", "phase"), [(SURVIVED[:3], "catch_up"), (SURVIVED[3:], "rollback")])
+def test_kills_in_the_upgrade_and_in_its_rollback_lose_nothing(cluster, points, phase):
     with Ledger(cluster) as ledger:
-        with cluster.held(point, "--keep-current") as operation:
-            restart(cluster["n3"])
+        operation = cluster.disturbed(points, lambda _: restart(cluster["n1"], cluster["n3"]), "--keep-current")
         assert cluster.ended(operation)["phase"] == "done"
         cluster["n3"].lose_host()
         expected = work(cluster.primary())
@@ -146,7 +130,7 @@ def test_kills_in_the_upgrade_and_in_its_rollback_lose_nothing(cluster, point, p
         await_current(cluster)
         operation = cluster["n2"].post("upgrades/rollback").body["id"]
         cluster.wait_until(lambda: cluster["n2"].view()["upgrade"]["phase"] == phase, LIMIT_S, phase, 0.01)
-        restart(cluster[victim])
+        restart(cluster["n1"], cluster["n3"])
         if cluster.ended(operation)["phase"] != "done":
             await_current(cluster)
             cluster.run("--rollback")
@@ -187,7 +171,6 @@ def test_a_writer_behind_the_gate_or_a_missing_row_keeps_the_new_version(cluster
     assert "public.audit in database app has" in cluster.run("--rollback", code=1)
     work(cluster.primary())
     cluster.run("--rollback", "--allow-data-loss")
-    cluster.primary().sql("SELECT setval('tickets', 1000000)")  # no column owns it
     work(cluster.primary())
 
 

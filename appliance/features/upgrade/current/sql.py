@@ -131,8 +131,11 @@ SEQUENCES = f"{RELATIONS} AND relkind = 'S' AND relpersistence <> 't'"
 ADVANCE_SEQUENCES = """
 DO $$DECLARE owned record; BEGIN FOR owned IN
   SELECT DISTINCT seqrelid::regclass AS sequence, attrelid::regclass AS tab, attname, seqmax FROM pg_sequence
-  JOIN pg_depend ON (classid, objid, refclassid) = ('pg_class'::regclass, seqrelid, 'pg_class'::regclass)
-  JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
+  JOIN (
+    SELECT objid, refobjid, refobjsubid FROM pg_depend WHERE classid = refclassid AND classid = 'pg_class'::regclass
+    UNION SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON (classid, objid) = (d.tableoid, d.oid)
+  ) AS used (seqrelid, attrelid, attnum) USING (seqrelid)
+  JOIN pg_attribute USING (attrelid, attnum)
   WHERE seqincrement > 0 AND atttypid::regtype::text IN ('smallint', 'integer', 'bigint')
     AND EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indkey[0] = attnum)
 LOOP

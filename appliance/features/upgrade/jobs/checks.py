@@ -172,7 +172,9 @@ def _trial(spec: UpgradeSpec, server: Server, progress: Progress) -> _Found:
         yield from found
         if not all(ok for _, ok, _ in found):
             return
-        if spec.member == spec.plan.primary and owner == SUPERUSER:  # no other role can log in without a password
+        # No other role can log in without a password, and a busy Citus group always has prepared transactions. The
+        # rehearsal runs the same checks on the schema.
+        if spec.member == spec.plan.primary and owner == SUPERUSER and not read_policy(spec.plan.document).citus:
             pg_upgrade(spec, spec.data_dir, new, owner, progress, "--check", f"--old-port={spec.settings.port}")
         problem = _settings_problem(spec, new)
         yield "upgrade.parameters", not problem, problem or f"{version} starts with this member's settings"
