@@ -25,6 +25,7 @@ _WRITE = re.compile(
 )
 _STATISTICS = {2619, 2840, 3429, 3430}
 """The files that autovacuum writes to."""
+_RECORD_HEADER_BYTES = 24
 _FIRST_USER_FILE = 16384
 _DURABLY = f"{sql.QUIET} -c synchronous_commit=on"
 _REFRESH_LIMIT_S = 86400.0
@@ -122,7 +123,8 @@ def expectations(server: Server) -> Iterator[MatchKept]:
 
 def audit(binaries: Binaries, data_dir: Path, start_lsn: int, end: Position) -> None:
     """Raise PostgresError if a session that the connection gate does not cover has written before the shutdown."""
-    if _written(binaries, data_dir, start_lsn, end) - _STATISTICS:
+    # After a WAL switch, pg_waldump reads the checkpoint's header before it notices the end.
+    if _written(binaries, data_dir, start_lsn, Position(end.timeline, end.lsn + _RECORD_HEADER_BYTES)) - _STATISTICS:
         raise PostgresError("a local session or a background worker wrote during the rollback; stop it first")
 
 
