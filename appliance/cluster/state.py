@@ -29,7 +29,7 @@ from appliance.cluster.records import (
 from appliance.cluster.sites.values import Site
 from appliance.cluster.slots.values import LogicalSlots
 from appliance.cluster.standby.values import StandbyCluster, StandbyStage
-from appliance.cluster.upgrade.values import Generation, Stage, Upgrade
+from appliance.cluster.upgrade.values import Generation, Upgrade
 from appliance.cluster.values import (
     ASYNCHRONOUS,
     Appointment,
@@ -174,7 +174,7 @@ class ClusterState:
     def catches_up(self) -> bool:
         """Whether a lossless rollback of an upgrade keeps clients away (R31)."""
         own = self.upgrade
-        return own is not None and (own.stage is Stage.CATCH_UP or bool(own.current and own.current.verified_lsn))
+        return own is not None and own.current is not None and own.current.catches_up
 
     @property
     def timeline_history(self) -> tuple[HistoryEntry, ...]:

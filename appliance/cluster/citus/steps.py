@@ -72,8 +72,11 @@ def unheld(state: ClusterState, operation: str) -> ClusterState:
 def blocks(state: ClusterState, command: Command) -> str | None:
     if isinstance(command, BeginUpgrade) and own_group(state) is not None and not is_joint(state, command.id):
         return "citus.unsupported: a major upgrade of a Citus group is not supported, as it would lose Citus' metadata"
-    busy = state.upgrade is not None or (state.joint is not None and not state.joint.ended)
-    if isinstance(command, ChangeRemoval | UseInvitation) and own_group(state) is not None and busy:
+    return groups_fixed(state) if isinstance(command, ChangeRemoval | UseInvitation) else None
+
+
+def groups_fixed(state: ClusterState) -> str | None:
+    if own_group(state) is not None and state.joint is not None and (state.upgrade or not state.joint.ended):
         return "citus.busy: the groups cannot change during a restore or an unfinished upgrade; finish that first"
     return None
 

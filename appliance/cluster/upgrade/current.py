@@ -12,16 +12,16 @@ def change(state: ClusterState, upgrade: Upgrade, command: ChangeCurrent) -> Clu
     read = command.operation, command.stage, command.epoch, command.before
     if read != (upgrade.operation, upgrade.stage, state.epoch, upgrade.current):
         return "upgrade.phase: the upgrade has moved on"
-    verified = upgrade.stage is Stage.CATCH_UP and command.after.verified_lsn
+    verified = state.catches_up and command.after.verified_lsn
     return replace(
         state, upgrade=replace(upgrade, current=command.after, stage=Stage.ROLLBACK if verified else upgrade.stage)
     )
 
 
-def without_attempt(upgrade: Upgrade) -> Upgrade:
+def without_attempt(upgrade: Upgrade, *, catches_up: bool = False) -> Upgrade:
     """Forget what a failed rollback has verified."""
     own = upgrade.current
-    return replace(upgrade, current=own and Current(own.published, own.problem, own.running))
+    return replace(upgrade, current=own and Current(own.published, own.problem, own.running, catches_up))
 
 
 def end_subscriptions(state: ClusterState, command: EndSubscriptions) -> ClusterState | str:

@@ -67,7 +67,7 @@ def blocks(state: ClusterState, command: Command) -> str | None:
     running = f"upgrade.running: upgrade {upgrade.operation} is in phase {stage}; wait until it has ended"
     if stage.frozen:
         return running if isinstance(command, _CHANGES | Rebuild | Rebuilt | ChangeSync) else None
-    opens = (not upgrade.opened or stage is Stage.CATCH_UP) and any(
+    opens = (not upgrade.opened or state.catches_up) and any(
         operation.id == upgrade.operation for operation in state.under_way
     )
     fails_over = kind is OperationKind.FAILOVER or isinstance(command, BeginZoneFailover)
@@ -244,7 +244,8 @@ def _begin_rollback(state: ClusterState, upgrade: Upgrade, command: BeginRollbac
         )
     if (refused := _expect(upgrade, Stage.SWITCHED, Stage.OPEN, Stage.UNFINISHED)) is not None:
         return refused
-    stopping = replace(state, upgrade=replace(upgrade, stage=Stage.CATCH_UP if lossless else Stage.ROLLBACK))
+    attempt = current.without_attempt(upgrade, catches_up=lossless)
+    stopping = replace(state, upgrade=replace(attempt, stage=Stage.UNFINISHED if lossless else Stage.ROLLBACK))
     for other in (other for other in state.under_way if other.id != command.id):
         stopping = operations.marked(stopping, other.id, Phase.CANCELLED, order.at, cancelled)
     if any(operation.id == command.id for operation in state.under_way):

@@ -40,8 +40,6 @@ class Stage(StrEnum):
     UNFINISHED = "unfinished"
     """the kept member waits for `--finish` or `--rollback`"""
     FINISH = "finish"
-    CATCH_UP = "catch_up"
-    """before a lossless rollback: clients are rejected until the kept member has every commit"""
     ROLLBACK = "rollback"
 
     @property
@@ -119,8 +117,10 @@ class Current:
     """why a rollback can no longer be lossless; final"""
     running: bool = False
     """the kept member may run its private server"""
+    catches_up: bool = False
+    """a lossless rollback keeps clients away; this and the rest are of one attempt at a rollback"""
     verified_lsn: int = 0
-    """it has every commit up to here, and the sequences; this and the rest are of one attempt at a rollback"""
+    """the kept member has every commit up to here, and the sequences"""
     compared: str = ""
     audited: bool = False
     """the new version has stopped without a later write"""

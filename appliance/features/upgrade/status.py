@@ -78,7 +78,7 @@ def upgrade_progress(present: CurrentStatus, operation: Operation) -> tuple[tupl
     upgrade, detail = present.state.upgrade, operation.marks[-1].detail
     working = ((name, seen.report.upgrade) for name, seen in sorted(present.heard().items()))
     detail += "".join(f" · {name}: {own.progress}" for name, own in working if own and own.running and own.progress)
-    if upgrade is None or upgrade.stage in {Stage.CATCH_UP, Stage.ROLLBACK}:
+    if upgrade is None or upgrade.stage is Stage.ROLLBACK or present.state.catches_up:
         return ("stopping", "promoting"), int(upgrade is None), detail
     if upgrade.stage not in _STEPS:
         return ("finishing",), 0, detail

@@ -29,8 +29,10 @@ def joint_checks(share: Share, context: RequestContext, code: str, otherwise: st
     state, leader = context.state, leading_link(context.state)
     if leader is not None and not share.relayed:
         yield Check(code, "", False, f"run this in {leader.peer}, which leads the linked clusters{otherwise}")
+        return
     if state.format < SINCE_FORMAT:
         yield Check(code, "", False, f"upgrade pg-appliance on every member first{otherwise}")
+        return
     if state.citus.removal is not None:
         yield Check("citus.busy", "", False, "a worker group is being removed; see `appliance citus status`")
     for link in peers(state):

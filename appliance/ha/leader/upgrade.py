@@ -211,7 +211,8 @@ def _serves(now: Situation, member: Member) -> bool:
 
 
 def _catch_up(now: Situation, upgrade: Upgrade) -> Plan | None:
-    assert upgrade.current is not None
+    if upgrade.current is None or not upgrade.current.catches_up:
+        return None
     late = _waited_s(now, upgrade) > upgrade.plan.max_stop_s
     problem = upgrade.current.problem or f"{upgrade.kept} has not caught up in {upgrade.plan.max_stop_s:g} s" * late
     problem = problem or "the primary has failed" * (now.state.primary is None)
@@ -270,9 +271,8 @@ _RULES: Mapping[Stage, Callable[[Situation, Upgrade], Plan | None]] = {
     Stage.CARRY: _carry,
     Stage.SWITCHED: _open,
     Stage.OPEN: _tend,
-    Stage.UNFINISHED: lambda _now, _upgrade: None,
+    Stage.UNFINISHED: _catch_up,
     Stage.FINISH: _finish,
-    Stage.CATCH_UP: _catch_up,
     Stage.ROLLBACK: _roll_back,
 }
 _FOLLOWER_RULES = {**_RULES, Stage.CARRY: _follow, Stage.OPEN: _await_stream}

@@ -117,7 +117,7 @@ def cluster(_shared):
     return _shared
 
 
-@pytest.mark.parametrize(("points", "phase"), [(SURVIVED[:3], "catch_up"), (SURVIVED[3:], "rollback")])
+@pytest.mark.parametrize(("points", "phase"), [(SURVIVED[:3], "unfinished"), (SURVIVED[3:], "rollback")])
 def test_kills_in_the_upgrade_and_in_its_rollback_lose_nothing(cluster, points, phase):
     with Ledger(cluster) as ledger:
         operation = cluster.disturbed(points, lambda _: restart(cluster["n1"], cluster["n3"]), "--keep-current")

@@ -5,14 +5,17 @@ from appliance.cluster.links.commands import BeginLink, EndLink, InviteLink, Not
 from appliance.cluster.links.values import Addresses, Authorities, Card, Link, LinkKind
 from appliance.cluster.sites.commands import (
     BeginHandover,
+    BeginSlotHandover,
     CancelHandover,
     EndWait,
+    FollowSlots,
     ForceTerm,
     HandOverSite,
     NoteSettings,
     TakeTerm,
 )
 from appliance.cluster.sites.values import Cause, SettingsCopy, SiteCard, SiteFailover, Term
+from appliance.cluster.slots.values import KeptSlot, SlotSpec
 from appliance.cluster.standby.commands import ElectAfterDrain
 from appliance.cluster.values import Position
 from appliance.frozen import replace
@@ -90,7 +93,13 @@ def next_step(present, tape):
     number = present.site.term.number if present.site else 1
     if present.format >= NoteSettings.since_format and tape.pick(True, False, False):
         document = tape.pick({}, {"roles": ["app"]}, {"databases": {"shop": {"absent": True}}}, {"roles": 1})
-        return NoteSettings(SettingsCopy((number, 0, tape.byte()), document))
+        version, slots = (
+            (number, 0, tape.byte()),
+            tape.pick((), (KeptSlot("feed", "a1", SlotSpec("app", "pgoutput"), 5),)),
+        )
+        return tape.pick(
+            NoteSettings(SettingsCopy(version, document)), FollowSlots(version, slots), BeginSlotHandover("op1", number)
+        )
     term = Term(number + tape.pick(0, 1, 1, 2), tape.pick("east", "west"), tape.pick(*Cause), tape.pick(None, END))
     link, agreed = tape.pick(SITE, SITE, ARBITER), tape.pick(None, TERMS)
     own = tape.pick(

@@ -6,7 +6,7 @@ from typing import Literal
 
 from appliance.cluster.citus.commands import AcknowledgeRestores, ChangeRemoval, NoteRebalance
 from appliance.cluster.citus.groups import linked_groups, lone_restores
-from appliance.cluster.citus.steps import NO_RESTORE, not_coordinator
+from appliance.cluster.citus.steps import NO_RESTORE, groups_fixed, not_coordinator
 from appliance.cluster.citus.values import Removal, RemovalStage
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
@@ -128,7 +128,9 @@ REBALANCE = OperationSpec(
 )
 REMOVE_GROUP = OperationSpec(
     RemoveGroupRequest,
-    lambda request, context: _checked(not_coordinator(context.state) or _removal_refused(request, context.state)),
+    lambda request, context: _checked(
+        not_coordinator(context.state) or groups_fixed(context.state) or _removal_refused(request, context.state)
+    ),
     _change,
     conflicts=conflicts.NONE,
 )

@@ -24,7 +24,7 @@ STEPS = {
 
 def verified():
     present = after(kept_current(), LOSSLESS)
-    assert (present.upgrade.stage, refusal(present, RESTORE)) == (Stage.CATCH_UP, "upgrade.phase")
+    assert (present.catches_up, refusal(present, RESTORE)) == (True, "upgrade.phase")
     return after(present, changing(present, verified_lsn=LSN))
 
 

@@ -46,7 +46,7 @@ from appliance.ha.model.logical_slots import Readiness
 from appliance.ha.model.observation import Notes, WatchdogSeen
 from appliance.ha.model.reports import FRESH_S, LeaderSeen
 from appliance.ha.model.situation import Plan
-from tests.unit.cluster import adoptions, backups, sites, standbys, upgrades
+from tests.unit.cluster import adoptions, backups, joints, sites, standbys, upgrades
 from tests.unit.cluster.building import (
     LSN,
     NAMES,
@@ -119,6 +119,9 @@ CASES = {
     "take_term": two_sites.now(sites.linked(), higher=Term(2, "west", Cause.FAILOVER)),
     "lead_site": two_sites.CONFIRMED,
     "note_links": replace(situation(sites.linked()), linked=Linked({sites.SITE: LinkSeen(sites.card(3, round=1))})),
+    "advance_joint": replace(
+        situation(joints.site_upgrade()[0][0]), linked=Linked({sites.SITE: LinkSeen(sites.card(2), silent_s=99.0)})
+    ),
     "abandon_bootstrap": situation(ClusterState(members=state().members, bootstrap=Bootstrap("pg9")), leading_s=11.0),
     "depose_silent_primary": situation(confirmed_s=DEPOSE_S + 0.01),
     "advance_upgrade": situation(replace(upgrades.in_stage(Stage.STOP), lease=LeaseStatus.EXPIRED)),
