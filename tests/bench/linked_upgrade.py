@@ -50,7 +50,7 @@ def _citus_stop_s(groups, copies):
     old = citus_bin_dir("APPLIANCE_TEST_CITUS_OLD")
     with ExitStack() as stack:
         make = partial(citus_groups, old, (1,) * groups, make=partial(UpgradeCluster, old, citus_bin_dir(), holds=True))
-        clusters = [create_tables(stack.enter_context(make()).start().link())[0] for _ in range(copies)]
+        clusters = [_with_shards(stack.enter_context(make()).start().link()) for _ in range(copies)]
 
         def at_once():
             with ExitStack() as holds:
@@ -58,6 +58,14 @@ def _citus_stop_s(groups, copies):
             assert {each.ended(name)["phase"] for each, name in zip(clusters, operations, strict=True)} == {"done"}
 
         return stop_s(clusters[0], at_once, dsns=[socket_dsn(clusters[0]["n1"])])
+
+
+def _with_shards(groups):
+    if len(groups.clusters) == 1:
+        groups.primary(0).order(
+            "SELECT citus_set_node_property(nodename, nodeport, 'shouldhaveshards', true) FROM pg_dist_node", "app"
+        )
+    return create_tables(groups)[0]
 
 
 def socket_dsn(node):

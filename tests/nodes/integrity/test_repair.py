@@ -107,10 +107,10 @@ def test_verify_fails_until_checksums_are_enabled_with_the_steps_of_the_manual(p
     cluster = pooled[0]
     (_, rows), member = new_table(cluster, "unchecked"), cluster.standbys()[0]
     for option, code in (("--disable", 1), ("--enable", 0)):
-        run(member, "pause", "--for", "1h")
+        run(member, "pause", "--for", "1h", "--yes")
         as_postgres("pg_ctl", "stop", "-D", member.data_dir)
         as_postgres("pg_checksums", option, "-D", member.data_dir)
-        run(member, "resume")
+        run(member, "resume", "--yes")
         expect_repaired(cluster, "unchecked", rows)
         output = run(member, "verify", "--rate", "0", code=code)
         assert (f"{member.name} has no data checksums" in output, "found no" in output) == (code == 1, code == 0)
