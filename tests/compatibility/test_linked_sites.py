@@ -21,6 +21,8 @@ def test_the_sites_switch_over_in_both_directions_and_share_settings_after_the_u
         sites.start()
         do(east, "config", "set", "roles.report.connection_limit=5")
         sites.link()
+        done = east.command("upgrade", "postgres", "--to", "99", "--dry-run")
+        assert (done.returncode, "upgrade pg-appliance in west first" in done.stderr) == (4, True), done
         done = east.command("site", "switchover", "--to", "west", "--yes")
         assert (done.returncode, "west has no copy" in done.stderr) == (0, True), done
         west.sql("CREATE TABLE notes AS SELECT 1 AS n")

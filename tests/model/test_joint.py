@@ -75,6 +75,7 @@ def _search(scenario):
     return results
 
 
+@pytest.mark.gate("R30")
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_all_clusters_or_none_replace_their_data(scenario):
     assert _search(scenario) == {(False, Phase.FAILED), (True, Phase.FAILED), (True, Phase.DONE)}

@@ -67,6 +67,7 @@ class Rollback:
         return world._replace(phase=phase if holds or rule not in self._rules else "refused")
 
 
+@pytest.mark.gate("R31")
 def test_a_verified_rollback_has_every_commit_and_no_other():
     found = search(Rollback())
     assert (found.fault, found.complete) == ("", True), found

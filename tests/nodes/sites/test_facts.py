@@ -1,5 +1,6 @@
 """Two sites on loopback decide with each other's WAL, forks, settings and primaries (R25)."""
 
+import json
 import signal
 from contextlib import contextmanager
 from pathlib import Path
@@ -121,18 +122,25 @@ def test_a_statement_is_refused_while_only_the_link_is_down():
         expect_refusal(east, "site", "resume", "--stopped", "west", "--yes")
 
 
-def test_a_declared_slot_is_lost_after_a_site_promotion_until_it_is_reset():
-    slot = {"type": "logical", "database": "postgres", "plugin": "pgoutput"}
+def test_a_declared_slot_without_a_copy_is_lost_after_a_site_promotion_until_it_is_reset():
+    slot = {
+        "type": "logical",
+        "database": "postgres",
+        "plugin": "pgoutput",
+        "two_phase": True,
+    }  # a copy needs a restart
     with small_sites() as sites:
         east, west = sites["n1"], sites["n4"]
         for node in sites:
             node.config["bootstrap"]["config"] |= {
-                "slots": {"cdc": slot},
+                "logical_slots": {"restart_standbys": False},
                 "postgresql": {"parameters": {"wal_level": "logical"}},
             }
         sites.start()
         sites.link()
+        do(east, "config", "set", f"slots.cdc={json.dumps(slot)}")
         wait_ready(sites.east, "cdc")
+        sites.wait_until(lambda: slots(west)["cdc"], 30, "west knows the slot")
         east.lose_host()
         promote = ("site", "promote", "--allow-data-loss", "--stopped", "east", "--yes")
         sites.wait_until(lambda: west.command(*promote).returncode == 0, 90, "west is promoted")
