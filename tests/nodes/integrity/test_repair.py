@@ -103,6 +103,21 @@ def test_both_operations_survive_killed_nodes_and_a_failover(pooled):  # noqa: F
         expect_repaired(cluster, "killed", rows)
 
 
+def test_bad_input_is_refused_and_starts_nothing(pooled):  # noqa: F811
+    node = pooled[0].primary()
+    before = node.get("operations")
+    for *words, bad in (
+        ("verify", "n9"),
+        ("repair", "--yes", "n9"),
+        ("verify", "--rate", "quick"),
+        ("config", "set", "--yes", "integrity.verify=sometimes"),
+        ("config", "set", "--yes", "integrity.repair=always"),
+    ):
+        done = node.command(*words, bad)
+        assert (done.returncode in {2, 4}, bad.partition("=")[0] in done.stderr) == (True, True), done
+    assert node.get("operations") == before
+
+
 def test_verify_fails_until_checksums_are_enabled_with_the_steps_of_the_manual(pooled):  # noqa: F811
     cluster = pooled[0]
     (_, rows), member = new_table(cluster, "unchecked"), cluster.standbys()[0]

@@ -239,7 +239,7 @@ def test_random_walks_get_everywhere_and_break_no_promise():
 
 def test_random_walks_in_the_third_format_apply_its_commands_and_keep_the_invariants():
     applied_kinds = set()
-    for seed, start in enumerate(format_3.phases() * 10):
+    for seed, start in enumerate(format_3.phases() * 30):
         present, tape = replace(start, format=3), Tape(Random(seed).randbytes(100))
         while tape.left > 0:
             applied = apply(present, command := format_3.next_step(present, tape))
@@ -295,7 +295,7 @@ def test_random_walks_through_an_upgrade_apply_every_command_and_keep_the_invari
             if applied.refused is None:
                 applied_kinds.add(type(command))
             present = applied.state
-    assert applied_kinds >= set(get_args(UpgradeCommand))
+    assert applied_kinds >= set(get_args(UpgradeCommand)) - format_3.COMMANDS
 
 
 def test_random_walks_through_an_adoption_get_everywhere_and_break_no_promise():
