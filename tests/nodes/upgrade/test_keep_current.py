@@ -182,7 +182,8 @@ def test_a_schema_change_breaks_no_statement_and_ends_the_way_back(cluster):
     assert "spare standby" in cluster.upgrade("--keep-current", "--keep-back", "none", code=4)
     primary.sql("DROP TABLE keyless, loose")
     cluster.upgrade("--keep-current")
-    everywhere(primary, "CREATE TABLE keyless AS SELECT 1 n; UPDATE keyless SET n = 2; DELETE FROM keyless")
+    changes = "CREATE TABLE keyless AS SELECT 1 n; UPDATE keyless SET n = 2; DELETE FROM keyless"
+    everywhere(primary, f"SET application_name = appliance; {changes}")  # as in the node's own sessions
     primary.order("CREATE EXTENSION hstore; CREATE TABLE pairs AS SELECT 'a=>b'::hstore", "app")
     assert "CREATE TABLE AS" in await_finding(cluster, primary, "upgrade.not_current")["message"]
     assert "no longer current" in cluster.run("--rollback", code=4)

@@ -24,7 +24,7 @@ from appliance.postgres.util.errors import PostgresError
 
 JOB = "keep current"
 _EVERY_S = 2.0
-_FAILED, _STOPPED = "failed", "stopped"
+_STOPPED = "stopped"
 """In place of the digest, while some objects are left."""
 _BUSY_S = 0.05
 _PATIENCE_S = 5.0
@@ -83,13 +83,13 @@ class Rounds:
         if own.problem or upgrade.stage is Stage.FINISH:
             self._lag = (0.0, 0)
             finish = upgrade.stage is Stage.FINISH
-            if own.published and (finish or own.published != _STOPPED):
+            if own.published != (left := "" if finish else _STOPPED):  # a failed attempt may have left objects too
                 publisher.unpublish(server, finish=finish)
                 slots = (slot.id for name, slot in state.logical_slots.kept.items() if name.startswith(SLOT_PREFIX))
                 self._propose(ForgetSlots(tuple(slots), order=Order(at=wall_time())))
-                self._change(state, replace(own, published="" if finish else _STOPPED))
+                self._change(state, replace(own, published=left))
         elif not own.published and self.error:
-            self._change(state, replace(own, published=_FAILED, problem=self.error[:500]))
+            self._change(state, replace(own, problem=self.error[:500]))
         elif not own.published and (start := state.generation.start) is not None:
             place = self._programs(upgrade.plan.new_major), self._node.config.postgresql.data_dir
             self._change(state, replace(own, published=publisher.publish(server, *place, start)))

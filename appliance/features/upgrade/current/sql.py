@@ -37,8 +37,8 @@ DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
     objects text[];
     role text := current_setting('session_replication_role');
   BEGIN
-    IF tg_tag IN ('REFRESH MATERIALIZED VIEW', 'REINDEX') OR (session_user, current_setting('application_name'))
-      = (current_user, 'appliance') THEN
+    IF tg_tag IN ('REFRESH MATERIALIZED VIEW', 'REINDEX')
+      OR (tg_tag, session_user, current_setting('application_name')) = ('GRANT', current_user, 'appliance') THEN
       RETURN;
     ELSIF tg_event = 'sql_drop' THEN
       objects := ARRAY(SELECT object_identity FROM pg_event_trigger_dropped_objects()
