@@ -70,4 +70,5 @@ def _draw(bar: Bar, over: threading.Event) -> None:
             shown.tasks[0].total = None if bar.share is None else 1  # `update` cannot return to an unknown total
             text = f"{bar.timing(time.monotonic() - began_s)}  {words}"
             shown.update(task, description=text[: max(20, shown.console.width - 24)], completed=bar.share or 0)
+            shown.tasks[0].finished_time = None  # another phase may follow, so the spinner continues
             over.wait(_DRAW_S)

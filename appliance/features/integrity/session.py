@@ -17,6 +17,7 @@ from appliance.ha.model.observation import JobSeen
 from appliance.node.features.service import IsCurrent
 from appliance.node.runtime.clock import wall_s, wall_time
 from appliance.node.runtime.cluster_access import Applied, ClusterAccess, Unanswered
+from appliance.postgres.jobs.progress import ByteCount
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import OperatorRequest
 
@@ -47,6 +48,7 @@ class Session:
         self.leader: str = first.leader
         self._began_s = time.monotonic()
         self.progress: JobSeen | None = None
+        self._count = ByteCount()
 
     @property
     def state(self) -> ClusterState:
@@ -60,8 +62,17 @@ class Session:
         return time.monotonic() - self._began_s
 
     def show(self, phase: str, done_bytes: int | None = None, total_bytes: int | None = None) -> None:
+        earlier_s = self._count.began_s(done_bytes, self.seconds)
         self.progress = JobSeen(
-            self.operation.kind.value, True, False, self.seconds, 0.0, phase, done_bytes, total_bytes
+            self.operation.kind.value,
+            True,
+            False,
+            self.seconds,
+            0.0,
+            phase,
+            done_bytes,
+            total_bytes,
+            earlier_s=earlier_s,
         )
 
     def pause(self, seconds: float = 0.1) -> ClusterState:

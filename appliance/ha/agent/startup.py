@@ -69,8 +69,9 @@ def copying(job: JobSeen | None) -> Copying | None:
     """Return the progress of a copy; None before the first byte. The total is the source's estimate."""
     if job is None or not job.running or not job.done_bytes or not job.total_bytes:
         return None
-    left_bytes = max(0, job.total_bytes - job.done_bytes)
-    return Copying(job.done_bytes, job.total_bytes, round(job.seconds * left_bytes / job.done_bytes, 1))
+    total_bytes = max(job.total_bytes, job.done_bytes)
+    left_s = (job.seconds - job.earlier_s) * (total_bytes - job.done_bytes) / job.done_bytes
+    return Copying(job.done_bytes, total_bytes, round(left_s, 1))
 
 
 def progress(job: JobSeen) -> str:

@@ -308,6 +308,8 @@ class JobSeen:
     """it failed because its source did not respond"""
     note: str = ""
     """what it kept, or could not verify"""
+    earlier_s: float = 0.0
+    """the part of `seconds` before `done_bytes` began to count"""
 
 
 @frozen

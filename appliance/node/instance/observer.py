@@ -569,6 +569,7 @@ class Observer:
             needs_clone=seen.needs_clone,
             source_away=seen.source_away,
             note=seen.note,
+            earlier_s=seen.earlier_s,
         )
 
     def _switch(self, state: ClusterState, directory: DirectorySeen) -> Mapping[int, Position]:

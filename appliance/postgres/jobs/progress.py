@@ -43,6 +43,22 @@ def note_file(path: Path) -> Path:
     return path.with_suffix(".note")
 
 
+class ByteCount:
+    """Finds when a job's current count of bytes began, so that earlier phases do not lower the estimated rate."""
+
+    def __init__(self) -> None:
+        self._done_bytes, self._polled_s, self._began_s = 0, 0.0, 0.0
+
+    def began_s(self, done_bytes: int | None, now_s: float) -> float:
+        """Call this at every poll. The times are measured from the start of the job."""
+        if done_bytes is None:
+            self._began_s = now_s
+        elif done_bytes < self._done_bytes:
+            self._began_s = self._polled_s
+        self._done_bytes, self._polled_s = done_bytes or 0, now_s
+        return self._began_s
+
+
 class Progress:
     """The writing side, in the child process."""
 

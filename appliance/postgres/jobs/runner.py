@@ -16,7 +16,7 @@ from typing import Self
 
 import appliance
 from appliance.frozen import frozen
-from appliance.postgres.jobs.progress import ProgressRecord, note_file, read_told
+from appliance.postgres.jobs.progress import ByteCount, ProgressRecord, note_file, read_told
 from appliance.postgres.jobs.specs import Spec, encode, kind_of
 from appliance.postgres.util.files import write_atomically
 from appliance.postgres.util.subprocesses import environment
@@ -47,6 +47,8 @@ class JobStatus:
     """The job failed because its source did not respond, which implies nothing about this directory."""
     note: str = ""
     """What the job kept, or could not verify."""
+    earlier_s: float = 0.0
+    """The part of `seconds` before `done_bytes` began to count."""
 
 
 class Job:
@@ -59,6 +61,7 @@ class Job:
         self._exit_descriptor = _watch_exit(process)
         self._began_s = time.monotonic()
         self._ended_s: float | None = None
+        self._count = ByteCount()
 
     @classmethod
     def start(cls, spec: Spec, directory: Path) -> Self:
@@ -128,6 +131,7 @@ class Job:
         return len(killed)
 
     def _seen(self, record: ProgressRecord, *, ok: bool | None, error: str | None) -> JobStatus:
+        seconds = (self._ended_s or time.monotonic()) - self._began_s
         return JobStatus(
             kind=self.kind,
             running=ok is None,
@@ -135,11 +139,12 @@ class Job:
             phase=record.phase,
             done_bytes=record.done_bytes,
             total_bytes=record.total_bytes,
-            seconds=(self._ended_s or time.monotonic()) - self._began_s,
+            seconds=seconds,
             error=error,
             needs_clone=record.needs_clone,
             source_away=record.source_away,
             note=record.note,
+            earlier_s=self._count.began_s(record.done_bytes, seconds),
         )
 
     def _last_output(self) -> str:

@@ -41,6 +41,7 @@ class _Run:
     fetching: bool = False
     """the transfer of a dump to the primary, which precedes its load"""
     fetched: tuple[int, int] = (0, 0)
+    fetch_began_s: float = 0.0
     fetch_problem: str | None = None
     """None until the transfer has ended"""
     abandoned: bool = False
@@ -97,7 +98,7 @@ class TaskRunner:
             prepare(self._context.config, second=plan.stanza.endswith(SECOND_SUFFIX) if plan else second)
             dump = next((a for a in shown.state.backups.artifacts if a.operation == operation.id and a.files), None)
             if dump is not None and dump.member != shown.node:
-                run.fetching = True
+                run.fetching, run.fetch_began_s = True, boottime_s()
                 self._context.run_once("transfer", partial(self._fetch, run, dump), _TRANSFER_LIMIT_S)
             elif operation.kind in RECOVERY_TASKS:
                 run.job = self._context.start(_JOB, _recovery_spec(shown, operation))
@@ -156,7 +157,8 @@ class TaskRunner:
             run.job = None
             self._fail(run, f"{keeper.LOW_SPACE}; free some space, or choose another --member", 0.0)
         elif run.fetching and run.fetch_problem is None:
-            self.progress = JobSeen(operation.kind.value, True, False, 0.0, 0.0, "fetching the dump", *run.fetched)
+            seconds = boottime_s() - run.fetch_began_s
+            self.progress = JobSeen(operation.kind.value, True, False, seconds, 0.0, "fetching the dump", *run.fetched)
         elif run.fetching:
             if run.fetch_problem:
                 self._fail(run, run.fetch_problem, 0.0)
@@ -182,7 +184,15 @@ class TaskRunner:
             if seen.running:
                 kind = "cleanup" if run.operation is None else run.operation.kind.value
                 self.progress = JobSeen(
-                    kind, True, False, seen.seconds, 0.0, seen.phase, seen.done_bytes, seen.total_bytes
+                    kind,
+                    True,
+                    False,
+                    seen.seconds,
+                    0.0,
+                    seen.phase,
+                    seen.done_bytes,
+                    seen.total_bytes,
+                    earlier_s=seen.earlier_s,
                 )
                 return
             run.job = None
