@@ -13,6 +13,8 @@ from appliance.config.parsers import AbsolutePath
 from appliance.config.section import Section
 
 _BUCKET = r"^[A-Za-z0-9][A-Za-z0-9._-]*$"
+_FLAGS = {"true": "y", "yes": "y", "y": "y", "on": "y", "false": "n", "no": "n", "n": "n", "off": "n"}
+"""pgBackRest reads only y and n. Its log levels, which can be `off`, are managed by the node."""
 _MANAGED = (
     r"(pg|archive|log|config|cmd|link|tablespace|target|tls-server|checksum-page|expire).*|db-(in|ex)clude|(lock|spool)-path"
     r"|annotation|backup-standby|compress(-type)?|delta|exclude|force|online|process-max|recovery-option|set|stanza|type"
@@ -123,7 +125,7 @@ class AccessSection(Section):
                 raise ValueError(f"{name} is managed by the node; remove it")
             if not isinstance(text, str) or not text.strip() or not text.isprintable():
                 raise ValueError(f"{name} needs one line of text, a number or a boolean")
-            options[name] = text
+            options[name] = _FLAGS.get(text.lower(), text)
         return options
 
 

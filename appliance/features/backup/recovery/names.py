@@ -10,7 +10,7 @@ from collections import OrderedDict
 
 from appliance.frozen import frozen
 
-RELATIONS, DATABASES, SCHEMAS = 1259, 1262, 2615
+RELATIONS, DATABASES = 1259, 1262
 FIRST_USER_OID = 16384
 _KEPT = 50_000
 _NAME_BYTES = 64
