@@ -5,9 +5,13 @@ from functools import partial
 
 import pytest
 
+from tests.harness import backups
 from tests.harness.backups import run
+from tests.harness.consumers import LOGICAL, Feeder
 from tests.harness.sites import small_sites
 from tests.harness.upgrades import HOLDS, LIMIT_S, UpgradeCluster, major_of
+from tests.nodes.backup.rows import now
+from tests.nodes.sites.test_slots import subscribed, wait_ready
 
 pytestmark = pytest.mark.timeout(900)
 OLD, NEW = 16, 17
@@ -100,3 +104,55 @@ def test_a_site_without_a_kept_member_rolls_back_and_automatic_failover_resumes(
         sites.east.run("--rollback", "--allow-data-loss")
         assert expect_followed(sites, OLD, "back") == {"back"}
         sites.settled()
+
+
+def switch_to_west(sites):
+    words = ("site", "switchover", "--to", "west")
+    sites.wait_until(lambda: run(sites["n1"], *words, "--dry-run"), LIMIT_S, "it is accepted")
+    run(sites["n1"], *words, "--yes")
+
+
+def test_the_sites_share_their_backups_after_a_rollback_and_after_an_upgrade():
+    """Debian's pgBackRest supports PostgreSQL up to 15."""
+    with small_sites(3, 1, make=partial(UpgradeCluster, 14, 15)) as sites:
+
+        def shared_stanza():
+            def found():
+                east, west = (backups.backups(sites[name]) for name in ("n1", "n4"))
+                return east["windows"] and west["windows"] and east["stanza"] == west["stanza"] and east["stanza"]
+
+            return sites.wait_until(found, backups.LIMIT_S, "both sites list the same stanza")
+
+        backups.with_backups(sites.west, backups.with_backups(sites.east))
+        sites.west.start()
+        backups.up(sites.east)
+        sites.link().sql("CREATE TABLE marks (name text)")
+        first = shared_stanza()
+        sites.east.upgrade()
+        assert shared_stanza() != first
+        sites.east.run("--rollback", "--allow-data-loss")
+        run(sites.settled(), "backup", "check")
+        assert shared_stanza() == first
+
+        sites.east.upgrade("--keep-back", "none")
+        assert shared_stanza() != first
+        expect_followed(sites, 15, "kept")
+        moment = now(sites.settled())
+        expect_followed(sites, 15, "given up")
+        switch_to_west(sites)
+        run(sites.settled(), "restore", "--to", moment, "--yes")
+        assert sites["n4"].sql("TABLE marks") == [("kept",)]
+
+
+def test_a_subscriber_continues_across_the_upgrade_and_a_site_switchover():
+    with small_sites(make=lambda *size, **more: UpgradeCluster(17, 18, *size, **more | {"settings": LOGICAL})) as sites:
+        subscriber = subscribed(sites)
+        with Feeder(sites):
+            wait_ready(sites)
+            sites.east.upgrade("--keep-back", "none")
+            subscriber.wait_for_rows()
+            wait_ready(sites)
+            switch_to_west(sites)
+            subscriber.wait_for_rows()
+        subscriber.expect_equal()
+        assert major_of(sites["n4"]) == 18
