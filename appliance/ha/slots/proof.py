@@ -20,6 +20,11 @@ def reaches(xid: int, other: int) -> bool:
     return (xid - other) % _XIDS < _XIDS // 2
 
 
+def last_with_copies(before: Mapping[str, ReportSeen], reports: Mapping[str, ReportSeen]) -> dict[str, ReportSeen]:
+    """Keep the earlier report of a member whose PostgreSQL has stopped, such as the old primary in a switchover."""
+    return {name: seen if seen.report.logical else before.get(name, seen) for name, seen in reports.items()}
+
+
 def oldest_needed(reports: Mapping[str, ReportSeen], next_xid: int) -> int:
     """Return the oldest catalog_xmin of any reported copy, at most `next_xid`. Both have 64 bits."""
     copies = (copy for seen in reports.values() if seen.report.logical for copy in seen.report.logical.copies)

@@ -62,6 +62,7 @@ class LogicalWatch:
         self._ahead = (0.0, 0)
         """When the furthest standbys were last compared with the chosen ones, and how far those were."""
         self._pinned, self._prepared, self._skipped_to_lsn = False, False, 0
+        self._copies: Mapping[str, ReportSeen] = {}
         self._sources: dict[str, tuple[int, list[KeptSlot]]] = {}
         self._fetch: SlotFetch | None = None
         self._fetch_for: object = None
@@ -117,6 +118,7 @@ class LogicalWatch:
         if seen.postmaster is None:
             self._answer, self._version = None, self._installed
         self._consumer_wait_s = _UPGRADE_WAIT_S if state.frozen else CONSUMER_WAIT_S
+        self._copies = proof.last_with_copies(self._copies, reports) if state.logical_slots.kept else {}
         fetch = self._watch_fetch(state, seen, reports)
         known = LogicalSeen(skipped_to_lsn=self._skipped_to_lsn, standby_decodes=self._major >= STANDBY_DECODING)
         if answer is None or seen.instance is None:
@@ -131,7 +133,7 @@ class LogicalWatch:
             known,
             undeclared=self._undeclared(state, policy, seen),
             unpinned=unpinned,
-            catalog_xmin=proof.oldest_needed(reports, answer.transactions) if unpinned else 0,
+            catalog_xmin=proof.oldest_needed(self._copies, answer.transactions) if unpinned else 0,
             holds_back=holds_back,
             listed=frozenset(filter(None, answer.synchronized_slots.split(","))),
             present=frozenset(slot.name for slot in logical),

@@ -35,7 +35,9 @@ def switch_over(cluster, target, *names):
 def fail_over(cluster, old):
     old.lose_host()
     return cluster.wait_until(
-        lambda: next(n for n in cluster if n is not old and n.writable()), HEAL_LIMIT_S, "a failover"
+        lambda: next(n for n in cluster if n is not old and n.health("/primary") == 200 and n.writable()),
+        HEAL_LIMIT_S,
+        "a failover",
     )
 
 

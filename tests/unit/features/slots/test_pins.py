@@ -5,9 +5,9 @@ import pytest
 from appliance.ha.model.logical_slots import LogicalSeen
 from appliance.ha.slots.actions import CreateSlots, PinCatalog
 from appliance.ha.slots.physical import before_opening
-from appliance.ha.slots.proof import oldest_needed
+from appliance.ha.slots.proof import last_with_copies, oldest_needed
 from tests.unit.features.slots.building import copy, having, keeping
-from tests.unit.ha.building import POLICY, heard, instance, primary, slots_of
+from tests.unit.ha.building import POLICY, heard, instance, primary, report, slots_of
 
 EPOCH = 1 << 32
 
@@ -31,3 +31,13 @@ def test_a_missing_slot_is_created_first_and_an_active_one_is_left_alone():
     seen = primary(instance=instance(primary=True, slots=frozenset(slots_of("pg2"))), logical=logical)
 
     assert before_opening(keeping(), seen, POLICY) == (CreateSlots(slots_of("pg3")), PinCatalog(slots_of("pg3"), 650))
+
+
+def test_the_copies_of_a_stopped_primary_count_until_it_reports_others_or_is_removed():
+    standby = having("pg2", copy(catalog_xmin=700))
+    known = heard(having("pg1", copy(catalog_xmin=650)), standby)
+    for _ in range(2):
+        known = last_with_copies(known, heard(report("pg1"), standby))
+        assert oldest_needed(known, 800) == 650
+    assert oldest_needed(last_with_copies(known, heard(having("pg1"), standby)), 800) == 700
+    assert oldest_needed(last_with_copies(known, heard(standby)), 800) == 700
