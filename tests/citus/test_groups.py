@@ -145,7 +145,7 @@ def test_citus_is_enabled_on_a_running_cluster_and_restored_data_drops_no_shard(
             session.execute(f"INSERT INTO pg_dist_cleanup VALUES (99, 99, 1, ({shard}), 1, 1)")
             session.execute("SELECT pg_create_restore_point('moving')")
             session.execute("DELETE FROM pg_dist_cleanup")
-        backups.run(coordinator, "backup", "check")
+        assert "group 1 does not archive its WAL" in backups.run(coordinator, "backup", "check", code=4)
         backups.run(coordinator, "backup", "drill", "--yes")
         copy = groups[0].directory / "copy"
         backups.pgbackrest(
