@@ -20,9 +20,15 @@ def reaches(xid: int, other: int) -> bool:
     return (xid - other) % _XIDS < _XIDS // 2
 
 
-def last_with_copies(before: Mapping[str, ReportSeen], reports: Mapping[str, ReportSeen]) -> dict[str, ReportSeen]:
-    """Keep the earlier report of a member whose PostgreSQL has stopped, such as the old primary in a switchover."""
-    return {name: seen if seen.report.logical else before.get(name, seen) for name, seen in reports.items()}
+def last_with_copies(
+    state: ClusterState, before: Mapping[str, ReportSeen], reports: Mapping[str, ReportSeen]
+) -> dict[str, ReportSeen]:
+    """Return each member's last report of its copies.
+
+    A stopped PostgreSQL has none, and a new Raft leader has no report of an offline member.
+    """
+    known = {**before, **{name: seen for name, seen in reports.items() if seen.report.logical}}
+    return {name: seen for name, seen in known.items() if name in state.members and state.logical_slots.kept}
 
 
 def oldest_needed(reports: Mapping[str, ReportSeen], next_xid: int) -> int:

@@ -118,7 +118,7 @@ class LogicalWatch:
         if seen.postmaster is None:
             self._answer, self._version = None, self._installed
         self._consumer_wait_s = _UPGRADE_WAIT_S if state.frozen else CONSUMER_WAIT_S
-        self._copies = proof.last_with_copies(self._copies, reports) if state.logical_slots.kept else {}
+        self._copies = proof.last_with_copies(state, self._copies, reports)
         fetch = self._watch_fetch(state, seen, reports)
         known = LogicalSeen(skipped_to_lsn=self._skipped_to_lsn, standby_decodes=self._major >= STANDBY_DECODING)
         if answer is None or seen.instance is None:

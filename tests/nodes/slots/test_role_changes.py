@@ -218,17 +218,26 @@ def test_a_standby_fetches_a_lost_copy_that_its_consumer_waits_for(major):
         assert [name for name, pid in started(cluster).items() if pid != before[name]] == ["n2"]
 
 
+def drop_table_and_move_on(cluster, primary):
+    """Leave dead catalog rows that only the copy on n3 needs."""
+    primary.sql("CREATE TABLE dropped (); DROP TABLE dropped")
+    ((xid,),) = primary.order("SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint")
+    others = "SELECT min(catalog_xmin::text::bigint) FROM pg_replication_slots WHERE slot_name <> 'appliance_n3'"
+    cluster.wait_until(
+        lambda: primary.order("CHECKPOINT") or primary.order(others)[0][0] > xid, 90, "the others moved on"
+    )
+
+
 @pytest.mark.parametrize("major", [16, 18])
 def test_vacuum_on_a_new_primary_spares_the_copy_of_an_offline_member(major):
     with LogicalCluster(major) as cluster, Feeder(cluster.up()) as feeder, Receiver(cluster).create():
         old, new, offline = wait_ready(cluster, "receiver"), cluster["n2"], cluster["n3"]
+        cluster.lead(offline)  # the next Raft leader has no report of it
         offline.lose_host()
+        drop_table_and_move_on(cluster, old)
         do(old, "switchover", "--to", new.name)
         feeder.wait_for_writes()
-        new.sql("CREATE TABLE dropped (); DROP TABLE dropped")
-        ((xid,),) = new.order("SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint")
-        others = "SELECT min(catalog_xmin::text::bigint) FROM pg_replication_slots WHERE slot_name <> 'appliance_n3'"
-        cluster.wait_until(lambda: new.order("CHECKPOINT") or new.order(others)[0][0] > xid, 90, "the others moved on")
+        drop_table_and_move_on(cluster, new)
         new.order("VACUUM pg_class", database="app")
         new.sql("INSERT INTO feed VALUES (-1)")
         offline.start()

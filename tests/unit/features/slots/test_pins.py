@@ -33,11 +33,11 @@ def test_a_missing_slot_is_created_first_and_an_active_one_is_left_alone():
     assert before_opening(keeping(), seen, POLICY) == (CreateSlots(slots_of("pg3")), PinCatalog(slots_of("pg3"), 650))
 
 
-def test_the_copies_of_a_stopped_primary_count_until_it_reports_others_or_is_removed():
-    standby = having("pg2", copy(catalog_xmin=700))
-    known = heard(having("pg1", copy(catalog_xmin=650)), standby)
+@pytest.mark.parametrize("silent", [[report("pg1")], []], ids=["stopped", "unknown to a new Raft leader"])
+def test_the_copies_of_a_member_count_until_it_reports_others_or_is_removed(silent):
+    state, standby = keeping(), having("pg2", copy(catalog_xmin=700))
+    known = heard(having("pg1", copy(catalog_xmin=650)), standby, having("removed", copy(catalog_xmin=600)))
     for _ in range(2):
-        known = last_with_copies(known, heard(report("pg1"), standby))
+        known = last_with_copies(state, known, heard(*silent, standby))
         assert oldest_needed(known, 800) == 650
-    assert oldest_needed(last_with_copies(known, heard(having("pg1"), standby)), 800) == 700
-    assert oldest_needed(last_with_copies(known, heard(standby)), 800) == 700
+    assert oldest_needed(last_with_copies(state, known, heard(having("pg1"), standby)), 800) == 700
