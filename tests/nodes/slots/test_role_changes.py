@@ -232,18 +232,32 @@ def drop_table_and_move_on(cluster, primary):
 def test_vacuum_on_a_new_primary_spares_the_copy_of_an_offline_member(major):
     with LogicalCluster(major) as cluster, Feeder(cluster.up()) as feeder, Receiver(cluster).create():
         old, new, offline = wait_ready(cluster, "receiver"), cluster["n2"], cluster["n3"]
-        cluster.lead(offline)  # the next Raft leader has no report of it
         offline.lose_host()
-        drop_table_and_move_on(cluster, old)
         do(old, "switchover", "--to", new.name)
         feeder.wait_for_writes()
         drop_table_and_move_on(cluster, new)
-        new.order("VACUUM pg_class", database="app")
-        new.sql("INSERT INTO feed VALUES (-1)")
-        offline.start()
-        cluster.wait_until(lambda: offline.sql("SELECT 1 FROM feed WHERE id = -1"), HEAL_LIMIT_S, "it has caught up")
-        assert "invalidating" not in (offline.directory / "postgres.log").read_text()
+        expect_spared(cluster, new, offline)
         wait_ready(cluster, "receiver")
+
+
+def test_a_new_primary_spares_an_older_copy_of_which_the_raft_leader_has_no_report():
+    """No client connects during the promotion, because its session would ignore the protection."""
+    with LogicalCluster(16) as cluster:
+        with Feeder(cluster.up()), Receiver(cluster).create():
+            old, new, offline = wait_ready(cluster, "receiver"), cluster["n2"], cluster["n3"]
+            cluster.lead(offline)
+            offline.lose_host()
+            drop_table_and_move_on(cluster, old)
+        do(old, "switchover", "--to", new.name)
+        expect_spared(cluster, new, offline)
+
+
+def expect_spared(cluster, primary, offline):
+    primary.order("VACUUM pg_class", database="app")
+    primary.sql("INSERT INTO feed VALUES (-1)")
+    offline.start()
+    cluster.wait_until(lambda: offline.sql("SELECT 1 FROM feed WHERE id = -1"), HEAL_LIMIT_S, "it has caught up")
+    assert "invalidating" not in (offline.directory / "postgres.log").read_text()
 
 
 def test_a_new_primary_flags_many_slots_before_it_accepts_clients():
