@@ -31,6 +31,7 @@ def test_a_cluster_that_is_stuck_in_a_rollback_recovers():
         cluster.upgrade()
         configure(cluster, "backup.enabled=true", "postgresql.parameters.archive_timeout=null")
         cluster.primary().sql("INSERT INTO written VALUES (15)")
+        cluster.lead(cluster["n2"])  # if the kept member exits first, the next Raft leader cancels the rollback
         cluster["n3"].command("upgrade", "postgres", *ROLLBACK, "--yes", "--no-wait")
         cluster.wait_until(lambda: sum(not node.running for node in cluster) >= 2, LIMIT_S, "two Raft leaders exit")
 

@@ -1,5 +1,8 @@
 """R22: logical slots and backups continue across an upgrade."""
 
+import pickle
+import subprocess
+
 import pytest
 
 from appliance.cluster.config import Policy
@@ -7,7 +10,8 @@ from appliance.config.model import NodeConfig
 from appliance.features.backup.host import site_of
 from appliance.features.backup.repository import Repository
 from tests.harness import backups
-from tests.harness.consumers import LOGICAL, Feeder, Subscriber, publish, wait_ready
+from tests.harness.consumers import AS_POSTGRES, LOGICAL, Feeder, Subscriber, publish, wait_ready
+from tests.harness.installation import THIS
 from tests.harness.upgrades import UpgradeCluster
 
 pytestmark = pytest.mark.timeout(400)
@@ -57,5 +61,8 @@ def test_backups_use_a_new_stanza_and_a_rollback_returns_to_the_old_one():
         assert {path.name for path in (repository / "backup").iterdir()} == stanzas
 
         site = site_of(NodeConfig.load(primary.config_file), cluster.new, Policy())
-        Repository(site, second).remove()
+        # Newer versions of pgBackRest refuse to run as root.
+        command = [THIS.python, "-c", "import pickle, sys; pickle.load(sys.stdin.buffer).remove()"]
+        given = pickle.dumps(Repository(site, second))
+        subprocess.run(command, input=given, env=THIS.environment, check=True, timeout=60, **AS_POSTGRES)
         assert {path.name for path in repository.glob("*/*")} == stanzas - {second}
