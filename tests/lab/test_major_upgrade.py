@@ -75,6 +75,13 @@ def upgrade_and_roll_back(lab, old, new):
     assert (lab.healthy().name, majors(lab)) == ("n2", [old] * 3)
 
 
+def keep_current_and_roll_back(lab, old, new):
+    with writing(lab, pooled(lab)):
+        upgrade(lab, to=new, keep_current=True)
+        upgrade(lab, step="rollback")
+    assert majors(lab) == [old] * 3
+
+
 def upgrade_and_finish(lab, old, new):
     with writing(lab, pooled(lab)):
         upgrade(lab, to=new, extensions=True)
@@ -98,4 +105,5 @@ def test_the_playbook_checks_upgrades_rolls_back_and_finishes(own_lab, tmp_path)
     lab.variables["appliance_postgres_packages"] = ["postgresql-{major}-extra"]
     check(lab, old, new)
     upgrade_and_roll_back(lab, old, new)
+    keep_current_and_roll_back(lab, old, new)
     upgrade_and_finish(lab, old, new)

@@ -1,0 +1,95 @@
+"""Two sites that the playbooks of 0.2.0 built are upgraded under load, with backups and a logical slot in use.
+
+The tests run in order, and each continues with the hosts of the previous one.
+"""
+
+import json
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from appliance import __version__
+from tests.compatibility.releases import RELEASES, source_archive
+from tests.lab.clients import pooled, writing
+from tests.lab.host import SHARED, wait_until
+from tests.lab.test_major_upgrade import starts
+from tests.lab.test_release_upgrade import versions
+
+pytestmark = pytest.mark.long
+RELEASE = RELEASES[1]
+CHANGES = "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)"
+
+
+@contextmanager
+def in_west(lab):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(lab, "groups", {"peer_site": lab.nodes})
+        patch.setattr(lab, "nodes", {"n4": {}})
+        patch.setattr(lab, "variables", lab.variables | {"appliance_cluster": "west", "appliance_standby_of": "main"})
+        yield
+
+
+def consume_until_ready(lab, host):
+    """Return the changes that were read until every copy of the slot in the host's site was ready."""
+    changes = []
+
+    def is_ready():
+        changes.append(lab.hosts[lab.hosts["n1"].view()["primary"]].sql(CHANGES))
+        slots = json.loads(host.run("appliance slots -o json"))
+        return {copy["state"] for slot in slots for copy in slot["members"]} == {"ready"}
+
+    wait_until(is_ready, 240, "the slot is ready")
+    return "".join(changes)
+
+
+def test_the_old_playbooks_build_both_sites(own_lab, tmp_path):
+    lab = own_lab
+    subprocess.run(["tar", "-x", "-C", tmp_path], input=source_archive(RELEASE), check=True)
+    lab.variables = {
+        "appliance_pgbouncer": True,
+        "appliance_postgres_memory_mb": 512,
+        "appliance_backup_path": SHARED,
+        "appliance_config": {"postgresql": {"parameters": {"wal_level": "logical"}}},
+    }
+    lab.play("site", checkout=tmp_path)
+    primary = lab.healthy()
+    primary.sql("CREATE TABLE precious AS SELECT generate_series(1, 1000) AS n")
+    primary.run("appliance backup now")
+    primary.sql("CREATE TABLE moment AS SELECT clock_timestamp()")
+    primary.sql("DROP TABLE precious")
+    primary.sql("SELECT pg_create_logical_replication_slot('changes', 'test_decoding')")
+    lab.hosts["n4"].boot()
+    with in_west(lab):
+        lab.play("site", checkout=tmp_path)
+    with writing(lab, pooled(lab)):
+        consume_until_ready(lab, primary)
+    assert {member["version"] for host in lab.hosts.values() for member in host.view()["members"]} == {RELEASE.version}
+
+
+def test_the_upgrade_fails_no_write_and_the_slot_continues_in_the_other_site(own_lab):
+    lab, west, before = own_lab, own_lab.hosts["n4"], starts(own_lab)
+    with writing(lab, pooled(lab)) as writers:
+        with in_west(lab):
+            lab.play("upgrade_appliance")
+        changes = lab.healthy().sql(CHANGES)
+        lab.play("upgrade_appliance")
+        assert versions(lab) == {__version__}
+        changes += consume_until_ready(lab, west)
+        lab.play("site")
+        with in_west(lab):
+            lab.play("site")
+    assert starts(lab) == before
+    lab.healthy().run("appliance site switchover --to west --yes")
+    changes += west.sql(CHANGES)
+    assert [row for writer in writers for row in writer.acknowledged if f"id[bigint]:{row}" not in changes] == []
+
+
+def test_the_other_site_restores_a_backup_of_the_old_release(own_lab):
+    west = own_lab.hosts["n4"]
+    moment = west.sql("TABLE moment")
+    wait_until(lambda: west.view()["verdict"] == "healthy" and not west.view()["operation"], 180, "west is healthy")
+    west.run("appliance slots drop changes --yes")
+    west.run(f"appliance restore --to '{moment}' --yes")
+    hosts = own_lab.hosts.values()
+    wait_until(lambda: all(h.sql("SELECT count(*) FROM precious") == "1000" for h in hosts), 300, "the table is back")
