@@ -19,6 +19,7 @@ from tests.lab.test_release_upgrade import versions
 pytestmark = pytest.mark.long
 RELEASE = RELEASES[1]
 CHANGES = "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)"
+CONSUMER = "pg_recvlogical -h /var/lib/appliance/run -U postgres -d app -S changes --start -F 1 -s 1 -f /root/changes"
 
 
 @contextmanager
@@ -30,17 +31,12 @@ def in_west(lab):
         yield
 
 
-def consume_until_ready(lab, host):
-    """Return the changes that were read until every copy of the slot in the host's site was ready."""
-    changes = []
-
+def wait_for_copies(host):
     def is_ready():
-        changes.append(lab.hosts[lab.hosts["n1"].view()["primary"]].sql(CHANGES))
         slots = json.loads(host.run("appliance slots -o json"))
         return {copy["state"] for slot in slots for copy in slot["members"]} == {"ready"}
 
-    wait_until(is_ready, 240, "the slot is ready")
-    return "".join(changes)
+    wait_until(is_ready, 240, f"every copy of the slot in the site of {host.name} is ready")
 
 
 def test_the_old_playbooks_build_both_sites(own_lab, tmp_path):
@@ -59,11 +55,14 @@ def test_the_old_playbooks_build_both_sites(own_lab, tmp_path):
     primary.sql("CREATE TABLE moment AS SELECT clock_timestamp()")
     primary.sql("DROP TABLE precious")
     primary.sql("SELECT pg_create_logical_replication_slot('changes', 'test_decoding')")
+    primary.run(f"systemd-run --unit consumer $(echo /usr/lib/postgresql/*/bin)/{CONSUMER}")
+    active = "SELECT active FROM pg_replication_slots WHERE slot_name = 'changes'"
+    wait_until(lambda: primary.sql(active) == "t", 60, "the consumer reads the slot")
     lab.hosts["n4"].boot()
     with in_west(lab):
         lab.play("site", checkout=tmp_path)
     with writing(lab, pooled(lab)):
-        consume_until_ready(lab, primary)
+        wait_for_copies(primary)
     assert {member["version"] for host in lab.hosts.values() for member in host.view()["members"]} == {RELEASE.version}
 
 
@@ -72,13 +71,15 @@ def test_the_upgrade_fails_no_write_and_the_slot_continues_in_the_other_site(own
     with writing(lab, pooled(lab)) as writers:
         with in_west(lab):
             lab.play("upgrade_appliance")
-        changes = lab.healthy().sql(CHANGES)
+        primary = lab.healthy()
         lab.play("upgrade_appliance")
         assert versions(lab) == {__version__}
-        changes += consume_until_ready(lab, west)
+        wait_for_copies(west)
         lab.play("site")
         with in_west(lab):
             lab.play("site")
+        changes = primary.run("systemctl stop consumer; cat /root/changes")
+    assert f"id[bigint]:{max(writers[0].acknowledged)}" not in changes
     assert starts(lab) == before
     lab.healthy().run("appliance site switchover --to west --yes")
     changes += west.sql(CHANGES)
