@@ -117,10 +117,14 @@ def test_a_killed_postmaster_is_failed_over_at_once_and_no_acknowledged_commit_i
     primary = cluster.primary()
     with Ledger(cluster) as ledger:
         ledger.wait_for_writes(10)
-        send(primary.postmaster, signal.SIGKILL)
-        cluster.wait_until(lambda: cluster.primary() is not primary, 10, "another is primary")
-        ledger.wait_for_writes(10)
-        after = cluster.wait_whole()
+        for _ in range(2):  # a primary that restarts before the election ends can win it
+            epoch = primary.view()["epoch"]
+            send(primary.postmaster, signal.SIGKILL)
+            cluster.wait_until(lambda old=epoch: cluster.primary().view()["epoch"] > old, 10, "a primary is elected")
+            ledger.wait_for_writes(10)
+            if (after := cluster.wait_whole()) is not primary:
+                break
+            assert last_change(after).startswith("Re-election")
         audit = ledger.audit(after)
     audit.expect_no_loss()
     assert after is not primary
