@@ -111,7 +111,7 @@ class WalSender:
     sync_state: str
     sync_priority: int
     flushed_lsn: int
-    """The flush position that the standby has reported; 0 before its first report."""
+    """The flush position that the standby has reported; 0 before its first report, and between two timelines."""
 
 
 @frozen
@@ -266,7 +266,7 @@ def _walsender(row: dict[str, Any]) -> WalSender:
         state=row["state"] or "",
         sync_state=row["sync_state"] or "",
         sync_priority=row["sync_priority"] or 0,
-        flushed_lsn=_lsn(row["flush_lsn"]) or 0,
+        flushed_lsn=0 if row["state"] == "startup" else _lsn(row["flush_lsn"]) or 0,
     )
 
 

@@ -2,9 +2,11 @@
 
 import os
 import signal
+import struct
 import time
 from pathlib import Path
 
+import psycopg
 import pytest
 
 from appliance.postgres.config.settings import NOBODY
@@ -171,3 +173,20 @@ def test_a_walsender_that_is_ended_comes_again_with_the_new_set(primary, standby
     primary.until(lambda seen: len(seen.walsenders) == 1 and primary.sql(others, str(old)))
     assert priority(primary, three) == 0
     assert old not in {sender.pid for sender in primary.seen().walsenders}
+
+
+def test_a_walsender_between_two_streams_has_no_slot_and_confirms_nothing(primary):
+    """A standby that changes timeline must not look like a copy that confirms commits without the slot (R7b)."""
+    primary.monitor.create_slot("appliance_pg2")
+    lsn = primary.seen().flushed_lsn
+    with psycopg.connect(host=primary.root, port=primary.port, user="postgres", replication="database") as connection:
+        stream = connection.pgconn
+        stream.exec_(f"START_REPLICATION SLOT appliance_pg2 {lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}".encode())
+        stream.put_copy_data(struct.pack("!c4q?", b"r", lsn, lsn, lsn, 0, False))
+        stream.flush()
+        primary.until(lambda seen: [sender.flushed_lsn for sender in seen.walsenders] == [lsn])
+        stream.put_copy_end()
+        primary.until(lambda seen: not any(slot.active for slot in seen.slots))
+        assert primary.sql("SELECT state, flush_lsn IS NULL FROM pg_stat_replication") == [["startup", "f"]]
+        assert [sender.flushed_lsn for sender in primary.seen().walsenders] == [0]
+        connection.close()
