@@ -64,6 +64,15 @@ def test_the_current_settings_return_after_the_start_and_the_failure_is_reported
     assert restarted.fallback_error == ""
 
 
+def test_a_later_start_with_the_same_settings_ends_the_finding(auto_conf):
+    last_good = opened(auto_conf)
+    for count, error in ((3, "port in use"), (1, "")):
+        list(attempts(last_good, auto_conf, count, ("port in use",)))
+        last_good.started()
+        last_good.observe(NEW, all_in_force=True)
+        assert last_good.fallback_error == error
+
+
 def test_a_node_process_that_was_killed_during_a_fallback_puts_the_file_back(auto_conf):
     list(attempts(opened(auto_conf), auto_conf, 4))
     assert auto_conf.read_text() == "good"
