@@ -1,7 +1,6 @@
 """Create a cluster with an earlier release, using only that release's own commands, and give it a past."""
 
 import shutil
-import signal
 import ssl
 import subprocess
 import tempfile
@@ -15,12 +14,12 @@ from raft import read_copy
 from raft.storage.journal import FILE_NAME
 from tests.compatibility.releases import Release
 from tests.harness.cluster import HEAL_LIMIT_S, NAME, Cluster
+from tests.harness.crash import crash_and_fail_over
 from tests.harness.installation import Installation
 from tests.harness.ledger import Audit, Ledger
 from tests.harness.node import Node
 from tests.harness.operating import do, shown
 from tests.harness.places import give
-from tests.harness.processes import send
 
 COMPACTION_BYTES = 8 << 20
 """A replica of 0.1.0 writes a snapshot when its journal has grown by this much."""
@@ -75,7 +74,7 @@ def create(cluster: Cluster, release: Release, installation: Installation) -> Ol
     created = first.command("tokens", "create", "deploy", "--scope", "operate")
     assert created.returncode == 0, created
     with Ledger(cluster) as ledger:
-        send(first.postmaster, signal.SIGKILL)
+        crash_and_fail_over(cluster, first)
         ledger.wait_for_writes(30, [node for node in cluster if node is not first])
         _force_snapshot(cluster)
         # From here on, entries are in the journal and not in its snapshot.

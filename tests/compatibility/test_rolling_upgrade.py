@@ -8,10 +8,10 @@ import pytest
 from appliance import __version__
 from tests.compatibility.checks import expect_old_command_line_works, expect_upgraded, stored_state, versions
 from tests.compatibility.interface import observed, still_missing
+from tests.harness.crash import crash_and_fail_over
 from tests.harness.installation import THIS
 from tests.harness.ledger import Ledger
 from tests.harness.operating import do, shown, tagged
-from tests.harness.processes import send
 from tests.nodes.test_synchronous import waited_for
 
 pytestmark = pytest.mark.timeout(600)
@@ -37,7 +37,7 @@ def test_a_rolling_upgrade_under_a_writer_with_failovers_between_the_versions(ol
         # And back, decided by the new version.
         upgrade(cluster, second)
         with only_candidate(cluster, primary, raft_leader=second):
-            send(first.postmaster, signal.SIGKILL)
+            crash_and_fail_over(cluster, first)
             ledger.wait_for_writes(30, [primary])
         assert cluster.wait_whole() is primary
         assert versions(primary) == {

@@ -11,6 +11,7 @@ import httpx2
 import psycopg
 import yaml
 
+from tests.harness.crash import crash_and_fail_over
 from tests.harness.operating import configured, do, shown, tagged
 from tests.harness.processes import send
 
@@ -125,7 +126,7 @@ def test_the_higher_failover_priority_wins_and_zero_never_does(cluster):
     never, other = sorted((old, plain), key=lambda node: node.name)
     with tagged(cluster, never, failover_priority=0):
         waits_for(cluster, other)
-        send(preferred.postmaster, signal.SIGKILL)
+        crash_and_fail_over(cluster, preferred)
         cluster.wait_until(lambda: other.health("/primary") == 200, 10, "the other one has taken over")
     assert cluster.wait_whole() is other
 

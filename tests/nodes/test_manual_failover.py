@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from tests.harness.cluster import Cluster
+from tests.harness.crash import crash_and_fail_over
 from tests.harness.processes import send
 
 APPLICATION = {"user": "app", "database": "app"}
@@ -84,7 +85,7 @@ def test_what_a_failover_gives_up_is_shown_accepted_by_name_kept_on_disk_and_tol
     assert lost.jobs() == [("clone", "done")], "a rewind would have overwritten what was given up"
     assert (lost.directory / "data.replaced" / "PG_VERSION").exists()
     two.wait_until(lambda: waited_for(two, lost.name), 30, "commits wait for a standby again")
-    send(left.postmaster, signal.SIGKILL)
+    crash_and_fail_over(two, left)
     two.wait_until(lambda: two.primary() is lost, 20, "and it takes over, as ever")
     assert lost.sql("SELECT DISTINCT by FROM told") == [("both",)]
 
@@ -138,7 +139,7 @@ def test_after_a_failover_every_node_explains_it_with_the_numbers(speed):
             assert explanation["failover"]["code"] == "primary.open"
             assert explanation["next"] in names
             assert explanation["votes"]["detail"].endswith("(2 needed; commits wait for 1)")
-        send(before.postmaster, signal.SIGKILL)
+        crash_and_fail_over(cluster, before)
         cluster.wait_until(lambda: cluster.primary() is not before, 10, "another is primary")
         after = cluster.wait_whole()
 

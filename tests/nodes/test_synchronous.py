@@ -9,6 +9,7 @@ import time
 import pytest
 
 from tests.harness.cluster import FAILURE_TIMEOUT_S, Cluster
+from tests.harness.crash import crash_and_fail_over
 from tests.harness.disk import Disk
 from tests.harness.ledger import Ledger
 from tests.harness.operating import standby_names
@@ -117,14 +118,10 @@ def test_a_killed_postmaster_is_failed_over_at_once_and_no_acknowledged_commit_i
     primary = cluster.primary()
     with Ledger(cluster) as ledger:
         ledger.wait_for_writes(10)
-        for _ in range(2):  # a primary that restarts before the election ends can win it
-            epoch = primary.view()["epoch"]
-            send(primary.postmaster, signal.SIGKILL)
-            cluster.wait_until(lambda old=epoch: cluster.primary().view()["epoch"] > old, 10, "a primary is elected")
-            ledger.wait_for_writes(10)
-            if (after := cluster.wait_whole()) is not primary:
-                break
-            assert last_change(after).startswith("Re-election")
+        crash_and_fail_over(cluster, primary)
+        cluster.wait_until(lambda: cluster.primary() is not primary, 10, "another is primary")
+        ledger.wait_for_writes(10)
+        after = cluster.wait_whole()
         audit = ledger.audit(after)
     audit.expect_no_loss()
     assert after is not primary
