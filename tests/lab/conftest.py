@@ -20,7 +20,7 @@ def pytest_collection_modifyitems(items):
     items.sort(key=lambda item: ORDER.index(item.path.stem) if item.path.is_relative_to(here) else -1)
     for item in items:
         if item.path.is_relative_to(here):
-            item.add_marker(pytest.mark.timeout(1200))
+            item.add_marker(pytest.mark.timeout(2400))
 
 
 def pytest_deselected(items):

@@ -80,7 +80,6 @@ def start_over(lab):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(2400)
 def test_site_enables_backups_that_restore_a_dropped_table_and_outlive_the_cluster(lab, tmp_path, record_property):
     enable(lab)
     record_property("figure", lab.healthy().run("pgbackrest version; psql --version").replace("\n", ", "))
