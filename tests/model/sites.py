@@ -28,6 +28,8 @@ class Site(NamedTuple):
     term: Term = Term()
     waits: bool = False
     bound: bool = False
+    peer_bound: bool = False
+    """the peer's last card says that it needs a site lease"""
     # In its process:
     up: bool = True
     primary: bool = False
@@ -69,10 +71,9 @@ class World(NamedTuple):
 class Sites:
     def __init__(self, *, arbiter, faults, terms, without=""):
         self.terms, self.without = terms, without
-        east = Site(primary=True, confirmed=ANSWER, seen=0 if arbiter else SEEN, bound=arbiter, armed=arbiter)
-        self.start = World(
-            (east, Site(bound=arbiter, armed=arbiter, behind=True)), Arbiter() if arbiter else None, faults
-        )
+        site = Site(bound=arbiter, peer_bound=arbiter, armed=arbiter)
+        east = site._replace(primary=True, confirmed=ANSWER, seen=0 if arbiter else SEEN)
+        self.start = World((east, site._replace(behind=True)), Arbiter() if arbiter else None, faults)
 
     def has(self, rule):
         return rule != self.without
@@ -128,7 +129,8 @@ class Sites:
         site, peer = world.sites[i], world.sites[1 - i]
         if site.up and world.faults:
             word = 0 if self.has("a statement expires") else site.word
-            off = Site(site.term, site.waits, site.bound, up=False, heard=site.term, behind=site.behind, word=word)
+            logged = (site.term, site.waits, site.bound, site.peer_bound)
+            off = Site(*logged, up=False, heard=site.term, behind=site.behind, word=word)
             yield "is powered off", world.with_site(i, **off._asdict())._replace(faults=world.faults - 1)
         if not site.up:
             silence = 0 if self.has("a site counts from its start") else AFTER
@@ -136,6 +138,7 @@ class Sites:
             if not site.held_off or not self.has("a start asks the peer before the arbiter"):
                 yield "starts", started
             elif peer.up:
+                started = started.with_site(i, peer_bound=peer.bound)
                 yield "starts and reaches the peer", self._hear(self._hear(started, i, peer.term), 1 - i, site.term)
 
     def _hear(self, world, i, term):
@@ -165,7 +168,8 @@ class Sites:
             yield "receives all WAL", world.with_site(i, behind=False)
         if world.faults and not site.behind and not peer.behind and peer.term.owner == 1 - i:
             yield "loses its standby leader", world.with_site(i, behind=True)._replace(faults=world.faults - 1)
-        silent = site.term.cause == FAILOVER and site.silence >= AFTER
+        leased = site.peer_bound or not self.has("silence counts only if the peer needs a site lease")
+        silent = site.term.cause == FAILOVER and leased and site.silence >= AFTER
         if site.waits and (site.peer_stopped == site.term.number or silent):
             yield "stops waiting", world.with_site(i, waits=False)
         if site.late is not None:
@@ -185,7 +189,7 @@ class Sites:
         world = self._hear(self._hear(world, 1 - i, world.sites[i].term), i, world.sites[1 - i].term)
         site, peer = world.sites[i], world.sites[1 - i]
         stopped = peer.term.number if peer.term.owner == i and not peer.primary else 0
-        world = world.with_site(i, peer_stopped=stopped if site.waits else 0, armed=peer.bound)
+        world = world.with_site(i, peer_stopped=stopped if site.waits else 0, armed=peer.bound, peer_bound=peer.bound)
         if world.arbiter is not None and not site.bound:
             world = world.with_site(i, bound=True, primary=False, seen=0, word=0)
         if stopped == site.term.number:

@@ -41,6 +41,7 @@ def test_no_state_has_two_writable_sites_or_a_lossy_switchover(size):
         slow("the arbiter confirms one site at a time", FAULTIER),
         slow("the primary stops before the handover", LONGER),
         slow("a higher term stops the primary", LONGER),
+        slow("silence counts only if the peer needs a site lease", LONGER),
     ],
 )
 def test_a_rule_that_is_left_out_is_noticed(rule, size):

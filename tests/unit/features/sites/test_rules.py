@@ -127,6 +127,14 @@ def test_only_a_grant_may_go_on_by_silence():
     assert kinds(now(after(promoted, NoteCard(SITE, card(6, promoted.site.term, fenced=True))))) == [EndWait]
 
 
+@pytest.mark.parametrize("answered", [True, False])
+def test_a_late_grant_waits_for_a_site_that_runs_on_a_statement(answered):
+    granted = after(automatic(following(), bound=None, bound_round=0), TakeTerm(GRANT))
+    assert granted.site.waits
+    assert granted.site.agreed is not None
+    assert kinds(now(granted, **lost(answered=answered))) == []
+
+
 def test_a_card_that_would_be_refused_does_not_hold_up_a_failover():
     bad = Linked({SITE: LinkSeen(replace(card(9), members={}))})
     silent = now(sites.linked())
