@@ -93,7 +93,7 @@ def test_a_logical_slot_survives_a_switchover_to_another_zone(own_lab):
         lab.healthy().run(f"appliance switchover --zone zone-{new.name} --yes")
         changes = new.sql("SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
         assert "INSERT: id[bigint]:7\n" in changes
-        new.run("appliance slots drop changes --yes")
+        wait_until(lambda: new.run("appliance slots drop changes --yes") is not None, 30, "no consumer is reported")
     assert lab.healthy() is new
 
 
