@@ -2,14 +2,15 @@
 
 import itertools
 import shutil
+import signal
 from contextlib import ExitStack, contextmanager
 
 from tests.harness.cluster import Cluster, view_of
-from tests.harness.crash import crash_and_fail_over
 from tests.harness.installation import Installation
 from tests.harness.network import Network
 from tests.harness.node import APPLICATION
 from tests.harness.operating import do
+from tests.harness.processes import send
 from tests.harness.sweeper import REPOSITORY
 
 SETTLE_LIMIT_S = 180.0
@@ -92,7 +93,7 @@ class Groups:
         """Let the group's primary fail, and return it."""
         old = self.primary(group)
         if how == "crash":
-            crash_and_fail_over(self[group], old)
+            send(old.postmaster, signal.SIGKILL)
         if how in {"host", "partition"} and self.network is not None:
             self.network.unplug(old.name)
         if how == "host":

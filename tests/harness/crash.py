@@ -3,7 +3,7 @@
 import os
 import signal
 
-from tests.harness.cluster import HEAL_LIMIT_S, Cluster, view_of
+from tests.harness.cluster import Cluster, view_of
 from tests.harness.node import Node
 from tests.harness.places import give
 from tests.harness.processes import send
@@ -22,7 +22,7 @@ def crash_and_fail_over(cluster: Cluster, primary: Node) -> None:
     others = {node.name for node in cluster} - {primary.name}
     send(primary.postmaster, signal.SIGKILL)
     try:
-        cluster.wait_until(lambda: view_of(primary).get("primary") in others, HEAL_LIMIT_S, "a standby is elected")
+        cluster.wait_until(lambda: view_of(primary).get("primary") in others, 10, "a standby is elected")
     finally:
         with open(os.open(options, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
             options.unlink()

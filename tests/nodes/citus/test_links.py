@@ -16,6 +16,7 @@ from appliance.features.link.wire import Connection, Identity
 from raft.tls import Tls
 from tests.harness.certificates import Certificates, copy, write
 from tests.harness.citus import citus_groups, refusal
+from tests.harness.crash import crash_and_fail_over
 from tests.harness.newcomer import newcomer
 from tests.harness.operating import do
 from tests.harness.processes import send
@@ -89,7 +90,8 @@ def test_groups_log_in_by_certificate_and_the_rows_follow_each_new_primary(tmp_p
         assert "pg_hba.conf rejects" in login(coordinator, first)
 
         coordinator.tell(signal.SIGSTOP)  # no election waits for a link
-        new = groups.primary(1, but=groups.fail(1, "crash"))
+        crash_and_fail_over(groups[1], old := groups.primary(1))
+        new = groups.primary(1, but=old)
         coordinator.tell(signal.SIGCONT)
         groups.settled()
         assert (groups.rows()[1, "primary"], login(coordinator, new)) == (new.name, "postgres")
