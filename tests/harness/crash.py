@@ -16,7 +16,7 @@ def crash_and_fail_over(cluster: Cluster, primary: Node) -> None:
     blocks while that is a FIFO without a reader.
     """
     options = primary.data_dir / "postmaster.opts"
-    options.unlink()
+    original = options.rename(primary.data_dir.parent / options.name)
     os.mkfifo(options, 0o600)
     give(options)
     others = {node.name for node in cluster} - {primary.name}
@@ -25,6 +25,6 @@ def crash_and_fail_over(cluster: Cluster, primary: Node) -> None:
         cluster.wait_until(lambda: view_of(primary).get("primary") in others, 10, "a standby is elected")
     finally:
         with open(os.open(options, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
-            options.unlink()
+            original.rename(options)
             os.set_blocking(pipe.fileno(), True)
             pipe.read()
