@@ -94,8 +94,8 @@ def await_confirmation(state: ClusterState, seen: Observation, policy: Policy) -
 def kept_clear(decision: Decision, seen: Observation) -> Decision:
     """Extend a decision to terminate the client sessions behind a closed gate.
 
-    A standby's sessions survive its promotion, and a client that was authenticating when the gate closed still gets in.
-    The action is added last, so that it delays no other.
+    A promotion terminates them first, unless the standby answers no SQL. The action is added last, so that it delays no
+    other.
     """
     ends = any(isinstance(action, StopPostgres) for action in decision.actions)
     if ends or seen.instance is None or not seen.instance.applications:

@@ -340,6 +340,8 @@ class Executor:
     def _promote(self, epoch: int, timeline: int, seen: Observation, policy: Policy) -> None:
         self._obey(epoch)
         if seen.instance is not None:
+            if not seen.instance.admits:
+                self._local.end_clients()  # R5a
             self._local.promote(seen.instance.timeline, timeline, self._deadline(epoch, policy))
         else:
             assert seen.wal_end is not None

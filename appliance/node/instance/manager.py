@@ -34,6 +34,7 @@ from appliance.node.instance.archive_keeper import ArchiveKeeper
 from appliance.node.instance.archive_settings import archive_parameters
 from appliance.node.instance.citus_access import Access
 from appliance.node.instance.configuration import Configuration
+from appliance.node.instance.sessions import end_clients
 from appliance.node.runtime.clock import boottime_s, wall_s
 from appliance.node.runtime.local_state import new_incarnation
 from appliance.node.slots.watch import LogicalWatch
@@ -488,6 +489,10 @@ class LocalPostgres:
         process = look_at(pid)
         if process is not None and process.state == "T":
             self._guard.clean(self.data_dir)
+
+    def end_clients(self) -> None:
+        if pid := postmaster_pid(self.data_dir):
+            end_clients(self.monitor, pid)
 
     def promote(self, own: int, assigned: int, deadline: Deadline) -> None:
         """Arm the guard (R4), write placeholders so that PostgreSQL picks the assigned timeline (R14), and promote."""

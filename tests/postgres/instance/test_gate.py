@@ -2,11 +2,17 @@
 
 import os
 import signal
+import socket
+import struct
+from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 
 import psycopg
 import pytest
 
+from appliance.guard.linux import living
+from appliance.node.instance.sessions import end_clients
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 
 USER = "someone"
@@ -53,6 +59,45 @@ def test_a_closed_gate_lets_the_members_in_and_nobody_else(application):
         gate(application, opened=True)
         for place in places:
             connect(application, place).close()
+
+
+@pytest.mark.parametrize("asked_for_password", [False, True])
+def test_clients_that_are_authenticating_are_ended_and_background_workers_are_not(application, asked_for_password):
+    application.monitor.execute("ALTER SYSTEM SET shared_preload_libraries = pg_prewarm")
+    application.stop()
+    application.start()
+    postmaster = application.process.pid
+
+    def workers():
+        return [child.pid for child in living() if child.parent == postmaster and "autoprewarm leader" in title(child)]
+
+    application.until(lambda _: workers())
+    before = workers()
+    with (
+        socket.create_connection(("127.0.0.1", application.port), timeout=20) as slow,
+        connect(application, "127.0.0.1") as session,
+        psycopg.connect(application.conninfo(REWIND_ROLE, application, dbname="postgres")) as member,
+    ):
+        if asked_for_password:
+            packet = struct.pack("!hh", 3, 0) + f"user\0{USER}\0database\0postgres\0\0".encode()
+            slow.sendall(struct.pack("!i", len(packet) + 4) + packet)
+            assert slow.recv(1000).startswith(b"R")
+        gate(application, opened=False)
+
+        end_clients(application.monitor, postmaster)
+
+        with pytest.raises(psycopg.OperationalError):
+            session.execute("SELECT 1")
+        while slow.recv(1000):  # times out if the connection stays open
+            pass
+        assert member.execute("SELECT 1").fetchone() == (1,)
+    assert workers() == before
+
+
+def title(process):
+    with suppress(OSError):
+        return Path(f"/proc/{process.pid}/cmdline").read_text()
+    return ""
 
 
 def test_a_line_that_cannot_be_read_does_not_keep_it_from_closing(application):

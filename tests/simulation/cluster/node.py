@@ -285,7 +285,11 @@ class Local:
         self._guard.start(Server(self.world, self.host, directory, standby), deadline)
         self.loaded = conf
 
+    def end_clients(self):
+        self._server().end_clients()
+
     def promote(self, own, assigned, deadline):
+        self.world.checks.promoted_with_sql(self._server())
         self._prepare_promotion(assigned, deadline)
         self._server().promote()
 

@@ -117,6 +117,7 @@ class Server:
         directory, world = self.directory, self.world
         self.wal = directory.wal
         self.conf = self.session_conf = directory.conf
+        self.has_clients = self.conf.admits
         self.upstream = directory.conf.upstream if self.standby else ""
         """the startup process's own primary_conninfo"""
         self.application_name = directory.conf.application_name
@@ -272,6 +273,7 @@ class Server:
 
     def _reload(self):
         self.conf = self.files
+        self.has_clients |= self.conf.admits
         for link in self.links:
             link.unread = True
             self._later(self._reading_s(), self._reload_sender, link)
@@ -562,6 +564,10 @@ class Server:
         self.checkpoint_running = False
         self.directory.checkpoint()
         self.world.woken(self.host)
+
+    def end_clients(self):
+        self._must_answer()
+        self.has_clients = self.conf.admits
 
     def promote(self):
         self._must_answer()
