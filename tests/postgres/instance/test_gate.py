@@ -62,7 +62,10 @@ def test_a_closed_gate_lets_the_members_in_and_nobody_else(application):
 
 
 @pytest.mark.parametrize("asked_for_password", [False, True])
-def test_clients_that_are_authenticating_are_ended_and_background_workers_are_not(application, asked_for_password):
+def test_clients_that_are_authenticating_are_ended_and_background_workers_are_not(copies, asked_for_password):
+    application = copies("pg1")
+    application.start()
+    application.monitor.execute(f"CREATE ROLE {USER} LOGIN PASSWORD 'secret'")
     application.monitor.execute("ALTER SYSTEM SET shared_preload_libraries = pg_prewarm")
     application.stop()
     application.start()
