@@ -121,11 +121,6 @@ class Checks:
                 self.world.count("read before they were acknowledged")
                 self._keep(count, record)
 
-    def promoted_with_sql(self, server):
-        """R5a: no session of the standby remains behind a closed gate."""
-        if server.has_clients and not (server.conf.admits or server.session_conf.admits):
-            raise Violation(f"{server.host.name} is promoted with sessions from before its gate closed")
-
     def _leased(self, server):
         """R4: a guard that lives, and has not just stood, ends what it started before the lease is over."""
         world, host, guard = self.world, server.host, server.host.guard

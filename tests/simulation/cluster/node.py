@@ -289,7 +289,6 @@ class Local:
         self._server().end_clients()
 
     def promote(self, own, assigned, deadline):
-        self.world.checks.promoted_with_sql(self._server())
         self._prepare_promotion(assigned, deadline)
         self._server().promote()
 

@@ -15,6 +15,7 @@ from appliance.postgres.client.status_query import Slot, WalSender
 from appliance.postgres.config.credentials import REPLICATION_ROLE
 from appliance.postgres.util.errors import PostgresError
 from tests.simulation.cluster.wal import Record, lsn_of
+from tests.simulation.raft.checks import Violation
 
 LINK_LIMIT_S = 5.0
 """wal_sender_timeout and wal_receiver_timeout"""
@@ -571,6 +572,8 @@ class Server:
 
     def promote(self):
         self._must_answer()
+        if self.has_clients and not (self.conf.admits or self.session_conf.admits):
+            raise Violation(f"R5a: {self.host.name} is promoted with sessions from before its gate closed")
         self.signal_promotion()
 
     def signal_promotion(self):
