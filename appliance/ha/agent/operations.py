@@ -33,7 +33,11 @@ def restart(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
 
 
 def rebuild_on_request(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Mark the data directory for reinitialization, but only while there is a primary to copy from (R13)."""
+    """Mark the data directory for reinitialization, but only while there is another primary to copy from (R13)."""
+    if state.last_primary is not None and state.last_primary.node == seen.me.name:
+        # Releases before 0.3.0 also mark a member that was elected meanwhile. It then cannot vote.
+        stale = seen.notes.needs_clone and is_writable(seen) and may_resume(state, seen) and state.pause is None
+        return Decision("the primary keeps its data directory", (NoteNeedsClone(needed=False),)) if stale else None
     found = state.turn(seen.me.name, OperationKind.REINIT)
     if found is None or seen.notes.needs_clone or (seen.directory.incarnation or NOTHING) != found[1].replaces:
         return None

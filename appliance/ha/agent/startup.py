@@ -1,9 +1,10 @@
 """Rules for a PostgreSQL that is not running: initialize, start or rebuild it."""
 
 from appliance.cluster import synchronous
-from appliance.cluster.commands import AbandonBootstrap, FinishBootstrap, Rebuild
+from appliance.cluster.commands import AbandonBootstrap, AdvanceOperation, FinishBootstrap, Rebuild
 from appliance.cluster.config import Policy
 from appliance.cluster.integrity.copies import holds_last_copy
+from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, Position
@@ -257,6 +258,8 @@ def _keep_old(state: ClusterState, seen: Observation) -> Decision | None:
     if not begun or seen.electing_s < FAILOVER_S:
         return None
     reason = f"no primary to copy from for {seen.electing_s:.0f} s: continuing with the existing data"
+    if (reinit := state.turn(member.name, OperationKind.REINIT)) is not None:  # the new ID would count as its success
+        return Decision(reason, (Propose(AdvanceOperation(reinit[0].id, Phase.FAILED, seen.wall_time, reason)),))
     if member.rebuilding:
         return Decision(reason, (RenewIncarnation(),))
     return Decision(reason, (ForgetIncarnation(), Propose(Rebuild(member.name))))

@@ -34,7 +34,7 @@ def name_stanza(now: Situation) -> Plan | None:
 def start_due(now: Situation) -> Plan | None:
     """Start a backup, a drill or a verification that is due. Times that were missed count as one."""
     state = now.state
-    if not now.policy.backup.enabled or state.under_way:
+    if not now.policy.backup.enabled or any(_delays_backups(now, each) for each in state.under_way):
         return None
     if not archiving_primary(state, now.reports) or _standbys_are_copied(now):
         return None
@@ -59,6 +59,12 @@ def _due_in(now: Situation, backups: Backups) -> Plan | None:
         task = Task(expiry_member(state, now.reports), due_s=due_s)
         return _start(now, OperationKind.BACKUP_VERIFY, task, "scheduled", second=second)
     return None
+
+
+def _delays_backups(now: Situation, operation: Operation) -> bool:
+    """A base backup for a reinit has no time limit, and does not use the repository."""
+    copies = operation.kind is OperationKind.REINIT and operation.task is None
+    return not copies or now.leader.waits_s.get(operation.id, 0.0) < _COPY_WAIT_S
 
 
 def _standbys_are_copied(now: Situation) -> bool:

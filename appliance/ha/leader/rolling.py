@@ -42,14 +42,20 @@ class Rollout:
     absent: Callable[[ClusterState, Report], bool] = lambda _state, _report: False
     """whether the member has nothing to replace, and would not get it without this operation"""
     stops_server: bool = True
+    loses_vote: bool = False
+    """whether the member cannot vote again until it has copied from a primary"""
     late: str = "has not come back"
     failure: Callable[[Situation, Report], str] = lambda _now, _report: ""
     """why the member cannot complete its step, or empty"""
+    obstacle: Callable[[ClusterState, Step], str] = lambda _state, _step: ""
+    """why the cluster state rules out the running or next step, or empty"""
 
     def advance(self, now: Situation, operation: Operation) -> Plan | None:
+        waiting = operation.next_step
+        if waiting is not None and (obstacle := self.obstacle(now.state, waiting)):
+            return _end(now, operation, Phase.FAILED, obstacle)
         if operation.step is not None:
             return _watch(self, now, operation, operation.step)
-        waiting = operation.next_step
         if waiting is None:
             names = ", ".join(dict.fromkeys(step.member for step in operation.steps))
             return _end(now, operation, Phase.DONE, f"{self.done}: {names}")
@@ -80,6 +86,20 @@ def _no_intact_source(now: Situation, report: Report) -> str:
     return f"no intact copy from {' or '.join(damaged)}: {report.notes.damage}; {name} {then}; {hint}"
 
 
+def _elected_with_old_data(state: ClusterState, step: Step) -> str:
+    held = state.last_primary
+    if held is None or held.node != step.member or step.replaces not in {"", held.incarnation}:
+        return ""
+    return f"{held.node} was elected primary and keeps its data; switch over, and run `appliance reinit` again"
+
+
+def _copy_limit_s(now: Situation, operation: Operation, _unchanged: bool) -> float | None:
+    """A copy may take any time, as long as its member reports."""
+    assert operation.step is not None
+    seen, limit_s = now.reports.get(operation.step.member), now.policy.primary_start_timeout_s
+    return limit_s if now.leader.leading_s > limit_s and (seen is None or seen.age_s > limit_s) else None
+
+
 RESTART = Rollout(
     done="restarted",
     current=lambda report: report.postmaster_start if report.running else "",
@@ -89,9 +109,11 @@ RESTART = Rollout(
 REINIT = Rollout(
     done="reinitialized",
     current=lambda report: report.incarnation,
-    limit_s=lambda _now, _operation, _unchanged: None,
+    limit_s=_copy_limit_s,
     absent=_has_no_own_directory,
+    loses_vote=True,
     failure=_no_intact_source,
+    obstacle=_elected_with_old_data,
 )
 
 
@@ -132,7 +154,7 @@ def _begin_step(rollout: Rollout, now: Situation, operation: Operation, member: 
         return _give_up(
             now, operation, PATIENCE_S, f"{member} is not reporting: check that its node process is running"
         )
-    if rollout.stops_server and not nothing and _leaving_sync_set(now, member):
+    if rollout.stops_server and not nothing and _leaving_sync_set(rollout, now, member):
         return None
     has = NOTHING if nothing else rollout.current(seen.report)
     if not has:
@@ -152,10 +174,12 @@ def _give_up(now: Situation, operation: Operation, after_s: float, why: str) -> 
     return _end(now, operation, Phase.FAILED, why) if now.leader.waits_s.get(operation.id, 0.0) > after_s else None
 
 
-def _leaving_sync_set(now: Situation, member: str) -> bool:
+def _leaving_sync_set(rollout: Rollout, now: Situation, member: str) -> bool:
     """Return whether the member is about to leave the synchronous set. Stopping it earlier would stall commits."""
     wanted = wanted_now(now.state, now.policy, now.reports, now.leader)
-    return wanted is not None and member in now.state.sync_now.wanted.members - wanted.members
+    if wanted is None:  # the primary may be lost, and the election would need this member's vote (R13)
+        return rollout.loses_vote and now.state.may_wait_for(member)
+    return member in now.state.sync_now.wanted.members - wanted.members
 
 
 def _watch(rollout: Rollout, now: Situation, operation: Operation, step: Step) -> Plan | None:

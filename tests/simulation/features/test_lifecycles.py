@@ -41,6 +41,26 @@ def test_the_higher_failover_priority_wins_and_zero_never_does(world):
     assert world.active.state.primary == "n2"
 
 
+@pytest.mark.gate("reinit")
+def test_a_member_that_is_elected_during_its_reinitialization_keeps_its_data_and_its_vote(world):
+    site = world.active
+    world.until(lambda: len(site.state.sync_now.wanted.members) == 2, "a standby is not synchronous")
+    if site.leader().host.name == site.state.primary:  # the Raft leader must survive to accept the request
+        do(world, requests.Switchover())
+    name = min(site.state.sync_now.wanted.members)
+    do(world, requests.Tag(name, {"failover_priority": 2}))
+    old, incarnation = world.checks.writer, site.state.members[name].incarnation
+    site.power_off(old.host, restart=False)
+    world.wait(1.2)  # the primary's report is outdated, but no election is open yet
+    assert world.operator.ask(requests.Reinit(name)).outcome == "accepted"
+    world.until(lambda: site.state.primary == name, f"{name} is not elected")
+    site.start(old.host.name)
+    world.settle()
+    assert [each.phase for each in site.state.operations if each.kind == "reinit"] == ["failed"]
+    do(world, requests.Switchover())
+    assert site.state.members[name].incarnation == incarnation
+
+
 @pytest.mark.gate("maintenance", "reinit", "schedule")
 def test_maintenance_a_reinitialization_and_scheduled_switchovers(world):
     site = world.active

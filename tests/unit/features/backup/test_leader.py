@@ -29,7 +29,7 @@ from tests.unit.cluster.backups import (
     stopping,
 )
 from tests.unit.cluster.building import AT, BACKUP, LSN, appoint, contested, state, vacant, vote, working
-from tests.unit.ha.building import ALL, heard, report, situation
+from tests.unit.ha.building import ALL, heard, report, situation, turn
 
 DAY_S = 86400
 ARCHIVING = ALL | heard(report("pg1", archived=Archived(2, LSN)))
@@ -65,6 +65,12 @@ def test_a_week_has_one_full_backup_six_incremental_ones_and_a_drill():
             present = after(present, begin, EndTask(begin.id, PASSED))
             started.append("full" if begin.task.full else begin.kind.value)
     assert started == [*["backup"] * 5, "drill", "full", "backup"]
+
+
+def test_a_due_backup_waits_only_a_minute_for_a_reinit():
+    copying = turn(OperationKind.REINIT, replaces="inc-pg3", before=enabled())
+    assert planned(copying, later_s=DAY_S, waits_s={"r1": 59}) == ()
+    assert ended(copying, later_s=DAY_S, waits_s={"r1": 61}).kind is OperationKind.BACKUP
 
 
 def test_missed_times_count_as_one():
