@@ -15,10 +15,12 @@ from typing import TypeVar
 
 from appliance.cluster.lsn import parse_lsn
 from appliance.ha.model.damage import DAMAGED_PAGES
+from appliance.postgres.datadir.control import read_control
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run, stream
+from appliance.postgres.wal.segments import segment_name, waldump_range
 
 T = TypeVar("T")
 Reference = tuple[str, str, str]
@@ -52,9 +54,13 @@ def without_replayed(
             left.pop(page, None)
 
     for timeline, start, end in spans:
-        span = [f"--timeline={timeline}", f"--start={start}", f"--end={end}"]
         with suppress(PostgresError, OSError):  # the remaining pages count as damaged
-            stream([binaries.tool("pg_waldump"), f"--path={copy}/pg_wal", *span], overwritten, silence_limit_s=_LIMIT_S)
+            wal_dir, size = copy / "pg_wal", read_control(binaries, copy).wal_segment_bytes
+            start_lsn, end_lsn = parse_lsn(start), parse_lsn(end)
+            while end_lsn > start_lsn and not (wal_dir / segment_name(timeline, end_lsn, size)).exists():
+                end_lsn = (end_lsn - 1) // size * size  # a rewind may not have copied the last segments
+            span = waldump_range(wal_dir, timeline, start_lsn, end_lsn, size)
+            stream([binaries.tool("pg_waldump"), *span], overwritten, silence_limit_s=_LIMIT_S)
     return list(left.values())
 
 

@@ -4,6 +4,7 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
+from appliance.cluster.lsn import format_lsn
 from appliance.postgres.wal.pages import opened
 from appliance.postgres.wal.timeline_history import begins_at, read_history
 
@@ -17,6 +18,15 @@ def segment_name(timeline: int, lsn: int, segment_bytes: int) -> str:
     number = (lsn - 1) // segment_bytes
     high, low = divmod(number, _WAL_ID_BYTES // segment_bytes)
     return f"{timeline:08X}{high:08X}{low:08X}"
+
+
+def waldump_range(wal_dir: Path, timeline: int, start_lsn: int, end_lsn: int, segment_bytes: int) -> list[str]:
+    """Return the last arguments of pg_waldump for a range of WAL.
+
+    Without file names, it reads the segment size from an arbitrary file, and fails if that one is empty or all zeros.
+    """
+    files = (segment_name(timeline, lsn, segment_bytes) for lsn in (start_lsn + 1, end_lsn))
+    return [f"--path={wal_dir}", f"--start={format_lsn(start_lsn)}", f"--end={format_lsn(end_lsn)}", *files]
 
 
 def is_segment(name: str) -> bool:

@@ -15,7 +15,7 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
 from appliance.postgres.wal.pages import opened
-from appliance.postgres.wal.segments import is_segment, segment_name, timeline_at
+from appliance.postgres.wal.segments import is_segment, segment_name, timeline_at, waldump_range
 from appliance.postgres.wal.timeline_history import begins_at, read_history, real_histories
 
 _SCAN_LIMIT_S = 3600.0
@@ -94,9 +94,9 @@ def _verified_end(binaries: Binaries, wal_dir: Path, timeline: int, begin_lsn: i
     if limit_lsn <= begin_lsn:
         return None
     # With --end, pg_waldump stops quietly instead of waiting five seconds for the next file.
-    span = [f"--timeline={timeline}", f"--start={format_lsn(begin_lsn)}", f"--end={format_lsn(limit_lsn)}"]
+    span = waldump_range(wal_dir, timeline, begin_lsn, limit_lsn, segment_bytes)
     try:
-        run([binaries.tool("pg_waldump"), "--quiet", f"--path={wal_dir}", *span], limit_s=_SCAN_LIMIT_S)
+        run([binaries.tool("pg_waldump"), "--quiet", *span], limit_s=_SCAN_LIMIT_S)
     except PostgresError as error:
         output = " ".join(error.lines)
         if _NO_RECORD in output:

@@ -65,6 +65,18 @@ def test_an_incomplete_or_corrupt_record_is_not_part_of_the_wal(primary, damage)
     assert found.lsn == recovered(primary)
 
 
+@pytest.mark.parametrize("size", [0, SEGMENT_BYTES], ids=["empty", "preallocated"])
+def test_files_beyond_the_end_of_wal_are_not_read(primary, size):
+    emit(primary, SEGMENT_BYTES)
+    primary.crash()
+    expected = read_wal_end(primary.binaries, primary.data_dir)
+    for number in range(1, 500):  # so many that one of them comes first in the directory
+        name = segment_name(1, expected.lsn + number * SEGMENT_BYTES, SEGMENT_BYTES)
+        with (primary.data_dir / "pg_wal" / name).open("wb") as file:
+            file.truncate(size)
+    assert read_wal_end(primary.binaries, primary.data_dir) == expected
+
+
 def test_a_wal_switch_ends_at_the_segment_boundary(primary):
     emit(primary, 10)
     primary.sql("SELECT pg_switch_wal()")

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from functools import cached_property, lru_cache
 from pathlib import Path
 
-from appliance.cluster.lsn import format_lsn, parse_lsn
+from appliance.cluster.lsn import parse_lsn
 from appliance.cluster.values import Position
 from appliance.features.backup.repository import Repository, Stanza
 from appliance.features.backup.windows import History
@@ -19,7 +19,7 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import environment
 from appliance.postgres.wal.pages import opened
-from appliance.postgres.wal.segments import segment_name
+from appliance.postgres.wal.segments import segment_name, waldump_range
 from appliance.postgres.wal.timeline_history import parse_history, without_empty
 
 _DUMP_LIMIT_S = 300.0
@@ -109,11 +109,10 @@ class ArchivedWal:
             while full and (continued := self._place(history, number, Path(directory))) is not None:
                 number += 1
                 last_lsn, full = min(continued, number * size), continued > number * size
-            options = (f"--path={directory}", f"--timeline={history.timeline}", f"--rmgr={manager}")
-            span = (f"--start={format_lsn(start_lsn)}", f"--end={format_lsn(last_lsn)}")
+            span = waldump_range(Path(directory), history.timeline, start_lsn, last_lsn, size)
             try:
                 done = subprocess.run(
-                    [self._binaries.tool("pg_waldump"), *options, *span],
+                    [self._binaries.tool("pg_waldump"), f"--rmgr={manager}", *span],
                     capture_output=True, env=environment({"TZ": "UTC"}), timeout=_DUMP_LIMIT_S, check=False,
                 )  # fmt: skip
             except subprocess.TimeoutExpired as error:

@@ -16,6 +16,7 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import environment
 from appliance.postgres.wal.pages import opened
+from appliance.postgres.wal.segments import waldump_range
 
 _BATCH_BYTES = 64 << 20
 _CHUNK_BYTES = 512 << 10
@@ -75,10 +76,8 @@ class WalStream:
             str(_BATCH_LIMIT_S),
             *(("stdbuf", "--output=64K") if shutil.which("stdbuf") else ()),  # it would wake this process every 4 kB
             self.binaries.tool("pg_waldump"),
-            f"--path={self.directory}",
-            f"--timeline={self.history.timeline}",
+            *waldump_range(self.directory, self.history.timeline, start_lsn, end_lsn, self.history.segment_bytes),
         ]
-        argv += (f"--start={format_lsn(start_lsn)}", f"--end={format_lsn(end_lsn)}")
         pipe, env = subprocess.PIPE, environment({"TZ": "UTC"})
         with subprocess.Popen(argv, stdout=pipe, stderr=pipe, env=env, pipesize=2 * _CHUNK_BYTES) as process:
             assert process.stdout is not None

@@ -6,14 +6,16 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from appliance.cluster.lsn import format_lsn, parse_lsn
+from appliance.cluster.lsn import parse_lsn
 from appliance.cluster.values import Position
 from appliance.features.upgrade.current import sql
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.rules.messages import MatchKept
+from appliance.postgres.datadir.control import read_control
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import stream
+from appliance.postgres.wal.segments import waldump_range
 
 _WRITERS_LIMIT_S = 5.0
 _COMPARED_BYTES, _COMPARED_TABLES = 32 << 20, 200
@@ -136,8 +138,9 @@ def _written(binaries: Binaries, data_dir: Path, start_lsn: int, end: Position) 
         if found := _WRITE.match(line):
             files.add(int(found[1] or _FIRST_USER_FILE))
 
-    span = (f"--timeline={end.timeline}", f"--start={format_lsn(start_lsn)}", f"--end={format_lsn(end.lsn)}")
-    stream([binaries.tool("pg_waldump"), f"--path={data_dir}/pg_wal", *span], check, silence_limit_s=60.0)
+    segment_bytes = read_control(binaries, data_dir).wal_segment_bytes
+    span = waldump_range(data_dir / "pg_wal", end.timeline, start_lsn, end.lsn, segment_bytes)
+    stream([binaries.tool("pg_waldump"), *span], check, silence_limit_s=60.0)
     return files
 
 
