@@ -117,6 +117,11 @@ class Field:
         """Return the directory of the host's own locales and libraries."""
         return self.cluster.directory / f"installed-{node.name}"
 
+    def use_installed(self, node: Node) -> None:
+        """Give a node the locales and libraries of the host with its name, also a node of another cluster."""
+        node.environment = {**node.environment, "LOCPATH": str(self.installed(node))}
+        node.config["postgresql"]["parameters"] = {"dynamic_library_path": f"$libdir:{self.installed(node)}"}
+
     def _furnish(self, node: Node) -> None:
         """A disk for its data, a clock, the mode."""
         if node in self.cluster.data():
@@ -126,8 +131,8 @@ class Field:
             node.config["postgresql"]["bin_dir"] = str(self.binaries.directory)
         clock = self.clocks[node.name] = SkewClock(node.directory)
         self.installed(node).mkdir()
-        node.environment = {**clock.environment, "LOCPATH": str(self.installed(node))}
-        node.config["postgresql"]["parameters"] = {"dynamic_library_path": f"$libdir:{self.installed(node)}"}
+        node.environment = dict(clock.environment)
+        self.use_installed(node)
         node.config["bootstrap"]["config"] |= {
             "synchronous_mode": self.mode,
             "postgresql": {"parameters": PARAMETERS},

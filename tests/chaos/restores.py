@@ -92,6 +92,7 @@ class Restores:
             with_repository(new, {"path": str(self._field.repository)})
             node, words = new["n1"], ("bootstrap", "--from-backup", self._stanza, *options)
             node.config["postgresql"]["bin_dir"] = str(self._field.binaries.directory)
+            self._field.use_installed(node)
             try:
                 new.start()
                 new.wait_until(lambda: node.view()["format"] >= 2, START_LIMIT_S, "the new node has reported")
