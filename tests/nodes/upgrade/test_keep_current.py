@@ -159,6 +159,7 @@ def test_a_writer_behind_the_gate_or_a_missing_row_keeps_the_new_version(cluster
                 written.append(session.execute("SELECT setval('tickets', nextval('tickets'))").fetchone())
 
     cluster.upgrade("--keep-current")
+    cluster.wait_until(lambda: run(primary, "switchover", "--dry-run"), LIMIT_S, "the slots survive a failover")
     (thread := threading.Thread(target=write)).start()
     try:
         assert "wrote during the rollback" in cluster.run("--rollback", code=1)
