@@ -27,6 +27,8 @@ MISSED_S = 60.0
 """A scheduled operation that is overdue by more than this fails instead of starting."""
 PATIENCE_S = 10.0
 """How long to wait for the next member. A new Raft leader has no reports yet, and one missed poll is no failure."""
+_SILENCE_LIMIT_S = 60.0
+"""A reinit continues if the member's node process restarts within this time."""
 
 
 @frozen
@@ -96,8 +98,9 @@ def _elected_with_old_data(state: ClusterState, step: Step) -> str:
 def _copy_limit_s(now: Situation, operation: Operation, _unchanged: bool) -> float | None:
     """A copy may take any time, as long as its member reports."""
     assert operation.step is not None
-    seen, limit_s = now.reports.get(operation.step.member), now.policy.primary_start_timeout_s
-    return limit_s if now.leader.leading_s > limit_s and (seen is None or seen.age_s > limit_s) else None
+    seen = now.reports.get(operation.step.member)
+    silent_s = min(now.leader.leading_s, seen.age_s) if seen is not None else now.leader.leading_s
+    return _SILENCE_LIMIT_S if silent_s > _SILENCE_LIMIT_S else None
 
 
 RESTART = Rollout(

@@ -56,5 +56,6 @@ def test_it_fails_before_the_old_directory_returns_for_an_election():
 def test_it_fails_if_the_member_stays_silent(silent_s, leading_s, fails):
     reports = {"pg1": ALL["pg1"], **(heard(report("pg3"), age_s=silent_s) if silent_s else {})}
     present = turn(OperationKind.REINIT, replaces="inc-pg3")
-    plan = take_turns(situation(present, reports, leading_s=leading_s, waits_s={"r1": leading_s}))
+    policy = replace(POLICY, primary_start_timeout_s=1.0)
+    plan = take_turns(situation(present, reports, policy, leading_s=leading_s, waits_s={"r1": leading_s}))
     assert [command.phase for command in (plan.commands if plan else ())] == [Phase.FAILED] * fails
