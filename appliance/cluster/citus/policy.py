@@ -13,7 +13,9 @@ HIGHEST_GROUP = 2**31 - 1
 DATABASE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_$. -]{0,62}")
 """Names that mean the same in every encoding, and in the quotes of pg_hba.conf."""
 HOLD_GRACE_S = 2.0
-"""A worker's primary waits this much longer than `cooldown` for a hold."""
+"""A worker's primary waits this much longer than `cooldown` for its turn, and again for the hold."""
+HOLD_PAUSE_S = 2.0
+"""Between two holds, so that the held statements can finish. It adds to the wait for a turn."""
 _REQUIRED = {"wal_level": "logical", "citus.recover_2pc_interval": "-1"}
 """Shards move by logical replication. The node runs the recovery of prepared transactions itself (R27)."""
 _DEFAULTS = {

@@ -1,7 +1,7 @@
 """A worker's switchover stops its primary only after the coordinator holds the statements for that group."""
 
 from appliance.cluster.citus.groups import is_listed
-from appliance.cluster.citus.policy import HOLD_GRACE_S
+from appliance.cluster.citus.policy import HOLD_GRACE_S, HOLD_PAUSE_S
 from appliance.cluster.config import Policy
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
@@ -19,7 +19,7 @@ def after_hold(operation: Operation, policy: Policy, primary: Report, waited_s: 
     hold = primary.hold if primary.hold is not None and primary.hold.operation == operation.id else None
     if hold is not None and hold.held:
         return Phase.STOPPING, hold.detail
-    if hold is None and waited_s <= policy.citus.cooldown_s + HOLD_GRACE_S + FRESH_S:
+    if hold is None and waited_s <= 2 * (policy.citus.cooldown_s + HOLD_GRACE_S) + HOLD_PAUSE_S + FRESH_S:
         return None
     problem = f"the coordinator does not hold statements: {hold.detail if hold is not None else 'no answer in time'}"
     if primary.ending:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import partial
 
 from appliance.cluster.citus.groups import linked_groups
-from appliance.cluster.citus.policy import HOLD_GRACE_S
+from appliance.cluster.citus.policy import HOLD_GRACE_S, HOLD_PAUSE_S
 from appliance.cluster.citus.values import COORDINATOR
 from appliance.cluster.links.card import card_of
 from appliance.cluster.records import Phase
@@ -44,7 +44,7 @@ class HoldRequest:
             self._asked, card = operation.id, card_of(view.state, view.index, watcher.link)
             request = AskHold(card, policy.hold == "all", policy.cooldown_s, policy.hold_timeout_s)
             runtime.run_once(
-                Job("hold", partial(self._run, watcher, operation.id, request), policy.cooldown_s + _LATE_S)
+                Job("hold", partial(self._run, watcher, operation.id, request), 2 * policy.cooldown_s + _LATE_S)
             )
 
     def _run(self, watcher: Watcher, operation: str, request: AskHold, _: IsCurrent) -> None:
@@ -55,12 +55,14 @@ class HoldRequest:
 
 
 def _ask(watcher: Watcher, operation: str, request: AskHold) -> HoldSeen:
-    until_s, problem = time.monotonic() + request.cooldown_s + HOLD_GRACE_S, "it has no primary"
+    """The last attempt gets the full time too: a hold that nobody waits for would terminate sessions for nothing."""
+    limit_s = request.cooldown_s + HOLD_GRACE_S
+    until_s, problem = time.monotonic() + limit_s + HOLD_PAUSE_S, "it has no primary"
     while time.monotonic() < until_s:
         try:
             if primary := watcher.card.primary:
                 with watcher.connect(primary) as connection:
-                    answer: HoldSeen = connection.ask(request, HoldSeen, until_s - time.monotonic())
+                    answer: HoldSeen = connection.ask(request, HoldSeen, limit_s)
                 return answer
         except LinkError as error:
             problem = str(error)

@@ -7,7 +7,7 @@ from queue import SimpleQueue
 
 from appliance.cluster.addresses import join_address
 from appliance.cluster.citus.groups import open_primary
-from appliance.cluster.citus.policy import HOLD_GRACE_S
+from appliance.cluster.citus.policy import HOLD_GRACE_S, HOLD_PAUSE_S
 from appliance.cluster.citus.values import COORDINATOR
 from appliance.features.citus.rules.rows import Move, primary_moves, rows_of
 from appliance.features.citus.runtime import catalog, locks
@@ -46,9 +46,10 @@ class Mover(Duty):
         self._asked = SimpleQueue[tuple[int, AskHold, Future[HoldSeen | None]]]()
         self._ended: dict[int, str] = {}
         """by group: the operation of its last hold, which a repeated request must not take again"""
+        self._ended_s = float("-inf")
 
     def ask(self, group: int, request: AskHold) -> Future[HoldSeen | None]:
-        """Callable from any thread. None means that another group has the hold."""
+        """Callable from any thread. None means that another group has the hold, or has just had it."""
         self._asked.put((group, request, answer := Future[HoldSeen | None]()))
         self.wake()
         return answer
@@ -120,7 +121,8 @@ class Mover(Duty):
     def _end(self, outcome: str) -> None:
         hold, self.hold = self.hold, None
         if hold is not None:
-            self._ended[hold.group], seconds = hold.answer.operation, round(time.monotonic() - hold.since_s, 3)
+            self._ended[hold.group], self._ended_s = hold.answer.operation, time.monotonic()
+            seconds = round(self._ended_s - hold.since_s, 3)
             self.shared.events.emit("citus.hold_ended", group=hold.group, outcome=outcome, seconds=seconds)
 
     def _answer(self, now: Round, group: int, request: AskHold) -> HoldSeen | None:
@@ -131,6 +133,8 @@ class Mover(Duty):
         if self.hold is not None:
             return self.hold.answer if self.hold.group == group else None
         since_s = time.monotonic()
+        if since_s < self._ended_s + HOLD_PAUSE_S:
+            return None
         try:
             answer = HoldSeen(operation, True, self._take(now, group, request))
         except PostgresError as error:

@@ -10,7 +10,7 @@ from appliance.cli.handlers import passwords
 from appliance.cluster.backup.values import Backups
 from appliance.cluster.commands import SetConfig
 from appliance.cluster.links.card import card_of
-from appliance.features.citus.runtime import catalog, locks
+from appliance.features.citus.runtime import catalog, hold_request, locks, mover
 from appliance.features.link.messages import AskHold, AskPasswords, LinkError
 from appliance.features.slots.runtime import sql
 from appliance.frozen import replace
@@ -144,17 +144,21 @@ def test_passwords_that_arrive_after_the_sites_promotion_are_discarded(begin):
     assert ("passwords" in node.actions, node.is_done()) == (True, False)
 
 
+def request_for_hold(node, operation="op1", index=51):
+    node.script(catalog, "running_job")
+    node.script(catalog, "tables_on", ["orders"])
+    node.script(locks, "lock_tables", True)
+    card = card_of(after(node.worker, replace(citus.SWITCHOVER, id=operation, target="pg1", epoch=5)), index, "")
+    node.scheduler.service("link").watchers["group1"].note(card)
+    return AskHold(card, True, 1.0, 3600.0)
+
+
 @pytest.mark.gate("R27")
 @pytest.mark.parametrize("outcome", ["switched over", "failed"])
 def test_the_coordinator_holds_statements_until_the_rows_follow_or_it_loses_its_role(begin, outcome):
     node = begin(Citus)
     node.finish()
-    node.script(catalog, "running_job")
-    node.script(catalog, "tables_on", ["orders"])
-    node.script(locks, "lock_tables", True)
-    card = card_of(after(node.worker, replace(citus.SWITCHOVER, target="pg1", epoch=5)), 51, "")
-    node.scheduler.service("link").watchers["group1"].note(card)
-    answer = node.service._mover.ask(1, AskHold(card, True, 1.0, 3600.0))
+    answer = node.service._mover.ask(1, request_for_hold(node))
     node.run()
     assert answer.result(0) == HoldSeen("op1", True, "the coordinator holds reads and writes")
     assert "citus.hold_ended" not in dict(node.events)
@@ -162,6 +166,39 @@ def test_the_coordinator_holds_statements_until_the_rows_follow_or_it_loses_its_
     node.run()
     assert dict(node.events)["citus.hold_ended"]["outcome"] == outcome
     assert node.hosts == sorted(["10.0.1.1", "10.0.1.2"], reverse=outcome == "failed")
+
+
+def test_held_statements_get_time_to_finish_before_the_next_hold(begin):
+    node, answers = begin(Citus), []
+    node.patch(mover, "time", SimpleNamespace(monotonic=lambda: node.now_s))
+    node.finish()
+    for index, operation in enumerate(("op1", "op2", "op2"), 51):
+        answers.append(node.service._mover.ask(1, request_for_hold(node, operation, index)))
+        node.run(3)
+    assert [each.result(0) and each.result(0).held for each in answers] == [True, None, True]
+
+
+def test_a_request_that_the_coordinator_reaches_too_late_takes_no_locks(begin):
+    node = begin(Citus)
+    node.finish()
+    with pytest.raises(LinkError, match="still updating pg_dist_node"):
+        node.service.handle(node.state.links["group1"], replace(request_for_hold(node), cooldown_s=3600.0))
+    node.run()
+    assert "lock_tables" not in node.actions
+
+
+def test_a_worker_that_waited_for_its_turn_gives_the_hold_its_full_time():
+    limits, held = [], HoldSeen("op1", True, "")
+
+    def ask(_request, _kind, limit_s):
+        limits.append(limit_s)
+        if len(limits) == 1:
+            raise LinkError("another group is switching over")
+        return held
+
+    card = card_of(citus.coordinator(), 1, "")
+    watcher = SimpleNamespace(card=card, connect=lambda _: nullcontext(SimpleNamespace(ask=ask)))
+    assert (hold_request._ask(watcher, "op1", AskHold(card, True, 30.0, 10.0)), limits) == (held, [32.0, 32.0])
 
 
 def test_a_worker_asks_once_for_the_hold_after_its_checkpoint(begin):
