@@ -1,7 +1,7 @@
 """Connect the Citus jobs to the control loop, the links and the operators' requests."""
 
 from collections.abc import Callable, Iterator
-from concurrent.futures import wait
+from contextlib import suppress
 from functools import partial
 
 from appliance.cluster.citus.groups import linked_groups, trusted
@@ -161,7 +161,8 @@ class CitusService(Service):
             raise LinkError(f"{self._shared.config.name} is not the coordinator's open primary")
         watcher.note(checked(message.card, link.peer))
         asked = self._mover.ask(group, message)
-        wait([asked], HOLD_GRACE_S / 2)
+        with suppress(TimeoutError):
+            asked.result(HOLD_GRACE_S / 2)
         if asked.cancel():  # a hold that began now could outlast the worker's wait
             raise LinkError("it is still updating pg_dist_node")
         try:
