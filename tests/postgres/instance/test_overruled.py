@@ -112,7 +112,9 @@ def test_r8_a_line_behind_the_include_wins_until_the_next_look(node):
     assert path.read_text().count("include 'appliance.conf'") == 1
 
 
-def test_r8_what_is_loaded_and_stands_in_no_file_any_more_is_loaded_anew_once(node):
+@pytest.mark.parametrize("check_s", [60, 0], ids=["before the check for a refusal", "after it"])
+def test_r8_what_is_loaded_and_stands_in_no_file_any_more_is_loaded_anew_once(node, monkeypatch, check_s):
+    monkeypatch.setattr("appliance.node.instance.manager.RELOAD_CHECK_S", check_s)
     node.one.sql("ALTER SYSTEM SET synchronous_standby_names = ''")
     somebody_reloads(node.one)
     node.one.sql("ALTER SYSTEM RESET synchronous_standby_names")

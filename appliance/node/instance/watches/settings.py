@@ -61,7 +61,7 @@ class SettingsWatch:
             state.standby and (state.standby, state.appointment, self._local.source.address),
             self._local.configuration.last_good.parameters,
         )
-        if self._local.refuses_reload(answer):
+        if answer.conf_load_time == self._conf_load_time and self._local.refuses_reload(answer):
             return True
         if key != self._compared or self._differ:
             if may_hang(seen.storage):
