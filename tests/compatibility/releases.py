@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from appliance import __version__
 from tests.harness.installation import Installation
 from tests.harness.sweeper import REPOSITORY
 
@@ -29,9 +30,11 @@ class Release:
 RELEASES = (
     Release("0.1.0", "a0c9a1104396d7d344a96579f2f658e2c5792d3b", state_format=1),
     Release("0.2.0", "15bd8672497e4d36b5d710fc08134e49a3d58fad", state_format=2),
+    Release("0.3.0", "062c6a10cb624624a8df59e86d7ee5fce91d88f3", state_format=3),
 )
-PARAMETERS = (*(pytest.param(release, marks=pytest.mark.slow) for release in RELEASES[:-1]), RELEASES[-1])
-"""The gate starts clusters of the newest release, and `./dev test compatibility` those of every release."""
+PREVIOUS = next(release for release in reversed(RELEASES) if release.version != __version__)
+PARAMETERS = tuple(pytest.param(each, marks=() if each is PREVIOUS else pytest.mark.slow) for each in RELEASES)
+"""The gate starts clusters of the previous release, and `./dev test compatibility` those of every release."""
 
 
 class NoHistoryError(Exception):

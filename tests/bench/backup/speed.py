@@ -12,7 +12,7 @@ from datetime import datetime
 from functools import partial
 
 from tests.bench.result import Result, alternate, ratio
-from tests.compatibility.releases import RELEASES, install
+from tests.compatibility.releases import PREVIOUS, install
 from tests.harness import backups
 from tests.harness.cluster import Cluster
 from tests.harness.node import Node
@@ -52,9 +52,9 @@ def speed(runs: int, megabytes: int) -> Iterator[Result]:
 def against_release(runs: int, megabytes: int) -> Result:
     """Time the whole command `restore --to`, in this version and in the last release."""
     with Cluster(1, on_disk=True) as ours, Cluster(1, on_disk=True) as theirs:
-        theirs["n1"].installation = install(RELEASES[-1])
+        theirs["n1"].installation = install(PREVIOUS)
         sides = [partial(_restore_to_s, cluster, *_with_target(cluster, megabytes)) for cluster in (ours, theirs)]
-        what = f"restore --to of {megabytes} MB, against {RELEASES[-1].version}"
+        what = f"restore --to of {megabytes} MB, against {PREVIOUS.version}"
         return ratio("restore-to", what, *alternate(sides, runs), limit=1.05)
 
 
