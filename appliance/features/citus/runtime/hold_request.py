@@ -55,7 +55,7 @@ class HoldRequest:
 
 
 def _ask(watcher: Watcher, operation: str, request: AskHold) -> HoldSeen:
-    """The last attempt gets the full time too: a hold that nobody waits for would terminate sessions for nothing."""
+    """Give each attempt the full timeout, so that the coordinator terminates no session for an expired request."""
     limit_s = request.cooldown_s + HOLD_GRACE_S
     until_s, problem = time.monotonic() + limit_s + HOLD_PAUSE_S, "it has no primary"
     while time.monotonic() < until_s:
