@@ -32,6 +32,18 @@ _HINTS = (
 )
 
 
+def without_noise(text: str) -> str:
+    """Drop the bytes that pgBackRest quotes from a file which it has decrypted with the wrong key."""
+    return re.sub(r"(at line \d+)\b.*[\0-\t\v-\x1f\ufffd].*", r"\1", text)
+
+
+def for_second(text: str) -> str:
+    """Make the commands in a message about the second repository act on that one."""
+    return re.sub(
+        r"(`appliance backup (?:now|drill|verify|list|expire|unpin|find|open))(?![^`]* --repo)", r"\1 --repo 2", text
+    )
+
+
 def explain(lines: Sequence[str]) -> str:
     """Return the first error with a hint. The cause of a failed connection is only in the warning before it."""
     start = next((at for at, line in enumerate(lines) if "ERROR:" in line or "ASSERT:" in line), 0)

@@ -15,7 +15,7 @@ from typing import Any
 from appliance.cluster.backup.values import Backup
 from appliance.cluster.lsn import parse_lsn
 from appliance.features.backup import stored_config
-from appliance.features.backup.errors import ARCHIVER_STALLED, BAD_CONTENT, explain
+from appliance.features.backup.errors import ARCHIVER_STALLED, BAD_CONTENT, explain, for_second, without_noise
 from appliance.features.backup.jobs.specs import Serve, Site, TakeBackup
 from appliance.features.backup.probe import control_file
 from appliance.features.backup.stall import POLL_S, STALL_LIMIT_S, Stall
@@ -148,10 +148,10 @@ class Repository:
 
     def describe(self) -> Stanza | None:
         """Return the stanza's backups, or None if the stanza does not exist."""
-        (found,) = json.loads(self._run("info", self._stanza, "--output=json"))
+        (found,) = self._json("info", self._stanza)
         status = found["repo"][0]["status"] if found.get("repo") else found["status"]
         if status["code"] == _UNREADABLE_STANZA:
-            raise self._explained("info", status["message"].splitlines())
+            raise self._explained("info", [status["message"]])
         if status["code"] in _MISSING_STANZA or not found["db"]:
             return None
         database = found["db"][-1]
@@ -185,12 +185,12 @@ class Repository:
         return found
 
     def _sizes(self, folder: str) -> dict[str, int]:
-        entries = json.loads(self._run("repo-ls", folder, "--recurse", "--sort=none", "--output=json"))
+        entries = self._json("repo-ls", folder, "--recurse", "--sort=none")
         return {path: entry["size"] for path, entry in entries.items() if entry["type"] == "file"}
 
     def invalid_pages(self, label: str) -> list[str]:
         """Return the files in which a backup found invalid pages."""
-        (found,) = json.loads(self._run("info", self._stanza, f"--set={label}", "--output=json"))
+        (found,) = self._json("info", self._stanza, f"--set={label}")
         return [name for entry in found["backup"] for name in entry.get("error-list") or ()]
 
     def verify(self, stanza: Stanza, limit_s: float) -> tuple[dict[str, str], set[str], bool]:
@@ -416,6 +416,14 @@ class Repository:
         retries = ("PGBACKREST_JOB_RETRY=0",) if command == "verify" else ()
         return ["env", f"PGOPTIONS={options}", *retries, *self._argv(command, *arguments)]
 
+    def _json(self, command: str, *arguments: str) -> Any:
+        """With a wrong cipher_pass, pgBackRest quotes random bytes without escaping them."""
+        text = self._run(command, *arguments, "--output=json")
+        try:
+            return json.loads(text, strict=False)
+        except ValueError:
+            raise self._explained(command, [f"its output is not JSON: {text}"]) from None
+
     def _run(self, command: str, *arguments: str, text: str = "", limit_s: float = _LIMIT_S) -> str:
         return self._call(command, *arguments, text=text, limit_s=limit_s).decode(errors="replace")
 
@@ -470,7 +478,8 @@ class Repository:
 
     def _explained(self, command: str, lines: Sequence[str]) -> PostgresError:
         text = self.redacted("\n".join(lines))
-        return PostgresError(f"pgbackrest {command}: {explain(text.splitlines())}")
+        message = f"pgbackrest {command}: {explain(without_noise(text).splitlines())}"
+        return PostgresError(message if self._config_file == self.site.config_file else for_second(message))
 
     def redacted(self, text: str) -> str:
         for secret in _SECRET_OPTION.findall(read_text(self._config_file) or ""):

@@ -1,11 +1,11 @@
 """Backups in `status` and `doctor`."""
 
-import re
 from collections.abc import Iterator
 
 from appliance.cluster.backup.values import Catalog
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import OperationKind
+from appliance.features.backup.errors import for_second
 from appliance.features.backup.second import of_repository
 from appliance.features.backup.soundness import damage_in_words, remedy, sound, unreplaced
 from appliance.features.backup.versions import NEWEST_TESTED, format_version, parse_version
@@ -25,10 +25,6 @@ _EMPTY = Catalog(0, 0.0)
 
 def _second(present: CurrentStatus) -> CurrentStatus:
     return replace(present, published=of_repository(present.published, second=True))
-
-
-def _for_second(hint: str) -> str:
-    return re.sub(r"(appliance backup (?:now|drill|verify|list))", r"\1 --repo 2", hint)
 
 
 def _second_view(present: CurrentStatus) -> BackupView | None:
@@ -84,7 +80,7 @@ def backup_findings(present: CurrentStatus) -> Iterator[Finding]:
         yield from _catalog_findings(present)
     for each in backup_findings(_second(present)) if backups.second is not None else ():
         if each.code != "backup.not_archiving":
-            yield Finding(each.code, "degraded", "", f"second repository: {each.message}", _for_second(each.hint))
+            yield Finding(each.code, "degraded", "", f"second repository: {each.message}", for_second(each.hint))
     if damage := unreplaced((backups.catalog or _EMPTY).backups, backups.damage):
         yield Finding("backup.damaged", "degraded", "", damage_in_words(damage), remedy(damage))
     if backups.last_backup is not None and not backups.last_backup.ok:
@@ -130,7 +126,7 @@ def backup_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]
     yield from _version_checks(present)
     yield from _repository_checks(view, now_s)
     for code, ok, detail, hint in _repository_checks(view.second, now_s) if view.second is not None else ():
-        yield code, ok, f"second repository: {detail}", _for_second(hint)
+        yield code, ok, f"second repository: {detail}", for_second(hint)
 
 
 def _repository_checks(view: BackupView, now_s: float) -> Iterator[tuple[str, bool, str, str]]:

@@ -176,7 +176,7 @@ def _window(target: Target, found: Catalog) -> Window:
         end = format_lsn(last.end_lsn)
         raise TargetError(
             f"the WAL archive has a gap at {end}, so later commits cannot be restored; take a new backup, or restore"
-            f" up to the gap with --to-lsn {end}"
+            f" up to the gap with --to-lsn {end} --timeline {found.timeline}"
         )
     else:
         return last

@@ -71,7 +71,7 @@ def remove_expired(
     if labels or free_space or any(backup.finished_s < _cutoff_s(spec) for backup in listed.catalog.backups):
         repository.expire_wal()
     if left := set(labels).intersection(repository.stored_sizes() if labels else ()):
-        raise PostgresError(f"backup {min(left)} is still in the repository; run `appliance backup expire` again")
+        raise PostgresError(f"backup {min(left)} is still in the repository; repeat the same command")
     return plan.text
 
 

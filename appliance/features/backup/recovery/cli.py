@@ -125,7 +125,9 @@ def open_operation() -> str:
     for each in connect().read(_BACKUPS).get("artifacts", ()):
         if each["kind"] == "copy":
             return str(each["operation"])
-    raise CommandError(Code.REFUSED, "no restored copy is open; run `appliance backup open` (backup.not_open)")
+    raise CommandError(
+        Code.REFUSED, "no restored copy is open; run `appliance backup open --to TIME` (backup.not_open)"
+    )
 
 
 def _change(verb: str, body: Document) -> ChangeRequest:

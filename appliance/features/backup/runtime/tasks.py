@@ -7,6 +7,7 @@ from appliance.cluster.backup.commands import BackupCommand, EndTask, KeepArtifa
 from appliance.cluster.backup.values import SECOND_SUFFIX, Artifact, Attempt
 from appliance.cluster.integrity.copies import is_damaged_everywhere
 from appliance.cluster.records import RECOVERY_TASKS, Operation, OperationKind, Phase
+from appliance.features.backup.errors import for_second
 from appliance.features.backup.host import prepare
 from appliance.features.backup.jobs import specs
 from appliance.features.backup.jobs.space import spare_bytes
@@ -213,6 +214,7 @@ class TaskRunner:
     def _fail(self, run: _Run, error: str, seconds: float) -> None:
         assert run.operation is not None
         untouched = "; the cluster keeps its data" if run.operation.kind is OperationKind.RESTORE else ""
+        error = for_second(error) if self._context.shown.state.backups.task_in_second else error
         attempt = Attempt(False, wall_s(), seconds, f"{self._context.config.name}: {error}{untouched}")
         run.outcome = EndTask(run.operation.id, attempt)
         run.report_s = boottime_s() + (_GRACE_S if _needs_primary(run.operation) else 0.0)

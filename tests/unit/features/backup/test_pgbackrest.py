@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from appliance.features.backup.errors import explain
+from appliance.features.backup.errors import explain, for_second
 from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import PROBE_PREFIX, Repository
 from appliance.features.backup.runtime.server import _self_signed
@@ -67,6 +67,21 @@ def test_an_error_keeps_its_text_and_gets_the_hint_for_its_cause(output, kept, h
     text, _, added = explain(output.splitlines()).partition("; ")
     assert kept in text
     assert hint in added
+
+
+@pytest.mark.parametrize("ours", ["right", ""])
+def test_every_wrong_passphrase_is_named_in_readable_text(tmp_path, ours):
+    member(tmp_path, "a", ours).write_probe()
+    for theirs in ["", *(f"wrong{n}" for n in range(20))] if ours else ["any"]:  # each decrypts to other bytes
+        with pytest.raises(PostgresError, match="use the cipher_pass") as raised:
+            member(tmp_path, f"b{theirs}", theirs).describe()
+        assert str(raised.value).isprintable()
+
+
+def test_a_hint_about_the_second_repository_does_not_change_the_first():
+    hint = for_second("run `appliance backup unpin L`, `appliance backup expire` and `appliance backup check`")
+    assert hint.split("`")[1::2] == [f"appliance backup {c}" for c in ("unpin --repo 2 L", "expire --repo 2", "check")]
+    assert for_second(hint) == hint
 
 
 def test_an_unknown_s3_certificate_is_named(tmp_path):
