@@ -17,6 +17,7 @@ from appliance.node.health.damage import Damage, cleared_s
 from appliance.node.health.databases import GONE, Database, examine, unusable
 from appliance.node.health.logins import TOO_MANY_CONNECTIONS, Logins
 from appliance.node.health.reference import Reference
+from appliance.node.health.subscriptions import subscription_alerts
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.datadir.tablespaces import check_mounted
@@ -122,6 +123,7 @@ class Checker:
             self._connections.append(limits.connections_alert(facts, leads=leads))
             self._alerts = (
                 *(limits.wraparound_alerts(facts, self._logins, home) if leads else ()),
+                *(subscription_alerts(facts["restored"], self._logins, home) if leads else ()),
                 *limits.certificate_alerts(facts, self._data_dir, self._managed, leads=leads),
             )
             break

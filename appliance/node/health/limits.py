@@ -10,9 +10,10 @@ from cryptography import x509
 
 from appliance.ha.model.observation import Alert
 from appliance.node.health.logins import Logins
+from appliance.postgres.config import subscriptions
 from appliance.postgres.util.errors import PostgresError
 
-SERVER = """
+SERVER = f"""
 WITH valid AS (SELECT * FROM pg_database WHERE datconnlimit <> -2),
 open AS (SELECT sum(hashtext(oid || datname))::text AS digest, json_agg(datname) AS names FROM valid WHERE datallowconn)
 SELECT json_build_object(
@@ -23,6 +24,7 @@ SELECT json_build_object(
     SELECT json_build_array(mxid_age(datminmxid), datname) FROM valid ORDER BY mxid_age(datminmxid) DESC LIMIT 1),
   'member_files', (SELECT count(*) FROM pg_ls_dir('pg_multixact/members', true, false) AS f WHERE length(f) <= 5),
   'connections', (SELECT count(*) - 1 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'),
+  'restored', ARRAY({subscriptions.MARKED}),
   'no_checksums', current_setting('data_checksums') = 'off',
   'checksum_failures', ARRAY(
     SELECT datname FROM (SELECT oid, datname FROM valid UNION ALL SELECT 0, 'the shared catalogs') AS counted
@@ -39,7 +41,7 @@ SELECT json_build_object(
     'ssl_cert_file', 'ssl_ca_file', 'ssl_crl_file', 'autovacuum_freeze_max_age', 'autovacuum_multixact_freeze_max_age'
   ]) AS name))
 FROM open
-"""
+"""  # noqa: S608
 """The parameter is the last digest. The databases are listed only if they have changed."""
 _HOLDERS = """
 SELECT to_json(ARRAY(SELECT holder FROM (

@@ -1,12 +1,23 @@
 """SQL in one database of a local server: the member's own, or that of a restored copy."""
 
 import time
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 
 from appliance.frozen import frozen, replace
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import keywords, session_options
 from appliance.postgres.config.settings import SUPERUSER
+
+Ask = Callable[..., list[list[str]]]
+"""Takes a statement and its parameters."""
+_SETTINGS = (
+    *("synchronous_commit=on", "session_replication_role=replica", "exit_on_error=off", "temp_file_limit=-1"),
+    *("quote_all_identifiers=off", "default_tablespace=", "client_min_messages=error"),
+    # A value has the same text in every database.
+    *("DateStyle=ISO,MDY", "IntervalStyle=postgres", "TimeZone=UTC0", "extra_float_digits=3", "bytea_output=hex"),
+    *("lc_monetary=C", "lc_messages=C", "array_nulls=on", "xmloption=content", "transform_null_equals=off"),
+)
 
 
 @frozen
@@ -16,6 +27,7 @@ class Database:
     major: int
     name: str = "postgres"
     encoding: str = "UTF8"
+    settings: tuple[str, ...] = ()
 
     def named(self, name: str) -> "Database":
         return replace(self, name=name)
@@ -27,12 +39,25 @@ class Database:
     @property
     def conninfo(self) -> str:
         """For sessions that ignore the user's timeouts and defaults."""
-        return f"{self.dsn} {keywords({'options': f'{session_options(self.major)} -c synchronous_commit=on'})}"
+        options = " -c ".join((session_options(self.major), *_SETTINGS, *self.settings))
+        return f"{self.dsn} {keywords({'options': options})}"
+
+    @contextmanager
+    def session(self, limit_s: float = 120.0) -> Iterator[Ask]:
+        """Keep one connection. The limit applies to each statement."""
+
+        def ask(sql: str, *parameters: str) -> list[list[str]]:
+            return [
+                [value or "" for value in row] for row in connection.ask(sql, parameters, time.monotonic() + limit_s)
+            ]
+
+        conninfo = f"{self.conninfo} client_encoding={self.encoding}"
+        with closing(SqlConnection.connect(conninfo, time.monotonic() + limit_s)) as connection:
+            yield ask
 
     def ask(self, sql: str, *parameters: str, limit_s: float = 120.0) -> list[list[str]]:
-        until_s = time.monotonic() + limit_s
-        with closing(SqlConnection.connect(f"{self.conninfo} client_encoding={self.encoding}", until_s)) as connection:
-            return [[value or "" for value in row] for row in connection.ask(sql, parameters, until_s)]
+        with self.session(limit_s) as ask:
+            return ask(sql, *parameters)
 
     def column(self, sql: str, *parameters: str, limit_s: float = 120.0) -> list[str]:
         return [row[0] for row in self.ask(sql, *parameters, limit_s=limit_s)]

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from appliance.postgres.client.conninfo import keywords
+from appliance.postgres.config import subscriptions
 from appliance.postgres.config.baseline import keep_originals
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.roles import make_roles
@@ -32,6 +33,7 @@ _SINGLE_USER = (
     "log_checkpoints=off",
     "logging_collector=off",
     "synchronous_standby_names=",
+    *("default_transaction_read_only=off", "statement_timeout=0", "search_path=pg_catalog"),  # a backup has settings
 )
 
 
@@ -134,6 +136,8 @@ def _statements(spec: Initialise) -> Iterator[str]:
     yield f"ALTER ROLE {SUPERUSER} SUPERUSER LOGIN"
     yield from make_roles(spec.credentials, spec.binaries.major, roles)
     yield "ALTER DATABASE postgres IS_TEMPLATE true"
+    if spec.restore:
+        yield subscriptions.DISABLE.strip()
     yield from _application(spec)
 
 

@@ -25,6 +25,10 @@ _ALONE = {
     "archive_mode": "off",
     "hot_standby": "off",  # so that it reports "ready" only after recovery has finished
     "recovery_target_action": "promote",
+    # Nothing may act on a publisher or on the source's archive.
+    "max_worker_processes": "0",
+    "max_logical_replication_workers": "0",
+    "archive_cleanup_command": "",
 }
 _TARGETS = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
 _ARCHIVING = {"archive_mode", "archive_command", "archive_library"}

@@ -22,6 +22,8 @@ from appliance.postgres.wal.pages import opened
 from appliance.postgres.wal.segments import segment_name, waldump_range
 from appliance.postgres.wal.timeline_history import parse_history, without_empty
 
+OWN_BEGIN, OWN_END = "appliance: restore begins", "appliance: restore ends"
+"""Restore points around a restore's own commits. Their times do not count: the old history was still in use."""
 _DUMP_LIMIT_S = 300.0
 _RECORD = re.compile(r"^rmgr: [^\n]*? lsn: (\w+/\w+), prev \w+/\w+, desc: (.*)", re.MULTILINE)
 _TIMED = re.compile(
@@ -81,8 +83,8 @@ class ArchivedWal:
 
     def _moments(self, history: History, segment: int) -> list[Moment]:
         records = self.records(history, segment, "Transaction")
-        if any(fork.lsn // history.segment_bytes == segment for fork in history.forks):
-            records = sorted(records + self.records(history, segment, "XLOG"))
+        if any(segment - fork.lsn // history.segment_bytes in {0, 1} for fork in history.forks):
+            records = without_own(sorted(records + self.records(history, segment, "XLOG")), history)
         return [
             Moment(lsn, datetime.fromisoformat(found[1]).replace(tzinfo=UTC).timestamp(), text.startswith("COMMIT"))
             for lsn, text in records
@@ -134,6 +136,16 @@ class ArchivedWal:
             raise TimeoutError
         self._on_read()
         return self._repository.segment(self.stanza, name)
+
+
+def without_own(records: list[tuple[int, str]], history: History) -> list[tuple[int, str]]:
+    """Drop the records of a restore itself. One of its two marks may be in another segment, or cut off by a fork."""
+    forks, spans = [fork.lsn for fork in history.forks], list[tuple[int, float]]()
+    ends = [lsn for lsn, text in records if text == f"RESTORE_POINT {OWN_END}"]
+    spans += ((max((fork for fork in forks if fork <= end), default=end), end) for end in ends)
+    for begin in (lsn for lsn, text in records if text == f"RESTORE_POINT {OWN_BEGIN}"):
+        spans.append((begin, min((lsn for lsn in (*ends, *forks) if lsn > begin), default=math.inf)))
+    return [record for record in records if not any(begin <= record[0] < end for begin, end in spans)]
 
 
 def segment_path(history: History, segment: int, directory: Path) -> Path:

@@ -12,14 +12,21 @@ from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED, UNFINISHED
 from appliance.features.backup.jobs.files import restore_files
 from appliance.features.backup.jobs.install import remove_copy
 from appliance.features.backup.jobs.listing import list_repository
-from appliance.features.backup.jobs.replay import PRIVATE_PORT
+from appliance.features.backup.jobs.notes import some
 from appliance.features.backup.jobs.space import check_space
 from appliance.features.backup.jobs.specs import Drill, Result, Site
+from appliance.features.backup.jobs.user_code import (
+    in_own_encoding,
+    is_spellable,
+    roll_back_prepared,
+    usual_search_path,
+    with_search_path,
+)
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.soundness import damage_in_words, unreplaced
 from appliance.features.backup.stall import POLL_S, Stall
-from appliance.postgres.client.conninfo import session_options
-from appliance.postgres.config.settings import SUPERUSER
+from appliance.frozen import replace
+from appliance.postgres.client.database import Database
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
@@ -33,6 +40,7 @@ _CORRUPTION = re.compile(
 _REPORTED = 2
 """The exit code of pg_amcheck for a relation that is corrupt, or that it could not check."""
 _HOST_FAULT = re.compile(r"could not (?:access file|load library)|out of memory|No space left|canceling|connection")
+_DATABASES = "SELECT oid, datname FROM pg_database WHERE datconnlimit <> -2 AND datname <> 'template0' ORDER BY 2"
 
 
 def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Result:
@@ -48,9 +56,7 @@ def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Re
     try:
         restored_s = _restore_and_check(site, binaries, plan, progress)
     except PostgresError as error:
-        corrupt = _CORRUPTION.search(str(error)) or (
-            error.exit_code == _REPORTED and not _HOST_FAULT.search(str(error))
-        )
+        corrupt = _shows_corruption(error)
         with suppress(PostgresError):
             repository.annotate(plan.backup.label, DRILL_NOTE, str(error)[:300] if corrupt else UNFINISHED)
             if not corrupt:
@@ -70,27 +76,48 @@ def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Re
 
 def _restore_and_check(site: Site, binaries: Binaries, plan: RestorePlan, progress: Progress) -> float:
     """Check every table and B-tree index of a restored copy. Return the seconds that the restore took."""
-    began_s, restored_s = time.monotonic(), 0.0
-
-    def check() -> None:
-        nonlocal restored_s
-        restored_s = time.monotonic() - began_s
-        progress.phase("running pg_amcheck")
-        server = (
-            f"--host={site.copy_socket_dir}",
-            f"--port={PRIVATE_PORT}",
-            f"--username={SUPERUSER}",
-            "--no-password",
-        )
-        argv = [binaries.tool("pg_amcheck"), *server, "--all", "--install-missing"]
-        session = ["env", f"PGOPTIONS={session_options(binaries.major)}"]
-        try:
-            stream([*session, *argv], lambda _: None, silence_limit_s=POLL_S, progresses=Stall().progresses)
-        except PostgresError as error:
-            raise PostgresError("pg_amcheck", error.exit_code, error.lines) from None
-
+    began_s = time.monotonic()
     try:
-        restore_files(site, binaries, plan, site.drill_dir, progress).promote(plan.timeline + 1, check)
+        replay = restore_files(site, binaries, plan, site.drill_dir, progress)
+        with replay.promoted(plan.timeline + 1):
+            restored_s = time.monotonic() - began_s
+            progress.phase("running pg_amcheck")
+            check_databases(binaries, replay.server)
+        replay.fork(plan.timeline + 1)
     finally:
         remove_copy(site.drill_dir)
     return restored_s
+
+
+def check_databases(binaries: Binaries, server: Database) -> None:
+    """Check each database of a temporary copy, which this changes. Raise one error for all that fail."""
+    failed = dict[str, PostgresError]()
+    server = replace(server, encoding="SQL_ASCII", settings=("zero_damaged_pages=off", "ignore_checksum_failure=off"))
+    for oid, stored in server.ask(_DATABASES):
+        name = stored if is_spellable(stored) else f"OID {oid}"
+        server.ask("UPDATE pg_database SET datallowconn = true, datname = $2 WHERE oid = $1", oid, name)
+        try:
+            _check(binaries, in_own_encoding(server.named(name)))
+        except PostgresError as error:
+            failed[repr(name)] = error
+    if failed:
+        worst = max(failed.values(), key=_shows_corruption)
+        raise PostgresError(f"in database {some(list(failed))}, {worst.command}", worst.exit_code, worst.lines)
+
+
+def _check(binaries: Binaries, database: Database) -> None:
+    roll_back_prepared(database)
+    with database.session() as ask:
+        ask("UPDATE pg_event_trigger SET evtenabled = 'D'")
+        ask("CREATE EXTENSION IF NOT EXISTS amcheck SCHEMA pg_catalog")
+        ask("ALTER EXTENSION amcheck UPDATE")
+    argv = [binaries.tool("pg_amcheck"), "--no-password", f"{database.conninfo} client_encoding={database.encoding}"]
+    with with_search_path(database, usual_search_path(database)):
+        stream(argv, lambda _: None, silence_limit_s=POLL_S, progresses=Stall().progresses)
+
+
+def _shows_corruption(error: PostgresError) -> bool:
+    return bool(
+        _CORRUPTION.search(str(error))
+        or (error.exit_code == _REPORTED and not _HOST_FAULT.search(" ".join(error.lines)))
+    )

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from appliance.cluster.lsn import format_lsn
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
+from appliance.features.backup.jobs.notes import some
 from appliance.features.backup.jobs.replay import Replay
 from appliance.features.backup.jobs.targets import history_of
 from appliance.features.backup.repository import Repository
@@ -21,15 +22,23 @@ _DATABASES = """
     FROM pg_database ORDER BY datname
 """
 _LEFT = """
-    SELECT (SELECT count(*) FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r'),
-        (SELECT count(*) FROM pg_prepared_xacts WHERE database = current_database())
+    SELECT 'unlogged tables, which are empty', oid::regclass::text FROM pg_class
+    WHERE relpersistence = 'u' AND relkind = 'r'
+    UNION ALL SELECT 'prepared transactions to resolve', gid FROM pg_prepared_xacts WHERE database = current_database()
+    UNION ALL SELECT 'unlogged sequences, which start again', oid::regclass::text FROM pg_class
+    WHERE relpersistence = 'u' AND relkind = 'S'
+    UNION ALL SELECT 'publications whose subscribers may be ahead', pubname::text FROM pg_publication
+    WHERE pubname <> 'appliance_upgrade'
+    UNION ALL SELECT 'foreign tables, whose rows are in no backup', ftrelid::regclass::text FROM pg_foreign_table
+    UNION ALL SELECT 'schedulers whose jobs a restored cluster runs', extname::text FROM pg_extension
+    WHERE extname IN ('pg_cron', 'pg_partman', 'timescaledb')
 """
 
 
 def prove(replay: Replay, *, allow_damage: bool, only: str = "") -> list[str]:
     """Return what the operator must know about the running copy. Raises PostgresError if a database is unusable."""
     replay.progress.phase("opening every database")
-    problems, unlogged, prepared = [], 0, 0
+    problems, left = [], dict[str, list[str]]()
     for encoded, oid, invalid, allowed, row, file in _databases(replay, only):
         name = bytes.fromhex(encoded).decode(errors="replace")
         if invalid == "t":
@@ -38,14 +47,13 @@ def prove(replay: Replay, *, allow_damage: bool, only: str = "") -> list[str]:
             problems.append(f"database {name!r} has no files")
         elif allowed == "t" and name.encode().hex() == encoded:
             try:
-                ((tables, transactions),) = _ask(replay, name, _LEFT)
-                unlogged, prepared = unlogged + int(tables), prepared + int(transactions)
+                for what, each in _ask(replay, name, _LEFT):
+                    left.setdefault(what, []).append(f"{each} in {name}")
             except PostgresError as error:
                 problems.append(f"database {name!r} cannot be opened: {error}")
     if problems and not allow_damage:
         raise PostgresError(f"at the target, {'; '.join(problems[:3])}; to restore it anyway, pass --allow-damage")
-    counts = {"unlogged tables, which are empty": unlogged, "prepared transactions to resolve": prepared}
-    return [*problems, *(f"{what}: {count}" for what, count in counts.items() if count)]
+    return [*problems, *(f"{what}: {len(names)} ({some(names)})" for what, names in left.items())]
 
 
 def _databases(replay: Replay, only: str) -> list[list[str]]:

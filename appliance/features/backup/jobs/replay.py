@@ -62,6 +62,7 @@ _LAST_TRANSACTION = re.compile(r"last completed transaction was at log time (\d{
 _RECOVERY_SIGNAL = "recovery.signal"
 _STALL_LIMIT_S = 3600.0
 _POLL_S = 0.02
+_LOGIN_TRIGGERS_SINCE = 17
 _STATUS_LINE = 7
 _FAILED = "appliance: "
 _PRIVATE = {
@@ -117,21 +118,22 @@ class Replay:
     def _file(self, name: str) -> Path:
         return (self.site.open_work_dir if self.stays_open else Path.cwd()) / name
 
-    def promote(self, timeline: int, meanwhile: Callable[[], None] = lambda: None) -> Position:
-        """Recover to the target, continue on `timeline` and shut down. Return where that timeline forked."""
-        with self.promoted(timeline):
-            meanwhile()
-        return self.fork(timeline)
-
     @contextmanager
-    def promoted(self, timeline: int) -> Iterator[None]:
+    def promoted(self, timeline: int, options: Mapping[str, str] = {}) -> Iterator[None]:
+        """Recover to the target, and run on `timeline`."""
         target = _target(self.plan)
         self._prepare(_RECOVERY_SIGNAL)
         place_placeholders(self.copy / "pg_wal", self.plan.timeline, timeline)
-        with self._running(target, self._is_ready):
+        with self._running(target, self._is_ready, options):
             # Without a target, PostgreSQL takes a damaged record for the end of the WAL.
             if not target and not self._file("end").exists():
                 raise PostgresError(f"replay ended before {format_lsn(self.plan.end_lsn)}: the archived WAL is damaged")
+            yield
+
+    @contextmanager
+    def restarted(self) -> Iterator[None]:
+        """Run a promoted copy that was shut down."""
+        with self._running({}, self._is_ready):
             yield
 
     def pause(self, last_lsn: int = 0) -> None:
@@ -170,7 +172,7 @@ class Replay:
         return Position(history[-1].timeline, history[-1].switch_lsn)
 
     def last_commit(self) -> str:
-        """Describe the last commit that `promote` replayed. Raises PostgresError if it is after the target."""
+        """Describe the last commit that `promoted` replayed. Raises PostgresError if it is after the target."""
         found, target = _LAST_TRANSACTION.search(read_text(self._file("postgres.log")) or ""), self.plan.target
         if found is None:
             return f"the last commit restored is in backup {self.plan.backup.label}"
@@ -199,7 +201,6 @@ class Replay:
         (self.copy / IDENT_FILE).write_text("")
         for name in ("end", "fetched", "tail"):
             self._file(name).unlink(missing_ok=True)
-        Path(f"{socket_file(Path(self.server.socket_dir), self.server.port)}.lock").unlink(missing_ok=True)
         self._file("fetch.sh").write_text(self._script())
 
     def _script(self) -> str:
@@ -248,6 +249,7 @@ class Replay:
         goal = {"recovery_target_timeline": str(self.plan.timeline), "recovery_target_action": "promote"} | goal
         mark = job_mark(self.site.open_work_dir) if self.stays_open else {}
         include.write_text("".join(f"{line}\n" for line in (*kept, *_lines(options), *_lines(goal))))
+        Path(f"{socket_file(Path(self.server.socket_dir), self.server.port)}.lock").unlink(missing_ok=True)
         argv = [self.binaries.tool("postgres"), *directory_options(self.copy)]
         with log.open("wb") as output:
             process = subprocess.Popen(
@@ -277,6 +279,7 @@ class Replay:
         fetch = shlex.join(["sh", str(self._file("fetch.sh"))]).replace("%", "%%")
         return {
             **_PRIVATE,
+            **({"event_triggers": "off"} if self.binaries.major >= _LOGIN_TRIGGERS_SINCE else {}),
             "port": str(self.server.port),
             "default_transaction_read_only": "on" if self.stays_open else "off",
             "unix_socket_directories": self.server.socket_dir,

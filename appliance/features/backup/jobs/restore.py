@@ -9,6 +9,7 @@ from appliance.cluster.json_values import from_json, to_json
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.values import Position
 from appliance.features.backup import windows
+from appliance.features.backup.jobs.detach import detach
 from appliance.features.backup.jobs.files import located, restore_files
 from appliance.features.backup.jobs.install import STAGED_FILE, remove_copy
 from appliance.features.backup.jobs.listing import list_repository
@@ -43,11 +44,13 @@ def _recover(
     site: Site, binaries: Binaries, spec: Stage | CreateFirst, place: Path, progress: Progress
 ) -> tuple[Path, Position, str]:
     """Restore, replay and prove an unfinished copy for `place`. Return it, its fork, and what it contains."""
-    plan, notes = located(site, binaries, spec.plan, progress), list[str]()
+    plan = located(site, binaries, spec.plan, progress)
     timeline, delta = (spec.timeline, spec.delta) if isinstance(spec, Stage) else (plan.timeline + 1, False)
     replay = restore_files(site, binaries, plan, place, progress, delta=delta)
-    fork = replay.promote(timeline, lambda: notes.extend(prove(replay, allow_damage=spec.allow_damage)))
-    return replay.copy, fork, "; ".join([replay.last_commit(), *notes])
+    with replay.promoted(timeline):
+        notes = prove(replay, allow_damage=spec.allow_damage)
+        notes = detach(replay.server) + notes
+    return replay.copy, replay.fork(timeline), "; ".join([replay.last_commit(), *notes])
 
 
 def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Result:

@@ -2,24 +2,31 @@
 
 import json
 import re
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from appliance.cluster.json_values import from_json
+from appliance.features.backup.jobs.notes import grouped
 from appliance.features.backup.jobs.specs import Load, Result, Site
-from appliance.features.backup.recovery.dump import count_rows
+from appliance.features.backup.jobs.user_code import in_own_encoding, with_search_path, without_checks
 from appliance.features.backup.recovery.needs import NEEDS, SCHEMA, Needs, check_needs
-from appliance.features.backup.recovery.outputs import run_long
+from appliance.features.backup.recovery.pg_restore import Archive, Entry, with_parts
+from appliance.features.backup.recovery.rows import fill_view, measure, stored_relations
 from appliance.features.backup.recovery.staging import drop_staging, staging_name
 from appliance.features.backup.rules.messages import RESULT
+from appliance.frozen import replace
 from appliance.postgres.client.database import Database
+from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.subprocesses import run
 from appliance.words import counted, size
 
-_ENTRY = re.compile(r"^(\d+); (\d+ \d+) (.*)", re.MULTILINE)
-_OF_OTHER_TABLES = re.compile(r"(?:FK CONSTRAINT|TRIGGER|POLICY|RULE|PUBLICATION TABLE) ")
+_PG_CRON = re.compile(r"[A-Z ]+ (?:cron|- SCHEMA cron|- pg_cron|- EXTENSION pg_cron) ")
+_LISTS = frozenset({"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"})
+"""Their stored values are lists of quoted names."""
+_LIST_ITEM = re.compile(r'"((?:[^"]|"")*)"|([^\s,]+)')
+_INCOMPLETE = "; it is incomplete: "
 _COMMENT = "SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = $1"
 _ACTIVITY = """
     SELECT pg_database_size($1::name), (SELECT sum(blocks_done + tuples_done) FROM pg_stat_progress_create_index
@@ -33,6 +40,8 @@ def load(site: Site, binaries: Binaries, spec: Load, progress: Progress) -> Resu
     needs: Needs = from_json(Needs, json.loads((directory / NEEDS).read_bytes()))
     name, comment = spec.selection.into, f"extracted from a backup by operation {spec.operation}"
     found = server.column(_COMMENT, name)
+    if needs.views is None:
+        raise PostgresError("a member with version 0.3.0 made the dump; upgrade it, or name the primary with --member")
     if not found:
         staging = server.named(staging_name(spec.operation))
         check_needs(server, needs)
@@ -41,18 +50,20 @@ def load(site: Site, binaries: Binaries, spec: Load, progress: Progress) -> Resu
             raise PostgresError(f"{needed}, but a member has only {size(spec.free_bytes)} available; use --file")
         drop_staging(server, spec.operation)
         _create(server, staging.name, needs)
-        server.execute("COMMENT ON DATABASE %I IS %L", staging.name, comment)
-        _restore(binaries, staging, directory, needs, progress)
-        server.execute("ALTER DATABASE %I CONNECTION LIMIT -1", staging.name)
+        found = [comment + _fill(binaries, in_own_encoding(staging), directory, needs, progress)]
+        server.execute("COMMENT ON DATABASE %I IS %L", staging.name, *found)  # for an attempt after a kill
+        server.execute("ALTER DATABASE %I CONNECTION LIMIT %s", staging.name, str(needs.database["datconnlimit"]))
         server.ask("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1", staging.name)
         server.execute("ALTER DATABASE %I RENAME TO %I", staging.name, name)
-    elif found != [comment]:  # otherwise an earlier attempt got this far
+    elif not f"{found[0]};".startswith(f"{comment};"):  # otherwise an earlier attempt got this far
         raise PostgresError(f"database {name!r} already exists; choose another name for --into")
-    server.execute("COMMENT ON DATABASE %I IS %L", name, comment)  # this commit waits for the synchronous standbys
-    if not needs.rows:
-        return Result(f"database {name!r} is a copy of {spec.selection.database!r} at the target")
+    server.execute("COMMENT ON DATABASE %I IS %L", name, *found)  # this commit waits for the synchronous standbys
+    if (outcome := found[0].removeprefix(comment)).startswith(_INCOMPLETE):
+        raise PostgresError(f"database {name!r} was created and is kept{outcome}")
+    if not needs.objects:
+        return Result(f"database {name!r} is a copy of {spec.selection.database!r} at the target{outcome}")
     rows = f"{counted(sum(needs.rows.values()), 'row')} in {counted(len(needs.rows), 'table')}"
-    return Result(f"database {name!r} has {rows}, without foreign keys, triggers, rules, policies and comments")
+    return Result(f"database {name!r} has {rows}{outcome}")
 
 
 def _create(server: Database, name: str, needs: Needs) -> None:
@@ -65,31 +76,94 @@ def _create(server: Database, name: str, needs: Needs) -> None:
     given = {key: value for key, value in options.items() if value}
     template = f"CREATE DATABASE %I TEMPLATE template0 CONNECTION LIMIT 0 {' '.join(f'{key} %L' for key in given)}"
     server.execute(template, name, *given.values(), limit_s=3600.0)
-    server.execute("REVOKE CONNECT ON DATABASE %I FROM public", name)
-    for role in roles.intersection(needs.may_connect):
-        server.execute("GRANT CONNECT ON DATABASE %I TO %I", name, role)
+    if source["datacl"] is not None:
+        server.execute("REVOKE ALL ON DATABASE %I FROM public, %I", name, given.get("OWNER", SUPERUSER))
+    for role, privilege, option in (grant for grant in needs.grants if grant[0] in roles):
+        server.execute("GRANT %s ON DATABASE %I TO %I %s", privilege, name, role, option)
 
 
-def _restore(binaries: Binaries, database: Database, directory: Path, needs: Needs, progress: Progress) -> None:
+def _fill(binaries: Binaries, database: Database, directory: Path, needs: Needs, progress: Progress) -> str:
+    """Load all that can be loaded, and compare the rows. Return the end of the result's message."""
+
     def activity() -> list[str]:
         (row,) = database.named("postgres").ask(_ACTIVITY, database.name)
         progress.bytes(min(int(row[0]), needs.size_bytes), needs.size_bytes)
         return row
 
-    def entries(file: str) -> list[tuple[str, str, str]]:
-        return _ENTRY.findall(run([argv[0], "--list", str(directory / file)], limit_s=600.0))
-
     progress.phase("running pg_restore")
-    argv = [binaries.tool("pg_restore"), f"--dbname={database.conninfo}", "--exit-on-error", "--no-tablespaces"]
-    if not needs.rows:
-        run_long([*argv, "--no-publications", str(directory / RESULT)], activity)
-        return
-    own = [entry for entry in entries(RESULT) if not _OF_OTHER_TABLES.match(entry[2])]
-    others = set(needs.objects) - {identity for _, identity, _ in own}
-    for file, chosen in ((SCHEMA, [entry for entry in entries(SCHEMA) if entry[1] in others]), (RESULT, own)):
-        Path("entries").write_text("".join(f"{number};\n" for number, _, _ in chosen))
-        run_long([*argv, "--no-comments", "--use-list=entries", str(directory / file)], activity)
-    progress.phase("counting rows")
-    for table, expected in needs.rows.items():
-        if (count := count_rows(database, table)) != expected:
-            raise PostgresError(f"table {table} has {counted(count, 'row')} after the load instead of {expected}")
+    failed = _restore(Archive(binaries, directory / RESULT, database, activity), needs)
+    progress.phase("comparing rows")
+    relations = [each for each in stored_relations(database) if each.root in needs.digests]
+    digests, installed = measure(database, relations)[1], {each.root for each in relations if each.extension}
+    differing = {name for name, digest in needs.digests.items() if digests.get(name) != digest}
+    notes = [("tables of extensions with other rows than at the target", name) for name in differing & installed]
+    for name, version in database.ask("SELECT extname, extversion FROM pg_extension"):
+        if needs.versions.get(name, version) != version:
+            notes.append(("extensions with another version", f"{name} {version} (was {needs.versions[name]})"))
+    failed |= dict(_apply_settings(database, needs))
+    problems = grouped(("rows are missing or differ in", name) for name in differing - installed)
+    problems += (f"{name}: {error:.200}" for name, error in failed.items())
+    if problems:
+        return _INCOMPLETE + "; ".join(
+            [f"{counted(len(problems), 'problem')}, listed in its comment", *problems[:1000]]
+        )
+    return "".join(f"; {note}" for note in grouped(notes))
+
+
+def _restore(data: Archive, needs: Needs) -> dict[str, str]:
+    """Return the errors by object. Event triggers come last, so that none fires."""
+    database, data_section = data.database, "--data-only" if needs.objects else "--section=data"
+    schema = replace(data, file=data.file.with_name(SCHEMA)) if needs.objects else data
+    rows = _wanted(data.entries(), needs)
+    entries = _wanted(with_parts(schema.entries(), set(needs.objects)), needs) if needs.objects else rows
+    last = with_parts(entries, {each.identity for each in entries if each.text.startswith("EVENT TRIGGER ")})
+    entries = [each for each in entries if each not in last]
+    undefined = schema.restore(entries, "--section=pre-data")
+    with with_search_path(database, needs.search_path):
+        unfilled = data.restore(rows, data_section)
+        # A definition may need the search path, or the rows of an extension's table.
+        undefined = {each: undefined[each] for each in schema.restore(undefined, "--section=pre-data")}
+        views = _fill_views(data, needs, needs.views or ())
+        if unfilled or views:
+            with without_checks(database):
+                unfilled, views = data.restore(unfilled, data_section), _fill_views(data, needs, views)
+        failed = undefined | unfilled | schema.restore(entries, "--section=post-data")
+        views = _fill_views(data, needs, views)  # one that relies on a primary key exists only now
+    failed |= schema.restore(last, "--section=post-data")
+    return {each.text.rpartition(" ")[0]: error for each, error in failed.items()} | views
+
+
+def _wanted(entries: list[Entry], needs: Needs) -> list[Entry]:
+    kept = (each for each in entries if not each.text.startswith("MATERIALIZED VIEW DATA "))
+    return [each for each in kept if not ("pg_cron" in needs.extensions and _PG_CRON.match(each.text))]
+
+
+def _fill_views(data: Archive, needs: Needs, names: Collection[str]) -> dict[str, str]:
+    failed = {}
+    for number, name in enumerate(needs.views or ()):
+        try:
+            if name in names:
+                fill_view(data.database, name, number, data.file.parent)
+        except PostgresError as error:
+            failed[name] = _rejection(error)
+    return failed
+
+
+def _apply_settings(database: Database, needs: Needs) -> Iterator[tuple[str, str]]:
+    """Yield those that fail. The settings of a role that no longer exists have no use."""
+    roles = {"", *database.column("SELECT rolname FROM pg_roles")}
+    for role, name, value in (each for each in needs.settings if each[0] in roles):
+        items = [quoted.replace('""', '"') or plain.lower() for quoted, plain in _LIST_ITEM.findall(value)]
+        values = items if name in _LISTS and items else [value]
+        template = f"ALTER ROLE {'%I' if role else 'ALL%s'} IN DATABASE %I SET %I = {', '.join(['%L'] * len(values))}"
+        try:
+            database.execute(template, role, database.name, name, *values)
+        except PostgresError as error:
+            yield f"setting {name}", _rejection(error)
+
+
+def _rejection(error: PostgresError) -> str:
+    """Return why the server rejected a statement. Raise any other error."""
+    if not error.sqlstate:
+        raise error
+    return error.lines[0]

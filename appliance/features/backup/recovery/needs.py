@@ -1,46 +1,45 @@
 """What a dump needs in order to be loaded into an empty database of the cluster."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
+from dataclasses import field
 from typing import Any
 
+from appliance.features.backup.jobs.user_code import usual_search_path
+from appliance.features.backup.recovery.scope import Scope, oid_array
 from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
 from appliance.postgres.util.errors import PostgresError
 
 NEEDS, SCHEMA = "needs.json", "schema"
 """The files beside the dump. The second is a dump of the whole schema, and exists only if tables were selected."""
-_OBJECTS = """
-    WITH RECURSIVE needed(class, id) AS (
-        SELECT 'pg_class'::regclass::oid, unnest($1::oid[])
-        UNION
-        SELECT next.* FROM needed, LATERAL (
-            SELECT refclassid, refobjid FROM pg_depend WHERE (classid, objid) = (class, id) AND refobjid >= 16384
-            UNION ALL
-            SELECT classid, objid FROM pg_depend
-            WHERE (refclassid, refobjid) = (class, id) AND deptype IN ('a', 'i') AND CASE classid::regclass::text
-                WHEN 'pg_class' THEN (SELECT relkind NOT IN ('r', 'p', 'f') FROM pg_class WHERE oid = objid)
-                WHEN 'pg_constraint' THEN (SELECT contype NOT IN ('f', 't') FROM pg_constraint WHERE oid = objid)
-                ELSE classid::regclass::text IN ('pg_attrdef', 'pg_statistic_ext') END
-        ) next
-    )
-    SELECT class || ' ' || id FROM needed
-"""
+_LARGE_OBJECTS = "2613"
 _AMONG = "($1 = '' OR {} || ' ' || {} IN (SELECT unnest(string_to_array($1, ','))))"
 _ROLES = f"""
     SELECT DISTINCT pg_get_userbyid(refobjid) FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
-    WHERE datname = current_database() AND refclassid = 'pg_authid'::regclass AND {_AMONG.format("classid", "objid")}
+    WHERE datname = $2 AND refclassid = 'pg_authid'::regclass AND {_AMONG.format("classid", "objid")}
 """  # noqa: S608
-_EXTENSIONS = f"SELECT extname FROM pg_extension WHERE {_AMONG.format('tableoid', 'oid')}"  # noqa: S608
+_EXTENSIONS = f"SELECT extname, extversion FROM pg_extension WHERE {_AMONG.format('tableoid', 'oid')}"  # noqa: S608
 _DATABASE = """
     SELECT to_jsonb(d)
         || jsonb_build_object('encoding', pg_encoding_to_char(encoding), 'owner', pg_get_userbyid(datdba))
-    FROM pg_database d WHERE datname = current_database()
+    FROM pg_database d WHERE datname = $1
 """
 _MAY_CONNECT = """
     SELECT CASE grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(grantee) END
     FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba)))
-    WHERE datname = current_database() AND privilege_type = 'CONNECT'
+    WHERE datname = $1 AND privilege_type = 'CONNECT'
+"""
+_GRANTS = """
+    SELECT CASE grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(grantee) END, privilege_type,
+        CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END
+    FROM pg_database, aclexplode(datacl) WHERE datname = $1
+"""
+_SETTINGS = """
+    SELECT rolname, split_part(line, '=', 1), substr(line, strpos(line, '=') + 1)
+    FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase LEFT JOIN pg_roles r ON r.oid = setrole,
+        unnest(setconfig) line
+    WHERE datname = current_database()
 """
 _SIZE = """
     SELECT coalesce(sum(pg_total_relation_size(each)), pg_database_size(current_database())) FROM unnest($1::oid[]) each
@@ -52,6 +51,7 @@ class Needs:
     database: Mapping[str, Any]
     """its row of pg_database, with the names of `encoding` and `owner`"""
     may_connect: tuple[str, ...]
+    """for a primary with version 0.3.0"""
     objects: tuple[str, ...]
     """catalog and OID of the selected tables, and of the schemas, types and functions on which they depend"""
     roles: tuple[str, ...]
@@ -59,19 +59,33 @@ class Needs:
     size_bytes: int
     rows: Mapping[str, int]
     """by the quoted name of each selected table"""
+    # A dump of 0.3.0 lacks the rest.
+    grants: tuple[tuple[str, ...], ...] = ()
+    """role, privilege and grant option"""
+    settings: tuple[tuple[str, ...], ...] = ()
+    """role, parameter and value"""
+    versions: Mapping[str, str] = field(default_factory=dict)
+    search_path: str = "public"
+    digests: Mapping[str, str] = field(default_factory=dict)
+    views: tuple[str, ...] | None = None
+    """the materialized views whose rows are beside the dump"""
 
 
-def needs_of(database: Database, table_oids: Sequence[str], rows: Mapping[str, int]) -> Needs:
-    tables = f"{{{','.join(table_oids)}}}"
-    objects = database.column(_OBJECTS, tables)
+def needs_of(database: Database, scope: Scope, *, large_objects: bool) -> Needs:
+    server, objects = database.named("postgres"), ",".join(scope.objects)
+    versions = {row[0]: row[1] for row in database.ask(_EXTENSIONS, objects)}
     return Needs(
-        json.loads(database.column(_DATABASE)[0]),
-        tuple(database.column(_MAY_CONNECT)),
-        tuple(objects),
-        tuple(database.column(_ROLES, ",".join(objects))),
-        tuple(database.column(_EXTENSIONS, ",".join(objects))),
-        int(database.column(_SIZE, tables)[0]),
-        rows,
+        json.loads(server.column(_DATABASE, database.name)[0]),
+        tuple(server.column(_MAY_CONNECT, database.name)),
+        tuple(scope.objects),
+        tuple(server.column(_ROLES, objects, database.name)),
+        tuple(versions),
+        int(database.column(_SIZE, oid_array([*scope.filled, *[_LARGE_OBJECTS] * large_objects]))[0]),
+        {},
+        tuple(map(tuple, server.ask(_GRANTS, database.name))),
+        tuple(map(tuple, database.ask(_SETTINGS))),
+        versions,
+        usual_search_path(database),
     )
 
 

@@ -12,6 +12,7 @@ from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.values import Position
 from appliance.features.backup.jobs import targets
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
+from appliance.features.backup.jobs.detach import detach
 from appliance.features.backup.jobs.files import located, restore_files
 from appliance.features.backup.jobs.proof import needs_other_databases, prove
 from appliance.features.backup.jobs.replay import NoHotStandbyError, Replay
@@ -130,10 +131,13 @@ def take_open_copy(
         control = run([binaries.tool("pg_controldata"), "-D", str(replay.copy)], limit_s=60.0)
         if not re.search(rf"NextXID: +\d+:{found.next_xid}\n", control):
             raise PostgresError(changed)
-    fork = replay.fork(spec.timeline) if found.timeline else replace(replay, stays_open=False).promote(spec.timeline)
+    replay = replace(replay, stays_open=False)
+    with replay.restarted() if found.timeline else replay.promoted(spec.timeline):
+        notes = detach(replay.server)
+    fork = replay.fork(spec.timeline)
     beside(site.open_dir, "outside").rename(beside(site.restored_dir, "outside"))
     return (
         replay.copy.rename(new_copy(site.restored_dir)),
         fork,
-        f"the open copy is the cluster's data; {found.reached}",
+        "; ".join(filter(None, ("the open copy is the cluster's data", *notes, found.reached))),
     )

@@ -26,6 +26,6 @@ def listed_files(directory: Path) -> tuple[OutputFile, ...]:
     return tuple(found)
 
 
-def run_long(argv: list[str], measure: Callable[[], object]) -> None:
+def run_long(argv: list[str], measure: Callable[[], object], on_line: Callable[[str], None] = lambda _: None) -> None:
     """Run a program for as long as the measure of its progress changes."""
-    stream(argv, lambda _: None, silence_limit_s=POLL_S, progresses=Stall(measure).progresses)
+    stream(argv, on_line, silence_limit_s=POLL_S, progresses=Stall(measure).progresses)

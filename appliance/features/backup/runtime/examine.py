@@ -12,6 +12,7 @@ from appliance.cluster.lsn import format_lsn
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.features.backup import stored_config
+from appliance.features.backup.errors import for_second
 from appliance.features.backup.rules.admission import (
     CheckRequest,
     ExpireRequest,
@@ -82,7 +83,8 @@ def examine(wish: requests.Request, context: RequestContext, cluster: ClusterAcc
             pin = None if isinstance(wish, ExpireRequest) else isinstance(wish, PinRequest)
             member = expiry_member(context.state, context.reports)
             answer = ask(cluster, (member,), PlanExpiry(wish.label, pin, wish.second), _RESOLVE_LIMIT_S)[member]
-            return wish, (_check("backup.expire" if pin is None else "backup.pin", member, answer),)
+            check = _check("backup.expire" if pin is None else "backup.pin", member, answer)
+            return wish, (_of_second(check) if wish.second and not check.ok else check,)
         case CheckRequest():
             checks = [
                 *_access(context, cluster, context.policy.backup),
@@ -104,7 +106,7 @@ def _check(code: str, member: str, answer: BackupAnswer, detail: str = "") -> Ch
 
 
 def _of_second(check: Check) -> Check:
-    return replace(check, detail=f"second repository: {check.detail}")
+    return replace(check, detail=f"second repository: {for_second(check.detail)}")
 
 
 def _access(
@@ -245,9 +247,13 @@ def _recovery(wish: RecoveryRequest, context: RequestContext, cluster: ClusterAc
     state, selection, checks = context.state, wish.selection, list[Check]()
     if selection.into and (primary := state.primary):
         answer = ask(cluster, (primary,), CheckNewDatabase(selection.into), _PROBE_LIMIT_S)[primary]
-        checks.append(_check("extract.into", primary, answer))
+        parts = "foreign keys, triggers and rules" if selection.tables else "publications, subscriptions and pg_cron"
+        checks.append(_check("extract.into", primary, answer, f"{answer.detail}, without tablespaces, {parts}"))
         if answer.problem:
             return wish, tuple(checks)
+    elif isinstance(wish, ExtractRequest):
+        lacks = "large objects" if selection.tables else "the rows of materialized views"
+        checks.append(Check("extract.into", "", True, f"a file lacks {lacks}, which --into keeps"))
     flushed = _flushed(context, cluster, second=wish.second)
     if not flushed.ok:  # only the newest commits need that
         needed = wish.target.kind == "latest" and not isinstance(wish, FindRequest)
@@ -339,6 +345,7 @@ def _given_up(plan: RestorePlan, state: ClusterState, member: str, *, delta: boo
         lost = f"every commit that is not in the archive of timeline {plan.timeline}"
         lost += "" if plan.target.kind == "latest" else " before the target"
     return (
-        f"{directory}{lost} is given up, {member} becomes the primary, and"
+        f"{directory}{lost} is given up, subscriptions start disabled, unlogged tables start empty,"
+        f" {member} becomes the primary, and"
         f" the other members are rebuilt; timeline {timeline} stays in the repository for an undo"
     )

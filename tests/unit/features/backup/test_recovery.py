@@ -12,9 +12,9 @@ from appliance.cluster.commands import CancelOperation, SetConfig
 from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.values import Position
 from appliance.features.backup import stored_config
-from appliance.features.backup.recovery.dump import table_oid
 from appliance.features.backup.recovery.names import RELATIONS, Names
 from appliance.features.backup.recovery.opened import Opened
+from appliance.features.backup.recovery.scope import table_oid
 from appliance.features.backup.recovery.transactions import Search
 from appliance.frozen import replace
 from appliance.postgres.util.errors import PostgresError

@@ -1,0 +1,169 @@
+"""Find the objects that an extract of some tables takes. An object is named by its catalog's OID and its own."""
+
+import difflib
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from appliance.frozen import frozen
+from appliance.postgres.client.database import Database
+from appliance.postgres.util.errors import PostgresError
+
+_RELATION, _FUNCTION, _EXTENSION = "1259 ", "1255 ", "3079 "
+_NAME = r'"(?:[^"\n]|"")+"|\w+|[-+*/<>=~!@#%^&|`?]+'
+_QUALIFIED = re.compile(rf"(?:({_NAME})\.)?({_NAME})")
+_TABLES = """
+    SELECT c.oid, format('%I.%I', nspname, relname), relname, nspname || '.' || relname, quote_ident(relname)
+    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE relkind = ANY ($1::"char"[]) AND relpersistence <> 't' AND c.oid >= 16384
+"""
+_WITH_CHILDREN = """
+    WITH RECURSIVE chosen(oid) AS (
+        SELECT unnest($1::oid[]) UNION SELECT inhrelid FROM pg_inherits, chosen WHERE inhparent = oid
+    )
+    SELECT oid, oid::regclass, CASE
+        WHEN relkind = 'S' THEN 'is a sequence; name a table that uses it, or omit --table'
+        WHEN relkind = 'v' THEN 'is a view, which stores no rows; name its tables, or omit --table'
+        WHEN relpersistence = 'u' THEN 'is unlogged, so no backup has its rows; ' || fix
+        WHEN relkind = 'f' THEN 'is a foreign table, so no backup has its rows; ' || fix
+        WHEN EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))
+            THEN 'belongs to an extension; read it with `appliance backup open` and the same target'
+        WHEN relkind = 'm' AND NOT $2 THEN 'is a materialized view, whose rows no dump file can hold; use --into' END
+    FROM chosen JOIN pg_class c USING (oid), LATERAL (SELECT CASE WHEN oid = ANY ($1::oid[])
+        THEN 'omit --table to get its definition' ELSE 'name the other children of its parent, or omit --table' END
+    ) AS hint (fix) WHERE relpersistence <> 't' ORDER BY 1
+"""
+_NEEDS = """
+    SELECT classid || ' ' || objid, refclassid || ' ' || refobjid FROM pg_depend
+    WHERE objid >= 16384 AND (refobjid >= 16384 OR refclassid = 'pg_namespace'::regclass)
+    UNION SELECT refclassid || ' ' || refobjid, classid || ' ' || objid FROM pg_depend
+    WHERE refobjid >= 16384 AND deptype IN ('a', 'i') AND CASE classid::regclass::text
+        WHEN 'pg_class' THEN (SELECT relkind NOT IN ('r', 'p', 'f') FROM pg_class WHERE oid = objid)
+        WHEN 'pg_constraint' THEN (SELECT contype NOT IN ('f', 't') FROM pg_constraint WHERE oid = objid)
+        WHEN 'pg_rewrite' THEN deptype = 'i'
+        ELSE classid::regclass::text IN ('pg_attrdef', 'pg_statistic_ext', 'pg_policy', 'pg_amop', 'pg_amproc') END
+    UNION SELECT '1247 ' || greatest(castsource, casttarget), tableoid || ' ' || oid FROM pg_cast WHERE oid >= 16384
+    UNION SELECT '1255 ' || castfunc, tableoid || ' ' || oid FROM pg_cast WHERE oid >= 16384
+"""
+_READS = """
+    SELECT '1259 ' || inhparent, '1259 ' || inhrelid FROM pg_inherits
+    UNION SELECT '3079 ' || oid, '1259 ' || unnest(extconfig) FROM pg_extension
+    UNION SELECT reader, '1259 ' || refobjid FROM pg_depend JOIN (
+        SELECT tableoid, oid, '1259 ' || polrelid FROM pg_policy
+        UNION ALL SELECT tableoid, oid, '1255 ' || oid FROM pg_proc WHERE oid >= 16384
+        UNION ALL SELECT r.tableoid, r.oid, '1259 ' || ev_class FROM pg_rewrite r JOIN pg_class c ON c.oid = ev_class
+        WHERE relkind = 'v' AND ev_type = '1'
+    ) AS readers (classid, objid, reader) USING (classid, objid) WHERE refclassid = 1259 AND refobjid >= 16384
+"""
+_BODIES = """
+    SELECT '1255 ' || p.oid, nspname, prosrc FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+    WHERE p.oid >= 16384 AND prolang > 13
+        AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))
+"""
+_NAMED = """
+    SELECT class || ' ' || id, nspname, name FROM (
+        SELECT tableoid, oid, relnamespace, relname FROM pg_class WHERE relkind NOT IN ('i', 'I', 't')
+        UNION ALL SELECT tableoid, oid, pronamespace, proname FROM pg_proc
+        UNION ALL SELECT tableoid, oid, typnamespace, typname FROM pg_type
+        UNION ALL SELECT tableoid, oid, collnamespace, collname FROM pg_collation
+        UNION ALL SELECT tableoid, oid, cfgnamespace, cfgname FROM pg_ts_config
+        UNION ALL SELECT tableoid, oid, dictnamespace, dictname FROM pg_ts_dict
+        UNION ALL SELECT tableoid, oid, oprnamespace, oprname FROM pg_operator
+        WHERE greatest(oprleft, oprright) < 16384
+    ) AS named (class, id, schema, name) JOIN pg_namespace n ON n.oid = schema
+    WHERE id >= 16384 AND nspname !~ '^pg_temp'
+"""
+
+
+@frozen
+class Scope:
+    """Empty for a whole database."""
+
+    objects: frozenset[str] = frozenset()
+    filled: frozenset[str] = frozenset()
+    """the OIDs of the relations that come with their rows"""
+
+    @property
+    def relations(self) -> set[str]:
+        return _relations(self.objects)
+
+
+def oid_array(oids: Iterable[str]) -> str:
+    return f"{{{','.join(oids)}}}"
+
+
+def chosen_tables(database: Database, names: Sequence[str], *, into: bool) -> list[str]:
+    """Return the OIDs of the tables and of their partitions and children. A table wins over a view of its name."""
+    tables, others = (database.ask(_TABLES, kinds) if names else [] for kinds in ("{r,p}", "{m,v,f,S}"))
+    oids = (table_oid(name, tables if any(name in row[1:] for row in tables) else tables + others) for name in names)
+    found = database.ask(_WITH_CHILDREN, oid_array(oids), str(into))
+    if unusable := next((f"table {name} {problem}" for _, name, problem in found if problem), None):
+        raise PostgresError(unusable)
+    return [row[0] for row in found]
+
+
+def scope_of(database: Database, tables: Sequence[str]) -> Scope:
+    """Add what the tables depend on, and the rows that their policies and functions read."""
+    if not tables:
+        return Scope()
+    mentions = list(_mentions(database))
+    needs, reads = (_graph([*database.ask(sql), *mentions]) for sql in (_NEEDS, _READS))
+    filled = {_RELATION + oid for oid in tables}
+    while True:
+        objects = _reachable(needs, filled)
+        more = _reachable(reads, filled | {each for each in objects if each.startswith((_FUNCTION, _EXTENSION))})
+        if more == filled:
+            return Scope(frozenset(objects), frozenset(_relations(filled)))
+        filled = more
+
+
+def names_in(source: str) -> set[tuple[str, str]]:
+    """Return all that could be a name, with its qualifier. Strings count too, since they may be executed."""
+
+    def plain(name: str) -> str:
+        return name[1:-1].replace('""', '"') if name.startswith('"') else name.encode().lower().decode()
+
+    return {(plain(schema), plain(name)) for schema, name in _QUALIFIED.findall(source)}
+
+
+def _mentions(database: Database) -> Iterator[tuple[str, str]]:
+    """PostgreSQL records no dependencies for a function whose body is a string."""
+    named = defaultdict[str, dict[str, list[str]]](dict)
+    for identity, schema, name in database.ask(_NAMED):
+        named[name].setdefault(schema, []).append(identity)
+    for function, home, source in database.ask(_BODIES):
+        for qualifier, name in names_in(source):
+            places = named.get(name, {})
+            for schema in places.keys() & {qualifier} or places.keys() & {home, "public"} or places:
+                yield from ((function, each) for each in places[schema])
+
+
+def _graph(edges: Iterable[Sequence[str]]) -> dict[str, list[str]]:
+    graph = defaultdict[str, list[str]](list)
+    for source, target in edges:
+        graph[source].append(target)
+    return graph
+
+
+def _reachable(graph: Mapping[str, Sequence[str]], start: set[str]) -> set[str]:
+    found, new = set(start), start
+    while new := {target for source in new for target in graph.get(source, ())} - found:
+        found |= new
+    return found
+
+
+def _relations(objects: Iterable[str]) -> set[str]:
+    return {each.removeprefix(_RELATION) for each in objects if each.startswith(_RELATION)}
+
+
+def table_oid(name: str, known: Sequence[Sequence[str]]) -> str:
+    """Find a table by its name as typed or as PostgreSQL quotes it. Each row has the OID, and then the spellings."""
+    found = [row for row in known if row[1] == name] or [row for row in known if name in row[2:]]
+    if len(found) > 1:
+        raise PostgresError(f"table {name!r} is ambiguous; name one of {', '.join(row[1] for row in found[:10])}")
+    if not found:
+        spellings = {each.casefold(): row[1] for row in known for each in row[1:]}
+        near = difflib.get_close_matches(name.casefold(), spellings, n=1)
+        hint = f"did you mean {spellings[near[0]]}?" if near else "check the target with `appliance backup find`"
+        raise PostgresError(f"table {name!r} does not exist at the target; {hint}")
+    return found[0][0]
