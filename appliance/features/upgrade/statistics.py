@@ -8,6 +8,7 @@ from functools import partial
 from appliance.features.upgrade.jobs.pg_upgrade import JOBS
 from appliance.features.upgrade.jobs.server import Server
 from appliance.postgres.client.connection import SqlConnection
+from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.parallel import in_parallel
 
 KEPT_SINCE = 18
@@ -27,11 +28,23 @@ def analyze_minimally(server: Server, stopped: Callable[[], bool]) -> None:
     """Run the first stage, largest tables first. Clients wait for it, so it skips catalogs and empty tables."""
 
     def analyze(database: str, tables: Sequence[str]) -> None:
-        conninfo = server.conninfo(database, _MINIMAL)
-        with closing(SqlConnection.connect(conninfo, time.monotonic() + _LIMIT_S)) as session:
-            for first in range(0, len(tables), _BATCH):
+        batches = (tables[first : first + _BATCH] for first in range(0, len(tables), _BATCH))
+        with closing(
+            SqlConnection.connect(server.conninfo(database, _MINIMAL), time.monotonic() + _LIMIT_S)
+        ) as session:
+
+            def fails(*names: str) -> bool:
+                try:
+                    session.ask(f"ANALYZE {', '.join(names)}", (), time.monotonic() + _LIMIT_S)
+                except PostgresUnreachable:
+                    raise
+                except PostgresError:  # the full ANALYZE names the table
+                    return True
+                return False
+
+            for name in (name for batch in batches if not stopped() and fails(*batch) for name in batch):
                 if not stopped():
-                    session.ask(f"ANALYZE {', '.join(tables[first : first + _BATCH])}", (), time.monotonic() + _LIMIT_S)
+                    fails(name)
 
     tables = {database: server.column(_TABLES, database) for database in server.databases()}
     shares = ((database, names[job::JOBS]) for database, names in tables.items() for job in range(JOBS))

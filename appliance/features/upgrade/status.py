@@ -20,6 +20,7 @@ _STEPS = {
     Stage.SWITCHED: "starting",
     Stage.OPEN: "statistics",
 }
+_LOSSY = "see what a rollback would lose with `appliance upgrade postgres --rollback --allow-data-loss --dry-run`"
 
 
 def upgrade_view(present: CurrentStatus) -> UpgradeView | None:
@@ -45,7 +46,7 @@ def upgrade_findings(present: CurrentStatus) -> Iterator[Finding]:
     if upgrade is not None and upgrade.kept and upgrade.diverged and (view := upgrade_view(present)):
         yield from () if upgrade.stage.frozen else _current_findings(view)
     elif upgrade is not None and upgrade.kept and not upgrade.stage.frozen:
-        plan, undo = upgrade.plan, ", or `--rollback`" if way_back(present.state) else ""
+        plan, undo = upgrade.plan, f", or {_LOSSY}" if way_back(present.state) else ""
         message = (
             f"the upgrade to PostgreSQL {plan.new_major} is unfinished: {plan.kept} is stopped on {plan.old_major}"
         )
@@ -64,10 +65,11 @@ def _current_findings(view: UpgradeView) -> Iterator[Finding]:
     kept, finish = view.kept or "", "run `appliance upgrade postgres --finish`"
     lag = "" if view.lag_bytes is None else f", and is {size(view.lag_bytes)} of WAL behind"
     message = f"the upgrade to PostgreSQL {view.new_major} is unfinished: {kept} stays on {view.old_major}{lag}"
-    yield Finding("upgrade.unfinished", "degraded", "", message, f"{finish}, or `--rollback`")
+    undo = _LOSSY if view.lag_bytes is None else "`appliance upgrade postgres --rollback`"
+    yield Finding("upgrade.unfinished", "degraded", "", message, f"{finish}, or {undo}")
     if view.not_current:
         message = f"a rollback would lose data, because {kept} is no longer current: {view.not_current}"
-        yield Finding("upgrade.not_current", "degraded", kept, message, f"{finish}, or `--rollback --allow-data-loss`")
+        yield Finding("upgrade.not_current", "degraded", kept, message, f"{finish}, or {_LOSSY}")
     elif view.lag_bytes is None:
         message = f"{kept} is not applying the changes of all databases, so a lossless rollback is not possible now"
         yield Finding("upgrade.not_following", "degraded", kept, message, "see kept.log in its state directory")

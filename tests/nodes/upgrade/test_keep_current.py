@@ -64,7 +64,10 @@ def work(primary):
 
 
 def digests(node):
-    tables = (f"(SELECT md5(array_agg(t ORDER BY t)::text) FROM {name} t)" for name in ('"Orders"', "lines", "audit"))
+    tables = (
+        f"(SELECT md5(array_agg(t ORDER BY t)::text) FROM {name} t)"
+        for name in ('"Orders"', "lines", "audit", "totals")
+    )
     query = f"SELECT {', '.join(tables)}, (SELECT array_agg(last_value ORDER BY sequencename) FROM pg_sequences)"
     return [node.order(query, name) for name in DATABASES]
 
@@ -72,9 +75,8 @@ def digests(node):
 def expect_back(cluster, ledger, expected):
     primary = cluster.wait_clean(cluster.binaries.major)
     for (found,), (wanted,) in zip(digests(primary), expected, strict=True):
-        assert found[:3] == wanted[:3]
-        assert all(now >= then for now, then in zip(found[3], wanted[3], strict=True))
-    assert primary.sql("TABLE totals") == primary.sql('SELECT count(*) FROM "Orders"')
+        assert found[:4] == wanted[:4]
+        assert all(now >= then for now, then in zip(found[4], wanted[4], strict=True))
     assert (primary.order("SELECT FROM pg_subscription"), slots(primary)) == ([], {})
     work(primary)
     ledger.wait_for_writes(LIMIT_S)

@@ -3,14 +3,14 @@
 import hashlib
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 from appliance.cluster.lsn import parse_lsn
 from appliance.cluster.values import Position
 from appliance.features.upgrade.current import sql
 from appliance.features.upgrade.jobs.server import Server
-from appliance.features.upgrade.rules.messages import MatchKept
+from appliance.features.upgrade.jobs.user_code import Ask, muted
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
@@ -18,9 +18,7 @@ from appliance.postgres.util.subprocesses import stream
 from appliance.postgres.wal.segments import waldump_range
 
 _WRITERS_LIMIT_S = 5.0
-_COMPARED_BYTES, _COMPARED_TABLES = 32 << 20, 200
-"""Of all databases together. Clients wait while the rows are counted."""
-_BATCH = 500
+_RECONNECT_LIMIT_S = 4.0
 _WRITE = re.compile(
     r"rmgr: (?:Heap2?|Sequence) .*desc: (?:MULTI_|HOT_)?(?:INSERT|UPDATE|DELETE|TRUNCATE|LOG)"
     r"(?:.* rel \d+/\d+/(\d+) )?"
@@ -29,15 +27,15 @@ _STATISTICS = {2619, 2840, 3429, 3430}
 """The files that autovacuum writes to."""
 _RECORD_HEADER_BYTES = 24
 _FIRST_USER_FILE = 16384
-_DURABLY = f"{sql.QUIET} -c synchronous_commit=on"
-_REFRESH_LIMIT_S = 86400.0
+_DURABLY = "-c synchronous_commit=on"
+_MARKER = "SELECT pg_logical_emit_message(true, 'appliance', '')"
 
 
 def publish(server: Server, binaries: Binaries, data_dir: Path, start: Position) -> str:
     """Return the digest. A slot can decode only what follows its publication."""
     digests = []
     for database, slot in server.ask(sql.DATABASES):
-        with server.session(database, sql.QUIET) as ask:
+        with server.session(database) as ask:
             ask(sql.PUBLISH)
             ask(sql.CREATE_SLOT, slot)
             digests.append(ask(sql.STANDING)[0][1])
@@ -55,8 +53,7 @@ def unpublish(server: Server, *, finish: bool) -> None:
     """The trigger's function stays until the finish, because a running migration may still call it."""
     for database in server.databases():
         with server.session(database, _DURABLY) as ask:
-            for statement in (sql.UNPUBLISH, sql.REMOVE) if finish else (sql.UNPUBLISH,):
-                ask(statement)
+            ask(sql.REMOVE if finish else sql.UNPUBLISH)
     server.ask(sql.DROP_SLOTS)
 
 
@@ -77,11 +74,46 @@ def problem(server: Server, published: str) -> str:
     )
 
 
-def lag_bytes(server: Server) -> int | None:
-    """Return None unless the kept member reads every slot."""
-    slots = server.ask(sql.SLOTS)
-    lags = [max(0, parse_lsn(end) - parse_lsn(confirmed)) for _, active, confirmed, end in slots if active == "t"]
-    return max(lags) if lags and len(lags) == len(slots) else None
+class Lag:
+    """Measures the kept member's lag. A connection proves nothing, because a failing apply worker reconnects."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, tuple[str, int, int]] = {}
+
+    def measure_bytes(self, server: Server) -> int | None:
+        """Return None unless each slot has confirmed all WAL of the last call, or has advanced on one connection."""
+        slots = {name: (pid, parse_lsn(at), parse_lsn(end)) for name, pid, at, end in server.ask(sql.SLOTS)}
+        last, self._last = slots | self._last, slots
+        for name, (pid, confirmed_lsn, _) in slots.items():
+            last_pid, last_lsn, last_end_lsn = last[name]
+            if not pid or not (confirmed_lsn >= last_end_lsn or (pid == last_pid and confirmed_lsn > last_lsn)):
+                return None
+        return max((max(0, end_lsn - confirmed_lsn) for _, confirmed_lsn, end_lsn in slots.values()), default=None)
+
+
+def try_catching_up(server: Server, continues: Callable[[], bool]) -> None:
+    """Raise PostgresError unless the kept member confirms the present commits. Consumers receive no message."""
+    with server.session() as ask:
+        _await_confirmed(ask, "SELECT pg_current_wal_insert_lsn(), pg_current_xact_id()", continues)
+
+
+def _await_confirmed(ask: Ask, marker: str, continues: Callable[[], bool]) -> None:
+    """Wait for the position that `marker` returns. Give up on a slot that loses its connection without progress."""
+    databases = {slot: database for database, slot in ask(sql.DATABASES)}
+    marker_lsn, since = parse_lsn(ask(marker)[0][0]), dict[tuple[str, int], tuple[float, str]]()
+    while True:
+        slots = {name: (pid, parse_lsn(confirmed)) for name, pid, confirmed, _ in ask(sql.SLOTS)}
+        behind = {name: found for name in databases if (found := slots.get(name, ("", 0)))[1] < marker_lsn}
+        if not behind:
+            return
+        for name, (pid, confirmed_lsn) in behind.items():
+            since_s, first_pid = since.setdefault((name, confirmed_lsn), (time.monotonic(), pid))
+            if time.monotonic() - since_s > _RECONNECT_LIMIT_S and (not pid or pid != first_pid):
+                raise PostgresError(f"the kept member does not apply the changes of database {databases[name]}")
+            if not continues():
+                raise PostgresError(f"the kept member has not caught up with database {databases[name]}")
+        time.sleep(0.02)
+        ask(marker)  # only new WAL makes a subscriber reply
 
 
 def await_kept(server: Server, continues: Callable[[], bool]) -> int:
@@ -95,32 +127,8 @@ def await_kept(server: Server, continues: Callable[[], bool]) -> int:
             if time.monotonic() > until_s:
                 raise PostgresError(writers[0][0])
             time.sleep(0.02)
-        count = len(ask(sql.DATABASES))
-        marker_lsn = parse_lsn(ask("SELECT pg_logical_emit_message(true, 'appliance', '')")[0][0])
-        while sum(parse_lsn(confirmed) >= marker_lsn for _, _, confirmed, _ in ask(sql.SLOTS)) < count:
-            if not continues():
-                raise PostgresError("the rollback has ended")
-            time.sleep(0.02)
-            ask("SELECT pg_logical_emit_message(true, 'appliance', '')")  # only a message makes a subscriber reply
+        _await_confirmed(ask, _MARKER, continues)
     return start_lsn
-
-
-def expectations(server: Server) -> Iterator[MatchKept]:
-    """Yield all sequences, and the row counts of the smaller tables. Those that were written to come first."""
-    databases = server.column(sql.DATABASES)
-    tables = f"""
-    SELECT t, pg_relation_size(t) FROM ({sql.TABLES}) AS tables (t)
-    ORDER BY pg_stat_get_tuples_inserted(t) + pg_stat_get_tuples_deleted(t) = 0, 2
-    """  # noqa: S608
-    for database in databases:
-        with server.session(database) as ask:
-            found, counts, left_bytes = ask(tables), dict[str, str](), _COMPARED_BYTES // len(databases)
-            for name, size in found:
-                if int(size) <= left_bytes and len(counts) <= _COMPARED_TABLES // len(databases):
-                    counts[name], left_bytes = ask(f"SELECT count(*) FROM ONLY {name}")[0][0], left_bytes - int(size)  # noqa: S608
-            values = [(name, *ask(f"SELECT last_value, is_called FROM {name}")[0]) for (name,) in ask(sql.SEQUENCES)]  # noqa: S608
-        yield MatchKept(database, tuple(values[:_BATCH]), counts, len(found))
-        yield from (MatchKept(database, tuple(values[at : at + _BATCH])) for at in range(_BATCH, len(values), _BATCH))
 
 
 def audit(binaries: Binaries, data_dir: Path, start_lsn: int, end: Position) -> None:
@@ -144,24 +152,11 @@ def _written(binaries: Binaries, data_dir: Path, start_lsn: int, end: Position) 
     return files
 
 
-def end_subscriptions(server: Server) -> str:
-    """On the old version after a rollback. Return which materialized views could not be refreshed."""
-    failures = []
+def end_subscriptions(server: Server) -> None:
+    """On the old version after a rollback."""
     for database in server.column(sql.DATABASES):
-        with server.session(database, f"{_DURABLY} -c lock_timeout=10s", _REFRESH_LIMIT_S) as ask:
+        with server.session(database, f"{_DURABLY} -c lock_timeout=10s") as ask:
             if ask(sql.SUBSCRIPTION):
-                ask(f"ALTER SUBSCRIPTION {sql.NAME} SET (slot_name = NONE)")
-                ask(f"DROP SUBSCRIPTION {sql.NAME}")
-            views = ask(sql.VIEWS)
-            ask("SET search_path = public")  # functions in a view may rely on it
-            for (view,) in views:
-                try:
-                    ask(f"REFRESH MATERIALIZED VIEW {view}")
-                except PostgresError as error:
-                    ask("SELECT")  # a lost connection is tried again
-                    failures.append(f"{view} in database {database}: {error}")
-    return (
-        f"the rollback is done, but {len(failures)} materialized views need a refresh; {failures[0]:.500}"
-        if failures
-        else ""
-    )
+                with muted(ask):
+                    ask(f"ALTER SUBSCRIPTION {sql.NAME} SET (slot_name = NONE)")
+                    ask(f"DROP SUBSCRIPTION {sql.NAME}")

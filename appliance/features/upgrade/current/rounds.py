@@ -1,6 +1,8 @@
 """The job of --keep-current. Each round does what the cluster state asks of this member, and logs the result."""
 
-from collections.abc import Callable
+import threading
+import time
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from appliance.cluster.commands import Command
@@ -11,23 +13,29 @@ from appliance.cluster.upgrade.commands import ChangeCurrent, EndSubscriptions, 
 from appliance.cluster.upgrade.values import SLOT_PREFIX, Current, Stage, Stopped, Upgrade
 from appliance.cluster.values import UNENDED
 from appliance.features.upgrade.current import publisher
+from appliance.features.upgrade.current.checks import rollback_checks
+from appliance.features.upgrade.current.contents import Sender
 from appliance.features.upgrade.current.subscriber import Subscriber
 from appliance.features.upgrade.jobs.server import Server
-from appliance.features.upgrade.rules.messages import TRIAL_LIMIT_S, KeptMatched, MatchKept
+from appliance.features.upgrade.rules.messages import CheckRollback, CopyToKept, KeptMatched, MatchKept
 from appliance.frozen import replace
 from appliance.node.features.service import IsCurrent, Node, Runtime
 from appliance.node.leader.coordinator import PROPOSE_LIMIT_S
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.node.runtime.cluster_access import Applied, Unanswered
+from appliance.postgres.jobs.upgrade_directory import WorkDirectory
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.log_errors import last_complaint
 
-JOB = "keep current"
+JOB, VIEWS_JOB = "keep current", "copy views"
 _EVERY_S = 2.0
 _STOPPED = "stopped"
 """In place of the digest, while some objects are left."""
 _BUSY_S = 0.05
 _PATIENCE_S = 5.0
+_REST_FACTOR = 4
+"""Copying materialized views takes at most a fifth of the time."""
 
 
 class Rounds:
@@ -36,7 +44,9 @@ class Rounds:
         self._subscriber: Subscriber | None = None
         self._sealed: tuple[str, Stopped | None] = ("", None)
         self._worked_s, self._lag = boottime_s(), (0.0, 0)
-        self.error = ""
+        self._meter, self._lock = publisher.Lag(), threading.Lock()
+        self._sender: tuple[int, Sender] | None = None
+        self.error = self.views_error = ""
 
     @property
     def lag_bytes(self) -> int | None:
@@ -56,23 +66,20 @@ class Rounds:
         config, shown, upgrade, held = self._node.config, self._runtime.snapshot, state.upgrade, state.appointment
         if shown is None or held is None or shown.seen.contact_s is None:
             return
-        instance, server = (
-            shown.seen.instance,
-            Server(config.postgresql.socket_dir, config.postgresql.port, state.generation.major),
-        )
+        instance, server = shown.seen.instance, self._server(state)
         leads = state.primary == config.name and held.opened and instance is not None and not instance.in_recovery
         leads = leads and shown.state.epoch == state.epoch
         if upgrade is None or upgrade.current is None:
             if leads and state.generation.subscribed and not shown.report.gate:
-                problem = publisher.end_subscriptions(server)
-                self._propose(EndSubscriptions(state.generation.number, problem, wall_time()))
+                publisher.end_subscriptions(server)
+                self._propose(EndSubscriptions(state.generation.number, "", wall_time()))
         elif config.name == upgrade.plan.kept and (upgrade.kept or upgrade.current.running):
             self._as_kept(state, upgrade, upgrade.current)
         elif state.catches_up and held.node == config.name:
             closed = leads and instance is not None and not instance.admits and not instance.applications
             try:
                 self._prove(state, upgrade, server if closed else None, is_current)
-            except PostgresError as error:
+            except (PostgresError, OSError) as error:
                 reason = f"{error}; PostgreSQL {upgrade.plan.new_major} stays in use"
                 if is_current():
                     self._propose(FailUpgrade(upgrade.number, upgrade.stage, reason, wall_time()))
@@ -95,7 +102,7 @@ class Rounds:
             self._change(state, replace(own, published=publisher.publish(server, *place, start)))
         elif upgrade.opened and (problem := publisher.problem(server, own.published)):
             self._change(state, replace(own, problem=problem))
-        elif upgrade.opened and (lag_bytes := publisher.lag_bytes(server)) is not None:
+        elif upgrade.opened and (lag_bytes := self._meter.measure_bytes(server)) is not None:
             self._lag = boottime_s(), lag_bytes
 
     def _prove(self, state: ClusterState, upgrade: Upgrade, closed: Server | None, is_current: IsCurrent) -> None:
@@ -114,16 +121,64 @@ class Rounds:
             if problem := publisher.problem(closed, own.published):
                 self._change(state, replace(own, problem=problem))
             else:
-                self._change(state, replace(own, verified_lsn=verified_lsn, compared=self._compare(upgrade, closed)))
+                self._change(state, replace(own, verified_lsn=verified_lsn, compared=self._contents(state).verify()))
 
-    def _compare(self, upgrade: Upgrade, server: Server) -> str:
-        compared = tables = 0
-        for question in publisher.expectations(server):
-            answer = self._node.cluster.ask(upgrade.kept, question, TRIAL_LIMIT_S)
-            if isinstance(answer, Unanswered) or answer.reason:
-                raise PostgresError(f"{upgrade.kept}: {answer.reason}")
-            compared, tables = compared + len(question.counts), tables + question.tables
-        return f"the row counts of {compared} of {tables} tables were compared"
+    def _server(self, state: ClusterState) -> Server:
+        section = self._node.config.postgresql
+        return Server(section.socket_dir, section.port, state.generation.major)
+
+    def _contents(self, state: ClusterState) -> Sender:
+        with self._lock:
+            if self._sender is None or self._sender[0] < state.epoch:
+                file = WorkDirectory(self._node.config.postgresql.data_dir).root / f"rows{state.epoch}"
+                self._sender = state.epoch, Sender(self._server(state), file, partial(self._send, state.epoch))
+            return self._sender[1]
+
+    def _send(self, epoch: int, question: MatchKept | CopyToKept, limit_s: float) -> KeptMatched:
+        state = self._node.cluster.view().state
+        if state.epoch != epoch or state.upgrade is None or not state.upgrade.kept:
+            raise PostgresError("the upgrade has moved on")
+        answer: KeptMatched | Unanswered = self._node.cluster.ask(state.upgrade.kept, question, limit_s)
+        if isinstance(answer, Unanswered) or answer.reason:
+            raise PostgresError(f"{state.upgrade.kept}: {answer.reason}")
+        return answer
+
+    def copy_views(self, _is_current: IsCurrent) -> float:
+        """Copy refreshed materialized views while clients are served, so that a rollback need not wait for them."""
+        state, began_s, problem = self._node.cluster.view().state, boottime_s(), ""
+        if self.lag_bytes is not None and state.primary == self._node.config.name and not state.frozen:
+            try:
+                self._contents(state).carry_views()
+            except (PostgresError, OSError) as error:
+                problem = str(error)
+        self.views_error = problem
+        return max(_EVERY_S, _REST_FACTOR * (boottime_s() - began_s))
+
+    def check_rollback(self, question: CheckRollback) -> Iterator[tuple[bool, str]]:
+        """Find what would fail a lossless rollback, before any client is disconnected."""
+        state, until_s = self._node.cluster.view().state, boottime_s() + question.limit_s
+        if state.upgrade is None or state.upgrade.current is None:
+            yield False, "has no upgrade with --keep-current"
+        elif state.upgrade.kept == self._node.config.name:
+            if self._subscriber is not None and (last := last_complaint(self._subscriber.log)):
+                yield True, f"the last error in {self._subscriber.log} is: {last}"
+        else:
+            server, contents = self._server(state), self._contents(state)
+            try:
+                yield from rollback_checks(server)
+                if problem := publisher.problem(server, state.upgrade.current.published):
+                    raise PostgresError(f"{state.upgrade.kept} is no longer current: {problem}")
+                publisher.try_catching_up(server, lambda: boottime_s() < until_s)
+                before = contents.carried.copy()
+                for key in contents.pending_views():  # one copy is enough for a view that is refreshed all the time
+                    while contents.carried.get(key) == before.get(key):
+                        if boottime_s() > until_s:
+                            busy = f"{key[1]} in database {key[0]} is still being copied, so try again later"
+                            raise PostgresError(self.views_error or busy)
+                        self._runtime.run_soon(VIEWS_JOB)
+                        time.sleep(_BUSY_S)
+            except PostgresError as error:
+                yield False, f"{error}; see `appliance status`, or accept a loss with --allow-data-loss"
 
     def _as_kept(self, state: ClusterState, upgrade: Upgrade, own: Current) -> None:
         if not upgrade.diverged or upgrade.previous is None or own.sealed is not None:
@@ -150,14 +205,16 @@ class Rounds:
         ):
             self._change(state, replace(own, problem=problem))
 
-    def match(self, question: MatchKept) -> KeptMatched:
+    def match(self, peer: str, question: MatchKept | CopyToKept) -> KeptMatched:
+        state = self._node.cluster.view().state
         if self._subscriber is None:
             return KeptMatched("its node process has just started")
+        if peer != state.primary:
+            return KeptMatched(f"{peer} is not the primary")
         try:
-            self._subscriber.match(question, self._node.cluster.view().state.epoch)
-        except PostgresError as error:
-            return KeptMatched(str(error))
-        return KeptMatched()
+            return self._subscriber.match(question, state.epoch)
+        except (PostgresError, OSError) as error:
+            return KeptMatched(str(error).partition("; DETAIL:")[0].partition("; CONTEXT:")[0][:500])  # they quote rows
 
     def _change(self, state: ClusterState, after: Current) -> bool:
         upgrade = state.upgrade

@@ -2,12 +2,11 @@
 # ruff: noqa: S608
 
 from appliance.cluster.upgrade.values import SLOT_PREFIX
+from appliance.features.upgrade.jobs.user_code import MUTE, UNMUTE
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 
 NAME = "appliance_upgrade"
 """Of the publication, the subscription, the event triggers and their schema."""
-QUIET = "-c session_replication_role=replica"
-"""The user's event triggers do not fire."""
 REPLICATED = "datallowconn AND datconnlimit <> -2 AND (NOT datistemplate OR datname = 'postgres')"
 """A connection to a template would make CREATE DATABASE fail."""
 DATABASES = f"SELECT datname, '{SLOT_PREFIX}' || left(md5(datname), 16) FROM pg_database WHERE {REPLICATED} ORDER BY 1"
@@ -22,10 +21,32 @@ GENERATED_IDENTITY = f"""EXISTS (SELECT FROM pg_attribute
   WHERE attrelid = c.oid AND attgenerated <> '' AND (relreplident = 'f' OR attnum IN ({_IDENTITY})))"""
 """From PostgreSQL 18 on, a published table with it cannot be updated."""
 _UNSAFE = f"({NO_IDENTITY} OR current_setting('server_version_num')::int >= 180000 AND {GENERATED_IDENTITY})"
-_MARKS = f"FROM pg_largeobject WHERE pageno = 0 AND position('{NAME}:'::bytea IN data) = 1"
+PRIMARY_KEY = "SELECT unnest(indkey) FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate"
+GENERATED_KEY = f"""EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''
+  AND (attnum IN ({_IDENTITY}) OR relreplident = 'f' AND attnum IN ({PRIMARY_KEY})))"""
+KEYLESS = f"{TABLES} AND relreplident = 'f' AND NOT EXISTS ({PRIMARY_KEY})"
+AMBIGUOUS = f"""{KEYLESS} AND EXISTS (
+  SELECT FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation l ON l.oid = attcollation,
+    coalesce(nullif(typbasetype, 0), nullif(typelem, 0), atttypid) AS base
+  WHERE attrelid = c.oid AND attnum > 0 AND (NOT collisdeterministic OR NOT (typtype = 'e'
+    OR base = ANY ('{{bool,int2,int4,int8,oid,text,varchar,bytea,uuid,date,time,timestamp,timestamptz}}'::regtype[])
+    OR base = ANY ('{{numeric,bpchar}}'::regtype[]) AND greatest(atttypmod, typtypmod) >= 0)))
+"""
+"""A subscriber changes the first equal row. In these tables that may be another one, as with 1.0 and 1.00."""
+VIEWS = f"{RELATIONS} AND relkind = 'm' AND relispopulated"
+UNLOGGED = f"{RELATIONS} AND relkind IN ('r', 'S') AND relpersistence = 'u'"
+
+_FUNCTION = f"to_regprocedure('{NAME}.note_change()')"
+_MARKS = f"FROM pg_description WHERE (objoid, classoid) = ({_FUNCTION}, 'pg_proc'::regclass) AND objsubid > 0"
+_OLD_MARKS = f"FROM pg_largeobject WHERE pageno = 0 AND position('{NAME}:'::bytea IN data) = 1"
+"""Those of release 0.3.0."""
+_PUBLICATION = f"SELECT tableoid, oid FROM pg_publication WHERE pubname = '{NAME}'"
+_TRIGGERS = f"SELECT tableoid, oid FROM pg_event_trigger WHERE evtfoid = {_FUNCTION}"
+_DETACH = "DELETE FROM pg_depend WHERE deptype = 'e' AND (classid, objid) IN"
 
 PUBLISH = f"""
 DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
+  {MUTE}
   CREATE SCHEMA {NAME};
   IF NOT has_database_privilege('{REPLICATION_ROLE}', current_database(), 'CONNECT') THEN
     EXECUTE format('GRANT CONNECT ON DATABASE %I TO {REPLICATION_ROLE}', current_database());
@@ -35,7 +56,6 @@ DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
   SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $$
   DECLARE
     objects text[];
-    role text := current_setting('session_replication_role');
   BEGIN
     IF tg_tag IN ('REFRESH MATERIALIZED VIEW', 'REINDEX')
       OR (tg_tag, session_user, current_setting('application_name')) = ('GRANT', current_user, 'appliance') THEN
@@ -49,48 +69,70 @@ DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
     IF NOT EXISTS (SELECT FROM unnest(objects) o WHERE o !~ '(^| on )pg_temp(_[0-9]+)?[.]') THEN
       RETURN;
     END IF;
-    PERFORM lo_from_bytea(0, ('{NAME}:' || tg_tag)::bytea);
-    IF tg_tag <> 'DROP PUBLICATION' AND EXISTS ({TABLES} AND {_UNSAFE}) THEN
-      PERFORM set_config('session_replication_role', 'replica', true);
-      DROP PUBLICATION IF EXISTS {NAME};
-      PERFORM set_config('session_replication_role', role, true);
+    INSERT INTO pg_description
+    SELECT {_FUNCTION}, 'pg_proc'::regclass, txid_current() % 2147483647 + 1, trim(tg_tag || ' ' || objects[1])
+    WHERE NOT EXISTS (SELECT {_MARKS});
+    IF EXISTS ({_PUBLICATION}) AND EXISTS ({TABLES} AND {_UNSAFE}) THEN
+      {_DETACH} ({_PUBLICATION});
+      IF FOUND THEN
+        {MUTE}
+        DROP PUBLICATION {NAME};
+        {UNMUTE}
+      END IF;
     END IF;
   END$$;
   CREATE EVENT TRIGGER {NAME} ON ddl_command_end EXECUTE FUNCTION {NAME}.note_change();
   CREATE EVENT TRIGGER {NAME}_drop ON sql_drop EXECUTE FUNCTION {NAME}.note_change();
+  EXECUTE format('REVOKE ALL ON SCHEMA {NAME} FROM %s; REVOKE ALL ON FUNCTION {NAME}.note_change() FROM %1$s', (
+    SELECT concat_ws(', ', 'PUBLIC', string_agg(DISTINCT grantee::regrole::text, ', '))
+    FROM pg_default_acl, aclexplode(defaclacl) WHERE grantee NOT IN (0, to_regrole(quote_ident(user))::oid)));
+  ALTER EXTENSION plpgsql ADD SCHEMA {NAME};
+  ALTER EXTENSION plpgsql ADD FUNCTION {NAME}.note_change();
+  INSERT INTO pg_depend SELECT own.*, 0, e.tableoid, e.oid, 0, 'e'
+  FROM ({_PUBLICATION} UNION {_TRIGGERS}) AS own, pg_extension e WHERE extname = 'plpgsql';
   ALTER EVENT TRIGGER {NAME} ENABLE ALWAYS;
   ALTER EVENT TRIGGER {NAME}_drop ENABLE ALWAYS;
+  {UNMUTE}
 END IF; END$do$
 """
-"""A change of the schema leaves a large object as its mark: it takes no shared lock, and no consumer receives it.
+"""pg_dump leaves out the members of an extension. ALTER EXTENSION cannot add a publication.
 
-If the change could make UPDATE and DELETE fail, its own transaction drops the publication.
+A change of the schema leaves a numbered comment on the function as its mark: it takes no shared lock, and no consumer
+or dump receives it. If the change could make UPDATE and DELETE fail, its own transaction drops the publication.
 """
 CREATE_SLOT = """
 SELECT pg_create_logical_replication_slot($1, 'pgoutput')
 WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)
 """
-UNPUBLISH = f"""
-DO $$BEGIN IF to_regnamespace('{NAME}') IS NOT NULL THEN
-  DROP EVENT TRIGGER IF EXISTS {NAME};
-  DROP EVENT TRIGGER IF EXISTS {NAME}_drop;
+_UNPUBLISH = f"""
+  {_DETACH} ({_PUBLICATION});
+  {_DETACH} ({_TRIGGERS});
+  DROP EVENT TRIGGER IF EXISTS {NAME}, {NAME}_drop;
+  {MUTE}
   DROP PUBLICATION IF EXISTS {NAME};
-END IF; END$$
+  PERFORM lo_unlink(loid) {_OLD_MARKS};
 """
+UNPUBLISH = f"DO $$BEGIN IF {_FUNCTION} IS NOT NULL THEN {_UNPUBLISH} {UNMUTE} END IF; END$$"
 REMOVE = f"""
-DO $$BEGIN IF to_regnamespace('{NAME}') IS NOT NULL THEN
-  PERFORM lo_unlink(loid) {_MARKS};
-  DROP FUNCTION IF EXISTS {NAME}.note_change();
-  DROP SCHEMA {NAME};
+DO $$BEGIN IF {_FUNCTION} IS NOT NULL THEN
+  {_UNPUBLISH}
+  {_DETACH} (('pg_proc'::regclass, {_FUNCTION}), ('pg_namespace'::regclass, to_regnamespace('{NAME}')));
+  DROP FUNCTION {NAME}.note_change();
+  BEGIN
+    DROP SCHEMA {NAME};
+  EXCEPTION WHEN dependent_objects_still_exist THEN NULL;  -- a migration has visited every schema
+  END;
   IF (SELECT datacl IS NOT NULL FROM pg_database WHERE datname = current_database()) THEN
     EXECUTE format('REVOKE CONNECT ON DATABASE %I FROM {REPLICATION_ROLE}', current_database());
   END IF;
+  {UNMUTE}
 END IF; END$$
 """
+"""Removes all objects of any release from one database. It can be repeated."""
 _OWN_SLOTS = f"FROM pg_replication_slots WHERE starts_with(slot_name, '{SLOT_PREFIX}')"
 DROP_SLOTS = f"SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replication_slot(slot_name) {_OWN_SLOTS}"
 SLOTS = f"""
-SELECT slot_name, active, confirmed_flush_lsn, pg_current_wal_flush_lsn() {_OWN_SLOTS} AND wal_status <> 'lost'
+SELECT slot_name, active_pid, confirmed_flush_lsn, pg_current_wal_flush_lsn() {_OWN_SLOTS} AND wal_status <> 'lost'
 """
 _OWN_ROLES = f"('{REPLICATION_ROLE}', '{REWIND_ROLE}')"
 SHARED = f"""
@@ -107,9 +149,10 @@ SELECT md5(string_agg(line, ' ' ORDER BY line COLLATE "C")) FROM (
 """
 STANDING = f"""
 SELECT coalesce(
-  (SELECT 'the schema was changed by ' || split_part(encode(data, 'escape'), ':', 2) {_MARKS}
+  (SELECT 'the schema was changed by ' || left(description, 200) {_MARKS} ORDER BY objsubid LIMIT 1),
+  (SELECT 'the schema was changed by ' || split_part(encode(data, 'escape'), ':', 2) {_OLD_MARKS}
     ORDER BY loid LIMIT 1),
-  (SELECT 'a large object was created' FROM pg_largeobject_metadata LIMIT 1)
+  (SELECT 'a large object was created (OID ' || oid || ')' FROM pg_largeobject_metadata LIMIT 1)
 ), md5(concat(
   ARRAY(SELECT (oid, relowner, relispopulated) FROM pg_class
     WHERE relkind IN ('r', 'p', 'v', 'm', 'S') AND relpersistence <> 't' ORDER BY oid),
@@ -141,16 +184,8 @@ DO $$DECLARE owned record; BEGIN FOR owned IN
 LOOP
   EXECUTE format('SELECT setval(%L, max(%I)) FROM %s WHERE %2$I BETWEEN (SELECT last_value FROM %1$s) AND %4$s',
     owned.sequence, owned.attname, owned.tab, owned.seqmax);
+  COMMIT;  -- the locks of all tables may not fit into the lock table
 END LOOP; END$$
-"""
-VIEWS = """
-WITH RECURSIVE uses (oid, depth) AS (
-  SELECT oid, 0 FROM pg_class WHERE relkind = 'm'
-  UNION SELECT ev_class, depth + 1 FROM uses JOIN pg_depend ON (refclassid, refobjid) = ('pg_class'::regclass, uses.oid)
-  JOIN pg_rewrite r ON (classid, objid) = ('pg_rewrite'::regclass, r.oid) AND ev_class <> uses.oid WHERE depth < 100
-)
-SELECT oid::regclass FROM uses JOIN pg_class USING (oid) WHERE relkind = 'm' AND relispopulated
-GROUP BY oid ORDER BY max(depth), oid
 """
 SUBSCRIPTION = f"""
 SELECT FROM pg_subscription, pg_database d WHERE d.oid = subdbid AND (subname, datname) = ('{NAME}', current_database())

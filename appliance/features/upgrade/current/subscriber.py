@@ -13,9 +13,11 @@ from appliance.cluster.upgrade.values import Stopped
 from appliance.cluster.values import Position
 from appliance.config.model import NodeConfig
 from appliance.features.upgrade.current import sql
+from appliance.features.upgrade.current.contents import Receiver
 from appliance.features.upgrade.jobs.pg_upgrade import isolated
 from appliance.features.upgrade.jobs.server import Server
-from appliance.features.upgrade.rules.messages import MatchKept
+from appliance.features.upgrade.jobs.user_code import muted
+from appliance.features.upgrade.rules.messages import CopyToKept, KeptMatched, MatchKept
 from appliance.postgres.config.settings import STANDBY_SIGNAL, directory_options, needed, server_environment
 from appliance.postgres.datadir.control import ControlState, read_control
 from appliance.postgres.datadir.directory import processes_in
@@ -29,7 +31,8 @@ from appliance.postgres.util.log_errors import last_words
 _UNTIL_END_OF_INPUT = 'exec 3<&0 </dev/null; (read -r _ <&3; kill -INT $$) & exec "$@" 3<&-'
 _SETTINGS = (
     "shared_preload_libraries=", "autovacuum=on", "wal_retrieve_retry_interval=1s", "wal_writer_delay=20ms",
-    "log_checkpoints=off", "log_statement=none", "wal_log_hints=on",
+    "log_checkpoints=off", "log_statement=none", "wal_log_hints=on", "array_nulls=on", "xmloption=content",
+    "session_preload_libraries=", "lc_messages=C", "log_line_prefix=%m [%p] ",
 )  # fmt: skip
 _EXACT_TEXT = "options='-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c statement_timeout=0'"
 _LIMIT_S = 600.0
@@ -45,6 +48,7 @@ class Subscriber:
         self._followed_file, self.log = WorkDirectory(section.data_dir).root / "followed", config.state_dir / "kept.log"
         self._process: subprocess.Popen[bytes] | None = None
         self._following: tuple[int, str] | None = None
+        self._receiver = Receiver(self._server, self._followed_file.with_name("rows"))
 
     @property
     def _binaries(self) -> Binaries:
@@ -113,7 +117,7 @@ class Subscriber:
             return f"it may have commits that the new primary {held.node} lacks"
         write_atomically(self._followed_file, str(held.timeline))
         for database, slot in self._server.ask(sql.DATABASES):
-            with self._server.session(database, sql.QUIET) as ask:
+            with self._server.session(database) as ask, muted(ask):
                 source = ask("SELECT quote_literal($1::text)", f"{publisher(database)} {_EXACT_TEXT}")[0][0]
                 if ask(sql.SUBSCRIPTION):
                     ask(f"ALTER SUBSCRIPTION {sql.NAME} CONNECTION {source}")
@@ -128,7 +132,7 @@ class Subscriber:
         """Return the end of the last commit that any database has applied."""
         self._following = None
         for database in self._server.column(sql.DATABASES):
-            with self._server.session(database, sql.QUIET) as ask:
+            with self._server.session(database) as ask, muted(ask):
                 if ask(sql.SUBSCRIPTION):
                     ask(f"ALTER SUBSCRIPTION {sql.NAME} DISABLE")
         workers = "SELECT pg_terminate_backend(pid) FROM pg_stat_subscription WHERE pid IS NOT NULL"
@@ -136,18 +140,10 @@ class Subscriber:
         origins = "pg_replication_origin_status JOIN pg_subscription ON external_id = 'pg_' || oid"
         return parse_lsn(self._server.column(f"SELECT max(remote_lsn) FROM {origins}")[0] or "0/0")  # noqa: S608
 
-    def match(self, wanted: MatchKept, epoch: int) -> None:
+    def match(self, wanted: MatchKept | CopyToKept, epoch: int) -> KeptMatched:
         if self._following is None or self._following[0] != epoch:
             raise PostgresError("it has not checked the history of this primary yet")
-        with self._server.session(wanted.database) as ask:
-            for table, count in wanted.counts.items():
-                name = ask("SELECT $1::regclass", table)[0][0]
-                if (own := ask(f"SELECT count(*) FROM ONLY {name}")[0][0]) != count:  # noqa: S608
-                    raise PostgresError(f"{table} in database {wanted.database} has {own} rows instead of {count}")
-            ask("BEGIN")
-            for sequence in wanted.sequences:
-                ask("SELECT setval($1::regclass, $2, $3)", *sequence)
-            ask("COMMIT")
+        return self._receiver.answer(wanted)
 
     def seal(self, *, lossless: bool) -> Stopped:
         """Stop for the promotion. Without the primary's sequences, move them past the replicated rows."""

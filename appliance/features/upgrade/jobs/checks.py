@@ -8,6 +8,8 @@ from pathlib import Path
 
 from appliance.cluster.config import read_policy
 from appliance.features.upgrade.current.checks import keep_current_checks
+from appliance.features.upgrade.current.contents import listed
+from appliance.features.upgrade.current.sql import UNLOGGED
 from appliance.features.upgrade.jobs.pg_upgrade import pg_upgrade
 from appliance.features.upgrade.jobs.prepare import create_like
 from appliance.features.upgrade.jobs.server import Server, own_server, with_server
@@ -132,7 +134,7 @@ def _replication(spec: UpgradeSpec, server: Server) -> _Found:
     query = "SELECT slot_name, active FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary"
     for name, active in server.ask(query):
         if not keeps:
-            remedy = f"let its consumer catch up, then run `appliance slots drop {name}`"
+            remedy = f"let its consumer catch up and stop it, then run `appliance slots drop {name}`"
             yield "upgrade.slot", False, f"logical slot {name} would be lost in an upgrade from {old}; {remedy}"
         elif active != "t":
             remedy = "connect its consumer to the primary, or drop the slot"
@@ -142,6 +144,14 @@ def _replication(spec: UpgradeSpec, server: Server) -> _Found:
     for name in () if keeps else server.column("SELECT subname FROM pg_subscription"):
         detail = f"subscription {name} would lose its position in an upgrade from {old}; drop it first"
         yield "upgrade.subscription", False, detail
+    if origins := server.column("SELECT roname FROM pg_replication_origin WHERE roname !~ '^pg_' ORDER BY 1"):
+        remedy = "note their positions in pg_replication_origin_status, and create them again afterwards"
+        yield "upgrade.subscription", True, f"replication origins are lost ({listed(origins)}); {remedy}"
+    if server.column("SHOW track_commit_timestamp") == ["on"]:
+        yield "upgrade.parameters", True, "the commit timestamps of earlier transactions are lost"
+    for database in server.databases() if spec.plan.kept and not spec.keep_current else ():
+        if names := server.column(UNLOGGED, database):
+            yield "upgrade.keep_back", True, f"database {database}: a rollback empties unlogged {listed(names)}"
 
 
 def _citus(spec: UpgradeSpec, server: Server) -> _Found:

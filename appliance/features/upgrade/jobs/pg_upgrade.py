@@ -21,16 +21,17 @@ _SILENCE_LIMIT_S = 86400.0
 _ISOLATED = (
     "archive_mode=off", "autovacuum=off", "default_transaction_read_only=off", "external_pid_file=",
     "idle_session_timeout=0", "logging_collector=off", "log_destination=stderr", "ssl=off", "statement_timeout=0",
-    "synchronous_standby_names=", "jit=off",
+    "synchronous_standby_names=", "jit=off", "max_worker_processes=0",
 )  # fmt: skip
+"""A background worker would act from a copy, or change the old primary's files after the standbys have stopped."""
 _TRANSACTION_TIMEOUT_SINCE = 17
 
 
 def session_options(major: int) -> str:
     """Override the defaults of the server, its databases and its roles. A dump keeps its database's encoding."""
     settings = [each for each in SESSION_DEFAULTS if not each.startswith("client_encoding=")]
-    settings += ["synchronous_commit=local", "temp_file_limit=-1", "exit_on_error=off"]
-    settings += ["transaction_timeout=0"] if major >= _TRANSACTION_TIMEOUT_SINCE else []
+    settings += ["synchronous_commit=local", "temp_file_limit=-1", "exit_on_error=off", "lc_messages=C"]
+    settings += ["transaction_timeout=0", "event_triggers=off"] if major >= _TRANSACTION_TIMEOUT_SINCE else []
     return " ".join(f"-c {each}" for each in settings)
 
 
@@ -82,4 +83,5 @@ def _cause(output: Sequence[str], new: Path) -> str:
     for log in sorted(new.glob("pg_upgrade_output.d/*/log/*.log")):
         lines = log.read_text(errors="replace").splitlines()
         found += [line for line in lines if "ERROR:" in line or "FATAL:" in line][-1:]
+        found += [line for line in lines if "from TOC entry" in line][-1:]  # it names the object
     return " ".join(" ".join(found).split())[:900]

@@ -1,11 +1,14 @@
 """Upgrade a copy of the schema. `pg_upgrade --check` restores no schema, and that is where extensions fail."""
 
 import hashlib
+import re
+import shutil
 import time
 from contextlib import suppress
 from pathlib import Path
 
 from appliance.features.upgrade.jobs.checks import scratch
+from appliance.features.upgrade.jobs.expressions import failing_expressions
 from appliance.features.upgrade.jobs.pg_upgrade import pg_upgrade
 from appliance.features.upgrade.jobs.prepare import create_like
 from appliance.features.upgrade.jobs.server import Server, own_server, with_server
@@ -13,6 +16,7 @@ from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.features.upgrade.rules.messages import REHEARSAL_LIMIT_S, UpgradeChecked
 from appliance.ha.model.checks import Check
 from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.subprocesses import run
 
 _RESULT = Path("rehearsed")
@@ -21,26 +25,38 @@ _VALID_S = 3600.0
 _LARGE_OBJECT_S = 0.001
 """A rough allowance: pg_upgrade restores each large object, and a schema-only copy has none."""
 _DUMP = ("--schema-only", "--no-tablespaces", "--no-subscriptions", "--no-role-passwords", "--lock-wait-timeout=30s")
+_OUTDATED = "SELECT name, installed_version FROM pg_available_extensions WHERE installed_version <> default_version"
+_MESSAGE = re.compile(r"^psql:.*?\.sql:(\d+): (ERROR|STATEMENT): +(.*)", re.MULTILINE)
+_EMPTY_PATH_SINCE = 17
+_SHOWN = 20
 
 
 def rehearse(spec: UpgradeSpec, progress: Progress) -> UpgradeChecked:
-    server, errors = own_server(spec), list[str]()
+    server, untested = own_server(spec), ""
     with scratch(spec) as directory:
-        dump = directory / "schema.sql"
-        run([spec.old.tool("pg_dumpall"), *_DUMP, "-d", server.conninfo(), "-f", str(dump)], limit_s=REHEARSAL_LIMIT_S)
-        key = _key(spec, dump)
+        old, new, outdated = directory / "old", directory / "new", server.everywhere(_OUTDATED)
+        dump = _dump(spec.old, server, directory / "schema.sql")
+        key = _key(spec, dump, outdated)
         if (seconds := _remembered_s(key)) is None:
-            seconds = _upgrade_copy(spec, server, dump, errors, progress)
+            errors = _load(spec, server, spec.old, old, dump)
+            # An ordinary dump installs the newest version of each extension, and can fail where pg_upgrade does not.
+            failed = _try_restore(spec, server, directory) if errors or outdated else []
+            if failed := failed or _try_expressions(spec, server, old):
+                return UpgradeChecked(tuple(failed[:_SHOWN]))
+            create_like(spec, server, spec.new, new)
+            began_s = time.monotonic()
+            pg_upgrade(spec, old, new, server.owner(), progress)
+            seconds = time.monotonic() - began_s
             _RESULT.write_text("" if errors else f"{key} {seconds}")
+            untested = f"; {len(errors)} statements were only restored into the new version" if errors else ""
     large = sum(int(row[0]) for row in server.everywhere("SELECT count(*) FROM pg_largeobject_metadata"))
-    left_out = f"; {len(errors)} statements could not be copied and are untested ({errors[0]})" if errors else ""
-    detail = f"pg_upgrade converted a copy of the schema in {seconds:.1f} s{left_out}"
+    detail = f"pg_upgrade converted a copy of the schema in {seconds:.1f} s{untested}"
     passed = Check("upgrade.rehearsal", spec.member, True, detail)
     return UpgradeChecked((passed,), seconds=seconds + large * _LARGE_OBJECT_S)
 
 
-def _key(spec: UpgradeSpec, dump: Path) -> str:
-    key = hashlib.sha256(repr((spec.programs, spec.plan.document)).encode())
+def _key(spec: UpgradeSpec, dump: Path, outdated: object) -> str:
+    key = hashlib.sha256(repr((spec.programs, spec.plan.document, spec.keep_current, outdated)).encode())
     with dump.open("rb") as lines:
         for line in lines:
             key.update(b"" if line.startswith((b"\\restrict ", b"\\unrestrict ")) else line)  # these are random
@@ -55,18 +71,53 @@ def _remembered_s(key: str) -> float | None:
     return None
 
 
-def _upgrade_copy(spec: UpgradeSpec, server: Server, dump: Path, errors: list[str], progress: Progress) -> float:
-    old, new, owner = dump.with_name("old"), dump.with_name("new"), server.owner()
+def _dump(binaries: Binaries, server: Server, file: Path, *options: str) -> Path:
+    argv = [binaries.tool("pg_dumpall"), *_DUMP, *options, "-d", server.conninfo(), "-f", str(file)]
+    run(argv, limit_s=REHEARSAL_LIMIT_S)
+    return file
+
+
+def _load(
+    spec: UpgradeSpec, server: Server, binaries: Binaries, data_dir: Path, dump: Path, *options: str
+) -> list[str]:
+    """Create a cluster from the dump, and return the statements that failed."""
+    owner, output = server.owner(), list[str]()
 
     def load(copy: Server) -> None:
-        argv = [spec.old.tool("psql"), "-Xq", "-o", "/dev/null", "-d", copy.conninfo(), "-f", str(dump)]
-        lines = run(argv, limit_s=REHEARSAL_LIMIT_S, with_errors=True).splitlines()
-        messages = (line.partition("ERROR:")[2].strip() for line in lines)
-        errors.extend(text for text in messages if text not in {"", f'role "{owner}" already exists'})
+        place = copy.conninfo(settings="-c session_replication_role=replica")
+        argv = [binaries.tool("psql"), "-Xq", "--echo-errors", "-o", "/dev/null", "-d", place, "-f", str(dump)]
+        output.append(run(argv, limit_s=REHEARSAL_LIMIT_S, with_errors=True))
 
-    create_like(spec, server, spec.old, old)
-    create_like(spec, server, spec.new, new)
-    with_server(spec, spec.old, old, owner, load)
-    began_s = time.monotonic()
-    pg_upgrade(spec, old, new, owner, progress)
-    return time.monotonic() - began_s
+    create_like(spec, server, binaries, data_dir)
+    with_server(spec, binaries, data_dir, owner, load, *options)
+    messages = {(int(line), kind): text for line, kind, text in _MESSAGE.findall(output[0])}
+    errors, database = [], "postgres"
+    with dump.open(errors="replace", newline="\n") as lines:
+        for number, line in enumerate(lines, 1):
+            if line.startswith('-- Database "'):
+                database = line.removeprefix('-- Database "').removesuffix('" dump\n')
+            if (error := messages.get((number, "ERROR"))) not in {None, f'role "{owner}" already exists'}:
+                statement = messages.get((number, "STATEMENT"), "").partition("'")[0]  # a literal may be a password
+                errors.append(f"database {database}: {statement:.200} fails: {error:.300}")
+    return errors
+
+
+def _try_restore(spec: UpgradeSpec, server: Server, directory: Path) -> list[Check]:
+    """Restore the real schema into the new version with the statements that pg_upgrade uses."""
+    dump = _dump(spec.new, server, directory / "exact.sql", "--binary-upgrade")
+    errors = _load(spec, server, spec.new, directory / "exact", dump, "-b")
+    shutil.rmtree(directory / "exact")
+    remedy = "change or drop the object, or update its extension; a function that it calls may need SET search_path"
+    return [Check("upgrade.rehearsal", spec.member, False, f"{error}; {remedy}") for error in errors]
+
+
+def _try_expressions(spec: UpgradeSpec, server: Server, data_dir: Path) -> list[Check]:
+    applied, indexes, found = spec.keep_current, spec.old.major < _EMPTY_PATH_SINCE <= spec.new.major, list[str]()
+
+    def use(copy: Server) -> None:
+        found.extend(failing_expressions(server, copy, applied=applied, indexes=indexes))
+
+    if applied or indexes:
+        with_server(spec, spec.old, data_dir, server.owner(), use, *["--shared_preload_libraries="] * applied)
+    code, subject = ("upgrade.keep_current", "the kept member") if applied else ("upgrade.rehearsal", "ANALYZE")
+    return [Check(code, spec.member, False, f"{subject} would fail in {each}") for each in found]

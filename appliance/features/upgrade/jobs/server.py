@@ -62,13 +62,13 @@ def own_server(spec: UpgradeSpec) -> Server:
 
 
 def with_server(
-    spec: UpgradeSpec, binaries: Binaries, data_dir: Path, owner: str, use: Callable[[Server], None]
+    spec: UpgradeSpec, binaries: Binaries, data_dir: Path, owner: str, use: Callable[[Server], None], *options: str
 ) -> None:
     """Run a server that no client can reach, and that leaves the host's memory to the real one."""
     with private_directory(spec) as private:
         small = ["-c", "shared_buffers=32MB", "-c", "huge_pages=off"]
         place = ["-h", "", "-k", str(private), "-p", str(spec.settings.port)]
-        argv = [binaries.tool("postgres"), *directory_options(data_dir), *isolated(private), *small, *place]
+        argv = [binaries.tool("postgres"), *directory_options(data_dir), *isolated(private), *small, *place, *options]
         run_once(
             argv, data_dir, _START_LIMIT_S, lambda: use(Server(private, spec.settings.port, binaries.major, owner))
         )

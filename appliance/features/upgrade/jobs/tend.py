@@ -4,13 +4,15 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 
+from appliance.features.upgrade.current.contents import listed
 from appliance.features.upgrade.jobs.pg_upgrade import JOBS
 from appliance.features.upgrade.jobs.server import Server, own_server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.features.upgrade.statistics import KEPT_SINCE
 from appliance.postgres.client.connection import SqlConnection
+from appliance.postgres.client.primary_session import reason
 from appliance.postgres.jobs.progress import Progress
-from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.subprocesses import stream
 
 _SILENCE_LIMIT_S = 86400.0
@@ -19,6 +21,15 @@ _CONNECT_LIMIT_S = 60.0
 _ONLY_SINCE = 18
 """Before this version, ANALYZE of a partitioned table always includes all levels below it."""
 _PARTITIONED = "SELECT oid::regclass, relispartition FROM pg_class WHERE relkind = 'p' AND relpersistence <> 't'"
+_TABLES = "SELECT 'ANALYZE ' || oid::regclass FROM pg_class WHERE relkind IN ('r', 'm') AND relpersistence <> 't'"
+_USUAL_SETTINGS = """
+SELECT set_config('search_path', concat_ws(',', 'pg_catalog', (
+  SELECT substr(setting, 13)
+  FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) setting
+  WHERE datname = current_catalog AND setrole = 0 AND starts_with(setting, 'search_path=')), '"$user", public'), false),
+  (SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'event_triggers')
+"""
+"""As in an operator's session. ANALYZE runs the functions of an index as its owner, and they may need this path."""
 _UPDATES = """
 SELECT format('ALTER EXTENSION %I UPDATE', name) FROM pg_available_extensions JOIN pg_extension ON extname = name
 WHERE installed_version <> default_version ORDER BY pg_extension.oid
@@ -26,7 +37,7 @@ WHERE installed_version <> default_version ORDER BY pg_extension.oid
 
 
 def tend(spec: UpgradeSpec, progress: Progress) -> None:
-    server = own_server(spec)
+    server, failed = own_server(spec), list[str]()
     stages = [("--analyze-only", "-c default_statistics_target=10"), ("--analyze-only", "")]
     if spec.new.major >= KEPT_SINCE:
         stages[0] = ("--analyze-in-stages --missing-stats-only", "")
@@ -34,14 +45,34 @@ def tend(spec: UpgradeSpec, progress: Progress) -> None:
         progress.phase(f"statistics, stage {number} of {len(stages)}")
         argv = [spec.new.tool("vacuumdb"), "--all", f"--jobs={max(1, JOBS // 2)}", *options.split()]
         argv.append(f"--maintenance-db={server.conninfo(settings=settings)}")
-        stream(argv, progress.detail, silence_limit_s=_SILENCE_LIMIT_S)
+        try:
+            stream(argv, progress.detail, silence_limit_s=_SILENCE_LIMIT_S)
+        except PostgresError:  # it stops at the first table that fails
+            failed += _run_each(server, _TABLES)
+            break
     progress.phase("statistics of partitioned tables")
     if failures := list(analyze_partitioned(server)):
         progress.note(f"{len(failures)} partitioned tables still need ANALYZE; the first is {failures[0]}")
-    for database in server.databases() if spec.plan.update_extensions else ():
-        progress.phase(f"extensions of database {database}")
-        for statement in server.column(_UPDATES, database):
-            server.ask(statement, database)
+    if spec.plan.update_extensions:
+        progress.phase("extensions")
+        failed += _run_each(server, _UPDATES)
+    if failed:
+        raise PostgresError(f"all statements succeeded except {listed(failed)}")
+
+
+def _run_each(server: Server, query: str) -> Iterator[str]:
+    """Run the statements that the query returns in each database, and yield each failure."""
+    for database in server.databases():
+        with server.session(database, limit_s=_SILENCE_LIMIT_S) as ask:
+            statements = ask(query)
+            ask(_USUAL_SETTINGS)
+            for (statement,) in statements:
+                try:
+                    ask(statement)
+                except PostgresUnreachable:
+                    raise
+                except PostgresError as error:
+                    yield f"{statement} in database {database} ({reason(error):.150})"
 
 
 def analyze_partitioned(server: Server) -> Iterator[str]:

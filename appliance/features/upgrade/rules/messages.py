@@ -8,6 +8,8 @@ from appliance.frozen import frozen
 from appliance.ha.model.checks import Check
 
 TRIAL_LIMIT_S = 30.0
+DIGESTS_FORMAT = 4
+"""From this state format on, every member knows CheckRollback, CopyToKept and the marks of schema changes."""
 CHECK_LIMIT_S = 300.0
 REHEARSAL_LIMIT_S = 3600.0
 EXAMINE_LIMIT_S = CHECK_LIMIT_S + REHEARSAL_LIMIT_S + 30.0
@@ -49,11 +51,34 @@ class MatchKept:
     sequences: tuple[tuple[str, ...], ...]
     """the arguments of setval()"""
     counts: Mapping[str, str] = field(default_factory=dict)
-    tables: int = 0
-    """in the database"""
+    digested: tuple[str, ...] | None = None
+    """the relations whose digests it returns; None from release 0.3.0"""
+
+
+@frozen
+class CopyToKept:
+    """A piece of a relation's rows. An empty piece is the last one, and replaces the kept member's rows."""
+
+    database: str
+    relation: str
+    digest: str
+    offset: int
+    data: str
+    """in Base64"""
 
 
 @frozen
 class KeptMatched:
     reason: str = ""
     """why it does not match"""
+    digests: Mapping[str, str] | None = None
+    """None from release 0.3.0"""
+
+
+@frozen
+class CheckRollback:
+    """Asks the primary to try a lossless rollback's steps while it serves, or the kept member for its last error."""
+
+    @property
+    def limit_s(self) -> float:
+        return TRIAL_LIMIT_S / 2

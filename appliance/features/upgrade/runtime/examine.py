@@ -6,7 +6,13 @@ from collections.abc import Iterable
 from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.generation import restored_document
 from appliance.features.upgrade.rules.admission import UpgradeRequest, plan_of
-from appliance.features.upgrade.rules.messages import TRIAL_LIMIT_S, CheckUpgrade, UpgradeChecked
+from appliance.features.upgrade.rules.messages import (
+    DIGESTS_FORMAT,
+    TRIAL_LIMIT_S,
+    CheckRollback,
+    CheckUpgrade,
+    UpgradeChecked,
+)
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.leader.upgrade import data_members
@@ -27,7 +33,7 @@ def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> t
     if not isinstance(wish, UpgradeRequest) or wish.action == "finish":
         return wish, ()
     if wish.action == "rollback":
-        return wish, _try_old_version(context.state, cluster)
+        return wish, (*_try_old_version(context.state, cluster), *_try_rollback(wish, context.state, cluster))
     plan = plan_of(wish, context)
     answers = _ask(
         cluster,
@@ -44,7 +50,9 @@ def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> t
         checks += (Check("upgrade.programs", "", False, detail),)
     if first_failed(checks) is not None or not plan.primary:
         return wish, checks
-    rehearsed = _ask(cluster, (plan.primary,), CheckUpgrade(plan, rehearse=True))[plan.primary]
+    rehearsed = _ask(cluster, (plan.primary,), CheckUpgrade(plan, rehearse=True, keep_current=wish.keep_current))[
+        plan.primary
+    ]
     checks += rehearsed.checks
     if first_failed(checks) is not None:
         return wish, checks
@@ -76,7 +84,24 @@ def _try_old_version(state: ClusterState, cluster: ClusterAccess) -> tuple[Check
     return (Check("upgrade.parameters", upgrade.kept, not problem, detail),)
 
 
-def _ask(cluster: ClusterAccess, names: Iterable[str], question: CheckUpgrade) -> dict[str, UpgradeChecked]:
+def _try_rollback(request: UpgradeRequest, state: ClusterState, cluster: ClusterAccess) -> tuple[Check, ...]:
+    upgrade = state.upgrade
+    if upgrade is None or upgrade.previous is None:
+        return ()
+    if upgrade.plan.subscribes:
+        detail = "subscriptions do not receive again what the new version has applied; resynchronize their tables"
+        return (Check("upgrade.subscription", "", True, detail),)
+    if request.allow_data_loss or not upgrade.diverged or not state.primary or state.format < DIGESTS_FORMAT:
+        return ()
+    checks = _ask(cluster, (state.primary,), CheckRollback())[state.primary].checks
+    if first_failed(checks) is not None:
+        checks += _ask(cluster, (upgrade.kept,), CheckRollback())[upgrade.kept].checks
+    return checks
+
+
+def _ask(
+    cluster: ClusterAccess, names: Iterable[str], question: CheckUpgrade | CheckRollback
+) -> dict[str, UpgradeChecked]:
     return {
         name: UpgradeChecked(_unreachable(name, answer)) if isinstance(answer, Unanswered) else answer
         for name, answer in cluster.ask_each(dict.fromkeys(names, question), question.limit_s + 10).items()

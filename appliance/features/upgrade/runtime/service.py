@@ -8,12 +8,21 @@ from appliance.cluster.links.values import LinkKind
 from appliance.cluster.sites.roles import link_of
 from appliance.cluster.upgrade.values import Built
 from appliance.features.upgrade import statistics
-from appliance.features.upgrade.current.rounds import JOB, Rounds
+from appliance.features.upgrade.current.rounds import JOB, VIEWS_JOB, Rounds
 from appliance.features.upgrade.jobs.server import Server
-from appliance.features.upgrade.rules.messages import AskBundle, CheckUpgrade, MatchKept
+from appliance.features.upgrade.rules.messages import (
+    DIGESTS_FORMAT,
+    AskBundle,
+    CheckRollback,
+    CheckUpgrade,
+    CopyToKept,
+    MatchKept,
+    UpgradeChecked,
+)
 from appliance.features.upgrade.runtime import transfer
 from appliance.features.upgrade.runtime.host import Host
 from appliance.frozen import replace
+from appliance.ha.model.checks import Check
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report
 from appliance.ha.model.upgrade import UpgradeStep as Step
@@ -26,7 +35,7 @@ from appliance.postgres.jobs.upgrade_directory import WorkDirectory
 from appliance.status.snapshot import NodeSnapshot
 
 _ROUND_LIMIT_S = 86400.0
-"""It may refresh materialized views."""
+"""It may copy materialized views."""
 
 
 class UpgradeService(Service):
@@ -45,11 +54,12 @@ class UpgradeService(Service):
                 _ROUND_LIMIT_S,
                 (state.upgrade, state.epoch, state.lease, bool(shown.report.gate)),
             )
+            yield Job(VIEWS_JOB, self._current.copy_views, _ROUND_LIMIT_S, state.epoch)
         else:
-            self._current.error = ""
+            self._current.error = self._current.views_error = ""
 
     def alerts(self) -> Iterator[Alert]:
-        if error := self._current.error:
+        if error := self._current.error or self._current.views_error:
             yield Alert("upgrade.step_failed", f"cannot keep the old version current: {error}", "the node keeps trying")
 
     def amend(self, report: Report) -> Report:
@@ -57,13 +67,15 @@ class UpgradeService(Service):
             report, upgrade=report.upgrade and replace(report.upgrade, kept_lag_bytes=self._current.lag_bytes)
         )
 
-    def answer(self, _peer: str, question: CheckUpgrade | AskBundle | MatchKept | PerformStep) -> object:
-        if isinstance(question, MatchKept):
-            return self._current.match(question)
+    def answer(
+        self, peer: str, question: CheckUpgrade | CheckRollback | AskBundle | MatchKept | CopyToKept | PerformStep
+    ) -> object:
+        if isinstance(question, MatchKept | CopyToKept):
+            return self._current.match(peer, question)
         if isinstance(question, AskBundle):
             return read_piece(self._work.bundle, question.offset)
-        if isinstance(question, CheckUpgrade):
-            return self._host.check(question)
+        if isinstance(question, CheckUpgrade | CheckRollback):
+            return self._check(question)
         if question.step not in {Step.ANALYZE, Step.CITUS}:
             return self._run_job(question)
         section, major = self.node.config.postgresql, question.state.generation.major
@@ -74,6 +86,17 @@ class UpgradeService(Service):
         elif major < statistics.KEPT_SINCE:
             statistics.analyze_minimally(server, lambda: not question.continues(""))
         return None
+
+    def _check(self, question: CheckUpgrade | CheckRollback) -> UpgradeChecked:
+        if isinstance(question, CheckRollback):
+            found = list(self._current.check_rollback(question))
+        elif question.keep_current and self.node.cluster.view().state.format < DIGESTS_FORMAT:
+            found = [
+                (False, f"--keep-current needs state format {DIGESTS_FORMAT}; upgrade pg-appliance on every member")
+            ]
+        else:
+            return self._host.check(question)
+        return UpgradeChecked(tuple(Check("upgrade.keep_current", self.node.config.name, *each) for each in found))
 
     def _run_job(self, asked: PerformStep) -> Built | None:
         step, state, record = asked.step, asked.state, asked.record

@@ -1,0 +1,192 @@
+"""Compare the contents of both versions, and copy what logical replication leaves out or can get wrong."""
+# ruff: noqa: S608
+
+import base64
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from appliance.features.upgrade.current import rows, sql
+from appliance.features.upgrade.jobs.server import Server
+from appliance.features.upgrade.jobs.user_code import Ask
+from appliance.features.upgrade.rules.messages import TRIAL_LIMIT_S, CopyToKept, KeptMatched, MatchKept
+from appliance.postgres.util.errors import PostgresError
+
+COMPARED_BYTES, _COMPARED_TABLES = 32 << 20, 1000
+"""Of all databases together. Clients wait while the rows are read."""
+_BATCH = 500
+_PIECE_BYTES = 192 << 10
+_SLOWER = 20
+"""The kept member may need this many times as long as the primary."""
+_SHOWN = 5
+_VERSIONS = f"SELECT oid::regclass, (xmin, relfilenode) FROM pg_class WHERE oid IN ({sql.VIEWS})"
+"""Every refresh updates the view's row in pg_class, also a concurrent one."""
+_TABLES = f"""
+SELECT pg_stat_get_tuples_inserted(t) + pg_stat_get_tuples_updated(t) + pg_stat_get_tuples_deleted(t) = 0,
+  pg_relation_size(t) + coalesce(pg_relation_size(reltoastrelid), 0), t
+FROM ({sql.TABLES} EXCEPT {sql.AMBIGUOUS}) AS tables (t) JOIN pg_class ON oid = t
+"""
+
+
+def listed(names: Sequence[str]) -> str:
+    return ", ".join(names[:_SHOWN]) + f" and {len(names) - _SHOWN} more" * (len(names) > _SHOWN)
+
+
+class Sender:
+    """The primary's side, for one epoch. Thread-safe. Methods raise PostgresError and OSError."""
+
+    def __init__(
+        self, server: Server, file: Path, send: Callable[[MatchKept | CopyToKept, float], KeptMatched]
+    ) -> None:
+        """`send` takes a timeout, and raises PostgresError unless the kept member agrees."""
+        self._server, self._file, self._send = server, file, send
+        self._lock = threading.RLock()
+        self.carried: dict[tuple[str, str], str] = {}
+        """the version of each materialized view that the kept member is known to have"""
+
+    def pending_views(self) -> dict[tuple[str, str], str]:
+        return {
+            (database, view): version
+            for database in self._server.column(sql.DATABASES)
+            for view, version in self._server.ask(_VERSIONS, database)
+            if self.carried.get((database, view)) != version
+        }
+
+    def carry_views(self) -> None:
+        """Copy the materialized views that differ. The version is read first, so a later refresh stays pending."""
+        failures = []
+        with self._lock:
+            for key, version in self.pending_views().items():
+                try:
+                    with rows.session(self._server, key[0]) as ask:
+                        self._carry(ask, *key)
+                    self.carried[key] = version
+                except PostgresError as error:
+                    failures.append(error)
+        if failures:
+            raise failures[0]
+
+    def _carry(self, ask: Ask, database: str, relation: str) -> None:
+        began_s = time.monotonic()
+        try:
+            wanted = rows.digest(ask, relation)
+            found = self._send(MatchKept(database, (), digested=(relation,)), _limit_s(began_s)).digests
+            if found is None:
+                raise PostgresError("upgrade pg-appliance on the kept member first")
+            if found[relation] == wanted:
+                return
+            wanted, offset = rows.export(ask, relation, self._file), 0
+            with self._file.open("rb") as file:
+                while True:
+                    piece = file.read(_PIECE_BYTES)
+                    question = CopyToKept(database, relation, wanted, offset, base64.b64encode(piece).decode())
+                    self._send(question, TRIAL_LIMIT_S if piece else _limit_s(began_s))
+                    if not piece:
+                        return
+                    offset += len(piece)
+        except PostgresError as error:
+            raise PostgresError(f"{relation} in database {database} cannot be copied: {error}") from None
+        finally:
+            self._file.unlink(missing_ok=True)
+
+    def verify(self) -> str:
+        """Complete the kept member, which has applied every commit. Return what was compared, and what was not."""
+        with self._lock:
+            self.carry_views()
+            chosen, skipped = self._choose()
+            count, subject = 0, "contents"
+            for database, tables in chosen.items():
+                with rows.session(self._server, database) as ask:
+                    for (table,) in (ambiguous := ask(sql.AMBIGUOUS)):
+                        self._carry(ask, database, table)
+                    count += len(tables) + len(ambiguous)
+                    if not self._compare(database, {table: rows.digest(ask, table) for table in tables}):
+                        subject = "row counts"
+                    names = ask(sql.SEQUENCES)
+                    values = [(name, *ask(f"SELECT last_value, is_called FROM {name}")[0]) for (name,) in names]
+                for at in range(0, len(values), _BATCH):
+                    self._send(MatchKept(database, tuple(values[at : at + _BATCH]), digested=()), TRIAL_LIMIT_S)
+        rest = f", but not those of {listed(skipped)}" if skipped else ""
+        return f"the {subject} of {count} of {count + len(skipped)} tables were compared{rest}"
+
+    def _choose(self) -> tuple[dict[str, list[str]], list[str]]:
+        """Return the tables to compare by database, and the others. Small tables that were written to come first."""
+        chosen = {database: list[str]() for database in self._server.column(sql.DATABASES)}
+        found = (
+            (unwritten, int(size), database, table)
+            for database in chosen
+            for unwritten, size, table in self._server.ask(_TABLES, database)
+        )
+        skipped, left_bytes, left = list[str](), COMPARED_BYTES, _COMPARED_TABLES
+        for _, size_bytes, database, table in sorted(found):
+            if left and size_bytes <= left_bytes:
+                chosen[database].append(table)
+                left_bytes, left = left_bytes - size_bytes, left - 1
+            else:
+                skipped.append(f"{database}.{table}")
+        return chosen, skipped
+
+    def _compare(self, database: str, wanted: Mapping[str, str]) -> bool:
+        """Return False if the kept member runs release 0.3.0, which checks only the counts."""
+        counts = {table: digest.split()[0] for table, digest in wanted.items()}
+        found = self._send(MatchKept(database, (), counts, tuple(wanted)), TRIAL_LIMIT_S).digests
+        for table in wanted:
+            if found is not None and found[table] != wanted[table]:
+                raise PostgresError(f"{table} in database {database} has other values on the kept member")
+        return found is not None
+
+
+def _limit_s(began_s: float) -> float:
+    return TRIAL_LIMIT_S + _SLOWER * (time.monotonic() - began_s)
+
+
+class Receiver:
+    """The kept member's side. Thread-safe. `answer` raises PostgresError and OSError."""
+
+    def __init__(self, server: Server, file: Path) -> None:
+        self._server, self._file, self._lock = server, file, threading.Lock()
+        self._expected: tuple[str, ...] = ()
+        """Only the relation that was compared last can be replaced, so a late copy undoes no comparison."""
+
+    def answer(self, question: MatchKept | CopyToKept) -> KeptMatched:
+        if not self._lock.acquire(timeout=TRIAL_LIMIT_S / 2):
+            raise PostgresError("it is still busy with an earlier copy")
+        try:
+            return self._match(question) if isinstance(question, MatchKept) else self._store(question)
+        finally:
+            self._lock.release()
+
+    def _match(self, wanted: MatchKept) -> KeptMatched:
+        self._expected = wanted.database, *(wanted.digested or ())
+        self._file.write_bytes(b"")
+        with rows.session(self._server, wanted.database) as ask:
+            if wanted.digested is None and (unsafe := ask(f"{sql.VIEWS} UNION ALL {sql.AMBIGUOUS}")):
+                raise PostgresError(f"{unsafe[0][0]} cannot be verified; upgrade pg-appliance on the primary first")
+            names = wanted.digested or wanted.counts
+            found = {name: rows.digest(ask, ask("SELECT $1::regclass", name)[0][0]) for name in names}
+            for table, count in wanted.counts.items():
+                if (own := found[table].split()[0]) != count:
+                    raise PostgresError(f"{table} in database {wanted.database} has {own} rows instead of {count}")
+            ask("BEGIN")
+            for sequence in wanted.sequences:
+                ask("SELECT setval($1::regclass, $2, $3)", *sequence)
+            ask("COMMIT")
+        return KeptMatched(digests=found)
+
+    def _store(self, piece: CopyToKept) -> KeptMatched:
+        if self._expected != (piece.database, piece.relation) or self._file.stat().st_size != piece.offset:
+            raise PostgresError("the copy was interrupted")
+        if not piece.offset:
+            rows.check_space(self._file, piece.digest)
+        if piece.data:
+            with self._file.open("ab") as file:
+                file.write(base64.b64decode(piece.data))
+            return KeptMatched()
+        self._expected = ()
+        try:
+            with rows.session(self._server, piece.database) as ask:
+                rows.load(ask, piece.relation, self._file, piece.digest)
+        finally:
+            self._file.unlink()
+        return KeptMatched()

@@ -1,0 +1,201 @@
+"""The SQL of --keep-current meets the user's objects, on every major version."""
+
+import shutil
+
+import psycopg
+import pytest
+
+from appliance.features.upgrade.current import contents, publisher, sql
+from appliance.features.upgrade.jobs.expressions import failing_expressions
+from appliance.features.upgrade.jobs.server import Server
+from appliance.features.upgrade.rules.messages import CopyToKept, KeptMatched, MatchKept
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.subprocesses import run
+
+OWNER = "CREATE ROLE owner; GRANT ALL ON SCHEMA public TO owner; CREATE EXTENSION citext; CREATE EXTENSION unaccent;"
+NO_DDL = """
+RESET ROLE;
+CREATE FUNCTION forbid() RETURNS event_trigger LANGUAGE plpgsql
+  AS $$BEGIN IF current_user = 'postgres' THEN RAISE 'no DDL: %', tg_tag; END IF; END$$;
+CREATE EVENT TRIGGER usual ON ddl_command_start EXECUTE FUNCTION forbid();
+CREATE EVENT TRIGGER "Al ways" ON ddl_command_start EXECUTE FUNCTION forbid();
+CREATE EVENT TRIGGER replica ON sql_drop EXECUTE FUNCTION forbid();
+ALTER EVENT TRIGGER "Al ways" ENABLE ALWAYS; ALTER EVENT TRIGGER replica ENABLE REPLICA;
+"""
+
+
+def started(member, schema):
+    member.start()
+    server = Server(member.root, member.port, member.binaries.major)
+    execute(server, f"RESET ROLE; {OWNER} SET ROLE owner; {schema}", "NONE")
+    return server
+
+
+def execute(server, statements, role="owner"):
+    with psycopg.connect(host=str(server.socket_dir), port=server.port, user="postgres") as session:
+        session.execute(f"SET ROLE {role}; {statements}")
+
+
+def test_our_objects_are_in_no_dump_and_fire_no_event_trigger(copies):
+    defaults = "ALTER DEFAULT PRIVILEGES GRANT ALL ON SCHEMAS TO owner;"
+    server = started(one := copies("pg1"), f"CREATE TABLE t (n int PRIMARY KEY); RESET ROLE; {defaults} {NO_DDL}")
+
+    def dump():
+        text = run([one.binaries.tool("pg_dump"), "--role=owner", server.conninfo()], limit_s=60)
+        return [line for line in text.splitlines() if "restrict " not in line]
+
+    before = dump()
+    server.ask(sql.PUBLISH)
+    assert (dump(), server.column(sql.STANDING)) == (before, [""])
+    assert server.column(f"SELECT has_schema_privilege('owner', '{sql.NAME}', 'CREATE')") == ["f"]
+    execute(server, "CREATE TABLE keyless AS SELECT 1 n; UPDATE keyless SET n = 2; DROP TABLE keyless")
+    assert server.column(sql.STANDING) == ["the schema was changed by CREATE TABLE AS public.keyless"]
+    for statement in ("SELECT", sql.UNPUBLISH, sql.REMOVE, sql.REMOVE, sql.PUBLISH, sql.REMOVE):
+        server.ask(statement)
+        assert dump() == before
+    left = f"SELECT to_regnamespace('{sql.NAME}'), count(*) FROM pg_description WHERE description ~ 'keyless'"
+    assert server.ask(left) == [("", "0")]
+
+
+@pytest.mark.slow
+def test_only_our_own_schema_and_large_objects_are_removed(copies):
+    server = started(copies("pg1"), f"SELECT lo_from_bytea(7, 'mine'); RESET ROLE; CREATE SCHEMA {sql.NAME}")
+    server.ask(sql.REMOVE)
+    server.ask(f"DROP SCHEMA {sql.NAME}")
+    server.ask(sql.PUBLISH)
+    server.ask(f"SELECT lo_from_bytea(0, '{sql.NAME}:GRANT')")  # the mark of release 0.3.0
+    assert server.column(sql.STANDING) == ["the schema was changed by GRANT"]
+    publisher.unpublish(server, finish=False)
+    assert server.column("SELECT oid FROM pg_largeobject_metadata") == ["7"]
+
+
+@pytest.fixture
+def versions(copies, tmp_path):
+    """Two servers with one schema, the primary's sender, and the questions that it has sent."""
+    schema = f"""
+    CREATE TABLE t (t int PRIMARY KEY, j json, p point, f float8, i interval, a text[], at timestamptz);
+    INSERT INTO t SELECT n, '{{"a":  1}}', '(1,2)', n / 3.0, '-1 day -2 hours', ARRAY[NULL, E'\\n\\\\ž'], '2020-02-03Z'
+      FROM generate_series(1, 3000) n;
+    CREATE MATERIALIZED VIEW closing AS TABLE t;
+    CREATE MATERIALIZED VIEW "Da'ily" AS SELECT *, 1 r, 2 line FROM t;
+    CREATE FUNCTION unprivileged(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+      AS $$BEGIN ASSERT current_user = 'owner'; RETURN $1; END$$;
+    CREATE UNIQUE INDEX ON "Da'ily" (t); CREATE INDEX ON "Da'ily" (unprivileged(t));
+    DELETE FROM t WHERE t > 2500;
+    CREATE TABLE tags (tag citext, size int GENERATED ALWAYS AS (length(tag)) STORED);
+    ALTER TABLE tags REPLICA IDENTITY FULL;
+    {NO_DDL}
+    """
+    new, old = (started(copies(name), schema) for name in ("new", "old"))
+    for setting in ("extra_float_digits = -5", "intervalstyle = sql_standard", "datestyle = German", "timezone = 3"):
+        new.ask(f"ALTER DATABASE postgres SET {setting}")
+    receiver, sent = contents.Receiver(old, tmp_path / "in"), []
+    sender = contents.Sender(
+        new, tmp_path / "out", lambda question, _: sent.append(question) or receiver.answer(question)
+    )
+    return new, old, sender, receiver, sent
+
+
+def test_stored_rows_are_copied_and_other_values_are_noticed(versions):
+    new, old, sender, receiver, sent = versions
+    definition = old.ask(described := "SELECT * FROM pg_matviews ORDER BY 2")
+    sender.carry_views()
+    assert (sender.pending_views(), {type(each) for each in sent}) == ({}, {MatchKept})
+    execute(new, """REFRESH MATERIALIZED VIEW "Da'ily"; INSERT INTO tags VALUES ('Blue')""")
+    execute(old, "INSERT INTO tags VALUES ('BLUE'); REVOKE DELETE ON tags FROM owner")
+    execute(old, "ALTER TABLE tags ADD CHECK (size > 9) NOT VALID, ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
+    restrictions = old.ask(restricted := "SELECT relacl, relchecks, relforcerowsecurity FROM pg_class ORDER BY oid")
+    assert sender.verify() == "the contents of 2 of 2 tables were compared"
+    found = (
+        """SELECT tag, (SELECT count(*) FROM public.closing), (SELECT count(*) FROM public."Da'ily") FROM public.tags"""
+    )
+    assert (old.ask(found), old.ask(described)) == ([("Blue", "3000", "2500")], definition)
+    assert old.ask(restricted) == restrictions
+    with pytest.raises(PostgresError, match="interrupted"):
+        receiver.answer(next(each for each in sent if isinstance(each, CopyToKept)))
+    execute(old, "UPDATE t SET f = f + 1e-15 WHERE t = 1")
+    with pytest.raises(PostgresError, match=r"public\.t in database postgres has other values"):
+        sender.verify()
+
+
+@pytest.mark.slow
+def test_a_concurrent_refresh_is_noticed_and_skipped_tables_are_named(versions, monkeypatch):
+    new, old, sender, _, _ = versions
+    for server in (new, old):
+        execute(server, "CREATE MATERIALIZED VIEW dice AS SELECT random() n; CREATE UNIQUE INDEX ON dice (n)")
+    sender.carry_views()
+    execute(new, "REFRESH MATERIALIZED VIEW CONCURRENTLY dice")
+    assert list(sender.pending_views()) == [("postgres", "public.dice")]
+    monkeypatch.setattr(contents, "COMPARED_BYTES", 8192)
+    assert sender.verify().endswith("1 of 2 tables were compared, but not those of postgres.public.t")
+    assert old.ask(query := "SELECT float8send(n) FROM public.dice") == new.ask(query)
+
+
+@pytest.mark.slow
+def test_a_member_that_cannot_copy_a_view_fails_the_proof(versions, tmp_path, monkeypatch):
+    new, _, sender, receiver, _ = versions
+    with pytest.raises(PostgresError, match="upgrade pg-appliance on the primary"):
+        receiver.answer(MatchKept("postgres", ()))
+    with pytest.raises(PostgresError, match="upgrade pg-appliance on the kept member"):
+        contents.Sender(new, tmp_path / "out", lambda *_: KeptMatched()).verify()
+    execute(new, "REFRESH MATERIALIZED VIEW closing")
+    full = shutil.disk_usage(tmp_path)._replace(free=1000)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: full)
+    with pytest.raises(PostgresError, match=r"public\.closing .* free some space"):
+        sender.verify()
+    assert list(sender.pending_views()) == [("postgres", "public.closing")]
+
+
+@pytest.mark.slow
+def test_types_whose_equal_values_can_differ_are_recognized(member, template):
+    ambiguous = ("citext", "numeric", "float8", "interval", "jsonb", "bpchar", "numeric[]", "numrange", "amount")
+    ambiguous += ("text COLLATE blind",)
+    kinds = (*ambiguous, "int", "text", "numeric(9,2)", "char(3)", "uuid[]", "timestamptz")
+    schema = "CREATE DOMAIN amount numeric; CREATE COLLATION blind (provider=icu, locale='und', deterministic=false);"
+    schema += "".join(
+        f'CREATE TABLE "{each}." (v {each}); ALTER TABLE "{each}." REPLICA IDENTITY FULL;' for each in kinds
+    )
+    server = started(member("pg1", like=template), schema)  # not every build has ICU
+    assert set(server.column(sql.AMBIGUOUS)) == {f'public."{each}."' for each in ambiguous}
+
+
+def test_expressions_that_an_apply_worker_cannot_evaluate_are_named(copies):
+    bodies = {
+        "key": "RETURN lower(unaccent($1));",
+        "nested": "RETURN public.key($1);",
+        "rare": "IF $1 = 'never' THEN RETURN unaccent($1); END IF; RETURN $1;",
+        "stored": "IF $1 = 'here' THEN PERFORM FROM sampled; END IF; RETURN $1;",
+        "far": "RETURN public.dblink_get_connections();",
+        "sound": "/* unaccent(x) */ RETURN public.unaccent('public.unaccent', $1)::date;",
+    }
+    schema = "RESET ROLE; CREATE EXTENSION dblink; SET ROLE owner;" + "".join(
+        f"CREATE FUNCTION {name}(text) RETURNS text IMMUTABLE STRICT LANGUAGE plpgsql AS $$BEGIN {body} END$$;"
+        for name, body in bodies.items()
+    )
+    schema += """
+    CREATE TABLE indexed (v text); CREATE INDEX ON indexed (lower(v), nested(v));
+    CREATE TABLE partly (v text); CREATE INDEX ON partly (v) WHERE nested(v) > '';
+    CREATE TABLE checked (v text CHECK (rare(v) > ''));
+    CREATE TABLE computed (v uuid, k text GENERATED ALWAYS AS (nested(v::text)) STORED);
+    CREATE TABLE parted (v text) PARTITION BY LIST (nested(v));
+    CREATE DOMAIN word text NOT NULL CHECK (nested(VALUE) > ''); CREATE TYPE pair AS (a word[]);
+    CREATE TABLE typed (v pair);
+    CREATE TABLE sampled (v text CHECK (stored(v) > '')); INSERT INTO sampled VALUES ('here');
+    CREATE TABLE calling (v text CHECK (far(v) > ''));
+    CREATE TABLE fine (v text DEFAULT key('a') CHECK (sound(v) > ''), c citext CHECK (c <> 'x'));
+    CREATE TABLE whole (v text); CREATE FUNCTION of(whole) RETURNS text IMMUTABLE RETURN $1.v;
+    CREATE INDEX ON whole (of(whole));
+    CREATE TABLE entire (v text); CREATE FUNCTION of(entire) RETURNS text IMMUTABLE RETURN nested($1.v);
+    ALTER TABLE entire ADD CHECK (of(entire) > '');
+    """
+    server = started(copies("pg1"), schema + NO_DDL)
+
+    def failing(*, applied):
+        found = failing_expressions(server, server, applied=applied, indexes=not applied)
+        return {text.partition(" of public.")[2].partition(":")[0] for text in found}
+
+    assert failing(applied=False) == {"indexed", "partly"}
+    others = {"checked", "sampled", "calling"}
+    assert failing(applied=True) == {"indexed", "partly", "computed", "parted", "typed", "entire", *others}
+    execute(server, "ALTER FUNCTION nested SET search_path = public")
+    assert failing(applied=True) == others
