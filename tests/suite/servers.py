@@ -41,7 +41,7 @@ def _conda_prefix(major: int) -> Path | None:
             print(f"dev: PostgreSQL {major} is left out: install it, or micromamba", file=sys.stderr)
             return None
         print(f"dev: installing PostgreSQL {major}", file=sys.stderr)
-        _install(own, f"postgresql={major}")
+        install(own, f"postgresql={major}")
     return own
 
 
@@ -63,7 +63,7 @@ def s3_program() -> str:
     """Return the path of SeaweedFS, a real S3 server. It is installed from conda-forge if it is not in PATH."""
     own = Path(sys.prefix, "seaweedfs")
     if (found := shutil.which("weed")) is None and not (own / "complete").exists():
-        _install(own, "seaweedfs")
+        install(own, "seaweedfs")
     return found or str(own / "bin" / "weed")
 
 
@@ -71,14 +71,14 @@ def azure_program() -> Path:
     """Return the path of Azurite's blob service, which is installed from npm."""
     own = Path(sys.prefix, "azurite")
     if not (own / "complete").exists():
-        install = ["npm", "install", "--ignore-scripts", "--no-audit", "--prefix", own, "azurite@3.35"]
-        subprocess.run(install, check=True, timeout=INSTALL_LIMIT_S)
+        npm = ["npm", "install", "--ignore-scripts", "--no-audit", "--prefix", own, "azurite@3.35"]
+        subprocess.run(npm, check=True, timeout=INSTALL_LIMIT_S)
         (own / "complete").touch()
     return own / "node_modules/.bin/azurite-blob"
 
 
-def _install(prefix: Path, package: str) -> None:
+def install(prefix: Path, *packages: str) -> None:
     shutil.rmtree(prefix, ignore_errors=True)
     create = ["micromamba", "create", "--quiet", "--yes", "--prefix", prefix, "--override-channels"]
-    subprocess.run([*create, "-c", "conda-forge", package], check=True, timeout=INSTALL_LIMIT_S)
+    subprocess.run([*create, "-c", "conda-forge", *packages], check=True, timeout=INSTALL_LIMIT_S)
     (prefix / "complete").touch()

@@ -52,6 +52,7 @@ def _workers(count: int) -> tuple[str, ...]:
 
 _BY_FILE = ("-n", "2", "--dist", "loadfile", "--no-loadscope-reorder")
 """The tests of a file share a cluster."""
+_BY_CLASS = ("-n", "2", "--dist", "loadscope")
 _SERIAL = ("-n", "0")
 _RULES = ("unit/cluster", "unit/ha", "unit/raft/consensus")
 _OPERATIONS = ("nodes/test_killed_operations.py",)
@@ -89,6 +90,7 @@ STAGES = (
     Stage("chaos", "random faults, and load on the API", _CHAOS, OPT_IN, options=_SERIAL),
     Stage("operations", "each operation with each crash in each phase", _OPERATIONS, OPT_IN, options=_SERIAL),
     Stage("sharding", "real Citus, from $APPLIANCE_TEST_CITUS", ("citus",), None, options=_SERIAL, needs_citus=True),
+    Stage("real", "the data features on databases that others wrote", ("real",), None, options=_BY_CLASS),
     Stage("playbooks", "playbooks and Vagrantfile, without hosts", ("lab/test_files.py",), OPT_OUT, background=0),
     Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, ("lab/test_files.py",), _SERIAL),
     Stage("vagrant", "`vagrant up` on the lab's hosts and on emulated machines", ("vagrant",), None, options=_SERIAL),
@@ -111,7 +113,7 @@ AREAS = {
     "integrity": ("unit/features/integrity", "model/test_page_repair.py", "nodes/integrity", _SERVICES),
     "backup": (
         *("unit/features/backup", "unit/cluster/test_backups.py", "unit/cluster/test_restore.py"),
-        *("model/test_restore.py", "nodes/backup", _SERVICES),
+        *("model/test_restore.py", "postgres/instance/test_extract.py", "nodes/backup", _SERVICES),
     ),
     "adopt": (
         "unit/features/adopt",
@@ -167,6 +169,7 @@ AREAS = {
         *("unit/cli", "compatibility/test_stable_names.py", "nodes/test_demo.py", "nodes/test_tools.py"),
         *("ui/test_terminal.py", "unit/features/fleet", "nodes/test_fleet.py"),
     ),
+    "real": ("real",),
     "ansible": ("lab", "vagrant"),
     "docs": ("unit/docs", "unit/config/test_node_yml.py", "unit/cli/test_help.py", "nodes/test_tutorial.py"),
     "harness": ("unit/harness", "unit/chaos"),

@@ -47,6 +47,13 @@ def test_an_area_runs_each_of_its_files_once(area):
     assert selected == [file for file in FILES if within(file, AREAS[area])]
 
 
+@pytest.mark.parametrize(("heading", "names"), [("Stages", steps("all", ())), ("Areas", AREAS)])
+def test_the_manual_lists_each_stage_and_area(heading, names):
+    section = (REPOSITORY / "docs/internals/testing.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    cells = re.findall(r"^\|(.*?)\|", section, re.MULTILINE)
+    assert sorted(re.findall(r"`(\w+)`", "".join(cells))) == sorted(names)
+
+
 def test_each_stage_of_all_can_be_started_alone():
     assert list(steps("all", ())) == ["lint", *(stage.name for stage in STAGES)]
     assert [list(steps(name, ())) for name in steps("all", ())] == [[name] for name in steps("all", ())]
