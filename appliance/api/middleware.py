@@ -171,7 +171,8 @@ class Middleware:
         if refusal is not None:
             headers = {"www-authenticate": 'Bearer, Basic realm="Patroni"'} if refusal.status == 401 else None
             return _text(refusal.status, refusal.detail, headers)
-        reply = await manual(self._dispatcher, method, name, body, scope["state"]["requester"])
+        key = Headers(scope=scope).get("idempotency-key", "")
+        reply = await manual(self._dispatcher, method, name, body, scope["state"]["requester"], key)
         if reply.json:
             return Response(reply.body, reply.status, media_type="application/json")
         return _text(reply.status, reply.body)

@@ -2,11 +2,13 @@
 
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
-from typing import Annotated, TypeVar
+from functools import wraps
+from inspect import Parameter, Signature, signature
+from typing import Annotated, Any, TypeVar
 
 import typer
 
@@ -81,6 +83,36 @@ class RunOptions:
     output: Format
     quiet: bool = False
     """Do not list the changed settings."""
+
+
+def run_options(
+    timeout: str = "", *, wait: object = None, asks: bool = True
+) -> Callable[[Callable[..., int]], Callable[..., int]]:
+    """Add --yes, --dry-run and --output to a command, and pass them as its first parameter, a `RunOptions`.
+
+    A default `timeout` adds --timeout, and an annotation in `wait` adds --wait. Without `asks`, --yes has no effect.
+    """
+    shared = (
+        ("yes", Yes, False),
+        ("dry_run", DryRun, False),
+        ("wait", wait, True),
+        ("timeout", timeout and Timeout, timeout),
+        ("output", Output, Format.TABLE),
+    )
+
+    def decorate(function: Callable[..., int]) -> Callable[..., int]:
+        @wraps(function)
+        def command(*, yes: bool, dry_run: bool, output: Format, wait: bool = True, **own: Any) -> int:
+            timeout_s = seconds("--timeout", own.pop("timeout")) if timeout else 0.0
+            return function(RunOptions(yes or not asks, dry_run, wait, timeout_s, output), **own)
+
+        _, *parameters = signature(function).parameters.values()
+        parameters += (Parameter(n, Parameter.KEYWORD_ONLY, default=d, annotation=a) for n, a, d in shared if a)
+        vars(command)["__signature__"] = Signature(parameters)
+        command.__annotations__ = {each.name: each.annotation for each in parameters}
+        return command
+
+    return decorate
 
 
 def _expect_cluster(name: str) -> str:

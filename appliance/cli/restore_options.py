@@ -40,8 +40,8 @@ def repository(number: int) -> dict[str, int]:
     return {} if number == 1 else {"repo": number}
 
 
-def accepted(**options: bool) -> dict[str, bool]:
-    """Return the options that are set. A node of 0.2.0 refuses their keys."""
+def accepted(**options: object) -> dict[str, object]:
+    """Return the options that are set. An older node refuses their keys."""
     return {name: value for name, value in options.items() if value}
 
 

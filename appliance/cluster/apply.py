@@ -7,6 +7,7 @@ unchanged. Text that is stored in the state comes from wording.py.
 
 import json
 from collections.abc import Mapping
+from functools import partial
 from typing import assert_never
 
 from appliance.cluster import (
@@ -18,6 +19,7 @@ from appliance.cluster import (
     member_validation,
     operations,
     progress,
+    receipts,
     synchronous,
     wording,
 )
@@ -67,6 +69,7 @@ from appliance.cluster.commands import (
     Recovered,
     Release,
     RemoveMember,
+    Requested,
     RevokeToken,
     SetConfig,
     SetGuarded,
@@ -154,7 +157,8 @@ def refusal_of(state: ClusterState, command: Command) -> str | None:
 
 
 def _apply(state: ClusterState, command: Command) -> Applied:
-    answer = joint.step(state, command, _alone)
+    step = partial(joint.step, state, alone=_alone)
+    answer = receipts.keep(state, command, step) if isinstance(command, Requested) else step(command)
     return Applied(state, refused=answer) if isinstance(answer, str) else Applied(answer)
 
 
@@ -283,6 +287,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return upgrade.step(state, command)
         case _ if isinstance(command, JointCommand):
             return "joint.moved: joint operations cannot be nested"
+        case Requested():
+            return "command.malformed: requests cannot be nested"
         case _:
             assert_never(command)
 

@@ -24,6 +24,7 @@ from appliance.cluster.records import (
     OperationKind,
     Order,
     Phase,
+    Receipt,
     RestartWish,
     Standstill,
 )
@@ -291,6 +292,14 @@ class BeginScheduled:
 
 
 @frozen
+class BeginScheduledTo(BeginScheduled):
+    """Start a scheduled switchover with a target that was selected at the start time."""
+
+    since_format: ClassVar[int] = 4
+    target: str = ""
+
+
+@frozen
 class BeginStep:
     """Start a member's step. `replaces` identifies the process, configuration or data directory to replace."""
 
@@ -419,6 +428,17 @@ class StartUnheld:
     start: StartOperation
 
 
+@frozen
+class Requested:
+    """Apply a request's own command, and keep the request. `apply` does not interpret the arguments."""
+
+    since_format: ClassVar[int] = 4
+    receipt: Receipt
+    arguments: Mapping[str, object] = field(hash=False)
+    command: str
+    """encoded"""
+
+
 Command = (
     Announce
     | RemoveMember
@@ -471,6 +491,8 @@ Command = (
     | CitusCommand
     | DropCommand
     | JointCommand
+    | Requested
+    | BeginScheduledTo
 )
 
 

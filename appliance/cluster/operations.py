@@ -8,6 +8,7 @@ from appliance.cluster.backup.values import Task
 from appliance.cluster.commands import (
     AdvanceOperation,
     BeginScheduled,
+    BeginScheduledTo,
     BeginStep,
     CancelOperation,
     EndStep,
@@ -226,7 +227,8 @@ def begin_scheduled(state: ClusterState, command: BeginScheduled) -> ClusterStat
     if operation.phase is not Phase.SCHEDULED:
         return f"operation.phase: {command.id} is already {operation.phase}"
     steps = tuple(Step(name) for name in command.members)
-    due = replace(operation, epoch=command.epoch, steps=steps, rolling=command.rolling)
+    target = command.target if isinstance(command, BeginScheduledTo) else operation.target
+    due = replace(operation, target=target, epoch=command.epoch, steps=steps, rolling=command.rolling)
     begun = _begin(state, due, command.at)
     return begun if isinstance(begun, str) else replaced(state, begun)
 

@@ -158,6 +158,8 @@ class Operation:
     """for a restart or reload; a scheduled one selects its members when it is due"""
     task: Task | None = None
     """set if it uses the backup repository"""
+    request: Mapping[str, object] | None = field(default=None, hash=False)
+    """the request's arguments, without secrets; None before format 4, and for most automatic operations"""
 
     @property
     def step(self) -> Step | None:
@@ -168,6 +170,15 @@ class Operation:
     def next_step(self) -> Step | None:
         """The running or next step; None when all are done."""
         return next((step for step in self.steps if not step.done), None)
+
+
+@frozen
+class Receipt:
+    """Identifies an accepted request. The API does not show it, because the digest also covers secrets."""
+
+    id: str
+    kind: str
+    digest: str
 
 
 class Change(StrEnum):

@@ -23,6 +23,7 @@ from appliance.cluster.records import (
     Operation,
     OperationKind,
     Phase,
+    Receipt,
     Standstill,
     Step,
 )
@@ -132,6 +133,8 @@ class ClusterState:
     integrity: Integrity = field(default_factory=Integrity)
     joint: Joint | None = None
     """the last operation with other clusters (R30)"""
+    receipts: tuple[Receipt, ...] = ()
+    """of the recent requests and of all kept operations, newest last; empty before format 4"""
 
     @property
     def primary(self) -> str | None:

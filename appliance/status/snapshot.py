@@ -179,6 +179,8 @@ class OperatorRequest:
     dry_run: bool = False
     right: Right = Right.ADMIN
     """the requester's scope"""
+    digest: str = ""
+    """of the request as the client gave it; empty from a node's own rules, and from releases before 0.4.0"""
 
 
 @frozen

@@ -11,13 +11,17 @@ from threading import Thread
 from typing import TypeVar
 
 from appliance.api.http.placeholders import with_real_values, without_real_values
+from appliance.cluster.receipts import is_known
 from appliance.cluster.records import Operation, Right
 from appliance.frozen import replace
-from appliance.ha.model.requests import Configure, extra_wait_s
+from appliance.ha.leader.operations import spec_of
+from appliance.ha.model.requests import Configure, Remove, extra_wait_s
 from appliance.status.cluster import ClusterView, cluster_view
 from appliance.status.features import FeatureCalls
+from appliance.status.repeats import Repeats, is_repeat
 from appliance.status.snapshot import Gateway, InviteRequest, Logs, NodeSnapshot, OperatorAnswer, OperatorRequest
 
+KEY_PATTERN = r"^[A-Za-z0-9._:-]{1,128}$"
 SUBMIT_LIMIT_S = 5.0
 READ_LIMIT_S = 2.0
 _MARGIN_S = 1.0
@@ -43,6 +47,7 @@ class Dispatcher:
     def __init__(self, gateway: Gateway) -> None:
         self.gateway = gateway
         self.features = FeatureCalls()
+        self._repeats = Repeats()
         self._in_flight = 0
         self._closed = False
 
@@ -59,7 +64,24 @@ class Dispatcher:
 
     async def ask(self, request: OperatorRequest | InviteRequest) -> OperatorAnswer:
         """Forward one request to the Raft leader. Always returns within the submit timeout plus a margin."""
-        if not (isinstance(request, OperatorRequest) and isinstance(request.wish, Configure)):
+        if isinstance(request, InviteRequest):
+            return await self._forward(request)
+        state = self.gateway.published().state
+        if (unmet := spec_of(request.wish.kind).unmet(request.wish, request.right, state.format)) is not None:
+            return OperatorAnswer("refused", request.id, unmet.code, unmet.detail)
+        known = self._repeats.answer(state, request)
+        if known is not None and not (known.outcome == "accepted" and isinstance(request.wish, Remove)):
+            return known  # only the Raft leader waits for the end of a removal
+        if is_repeat(answer := await self._forward_with_secrets(request)):
+            await self.caught_up()
+        return self._repeats.conclude(self.gateway.published().state, request, answer)
+
+    def knows(self, key: str) -> bool:
+        """Return whether a request with this key was accepted. A retry of it may name a time that has passed."""
+        return is_known(self.gateway.published().state, key)
+
+    async def _forward_with_secrets(self, request: OperatorRequest) -> OperatorAnswer:
+        if not isinstance(request.wish, Configure):
             return await self._forward(request)
         held = self.gateway.published().state.config
         answer = await self._forward(replace(request, wish=with_real_values(request.wish, held)))

@@ -12,11 +12,12 @@ from typing import TypeGuard
 
 from appliance.api.http.auth import Requester, sees_secrets
 from appliance.api.http.body import NAME_LIMIT, read_body
-from appliance.api.http.dispatcher import SEEN_LIMIT_S, Dispatcher, new_id
+from appliance.api.http.dispatcher import KEY_PATTERN, SEEN_LIMIT_S, Dispatcher, new_id
 from appliance.api.patroni.documents import config_document
 from appliance.cluster.config_parsers import ConfigError, typed_duration_s
 from appliance.cluster.records import Operation, OperationKind, Phase, RestartWish
-from appliance.frozen import frozen
+from appliance.frozen import frozen, replace
+from appliance.ha.admission.idempotency import digest_of
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model.requests import (
     Cancel,
@@ -30,6 +31,7 @@ from appliance.ha.model.requests import (
     Switchover,
 )
 from appliance.input import InputError
+from appliance.status.repeats import MISMATCH, REPEATED
 from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 
 RESULT_LIMIT_S = 20.0
@@ -67,19 +69,31 @@ class Caller:
     dispatcher: Dispatcher
     requester: Requester
     route: str
+    key: str = ""
+    given: Body | None = None
+    """compared in a retry instead of the request, if that depends on the state"""
+
+    @property
+    def retries(self) -> bool:
+        return self.dispatcher.knows(self.key)
 
     async def ask(self, wish: Request) -> tuple[str, OperatorAnswer]:
         """Submit a request. Return the operation ID and the Raft leader's response."""
-        identity = self.requester
-        request = OperatorRequest(new_id(), identity.name, wish, f"Patroni's {self.route}", right=identity.right)
-        return request.id, await self.dispatcher.ask(request)
+        identity, name, reason = self.requester, self.key or new_id(), f"Patroni's {self.route}"
+        digest = digest_of(self.given or wish, reason)
+        reply = await self.dispatcher.ask(
+            OperatorRequest(name, identity.name, wish, reason, False, identity.right, digest)
+        )
+        if reply.code == MISMATCH:
+            raise _Refused(422, f"{reply.message}; {reply.hint}")
+        return name, reply
 
 
 async def _switchover(caller: Caller, body: Body) -> Text:
     leader, candidate = _names(body)
     if not leader:
         raise _Refused(400, "Switchover could be performed only from a specific leader")
-    return await _move(caller, leader, candidate, _moment(body.get("scheduled_at")))
+    return await _move(caller, leader, candidate, _moment(caller, body.get("scheduled_at")))
 
 
 async def _failover(caller: Caller, body: Body) -> Text:
@@ -108,7 +122,9 @@ async def _move(caller: Caller, leader: str, candidate: str, due_unix_s: float |
         return Text(503, f"{kind.capitalize()} status unknown")
     if ended.phase is not Phase.DONE:
         return Text(503, f"{kind.capitalize()} failed: {ended.message}")
-    primary = caller.dispatcher.gateway.published().state.leader or ended.target
+    primary = (
+        (reply.code == REPEATED and ended.target) or caller.dispatcher.gateway.published().state.leader or ended.target
+    )
     if candidate and primary != candidate:
         return Text(200, f'{verb.capitalize()} over to "{primary}" instead of "{candidate}"')
     return Text(200, f'Successfully {verb} over to "{primary}"')
@@ -119,10 +135,11 @@ async def _restart(caller: Caller, body: Body) -> Text:
     if unknown:
         raise _Refused(400, f"Unknown filter for the scheduled restart: {unknown[0]}")
     published = caller.dispatcher.gateway.published()
-    due_unix_s = _moment(body.get("schedule"))
-    if due_unix_s is not None and published.state.pause is not None:
+    due_unix_s = _moment(caller, body.get("schedule"))
+    schedules = due_unix_s is not None and not caller.retries
+    if schedules and published.state.pause is not None:
         raise _Refused(500, "Can't schedule restart in the paused state")
-    if due_unix_s is not None and _scheduled(published.state.operations, OperationKind.RESTART, published.node):
+    if schedules and _scheduled(published.state.operations, OperationKind.RESTART, published.node):
         raise _Refused(409, "Another restart is already scheduled")
     whose = RestartWish(
         members=(published.node,),
@@ -150,8 +167,9 @@ async def _reload(caller: Caller, _body: Body) -> Text:
 async def _reinitialize(caller: Caller, body: Body) -> Text:
     published = caller.dispatcher.gateway.published()
     source = published.state.leader if body.get("from_leader") or body.get("from-leader") else None
-    if body.get("force") and published.state.primary not in {None, published.node}:
-        await _cancel_own_operations(caller)
+    if body.get("force") and published.state.primary not in {None, published.node} and not caller.retries:
+        await _cancel_own_operations(replace(caller, key=""))
+    caller = replace(caller, given={published.node: body})
     _, reply = await caller.ask(Reinit(published.node, source or ""))
     return Text(200, "reinitialize started") if reply.outcome == "accepted" else Text(503, reply.message)
 
@@ -180,10 +198,12 @@ async def _configure(caller: Caller, body: Body, *, whole: bool) -> Text:
     dispatcher, settings = caller.dispatcher, {key: value for key, value in body.items() if key != "pause"}
     if not isinstance(body.get("pause"), bool | None):
         raise _Refused(400, "pause must be true, false or null")
+    caller = replace(caller, given=body)
     if whole or settings or "pause" not in body:
         held = dispatcher.gateway.published().state.config.version
         _expect_taken((await caller.ask(Configure(settings, whole=whole)))[1])
         await dispatcher.configured(held, SEEN_LIMIT_S)
+        caller = replace(caller, key=caller.key and f"{caller.key}/pause")
     wanted, paused = bool(body.get("pause")), dispatcher.gateway.published().state.pause is not None
     # Writing back an unchanged document must not remove the expiry time of a pause.
     if (wanted != paused) if whole else ("pause" in body):
@@ -212,10 +232,11 @@ async def _delete_restart(caller: Caller, _body: Body) -> Text:
 
 async def _delete(caller: Caller, kind: OperationKind, node: str, done: str, nothing: str) -> Text:
     found = _scheduled(caller.dispatcher.gateway.published().state.operations, kind, node)
-    if not found:
+    names, caller = [""] if caller.retries else [each.id for each in found], replace(caller, given={"node": node})
+    if not names:
         return Text(404, nothing)
-    for operation in found:
-        _, reply = await caller.ask(Cancel(operation.id))
+    for name in names:  # the key is used up by the last one, so that a retry finds the rest
+        _, reply = await (caller if name == names[-1] else replace(caller, key="")).ask(Cancel(name))
         if reply.outcome != "accepted":
             return Text(409, reply.message)
     return Text(200, done)
@@ -237,11 +258,12 @@ WITHOUT_A_BODY = frozenset({"restart", "reload", "reinitialize"})
 """Routes whose body is optional. Patroni requires a Content-Length for all others."""
 
 
-async def manual(dispatcher: Dispatcher, method: str, name: str, raw: bytes, requester: Requester) -> Text:
-    """Handle a request for one of ROUTES."""
+async def manual(dispatcher: Dispatcher, method: str, name: str, raw: bytes, requester: Requester, key: str) -> Text:
+    """Handle a request for one of ROUTES. Patroni ignores an idempotency key, so no key is refused for its form."""
+    key = key if not key or re.fullmatch(KEY_PATTERN, key) else digest_of(key)
     try:
         body = _object(raw) if raw or (method != "DELETE" and name not in WITHOUT_A_BODY) else {}
-        return await ROUTES[method, name](Caller(dispatcher, requester, f"{method} /{name}"), body)
+        return await ROUTES[method, name](Caller(dispatcher, requester, f"{method} /{name}", key), body)
     except _Refused as refused:
         return refused.text
 
@@ -267,7 +289,7 @@ def _may_be_a_name(value: object) -> TypeGuard[str]:
     return isinstance(value, str) and len(value) <= NAME_LIMIT
 
 
-def _moment(value: object) -> float | None:
+def _moment(caller: Caller, value: object) -> float | None:
     """Parse a scheduled time as Unix time. None means immediately."""
     if not value:
         return None
@@ -279,7 +301,7 @@ def _moment(value: object) -> float | None:
         ) from None
     if found.tzinfo is None:
         raise _Refused(400, "Timezone information is mandatory for the scheduled timestamp")
-    if found < datetime.now(UTC):
+    if found < datetime.now(UTC) and not caller.retries:
         raise _Refused(422, "Cannot schedule an event in the past")
     return found.timestamp()
 

@@ -26,11 +26,12 @@ from appliance.api.v1.schemas import (
     TransferBody,
     Transferred,
 )
-from appliance.api.v1.submission import REFUSALS, accepted, expect_backups, expect_format, expect_links
+from appliance.api.v1.submission import REFUSALS, accepted
 from appliance.cluster.config_input import unwrapped
 from appliance.cluster.records import Right
 from appliance.frozen import replace
 from appliance.ha.model import requests
+from appliance.status.repeats import REPEATED
 from appliance.status.snapshot import InviteRequest
 
 _BOOTSTRAPPED: dict[int | str, dict[str, Any]] = {
@@ -85,14 +86,9 @@ router = Router(prefix="/api/v1", dependencies=[TOKEN])
 async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> JSONResponse:
     """Initialize the cluster. Call this once, on any node."""
     dispatcher, wish = asked.dispatcher, requests.Bootstrap(standby_of=body.standby_of)
-    if body.standby_of:
-        expect_links(asked)
     if (source := body.from_backup) is not None:
-        expect_backups(asked, allow_damage=source.allow_damage)
         wish = replace(wish, stanza=source.stanza, target=source.target.value(), allow_damage=source.allow_damage)
-        if source.with_config:
-            expect_format(asked, 3, "backup.format", "--with-config needs state format 3")
-            wish = replace(wish, with_config=True)
+        wish = replace(wish, with_config=source.with_config)
     reply = await accepted(dispatcher, asked.for_(wish, body.reason))
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
@@ -111,7 +107,9 @@ async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> 
 async def invite(asked: Submitted, body: InviteBody) -> JSONResponse:
     """Create a join token that lets one node join the cluster."""
     valid_for_s = parse_duration_s("valid_for", body.valid_for)
-    asked.expect(Right.ADMIN)
+    if (scope := asked.requester.right) is not Right.ADMIN:
+        detail = f"permission denied: the token has scope {scope}, but this request needs scope {Right.ADMIN}"
+        raise ProblemError(problem(403, "access.right", detail))
     if asked.dry_run:
         return answer(DryRun(f"a join token for {body.name} would be created", ()))
     expires_at = datetime.now(UTC) + timedelta(seconds=valid_for_s)
@@ -148,7 +146,8 @@ async def _configure(asked: Submission, wish: requests.Configure, reason: str) -
         raise ProblemError(problem(412, "config.version", detail, hint=hint)) from None
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
-    seen = await asked.dispatcher.configured(held if wish.version is None else wish.version, SEEN_LIMIT_S)
+    based_on = held if wish.version is None else wish.version
+    seen = reply.code == REPEATED or await asked.dispatcher.configured(based_on, SEEN_LIMIT_S)
     return config_answer(asked.dispatcher, 200 if seen else 202, secrets=sees_secrets(asked.requester))
 
 
@@ -174,7 +173,6 @@ async def transfer_leader(asked: Submitted, body: TransferBody = TransferBody())
 @router.post("/removals", response_model=None, responses=_REMOVED)
 async def removal(asked: Submitted, body: RemovalBody) -> JSONResponse:
     """Remove a member permanently. The Raft leader then removes it from the Raft cluster."""
-    asked.expect(Right.ADMIN)
     wish = requests.Remove(body.member, body.force)
     reply = await accepted(asked.dispatcher, asked.for_(wish, body.reason))
     if asked.dry_run:

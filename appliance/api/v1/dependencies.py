@@ -7,14 +7,15 @@ from fastapi.security import HTTPBearer
 from starlette.responses import JSONResponse
 
 from appliance.api.http.auth import Requester, sees_secrets
-from appliance.api.http.dispatcher import Dispatcher, new_id
+from appliance.api.http.dispatcher import KEY_PATTERN, Dispatcher, new_id
 from appliance.api.http.problem import Mistake, ProblemError, problem
-from appliance.api.v1.schemas import ConfigView
+from appliance.api.v1.schemas import Body, ConfigView
 from appliance.cluster.config_parsers import ConfigError, typed_duration_s
 from appliance.cluster.json_values import to_json
-from appliance.cluster.records import Config, Right
+from appliance.cluster.records import Config
 from appliance.cluster.redaction import hidden_setting
-from appliance.frozen import frozen
+from appliance.frozen import frozen, replace
+from appliance.ha.admission.idempotency import digest_of
 from appliance.ha.model import requests
 from appliance.status.snapshot import OperatorRequest
 
@@ -63,7 +64,7 @@ async def fresh_enough(dispatcher: AtDesk, consistency: _Consistency = "local") 
 
 WaitS = Annotated[float, Depends(_wait_s)]
 
-_KEY = Header(pattern=r"^[A-Za-z0-9._:-]{1,128}$", description="Used as the operation ID.")
+_KEY = Header(pattern=KEY_PATTERN, description="Used as the operation ID.")
 
 
 @frozen
@@ -75,19 +76,17 @@ class Submission:
     id: str
     wait_s: float
     dry_run: bool
+    given: object = None
+
+    def as_given(self, *given: object) -> "Submission":
+        """Compare a retry by these values, if the request also depends on the clock, the state or chance."""
+        return replace(
+            self, given=[e.model_dump(mode="json", exclude_defaults=True) if isinstance(e, Body) else e for e in given]
+        )
 
     def for_(self, wish: requests.Request, reason: str = "") -> OperatorRequest:
-        identity = self.requester
-        return OperatorRequest(self.id, identity.name, wish, reason, self.dry_run, identity.right)
-
-    def expect(self, right: Right) -> None:
-        """Raise ProblemError 403 if the requester's scope is too low."""
-        if not self.requester.right.includes(right):
-            detail = (
-                f"permission denied: {self.requester.name} has scope {self.requester.right}, but this request"
-                f" needs scope {right}"
-            )
-            raise ProblemError(problem(403, "access.right", detail))
+        identity, digest = self.requester, digest_of(self.given or wish, reason)
+        return OperatorRequest(self.id, identity.name, wish, reason, self.dry_run, identity.right, digest)
 
 
 def _submission(

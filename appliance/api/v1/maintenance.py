@@ -29,7 +29,7 @@ router = Router(prefix="/api/v1", dependencies=[TOKEN])
 @router.put("/pause", response_model=None, responses=ORDERED)
 async def pause(asked: Submitted, body: RestBody = RestBody()) -> JSONResponse:
     """Disable automatic failover and restarts. A new pause replaces the current one."""
-    return await submit_order(asked, requests.Pause(_until(body)), body.reason)
+    return await submit_order(asked.as_given(body), requests.Pause(_until(body)), body.reason)
 
 
 @router.delete("/pause", response_model=None, responses=ORDERED)
@@ -44,7 +44,7 @@ async def begin_maintenance(name: str, asked: Submitted, body: RestBody = RestBo
 
     If it is the primary, it switches over. It stops being a synchronous standby and raises no alerts.
     """
-    return await submit_order(asked, requests.Maintain(name, True, _until(body)), body.reason)
+    return await submit_order(asked.as_given(name, body), requests.Maintain(name, True, _until(body)), body.reason)
 
 
 @router.delete("/members/{name}/maintenance", response_model=None, responses=ORDERED)

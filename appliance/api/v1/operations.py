@@ -13,7 +13,7 @@ from appliance.api.http.problem import ProblemError, problem
 from appliance.api.v1.dependencies import TOKEN, Submitted, answer
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import DryRun, FailoverBody, ReinitBody, RestartBody, SwitchoverBody
-from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation, expect_backups, expect_zones
+from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation
 from appliance.cluster.records import Operation, RestartWish
 from appliance.ha.model import requests
 
@@ -31,16 +31,8 @@ router = Router(prefix="/api/v1", dependencies=[TOKEN])
 @router.post("/switchovers", status_code=202, response_model=None, responses=BEGUN)
 async def switchover(asked: Submitted, body: SwitchoverBody = SwitchoverBody()) -> JSONResponse:
     """Switch over to another member without data loss, now or at the time given in `at`."""
-    if body.allow_slot_loss and body.at is not None:
-        raise ProblemError(problem(422, "request.invalid", "allow_slot_loss: a scheduled switchover cannot use it"))
-    if body.allow_unfit and (body.at is not None or not body.to):
-        raise ProblemError(problem(422, "request.invalid", "allow_unfit: needs `to`, and cannot be scheduled"))
-    if body.zone and body.to:
-        raise ProblemError(problem(422, "request.invalid", "zone: cannot be combined with `to`"))
-    if body.zone:
-        expect_zones(asked)
     request = requests.Switchover(
-        body.to, body.source, _due(body.at), body.allow_slot_loss, body.zone, body.no_hold, body.allow_unfit
+        body.to, body.source, _due(asked, body.at), body.allow_slot_loss, body.zone, body.no_hold, body.allow_unfit
     )
     return await begin_operation(asked, request, body.reason)
 
@@ -60,18 +52,15 @@ async def failover(asked: Submitted, body: FailoverBody) -> JSONResponse:
 async def restart(asked: Submitted, body: RestartBody = RestartBody()) -> JSONResponse:
     """Restart PostgreSQL on one member at a time. Each must be running again before the next one stops."""
     whose = RestartWish(body.members, body.role, body.pending, body.below_version, body.rolling, body.timeout_s)
-    return await begin_operation(asked, requests.Restart(whose, _due(body.at)), body.reason)
+    return await begin_operation(asked, requests.Restart(whose, _due(asked, body.at)), body.reason)
 
 
 @router.post("/reinits", status_code=202, response_model=None, responses=BEGUN)
 async def reinit(asked: Submitted, body: ReinitBody) -> JSONResponse:
     """Reinitialize a standby from a new base backup. The old data directory is kept until the standby streams."""
-    wish = requests.Reinit(body.member, body.source)
+    wish = requests.Reinit(body.member, body.source, delta=body.delta)
     if body.source == "backup" and body.source not in asked.dispatcher.gateway.published().state.members:
-        expect_backups(asked)
         wish = requests.Reinit(body.member, from_backup=True, delta=body.delta)
-    elif body.delta:
-        raise ProblemError(problem(422, "request.invalid", "delta: is possible only from the backup repository"))
     return await begin_operation(asked, wish, body.reason)
 
 
@@ -84,11 +73,11 @@ async def cancel(operation: str, asked: Submitted) -> JSONResponse:
     return answer(ended or DryRun(reply.message, reply.checks))
 
 
-def _due(at: datetime | None) -> float | None:
+def _due(asked: Submitted, at: datetime | None) -> float | None:
     """Convert to Unix time. Raises ProblemError for a time in the past."""
     if at is None:
         return None
-    if at < datetime.now(UTC):
+    if at < datetime.now(UTC) and not asked.dispatcher.knows(asked.id):
         raise ProblemError(
             problem(
                 422, "request.invalid", f"at: {at.isoformat()} is in the past", hint="omit `at` to start immediately"

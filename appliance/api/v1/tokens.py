@@ -10,9 +10,9 @@ from starlette.responses import JSONResponse
 from appliance.api.v1.dependencies import TOKEN, AtDesk, Submitted, answer, parse_duration_s
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import DryRun, TokenBody, Tokens, TokenView
-from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.api.v1.submission import REFUSALS, accepted, create_token
 from appliance.cluster.api_tokens import digest, told
-from appliance.cluster.records import ApiToken, Right
+from appliance.cluster.records import ApiToken
 from appliance.ha.model import requests
 
 _GIVEN: dict[int | str, dict[str, Any]] = {
@@ -35,7 +35,6 @@ async def listed(dispatcher: AtDesk) -> JSONResponse:
 
 @router.post("/tokens", status_code=201, response_model=None, responses=_GIVEN)
 async def give(asked: Submitted, body: TokenBody) -> JSONResponse:
-    asked.expect(Right.ADMIN)
     secret, now_unix_s = secrets.token_urlsafe(32), time.time()
     token = ApiToken(
         id=secrets.token_hex(4),
@@ -46,7 +45,7 @@ async def give(asked: Submitted, body: TokenBody) -> JSONResponse:
         requester=asked.requester.name,
         expires_unix_s=now_unix_s + parse_duration_s("valid_for", body.valid_for) if body.valid_for else None,
     )
-    reply = await accepted(asked.dispatcher, asked.for_(requests.GiveToken(token)))
+    reply = await create_token(asked.as_given(body), requests.GiveToken(token))
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
     return answer(_view(token, told(token, secret)), 201)
@@ -55,10 +54,9 @@ async def give(asked: Submitted, body: TokenBody) -> JSONResponse:
 @router.delete("/tokens/{token}", response_model=None, responses=_REVOKED)
 async def revoke(token: str, asked: Submitted) -> JSONResponse:
     """Revoke an API token by its ID or name."""
-    asked.expect(Right.ADMIN)
     state = asked.dispatcher.gateway.published().state
     found = next((known.id for known in state.api_tokens if token in {known.id, known.name}), token)
-    reply = await accepted(asked.dispatcher, asked.for_(requests.RevokeToken(found)))
+    reply = await accepted(asked.dispatcher, asked.as_given(token).for_(requests.RevokeToken(found)))
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
     return answer(Tokens(tuple(_view(known) for known in state.api_tokens if known.id != found)))

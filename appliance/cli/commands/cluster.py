@@ -24,8 +24,10 @@ from appliance.cli.options import (
     moment,
     named,
     one_of,
+    run_options,
     seconds,
 )
+from appliance.cli.restore_options import accepted
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 
@@ -180,7 +182,9 @@ def top(command: typer.Context, interval: Interval = "1s", all_contexts: AllCont
     return top(interval_s)
 
 
+@run_options("60s", wait=Wait)
 def switchover(
+    manner: RunOptions,
     _cluster: Cluster = "",
     source: Annotated[
         str | None,
@@ -204,39 +208,26 @@ def switchover(
     ] = False,
     at: At = "",
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "60s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Move the primary role to a standby without data loss.
 
     Use this while the primary is running. Writes are interrupted briefly, and the old primary becomes a standby.
     """
-    from appliance.cli.handlers.operation import switchover
+    from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
-    manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
-    if to is not None and zone is not None:
-        raise CommandError(Code.USAGE, "--zone cannot be combined with --to")
-    if allow_unfit and (to is None or at):
-        raise CommandError(Code.USAGE, "--allow-unfit needs --to, and cannot be combined with --at")
     if zone == "":
         raise CommandError(Code.USAGE, "--zone needs a zone name; see `appliance zones`")
-    members, due = (named("--to", to), named("--from", source)), moment("--at", at)
-    return switchover(
-        *members,
-        reason,
-        due,
-        manner,
-        allow_slot_loss=allow_slot_loss,
-        zone=zone or "",
-        no_hold=no_hold,
-        allow_unfit=allow_unfit,
-    )
+    body = {"to": named("--to", to), "from": named("--from", source), "reason": reason, "at": moment("--at", at)}
+    newer = accepted(allow_slot_loss=allow_slot_loss, zone=zone, no_hold=no_hold, allow_unfit=allow_unfit)
+    target = to or (f"the best candidate in zone {zone}" if zone else "the best candidate")
+    when = f"At {body['at']}, stop" if body["at"] else "Stop"
+    question = f"{when} writes for about a second and make {target} the primary?"
+    return carry_out(ChangeRequest("switchover", "/api/v1/switchovers", body | newer, question), manner)
 
 
+@run_options("10min", wait=Wait)
 def restart(
+    manner: RunOptions,
     members: Annotated[list[str] | None, typer.Argument(metavar="MEMBER", help="Restart these members.")] = None,
     all_members: Annotated[bool, typer.Option("--all", help="Restart all members that run PostgreSQL.")] = False,
     any_one: Annotated[
@@ -262,11 +253,6 @@ def restart(
     ] = False,
     at: At = "",
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "10min",
-    output: Output = Format.TABLE,
 ) -> int:
     """Restart PostgreSQL on members, one at a time.
 
@@ -280,11 +266,12 @@ def restart(
 
     names = without_cluster([named("MEMBER", name) for name in members or ()])
     chosen = Selection(names, all_members or bool(members and not names), role, pending, below_version, any_one)
-    manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
     return restart(chosen, rolling, reason, moment("--at", at), manner)
 
 
+@run_options("24h", wait=Wait)
 def reinit(
+    manner: RunOptions,
     members: Annotated[list[str], typer.Argument(metavar="MEMBER", help="Reinitialize this standby.")],
     source: Annotated[
         str | None,
@@ -302,11 +289,6 @@ def reinit(
         bool, typer.Option("--delta", help="With --from backup: reuse the old files. The old directory is not kept.")
     ] = False,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Reinitialize a standby from a new base backup.
 
@@ -322,13 +304,12 @@ def reinit(
         raise CommandError(Code.USAGE, "--from-leader cannot be combined with --from")
     if from_leader:
         source = leader_of(connect().cluster())  # without one, the Raft leader refuses the request
-    if delta and source != "backup":
-        raise CommandError(Code.USAGE, "--delta needs --from backup")
-    manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
     return reinit(names[0], named("--from", source), reason, manner, delta=delta)
 
 
+@run_options("60s", wait=Wait)
 def failover(
+    manner: RunOptions,
     to: Annotated[str, typer.Option(metavar="MEMBER", help="Promote this member.")],
     _cluster: Cluster = "",
     allow_data_loss: Annotated[
@@ -351,11 +332,6 @@ def failover(
         ),
     ] = "",
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "60s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Promote a standby when the primary is lost.
 
@@ -372,7 +348,6 @@ def failover(
     """
     from appliance.cli.handlers.failover import Stated, failover, failover_with_loss
 
-    manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
     if allow_data_loss:
         return failover_with_loss(named("--to", to), reason, Stated(cluster, stopped), manner)
     if cluster or stopped:
@@ -380,14 +355,8 @@ def failover(
     return failover(named("--to", to), reason, manner)
 
 
-def pause(
-    _cluster: Cluster = "",
-    for_: For = "",
-    reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
-) -> int:
+@run_options()
+def pause(manner: RunOptions, _cluster: Cluster = "", for_: For = "", reason: Reason = "") -> int:
     """Disable automatic failover and restarts.
 
     PostgreSQL keeps running, even without its node process, and operations that you request are still carried out. A
@@ -395,26 +364,24 @@ def pause(
     """
     from appliance.cli.handlers.maintenance import pause
 
-    return pause(for_, reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return pause(for_, reason, manner)
 
 
-def resume(_cluster: Cluster = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE) -> int:
+@run_options()
+def resume(manner: RunOptions, _cluster: Cluster = "") -> int:
     """Re-enable automatic failover and restarts after a pause."""
     from appliance.cli.handlers.maintenance import resume
 
-    return resume(RunOptions(yes, dry_run, True, 0.0, output))
+    return resume(manner)
 
 
+@run_options("60s", wait=WaitForMember)
 def maintenance(
+    manner: RunOptions,
     what: Annotated[str, typer.Argument(metavar="on|off", help="Start (on) or end (off) maintenance.")],
     member: Annotated[str, typer.Argument(metavar="MEMBER", help="Apply the change to this member.")],
     for_: For = "",
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: WaitForMember = True,
-    timeout: Timeout = "60s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Take a member out of service, or put it back.
 
@@ -424,7 +391,6 @@ def maintenance(
     """
     from appliance.cli.handlers.maintenance import begin_maintenance, end_maintenance
 
-    manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
     if what not in {"on", "off"}:
         raise CommandError(Code.USAGE, f"{what!r} is neither on nor off")
     if what == "off":

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Yes
+from appliance.cli.options import Output, Reason, RunOptions, run_options
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Show or change the cluster configuration.", no_args_is_help=True)
@@ -51,7 +51,9 @@ def get(
 
 
 @app.command("set")
+@run_options()
 def change(
+    manner: RunOptions,
     settings: Annotated[
         list[str],
         typer.Argument(
@@ -59,9 +61,6 @@ def change(
         ),
     ],
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
 ) -> int:
     """Change one or more settings atomically.
 
@@ -69,22 +68,25 @@ def change(
     """
     from appliance.cli.handlers import config
 
-    return config.change(settings, reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return config.change(settings, reason, manner)
 
 
 @app.command()
-def edit(reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE) -> int:
+@run_options()
+def edit(manner: RunOptions, reason: Reason = "") -> int:
     """Edit the cluster configuration in a text editor.
 
     Uses $VISUAL, $EDITOR or vi, in that order. Requires a terminal.
     """
     from appliance.cli.handlers import config
 
-    return config.edit(reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return config.edit(reason, manner)
 
 
 @app.command()
+@run_options()
 def apply(
+    manner: RunOptions,
     file: _File,
     replace: Annotated[
         bool,
@@ -94,9 +96,6 @@ def apply(
         ),
     ] = False,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
 ) -> int:
     """Merge settings from a file into the cluster configuration.
 
@@ -104,7 +103,7 @@ def apply(
     """
     from appliance.cli.handlers import config
 
-    return config.apply(file, replace, reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return config.apply(file, replace, reason, manner)
 
 
 @app.command()
@@ -147,12 +146,11 @@ def history(output: Output = Format.TABLE) -> int:
 
 
 @app.command()
+@run_options()
 def rollback(
+    manner: RunOptions,
     version: Annotated[int, typer.Argument(help="Restore this version, as listed by `appliance config history`.")],
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
 ) -> int:
     """Restore an earlier version of the cluster configuration.
 
@@ -160,7 +158,7 @@ def rollback(
     """
     from appliance.cli.handlers import config
 
-    return config.rollback(version, reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return config.rollback(version, reason, manner)
 
 
 @app.command()

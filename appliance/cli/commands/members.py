@@ -4,7 +4,14 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, WaitForMember, Yes, named, seconds
+from appliance.cli.options import (
+    Output,
+    Reason,
+    RunOptions,
+    WaitForMember,
+    named,
+    run_options,
+)
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="List, add, tag or remove cluster members.", no_args_is_help=True)
@@ -41,7 +48,9 @@ def add(
 
 
 @app.command()
+@run_options()
 def tag(
+    manner: RunOptions,
     member: Annotated[str, typer.Argument(metavar="MEMBER", help="Set the tags on this member.")],
     tags: Annotated[
         list[str],
@@ -51,9 +60,6 @@ def tag(
         ),
     ],
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
 ) -> int:
     """Set tags on a member, such as nofailover=true.
 
@@ -61,11 +67,13 @@ def tag(
     """
     from appliance.cli.handlers.maintenance import tag
 
-    return tag(named("MEMBER", member), tags, reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return tag(named("MEMBER", member), tags, reason, manner)
 
 
 @app.command()
+@run_options("60s", wait=WaitForMember)
 def remove(
+    manner: RunOptions,
     member: Annotated[str, typer.Argument(metavar="MEMBER", help="Remove this member.")],
     force: Annotated[
         bool,
@@ -74,11 +82,6 @@ def remove(
         ),
     ] = False,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: WaitForMember = True,
-    timeout: Timeout = "60s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Remove a member from the cluster permanently.
 
@@ -87,5 +90,4 @@ def remove(
     """
     from appliance.cli.handlers import members
 
-    manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
     return members.remove(named("MEMBER", member), force, reason, manner)

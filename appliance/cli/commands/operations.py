@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, RunOptions, Timeout, Yes, seconds
+from appliance.cli.options import Output, RunOptions, Timeout, run_options, seconds
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Track or cancel operations, such as switchovers.", no_args_is_help=True)
@@ -54,13 +54,12 @@ def wait(
 
 
 @app.command()
+@run_options()
 def cancel(
+    manner: RunOptions,
     operation: Annotated[
         str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance operations list`.")
     ],
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
 ) -> int:
     """Cancel a scheduled or running operation.
 
@@ -68,4 +67,4 @@ def cancel(
     """
     from appliance.cli.handlers import history, restart
 
-    return restart.cancel(history.operation_id(operation), RunOptions(yes, dry_run, True, 0.0, output))
+    return restart.cancel(history.operation_id(operation), manner)

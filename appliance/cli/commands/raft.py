@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, RunOptions, Yes, named
+from appliance.cli.options import DryRun, Output, RunOptions, Yes, named, run_options
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Inspect Raft, move its leader or recover a lost quorum.", no_args_is_help=True)
@@ -22,7 +22,9 @@ def status(output: Output = Format.TABLE) -> int:
 
 
 @app.command()
+@run_options()
 def transfer_leader(
+    manner: RunOptions,
     to: Annotated[
         str | None,
         typer.Option(
@@ -30,9 +32,6 @@ def transfer_leader(
             help="Make this member the Raft leader. Default: the other voter with the most complete log.",
         ),
     ] = None,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
 ) -> int:
     """Transfer Raft leadership to another voting member.
 
@@ -43,7 +42,7 @@ def transfer_leader(
     """
     from appliance.cli.handlers import raft
 
-    return raft.transfer_leader(named("--to", to), RunOptions(yes, dry_run, wait=True, timeout_s=0.0, output=output))
+    return raft.transfer_leader(named("--to", to), manner)
 
 
 @app.command()

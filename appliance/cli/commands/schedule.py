@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, RunOptions, Yes
+from appliance.cli.options import Output, RunOptions, run_options
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="List or cancel scheduled switchovers and restarts.", no_args_is_help=True)
@@ -19,15 +19,14 @@ def list_scheduled(output: Output = Format.TABLE) -> int:
 
 
 @app.command()
+@run_options()
 def cancel(
+    manner: RunOptions,
     operation: Annotated[
         str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance schedule list`.")
     ],
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
 ) -> int:
     """Cancel a scheduled operation."""
     from appliance.cli.handlers import history, restart
 
-    return restart.cancel(history.operation_id(operation), RunOptions(yes, dry_run, True, 0.0, output))
+    return restart.cancel(history.operation_id(operation), manner)

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, RunOptions, Yes
+from appliance.cli.options import Output, RunOptions, run_options
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Manage access tokens for the HTTP API.", no_args_is_help=True)
@@ -51,15 +51,14 @@ def create(
 
 
 @app.command()
+@run_options()
 def revoke(
+    manner: RunOptions,
     token: Annotated[
         str, typer.Argument(metavar="NAME|ID", help="Name or ID of the token, as listed by `appliance tokens list`.")
     ],
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
 ) -> int:
     """Revoke an API token."""
     from appliance.cli.handlers import tokens
 
-    return tokens.revoke(token, RunOptions(yes, dry_run, True, 0.0, output))
+    return tokens.revoke(token, manner)

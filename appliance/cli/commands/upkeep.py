@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, RunOptions, Timeout, Yes, seconds
+from appliance.cli.options import Output, RunOptions, run_options
 from appliance.cli.term.output import Format
 
 upgrade = typer.Typer(help="Upgrade PostgreSQL, or check an upgrade of pg-appliance.", no_args_is_help=True)
@@ -24,7 +24,9 @@ def check(output: Output = Format.TABLE) -> int:
 
 
 @passwords.command()
+@run_options("30s")
 def rotate(
+    manner: RunOptions,
     application: Annotated[
         bool,
         typer.Option(
@@ -41,10 +43,6 @@ def rotate(
             "`appliance dsn --user ROLE`. Can be repeated.",
         ),
     ] = None,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    timeout: Timeout = "30s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Generate new passwords for replication and rewind, or for a role.
 
@@ -53,4 +51,4 @@ def rotate(
     """
     from appliance.cli.handlers.passwords import rotate
 
-    return rotate(application, user or (), RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output))
+    return rotate(application, user or (), manner)

@@ -56,27 +56,6 @@ class ChangeRequest:
         )
 
 
-def switchover(
-    to: str,
-    source: str,
-    reason: str,
-    at: str | None,
-    manner: RunOptions,
-    *,
-    allow_slot_loss: bool = False,
-    zone: str = "",
-    no_hold: bool = False,
-    allow_unfit: bool = False,
-) -> int:
-    # Earlier releases refuse these keys.
-    newer = {"allow_slot_loss": allow_slot_loss, "zone": zone, "no_hold": no_hold, "allow_unfit": allow_unfit}
-    body = {"to": to, "from": source, "reason": reason, "at": at, **{k: v for k, v in newer.items() if v}}
-    target = to or f"the best candidate{zone and f' in zone {zone}'}"
-    when = f"At {at}, stop" if at else "Stop"
-    question = f"{when} writes for about a second and make {target} the primary?"
-    return carry_out(ChangeRequest("switchover", "/api/v1/switchovers", body, question), manner)
-
-
 def carry_out(change: ChangeRequest, manner: RunOptions) -> int:
     """Request and follow an operation. Use exit code 4 for a refusal, and exit code 5 if the outcome is unknown."""
     client, operation = connect(), secrets.token_hex(8)

@@ -4,8 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, RunOptions, Timeout, Yes, seconds
-from appliance.cli.term.output import Format
+from appliance.cli.options import DryRun, RunOptions, Yes, run_options
 
 app = typer.Typer(rich_markup_mode=None)
 Accept = Annotated[
@@ -15,26 +14,20 @@ Accept = Annotated[
 
 
 @app.callback(invoke_without_command=True)
-def adopt(
-    context: typer.Context,
-    accept: Accept = None,
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    timeout: Timeout = "10min",
-    output: Output = Format.TABLE,
-) -> int:
+@run_options("10min")
+def adopt(manner: RunOptions, context: typer.Context, accept: Accept = None) -> int:
     """Take over a server, or a Patroni or repmgr cluster.
 
     Run `adopt plan` on each host and start the nodes. `adopt --dry-run` then shows the checks and every setting. Run
     `adopt release` on each host, and `adopt` once to restart the servers. No data is copied, and writes stop once.
     """
     if context.invoked_subcommand is not None:
-        if accept or yes or dry_run:
+        if accept or manner.yes or manner.dry_run:
             raise typer.BadParameter(f"put the options after `{context.invoked_subcommand}`")
         return 0
     from appliance.features.adopt.cli import steps
 
-    return steps.adopt(accept or (), RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output))
+    return steps.adopt(accept or (), manner)
 
 
 @app.command()

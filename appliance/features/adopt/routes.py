@@ -11,8 +11,6 @@ from appliance.api.v1.dependencies import TOKEN, Submitted, answer
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, DryRun, Name
 from appliance.api.v1.submission import REFUSALS, accepted
-from appliance.cluster.adoption.values import SINCE_FORMAT
-from appliance.cluster.records import Right
 from appliance.features.adopt.rules.admission import ACCEPTABLE, AdoptRequest, Step
 
 _RESPONSES: dict[int | str, dict[str, Any]] = {
@@ -31,14 +29,10 @@ class AdoptionBody(Body):
 @router.post("/adoption", response_model=None, responses=_RESPONSES)
 async def adopt(asked: Submitted, body: AdoptionBody) -> JSONResponse:
     """Record one step of an adoption. `appliance adopt` uses this route, and does the work on each host itself."""
-    asked.expect(Right.ADMIN)
     shown = asked.dispatcher.gateway.published()
     if unknown := sorted(set(body.accept) - set(ACCEPTABLE)):
         detail = f"accept: {unknown[0]!r} cannot be accepted; valid codes: {', '.join(ACCEPTABLE)}"
         raise ProblemError(problem(422, "request.invalid", detail))
-    if shown.state.format < SINCE_FORMAT:  # the Raft leader might not understand the request
-        hint = "start the node on every host that `members` lists"
-        raise ProblemError(problem(409, "adopt.format", "not every member has reported", hint=hint))
     request = asked.for_(AdoptRequest(body.step, body.member, frozenset(body.accept)), "")
     reply = await accepted(asked.dispatcher, request)
     if not asked.dry_run:

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Wait, Yes, named, seconds
+from appliance.cli.options import Output, Reason, RunOptions, Wait, named, run_options
 from appliance.cli.restore_options import (
     AllowDamage,
     BackupLabel,
@@ -26,15 +26,12 @@ app = typer.Typer(help="Take and test backups, and read data from them.", no_arg
 
 
 @app.command()
+@run_options("24h", wait=Wait, asks=False)
 def now(
+    manner: RunOptions,
     full: Annotated[bool, typer.Option("--full", help="Copy all files, not only the changed ones.")] = False,
     repo: Repo = 1,
     reason: Reason = "",
-    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; a backup never asks
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Take a backup now.
 
@@ -43,7 +40,7 @@ def now(
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
     change = ChangeRequest("backup", "/api/v1/backups", {"full": full, "reason": reason, **repository(repo)}, "")
-    return carry_out(change, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
+    return carry_out(change, manner)
 
 
 @app.command("list")
@@ -67,15 +64,8 @@ def check(output: Output = Format.TABLE) -> int:
 
 
 @app.command()
-def drill(
-    repo: Repo = 1,
-    reason: Reason = "",
-    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; a drill never asks
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
-) -> int:
+@run_options("24h", wait=Wait, asks=False)
+def drill(manner: RunOptions, repo: Repo = 1, reason: Reason = "") -> int:
     """Prove that the newest sound backup can be restored.
 
     A standby restores it beside its data directory, replays the archived WAL, runs pg_amcheck and removes the copy. The
@@ -84,47 +74,30 @@ def drill(
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
     change = ChangeRequest("drill", "/api/v1/drills", {"reason": reason, **repository(repo)}, "")
-    return carry_out(change, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
+    return carry_out(change, manner)
 
 
 @app.command()
+@run_options("24h", wait=Wait)
 def expire(
+    manner: RunOptions,
     label: Annotated[
         str | None, typer.Argument(metavar="LABEL", help="Remove this backup and those that build on it.")
     ] = None,
     repo: Repo = 1,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Remove backups and their WAL, also from a full repository.
 
     Without LABEL, it removes those that backup.keep no longer needs. It first shows what can no longer be restored,
     and verifies the repository. The last sound backup is never removed.
     """
-    return _by_label(
-        "expire",
-        label,
-        repo,
-        reason,
-        "Delete these backups?",
-        RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output),
-    )
+    return _by_label("expire", label, repo, reason, "Delete these backups?", manner)
 
 
 @app.command()
-def verify(
-    repo: Repo = 1,
-    reason: Reason = "",
-    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; a verification never asks
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
-) -> int:
+@run_options("24h", wait=Wait, asks=False)
+def verify(manner: RunOptions, repo: Repo = 1, reason: Reason = "") -> int:
     """Check the checksums of all backups and archived WAL.
 
     Any damage or gap gives exit code 1. The setting backup.verify runs this on a schedule.
@@ -132,57 +105,37 @@ def verify(
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
     change = ChangeRequest("backup verify", "/api/v1/backups/verify", {"reason": reason, **repository(repo)}, "")
-    return carry_out(change, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
+    return carry_out(change, manner)
 
 
 @app.command()
+@run_options("24h", wait=Wait)
 def pin(
+    manner: RunOptions,
     label: Annotated[str, typer.Argument(metavar="LABEL", help="Keep this backup.")],
     repo: Repo = 1,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Keep a backup past backup.keep.
 
     The backups that it builds on and all later WAL stay too, so the repository grows until you unpin it.
     """
-    return _by_label(
-        "pin",
-        label,
-        repo,
-        reason,
-        "Pin this backup?",
-        RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output),
-    )
+    return _by_label("pin", label, repo, reason, "Pin this backup?", manner)
 
 
 @app.command()
+@run_options("24h", wait=Wait)
 def unpin(
+    manner: RunOptions,
     label: Annotated[str, typer.Argument(metavar="LABEL", help="Let this backup expire.")],
     repo: Repo = 1,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Remove the pin of a backup.
 
     It first shows what can no longer be restored after the next expiry.
     """
-    return _by_label(
-        "unpin",
-        label,
-        repo,
-        reason,
-        "Let this backup expire?",
-        RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output),
-    )
+    return _by_label("unpin", label, repo, reason, "Let this backup expire?", manner)
 
 
 app.command("find")(recovery.find)
@@ -201,7 +154,9 @@ def _by_label(verb: str, label: str | None, repo: int, reason: str, question: st
     return carry_out(ChangeRequest(f"backup {verb}", path, body, question, limit_s=REPOSITORY_LIMIT_S), manner)
 
 
+@run_options("24h", wait=Wait)
 def restore(
+    manner: RunOptions,
     to: To = "",
     to_lsn: ToLsn = "",
     to_name: ToName = "",
@@ -226,11 +181,6 @@ def restore(
     ] = False,
     repo: Repo = 1,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Restore the whole cluster to an earlier point in time.
 
@@ -255,4 +205,4 @@ def restore(
     change = ChangeRequest(
         "restore", "/api/v1/restores", body, "Replace the data of the whole cluster?", limit_s=REPOSITORY_LIMIT_S
     )
-    return carry_out(change, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))
+    return carry_out(change, manner)

@@ -7,12 +7,11 @@ from pydantic import Field, StrictBool
 from starlette.responses import JSONResponse
 
 from appliance.api.http.problem import Problem, ProblemError, problem
-from appliance.api.v1.dependencies import TOKEN, AtDesk, Submission, Submitted, answer, fresh_enough
+from appliance.api.v1.dependencies import TOKEN, AtDesk, Submitted, answer, fresh_enough
 from appliance.api.v1.schemas import AllowDamage, DryRun, Name, TargetBody, Text
-from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation, expect_backups
+from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation
 from appliance.cluster.backup.values import Target
-from appliance.cluster.records import Right
-from appliance.features.backup.bodies import RepositoryBody, in_format_3
+from appliance.features.backup.bodies import RepositoryBody
 from appliance.features.backup.recovery.routes import router
 from appliance.features.backup.rules.admission import (
     BackupRequest,
@@ -75,53 +74,49 @@ async def backups(dispatcher: AtDesk) -> JSONResponse:
 @router.post("/backups", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
 async def back_up(asked: Submitted, body: BackupBody = BackupBody()) -> JSONResponse:
     """Take a backup now."""
-    return await begin_operation(_supported(asked, body), BackupRequest(body.full, body.second), body.reason)
+    return await begin_operation(asked, BackupRequest(body.full, body.second), body.reason)
 
 
 @router.post("/backups/check", response_model=None, responses=_CHECKED, dependencies=[TOKEN])
 async def check(asked: Submitted) -> JSONResponse:
     """Test every member's access to the repository, archive a WAL segment, and list the repository again."""
-    request = replace(_supported(asked, RepositoryBody()).for_(CheckRequest()), dry_run=True)
+    request = replace(asked.for_(CheckRequest()), dry_run=True)
     return answer(DryRun("all checks passed", (await accepted(asked.dispatcher, request)).checks))
 
 
 @router.post("/backups/expire", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
 async def expire(asked: Submitted, body: ExpireBody = ExpireBody()) -> JSONResponse:
     """Remove backups and their WAL. A dry run names what can no longer be restored."""
-    asked.expect(Right.ADMIN)
-    return await begin_operation(in_format_3(asked), ExpireRequest(body.label or "", body.second), body.reason)
+    return await begin_operation(asked, ExpireRequest(body.label or "", body.second), body.reason)
 
 
 @router.post("/backups/verify", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
 async def verify_backups(asked: Submitted, body: VerifyBody = VerifyBody()) -> JSONResponse:
     """Check every stored backup file and WAL segment against its checksum."""
-    return await begin_operation(in_format_3(asked), VerifyRequest(body.second), body.reason)
+    return await begin_operation(asked, VerifyRequest(body.second), body.reason)
 
 
 @router.post("/backups/pin", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
 async def pin(asked: Submitted, body: PinBody) -> JSONResponse:
     """Keep a backup, and all later WAL, past the retention."""
-    return await begin_operation(in_format_3(asked), PinRequest(body.label, body.second), body.reason)
+    return await begin_operation(asked, PinRequest(body.label, body.second), body.reason)
 
 
 @router.post("/backups/unpin", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
 async def unpin(asked: Submitted, body: PinBody) -> JSONResponse:
     """Let a pinned backup expire. A dry run names what can then no longer be restored."""
-    asked.expect(Right.ADMIN)
-    return await begin_operation(in_format_3(asked), UnpinRequest(body.label, body.second), body.reason)
+    return await begin_operation(asked, UnpinRequest(body.label, body.second), body.reason)
 
 
 @router.post("/drills", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
 async def drill(asked: Submitted, body: DrillBody = DrillBody()) -> JSONResponse:
     """Restore the newest backup on a standby's host, check it with pg_amcheck, and remove it."""
-    return await begin_operation(_supported(asked, body), DrillRequest(body.second), body.reason)
+    return await begin_operation(asked, DrillRequest(body.second), body.reason)
 
 
 @router.post("/restores", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
 async def restore(asked: Submitted, body: RestoreBody) -> JSONResponse:
     """Restore the whole cluster to an earlier point. Later commits are given up."""
-    asked.expect(Right.ADMIN)
-    expect_backups(asked, allow_damage=body.allow_damage)
     if (body.target is None) != bool(body.from_open) or (body.from_open and (body.member or body.delta or body.second)):
         raise ProblemError(
             problem(422, "request.invalid", "give either target, or from_open without member, delta and repo")
@@ -129,11 +124,6 @@ async def restore(asked: Submitted, body: RestoreBody) -> JSONResponse:
     target = body.target.value() if body.target else Target()
     wish = RestoreRequest(target, body.member, body.delta, None, body.allow_damage, body.allow_data_loss, body.second)
     if body.from_open:
-        copy = in_format_3(asked).dispatcher.gateway.published().state.backups.open_copy
+        asked, copy = asked.as_given(body), asked.dispatcher.gateway.published().state.backups.open_copy
         wish = replace(wish, member=copy.member if copy else "", from_open=body.from_open)
-    return await begin_operation(_supported(asked, body), wish, body.reason)
-
-
-def _supported(asked: Submission, body: RepositoryBody) -> Submission:
-    expect_backups(asked)
-    return in_format_3(asked) if body.second else asked
+    return await begin_operation(asked, wish, body.reason)

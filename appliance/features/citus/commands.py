@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Yes, named, seconds
+from appliance.cli.options import Output, Reason, RunOptions, named, run_options
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 
@@ -42,15 +42,12 @@ def status(output: Output = Format.TABLE) -> int:
 
 
 @app.command()
+@run_options("24h", wait=_Wait)
 def rebalance(
+    manner: RunOptions,
     block_writes: _BlockWrites = False,
     stop: Annotated[bool, typer.Option("--stop", help="Stop the running rebalance. Moved shards stay.")] = False,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: _Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Spread the shards evenly over the worker groups.
 
@@ -60,34 +57,29 @@ def rebalance(
 
     if stop and block_writes:
         raise CommandError(Code.USAGE, "--stop cannot be combined with --block-writes")
-    manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
     return cli.rebalance(reason, manner, block_writes=block_writes, stop=stop)
 
 
 @app.command()
-def acknowledge_restore(
-    reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE
-) -> int:
+@run_options()
+def acknowledge_restore(manner: RunOptions, reason: Reason = "") -> int:
     """Accept the data of groups that were restored alone.
 
     Run this at the coordinator, after you have checked the data. It clears the finding and changes no data.
     """
     from appliance.features.citus import cli
 
-    return cli.acknowledge_restore(reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return cli.acknowledge_restore(reason, manner)
 
 
 @app.command()
+@run_options("24h", wait=_Wait)
 def remove(
+    manner: RunOptions,
     name: Annotated[str, typer.Argument(metavar="NAME", help="The cluster name or number of the worker group.")],
     block_writes: _BlockWrites = False,
     cancel: Annotated[bool, typer.Option("--cancel", help="Cancel the removal. Moved shards stay.")] = False,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: _Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Drain, unregister and unlink a worker group.
 
@@ -97,5 +89,4 @@ def remove(
 
     if cancel and block_writes:
         raise CommandError(Code.USAGE, "--cancel cannot be combined with --block-writes")
-    manner = RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output)
     return cli.remove(named("NAME", name), reason, manner, block_writes=block_writes, cancel=cancel)

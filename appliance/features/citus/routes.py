@@ -9,9 +9,6 @@ from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, Name, Text
-from appliance.api.v1.submission import expect_format, expect_links
-from appliance.cluster.citus.commands import AcknowledgeRestores
-from appliance.cluster.records import Right
 from appliance.features.citus.rules.admission import AcknowledgeRequest, RebalanceRequest, RemoveGroupRequest
 
 router = Router(prefix="/api/v1/citus", dependencies=[TOKEN])
@@ -38,21 +35,16 @@ class AcknowledgementBody(Body):
 @router.post("/acknowledgements", response_model=None, responses=ORDERED)
 async def acknowledge_restore(asked: Submitted, body: AcknowledgementBody = AcknowledgementBody()) -> JSONResponse:
     """Accept the data of the groups that were restored alone."""
-    asked.expect(Right.ADMIN)
-    expect_format(asked, AcknowledgeRestores.since_format, "link.format", "an acknowledgement needs state format 3")
     return await submit_order(asked, AcknowledgeRequest(), body.reason)
 
 
 @router.post("/rebalances", response_model=None, responses=ORDERED)
 async def rebalance_shards(asked: Submitted, body: RebalanceBody = RebalanceBody()) -> JSONResponse:
     """Start to spread the shards evenly over the worker groups. A dry run returns the plan."""
-    expect_links(asked)
     return await submit_order(asked, RebalanceRequest(body.block_writes, body.stop), body.reason)
 
 
 @router.post("/removals", response_model=None, responses=ORDERED)
 async def remove_group(asked: Submitted, body: GroupRemovalBody) -> JSONResponse:
     """Start to drain, unregister and unlink a worker group."""
-    asked.expect(Right.ADMIN)
-    expect_links(asked)
     return await submit_order(asked, RemoveGroupRequest(body.name, body.block_writes, body.cancel), body.reason)

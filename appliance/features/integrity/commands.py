@@ -4,13 +4,21 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Wait, Yes, bytes_of, named, seconds
-from appliance.cli.term.output import Format
+from appliance.cli.options import (
+    Reason,
+    RunOptions,
+    Wait,
+    bytes_of,
+    named,
+    run_options,
+)
 
 _Members = Annotated[list[str] | None, typer.Argument(metavar="[MEMBER]...", help="Take only these. Default: all.")]
 
 
+@run_options("7d", wait=Wait, asks=False)
 def verify(
+    manner: RunOptions,
     members: _Members = None,
     rate: Annotated[
         str | None,
@@ -21,11 +29,6 @@ def verify(
         bool, typer.Option("--accept-loss", help="Forget that earlier damage may have reached all members.")
     ] = False,
     reason: Reason = "",
-    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; it changes no data
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "7d",
-    output: Output = Format.TABLE,
 ) -> int:
     """Find damaged pages.
 
@@ -42,20 +45,11 @@ def verify(
         "accept_loss": accept_loss,
         "reason": reason,
     }
-    return cli.run(
-        "verify", "verifications", body, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output)
-    )
+    return cli.run("verify", "verifications", body, manner)
 
 
-def repair(
-    members: _Members = None,
-    reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
-) -> int:
+@run_options("24h", wait=Wait)
+def repair(manner: RunOptions, members: _Members = None, reason: Reason = "") -> int:
     """Replace damaged pages from a sound copy.
 
     It takes the pages that `verify` has found from another member, or else from a backup. Each damaged member restarts
@@ -64,4 +58,4 @@ def repair(
     from appliance.features.integrity import cli
 
     body = {"members": [named("MEMBER", each) for each in members or ()], "reason": reason}
-    return cli.run("repair", "repairs", body, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))
+    return cli.run("repair", "repairs", body, manner)

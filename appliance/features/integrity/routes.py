@@ -5,13 +5,11 @@ from typing import Annotated
 from pydantic import Field, StrictBool
 from starlette.responses import JSONResponse
 
-from appliance.api.v1.dependencies import TOKEN, Submission, Submitted
+from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, Name, Text
-from appliance.api.v1.submission import BEGUN, begin_operation, expect_format
-from appliance.cluster.integrity.commands import BeginPageCheck
+from appliance.api.v1.submission import BEGUN, begin_operation
 from appliance.cluster.integrity.values import Scope
-from appliance.cluster.records import Right
 from appliance.features.integrity.rules import RepairPages, VerifyPages
 
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
@@ -34,18 +32,11 @@ class VerificationBody(RepairBody):
 @router.post("/verifications", status_code=202, response_model=None, responses=BEGUN)
 async def verify_pages(asked: Submitted, body: VerificationBody = VerificationBody()) -> JSONResponse:
     """Read every page of the members, and compare them. The operation fails if a page is damaged."""
-    if body.accept_loss:  # backups expire again
-        asked.expect(Right.ADMIN)
     request = VerifyPages(Scope(tuple(sorted(set(body.members))), body.rate_bytes, body.amcheck, body.accept_loss))
-    return await begin_operation(_supported(asked), request, body.reason)
+    return await begin_operation(asked, request, body.reason)
 
 
 @router.post("/repairs", status_code=202, response_model=None, responses=BEGUN)
 async def repair_pages(asked: Submitted, body: RepairBody = RepairBody()) -> JSONResponse:
     """Replace the known damaged pages from a sound copy, on one member at a time."""
-    return await begin_operation(_supported(asked), RepairPages(Scope(body.members)), body.reason)
-
-
-def _supported(asked: Submission) -> Submission:
-    expect_format(asked, BeginPageCheck.since_format, "integrity.format", "this command needs state format 3")
-    return asked
+    return await begin_operation(asked, RepairPages(Scope(body.members)), body.reason)

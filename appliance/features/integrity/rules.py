@@ -11,7 +11,7 @@ from appliance.cluster.values import NodeRole
 from appliance.features.integrity.text import damage_in_words
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.restart import restart_checks
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
 from appliance.ha.election.eligibility import unknown
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
@@ -68,7 +68,13 @@ def _command(request: VerifyPages | RepairPages, context: RequestContext) -> Beg
     return BeginPageCheck(context.id, OperationKind(request.kind), request.scope, context.order)
 
 
-VERIFY = OperationSpec(VerifyPages, _checks, _command, conflicts=conflicts.NONE)
+_FORMAT = Needs(format=BeginPageCheck.since_format, code="integrity.format")
+_ACCEPT_LOSS = ADMIN.only("--accept-loss", lambda request: request.scope.accept_loss)  # backups expire again
+VERIFY = OperationSpec(VerifyPages, _checks, _command, conflicts=conflicts.NONE, needs=(_FORMAT, _ACCEPT_LOSS))
 REPAIR = OperationSpec(
-    RepairPages, _checks, _command, conflicts=replace(conflicts.EXCLUSIVE, backup=conflicts.Outcome.ALLOW)
+    RepairPages,
+    _checks,
+    _command,
+    conflicts=replace(conflicts.EXCLUSIVE, backup=conflicts.Outcome.ALLOW),
+    needs=(_FORMAT,),
 )

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Yes, named
+from appliance.cli.options import DryRun, Output, Reason, RunOptions, Yes, named, run_options
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Link to a site, an arbiter or a Citus coordinator.", no_args_is_help=True)
@@ -56,15 +56,14 @@ def status(output: Output = Format.TABLE) -> int:
 
 
 @app.command()
+@run_options()
 def remove(
+    manner: RunOptions,
     peer: Annotated[str, typer.Argument(metavar="NAME", help="The peer's name, or the ID of an invitation.")],
     stopped: Annotated[
         str, typer.Option(metavar="NAME", help="State that the peer is powered off, with site_failover or in Citus.")
     ] = "",
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
 ) -> int:
     """End a link on this side.
 
@@ -72,4 +71,4 @@ def remove(
     """
     from appliance.features.link import cli
 
-    return cli.remove(named("NAME", peer), stopped, reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return cli.remove(named("NAME", peer), stopped, reason, manner)

@@ -12,6 +12,7 @@ from appliance.cluster.links.values import Link
 from appliance.features.link.client import Watcher
 from appliance.features.link.messages import AskJoint, LinkError
 from appliance.frozen import replace
+from appliance.ha.admission.idempotency import with_request
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model.checks import Check
@@ -31,7 +32,7 @@ class Joints:
 
     def __init__(self, node: Node, runtime: Runtime) -> None:
         self._node, self._runtime = node, runtime
-        self._checked: tuple[BeginJoint, ...] = ()
+        self._checked: tuple[tuple[BeginJoint, Request], ...] = ()
 
     def examine(
         self, request: Any, context: RequestContext, watchers: Mapping[str, Watcher]
@@ -40,7 +41,7 @@ class Joints:
         if to_command is None or not isinstance(command := to_command(request, context), BeginJoint):
             return request, ()
         if not command.joint.leads:
-            self._checked = (command, *self._checked)[:_KEPT]
+            self._checked = ((command, request), *self._checked)[:_KEPT]
             return request, ()
         links, checks, finished = [context.state.links[name] for name in command.joint.links], list[Check](), []
         answers = {link.id: SimpleQueue[OperatorAnswer]() for link in links}
@@ -72,15 +73,15 @@ class Joints:
     def join(self, link: Link, theirs: Standing) -> None:
         """An unknown outcome is tried again with the next answer."""
         state = self._node.cluster.view().state
-        command = next((each for each in self._checked if each.joint.standing.id == theirs.id), None)
+        command, request = next((own for own in self._checked if own[0].joint.standing.id == theirs.id), (None, None))
         if command is None or link.id not in command.joint.links:
             return
         if not theirs.problem and not any(each.id == theirs.id for each in state.operations):
-            outcome = self._node.cluster.propose(command, PROPOSE_LIMIT_S)
+            outcome = self._node.cluster.propose(with_request(state, command, theirs.id, request), PROPOSE_LIMIT_S)
             if not isinstance(outcome, Refused) or outcome.index is None:
                 return
             self._node.events.emit("joint.refused", "warning", operation=theirs.id, reason=outcome.reason)
-        self._checked = tuple(each for each in self._checked if each.joint.standing.id != theirs.id)
+        self._checked = tuple(each for each in self._checked if each[0].joint.standing.id != theirs.id)
 
 
 def _ask(

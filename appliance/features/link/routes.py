@@ -13,10 +13,9 @@ from appliance.api.v1.dependencies import TOKEN, Submitted, answer, parse_durati
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, DryRun, Name, Text
-from appliance.api.v1.submission import REFUSALS, accepted, expect_links
+from appliance.api.v1.submission import REFUSALS, create_token
 from appliance.cluster.links.card import card_of
 from appliance.cluster.links.values import Link, LinkKind
-from appliance.cluster.records import Right
 from appliance.features.link import token
 from appliance.features.link.rules.admission import AcceptRequest, InviteRequest, RemoveRequest
 from appliance.frozen import frozen, replace
@@ -66,11 +65,9 @@ _INVITED: dict[int | str, dict[str, Any]] = {
 @router.post("/invitations", status_code=201, response_model=None, responses=_INVITED)
 async def invite_link(asked: Submitted, body: LinkInviteBody = LinkInviteBody()) -> JSONResponse:
     """Create a token that lets one cluster or arbiter link to this cluster."""
-    asked.expect(Right.ADMIN)
-    expect_links(asked)
     secret, expires_s = secrets.token_urlsafe(32), time.time() + _lifetime_s(body.valid_for)
     link = Link(secrets.token_hex(token.ID_BYTES), body.kind, body.peer, None, token.digest(secret), expires_s)
-    reply = await accepted(asked.dispatcher, asked.for_(InviteRequest(link)))
+    reply = await create_token(asked.as_given(body), InviteRequest(link))
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
     stale, published = await asked.dispatcher.caught_up(), asked.dispatcher.gateway.published()
@@ -98,8 +95,6 @@ def _lifetime_s(text: str) -> float:
 @router.post("", response_model=None, responses=ORDERED)
 async def accept_link(asked: Submitted, body: LinkAcceptBody) -> JSONResponse:
     """Link this cluster to the one that has created the token."""
-    asked.expect(Right.ADMIN)
-    expect_links(asked)
     try:
         ticket = token.decode(body.token)
     except ValueError as error:
@@ -111,6 +106,4 @@ async def accept_link(asked: Submitted, body: LinkAcceptBody) -> JSONResponse:
 @router.post("/removals", response_model=None, responses=ORDERED)
 async def remove_link(asked: Submitted, body: LinkRemovalBody) -> JSONResponse:
     """End a link or an invitation on this side. A standby site goes on as an ordinary standby cluster."""
-    asked.expect(Right.ADMIN)
-    expect_links(asked)
     return await submit_order(asked, RemoveRequest(body.peer, body.stopped), body.reason)

@@ -4,11 +4,12 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Wait, Yes, named, seconds
-from appliance.cli.term.output import Format
+from appliance.cli.options import Reason, RunOptions, Wait, named, run_options
 
 
+@run_options("60s", wait=Wait)
 def reload(
+    manner: RunOptions,
     members: Annotated[
         list[str] | None, typer.Argument(metavar="MEMBER", help="Reload these members. Default: all members.")
     ] = None,
@@ -16,11 +17,6 @@ def reload(
         str, typer.Option(metavar="ROLE", help="Reload only members with this role: primary or standby.")
     ] = "",
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "60s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Reload PostgreSQL's configuration files and node.yml.
 
@@ -35,4 +31,4 @@ def reload(
     question = f"Reload the configuration files on {', '.join(names) or 'all members'}{only and f' with role {only}'}?"
     body = {"members": list(names), "reason": reason, **({"role": only} if only else {})}  # 0.1.0 refuses the key
     change = ChangeRequest("reload", "/api/v1/reloads", body, question)
-    return carry_out(change, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))
+    return carry_out(change, manner)

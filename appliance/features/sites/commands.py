@@ -6,25 +6,22 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Yes, named, seconds
-from appliance.cli.term.output import Format
+from appliance.cli.options import Reason, RunOptions, named, run_options
 
 app = typer.Typer(help="Move the primary between two linked sites.", no_args_is_help=True)
 _STOPPED = "State that this site is powered off. The cluster cannot verify that."
 
 
 @app.command()
+@run_options("300s")
 def switchover(
+    manner: RunOptions,
     to: Annotated[str, typer.Option(metavar="SITE", help="Make this site the primary site.")],
     allow_unfit: Annotated[bool, typer.Option("--allow-unfit", help="Accept that no member there is fit.")] = False,
     allow_slot_loss: Annotated[
         bool, typer.Option("--allow-slot-loss", help="Accept that logical slots are not ready there.")
     ] = False,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    timeout: Timeout = "300s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Exchange the roles of the sites without data loss.
 
@@ -32,21 +29,18 @@ def switchover(
     """
     from appliance.features.sites import cli
 
-    manner = RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output)
     return cli.switchover(named("--to", to), reason, manner, allow_unfit=allow_unfit, allow_slot_loss=allow_slot_loss)
 
 
 @app.command()
+@run_options("300s")
 def promote(
+    manner: RunOptions,
     allow_data_loss: Annotated[
         bool, typer.Option("--allow-data-loss", help="Accept the loss of the commits that have not arrived here.")
     ] = False,
     stopped: Annotated[str, typer.Option(metavar="SITE", help=_STOPPED)] = "",
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    timeout: Timeout = "300s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Make this standby site the primary site by force.
 
@@ -55,18 +49,13 @@ def promote(
     """
     from appliance.features.sites import cli
 
-    manner = RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output)
     return cli.promote(stopped, reason, manner, allow_data_loss=allow_data_loss)
 
 
 @app.command()
+@run_options("300s")
 def resume(
-    stopped: Annotated[str, typer.Option(metavar="SITE", help=_STOPPED)],
-    reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    timeout: Timeout = "300s",
-    output: Output = Format.TABLE,
+    manner: RunOptions, stopped: Annotated[str, typer.Option(metavar="SITE", help=_STOPPED)], reason: Reason = ""
 ) -> int:
     """Start the primary while the other site is stopped.
 
@@ -75,7 +64,6 @@ def resume(
     """
     from appliance.features.sites import cli
 
-    manner = RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output)
     return cli.resume(named("--stopped", stopped), reason, manner)
 
 

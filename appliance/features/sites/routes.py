@@ -9,8 +9,6 @@ from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, Name, Text
-from appliance.api.v1.submission import expect_links
-from appliance.cluster.records import Right
 from appliance.features.sites.rules.admission import ForceRequest, SiteSwitchover
 
 _Stopped = Annotated[Name, Field(description="The other site's name, to state that it is powered off.")]
@@ -38,22 +36,16 @@ class SiteResumeBody(Body):
 @router.post("/switchover", response_model=None, responses=ORDERED)
 async def switch_site(asked: Submitted, body: SiteSwitchoverBody) -> JSONResponse:
     """Start making the standby site the primary site, without data loss. Either site takes this request."""
-    return await _submit(asked, SiteSwitchover(body.to, body.allow_unfit, body.allow_slot_loss), body.reason)
+    return await submit_order(asked, SiteSwitchover(body.to, body.allow_unfit, body.allow_slot_loss), body.reason)
 
 
 @router.post("/promote", response_model=None, responses=ORDERED)
 async def promote_site(asked: Submitted, body: SitePromotionBody) -> JSONResponse:
     """Start making this standby site the primary site, with the WAL that it has."""
-    return await _submit(asked, ForceRequest(promote=True, stopped=body.stopped), body.reason)
+    return await submit_order(asked, ForceRequest(promote=True, stopped=body.stopped), body.reason)
 
 
 @router.post("/resume", response_model=None, responses=ORDERED)
 async def resume_site(asked: Submitted, body: SiteResumeBody) -> JSONResponse:
     """Let this primary site accept writes without a confirmation from the other site."""
-    return await _submit(asked, ForceRequest(promote=False, stopped=body.stopped), body.reason)
-
-
-async def _submit(asked: Submitted, request: SiteSwitchover | ForceRequest, reason: str) -> JSONResponse:
-    asked.expect(Right.ADMIN)
-    expect_links(asked)
-    return await submit_order(asked, request, reason)
+    return await submit_order(asked, ForceRequest(promote=False, stopped=body.stopped), body.reason)

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Yes
+from appliance.cli.options import Output, Reason, RunOptions, run_options
 from appliance.cli.term.output import Format
 
 app = typer.Typer()
@@ -26,33 +26,21 @@ def listed(context: typer.Context, output: Output = Format.TABLE) -> int:
 
 
 @app.command()
-def drop(
-    name: _Name,
-    force: _Force = False,
-    reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
-) -> int:
+@run_options()
+def drop(manner: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> int:
     """Drop a logical slot on all members."""
     from appliance.features.slots import cli
 
-    return cli.change("drop", name, {"force": force, "reason": reason}, RunOptions(yes, dry_run, True, 0.0, output))
+    return cli.change("drop", name, {"force": force, "reason": reason}, manner)
 
 
 @app.command()
-def reset(
-    name: _Name,
-    force: _Force = False,
-    reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
-) -> int:
+@run_options()
+def reset(manner: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> int:
     """Create a logical slot again at the current position.
 
     The consumer misses all changes that it has not received, so it usually needs a new initial copy.
     """
     from appliance.features.slots import cli
 
-    return cli.change("reset", name, {"force": force, "reason": reason}, RunOptions(yes, dry_run, True, 0.0, output))
+    return cli.change("reset", name, {"force": force, "reason": reason}, manner)

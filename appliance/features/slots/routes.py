@@ -9,9 +9,7 @@ from starlette.responses import JSONResponse
 from appliance.api.v1.dependencies import TOKEN, AtDesk, Submission, Submitted, answer, fresh_enough
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, DryRun, Text
-from appliance.api.v1.submission import REFUSALS, accepted, expect_format
-from appliance.cluster.records import Right
-from appliance.cluster.slots.values import SINCE_FORMAT
+from appliance.api.v1.submission import REFUSALS, accepted
 from appliance.features.slots.logical_status import logical_views
 from appliance.features.slots.rules.admission import DropSlot
 from appliance.frozen import frozen
@@ -56,7 +54,5 @@ async def reset_slot(name: _Name, asked: Submitted, body: SlotBody = SlotBody())
 
 
 async def _submit(asked: Submission, request: DropSlot, reason: str) -> JSONResponse:
-    asked.expect(Right.ADMIN)
-    expect_format(asked, SINCE_FORMAT, "slot.unknown", "logical slots are kept from state format 2 on")
     reply = await accepted(asked.dispatcher, asked.for_(request, reason))
     return answer(DryRun(reply.message or "the request is recorded", reply.checks))

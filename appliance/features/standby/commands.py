@@ -4,20 +4,17 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import Cluster, DryRun, Output, Reason, RunOptions, Timeout, Yes, seconds
-from appliance.cli.term.output import Format
+from appliance.cli.options import Cluster, Reason, RunOptions, run_options
 
 
+@run_options("300s")
 def promote_cluster(
+    manner: RunOptions,
     _cluster: Cluster = "",
     allow_data_loss: Annotated[
         bool, typer.Option("--allow-data-loss", help="Promote even if the source has WAL that cannot be fetched.")
     ] = False,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    timeout: Timeout = "300s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Make a standby cluster writable.
 
@@ -27,12 +24,12 @@ def promote_cluster(
     """
     from appliance.features.standby import cli
 
-    return cli.promote(
-        reason, RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output), allow_data_loss=allow_data_loss
-    )
+    return cli.promote(reason, manner, allow_data_loss=allow_data_loss)
 
 
+@run_options("300s")
 def demote_cluster(
+    manner: RunOptions,
     _cluster: Cluster = "",
     host: Annotated[
         str | None, typer.Option("--host", metavar="HOSTS", help="Follow this host, or one of several: pg1,pg2.")
@@ -47,10 +44,6 @@ def demote_cluster(
         str | None, typer.Option(metavar="NAME", help="Use this replication slot on the source.")
     ] = None,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    timeout: Timeout = "300s",
-    output: Output = Format.TABLE,
 ) -> int:
     """Make the cluster a read-only standby cluster.
 
@@ -60,4 +53,4 @@ def demote_cluster(
 
     given = {"host": host, "port": port, "restore_command": restore_command, "primary_slot_name": primary_slot_name}
     section = {key: value for key, value in given.items() if value is not None}
-    return cli.demote(section, reason, RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output))
+    return cli.demote(section, reason, manner)

@@ -6,7 +6,6 @@ from appliance.api.v1.dependencies import TOKEN, Submitted, answer
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, DryRun, Text
 from appliance.api.v1.submission import REFUSALS, accepted
-from appliance.cluster.records import Right
 from appliance.features.standby.rules.admission import ForcePromotion
 
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
@@ -23,6 +22,5 @@ async def force_promotion(asked: Submitted, body: ForcePromotionBody = ForceProm
     The first request starts the promotion, which fetches all readable WAL. If the status then reports
     `standby.incomplete`, a second request gives up the rest.
     """
-    asked.expect(Right.ADMIN)
     reply = await accepted(asked.dispatcher, asked.for_(ForcePromotion(), body.reason))
     return answer(DryRun(reply.message or "the request is recorded", reply.checks))

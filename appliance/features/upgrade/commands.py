@@ -4,14 +4,15 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Wait, Yes, named, seconds
+from appliance.cli.options import Reason, RunOptions, Wait, named, run_options, seconds
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import Format
 
 _PATH = "/api/v1/upgrades"
 
 
+@run_options("24h", wait=Wait)
 def postgres(
+    manner: RunOptions,
     to: Annotated[int | None, typer.Option(metavar="MAJOR", help="Upgrade to this major version, such as 17.")] = None,
     keep_back: Annotated[
         str | None,
@@ -39,11 +40,6 @@ def postgres(
         bool, typer.Option("--allow-data-loss", help="Give up all writes on the new version in a rollback.")
     ] = False,
     reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Upgrade PostgreSQL to a new major version.
 
@@ -81,4 +77,4 @@ def postgres(
         }
         question = f"Stop the cluster and upgrade it to PostgreSQL {to}?"
         change = ChangeRequest("upgrade", _PATH, body, question, limit_s=EXAMINE_LIMIT_S + 60)
-    return carry_out(change, RunOptions(yes, dry_run, wait, seconds("--timeout", timeout), output))
+    return carry_out(change, manner)

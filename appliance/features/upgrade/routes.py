@@ -5,14 +5,10 @@ from typing import Annotated, Any
 from pydantic import Field
 from starlette.responses import JSONResponse
 
-from appliance.api.http.problem import ProblemError, problem
-from appliance.api.v1.dependencies import TOKEN, Submission, Submitted
+from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, Name, Text
 from appliance.api.v1.submission import BEGUN, begin_operation
-from appliance.cluster.records import Right
-from appliance.cluster.upgrade.commands import BeginCurrentUpgrade
-from appliance.cluster.upgrade.values import SINCE_FORMAT
 from appliance.features.upgrade.rules.admission import UpgradeRequest
 
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
@@ -51,25 +47,16 @@ async def upgrade(asked: Submitted, body: UpgradeBody) -> JSONResponse:
         body.update_extensions,
         keep_current=body.keep_current,
     )
-    return await _submit(asked, request, body.reason)
+    return await begin_operation(asked, request, body.reason)
 
 
 @router.post("/upgrades/finish", status_code=202, response_model=None, responses=BEGUN)
 async def finish_upgrade(asked: Submitted, body: FinishUpgradeBody = FinishUpgradeBody()) -> JSONResponse:
     """Upgrade the standby that was kept on the old version. A rollback is no longer possible afterwards."""
-    return await _submit(asked, UpgradeRequest("finish"), body.reason)
+    return await begin_operation(asked, UpgradeRequest("finish"), body.reason)
 
 
 @router.post("/upgrades/rollback", status_code=202, response_model=None, responses=BEGUN)
 async def roll_back_upgrade(asked: Submitted, body: RollbackBody = RollbackBody()) -> JSONResponse:
     """Return to the old major version."""
-    return await _submit(asked, UpgradeRequest("rollback", allow_data_loss=body.allow_data_loss), body.reason)
-
-
-async def _submit(asked: Submission, request: UpgradeRequest, reason: str) -> JSONResponse:
-    asked.expect(Right.ADMIN)
-    needed = BeginCurrentUpgrade.since_format if request.keep_current else SINCE_FORMAT
-    if asked.dispatcher.gateway.published().state.format < needed:  # the Raft leader might not understand it
-        hint = "start every member, and upgrade pg-appliance on it first"
-        raise ProblemError(problem(409, "upgrade.format", f"this upgrade needs state format {needed}", hint=hint))
-    return await begin_operation(asked, request, reason)
+    return await begin_operation(asked, UpgradeRequest("rollback", allow_data_loss=body.allow_data_loss), body.reason)

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Yes, seconds
+from appliance.cli.options import Output, Reason, RunOptions, run_options
 from appliance.cli.term.output import Format
 
 zones, lost = typer.Typer(), typer.Typer()
@@ -23,14 +23,8 @@ def list_zones(context: typer.Context, output: Output = Format.TABLE) -> int:
 
 
 @zones.command()
-def out(
-    zone: _Zone,
-    reason: Reason = "",
-    yes: Yes = False,
-    dry_run: DryRun = False,
-    timeout: Timeout = "60s",
-    output: Output = Format.TABLE,
-) -> int:
+@run_options("60s")
+def out(manner: RunOptions, zone: _Zone, reason: Reason = "") -> int:
     """Take a zone out of service.
 
     Its members enter maintenance and lose their Raft votes, so that the other zones can lose a further member. If the
@@ -38,20 +32,19 @@ def out(
     """
     from appliance.features.zones import cli
 
-    return cli.take_out(zone, reason, RunOptions(yes, dry_run, True, seconds("--timeout", timeout), output))
+    return cli.take_out(zone, reason, manner)
 
 
 @zones.command("in")
-def bring_in(
-    zone: _Zone, reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE
-) -> int:
+@run_options()
+def bring_in(manner: RunOptions, zone: _Zone, reason: Reason = "") -> int:
     """Put a zone back into service.
 
     Each member votes in Raft again once it has caught up.
     """
     from appliance.features.zones import cli
 
-    return cli.bring_in(zone, reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return cli.bring_in(zone, reason, manner)
 
 
 @lost.callback(invoke_without_command=True)
@@ -69,7 +62,8 @@ def show(output: Output = Format.TABLE) -> int:
 
 
 @lost.command()
-def drop(reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output: Output = Format.TABLE) -> int:
+@run_options()
+def drop(manner: RunOptions, reason: Reason = "") -> int:
     """Remove the kept data directories on all members.
 
     The commits that only they contain are then permanently lost. This also allows the next automatic failover of
@@ -77,4 +71,4 @@ def drop(reason: Reason = "", yes: Yes = False, dry_run: DryRun = False, output:
     """
     from appliance.features.zones import cli
 
-    return cli.drop_lost(reason, RunOptions(yes, dry_run, True, 0.0, output))
+    return cli.drop_lost(reason, manner)

@@ -9,9 +9,7 @@ from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, Text
-from appliance.api.v1.submission import expect_zones
 from appliance.cluster.config_parsers import ZONE
-from appliance.cluster.records import Right
 from appliance.features.zones.rules.admission import DropLostRequest, ZoneRequest
 
 _Zone = Annotated[str, Path(pattern=f"^{ZONE.pattern}$")]
@@ -25,22 +23,16 @@ class ReasonBody(Body):
 @router.post("/zones/{zone}/out", response_model=None, responses=ORDERED)
 async def zone_out(zone: _Zone, asked: Submitted, body: ReasonBody = ReasonBody()) -> JSONResponse:
     """Put the members of a zone into maintenance, and take their Raft votes away."""
-    return await _submit(asked, ZoneRequest(zone, out=True), body.reason)
+    return await submit_order(asked, ZoneRequest(zone, out=True), body.reason)
 
 
 @router.post("/zones/{zone}/in", response_model=None, responses=ORDERED)
 async def zone_in(zone: _Zone, asked: Submitted, body: ReasonBody = ReasonBody()) -> JSONResponse:
     """Put a zone back into service. Each member votes in Raft again once it has caught up."""
-    return await _submit(asked, ZoneRequest(zone, out=False), body.reason)
+    return await submit_order(asked, ZoneRequest(zone, out=False), body.reason)
 
 
 @router.post("/lost/drop", response_model=None, responses=ORDERED)
 async def drop_lost(asked: Submitted, body: ReasonBody = ReasonBody()) -> JSONResponse:
     """Remove the data directories that were kept after a zone failover, and allow the next one."""
-    return await _submit(asked, DropLostRequest(), body.reason)
-
-
-async def _submit(asked: Submitted, request: ZoneRequest | DropLostRequest, reason: str) -> JSONResponse:
-    asked.expect(Right.ADMIN)
-    expect_zones(asked)
-    return await submit_order(asked, request, reason)
+    return await submit_order(asked, DropLostRequest(), body.reason)

@@ -11,21 +11,32 @@ from appliance.ha.election.eligibility import confirmed_check, failover_checks, 
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import Conflicts
+from appliance.ha.model.situation import Situation
+
+_Known = RequestContext | Situation
 
 
 def check_switchover(request: requests.Switchover, context: RequestContext) -> tuple[Check, ...]:
     if context.state.standby_leader is not None:
         return standby_leader.checks(request, context)
+    checks = requested_checks(request, context)
+    return checks if request.to or request.zone else (*checks, *_expected_target(context, checks))
+
+
+def requested_checks(request: requests.Switchover, context: _Known) -> tuple[Check, ...]:
+    """Check a switchover with all its options: on arrival, when it is due, and before the primary stops."""
     known = (context.state, context.reports, context.policy)
     checks = switchover_checks(
         *known, request.to, request.source, allow_slot_loss=request.allow_slot_loss, allow_unfit=request.allow_unfit
     )
-    if request.zone:
-        return _zone_checks(request.zone, context, checks)
-    return checks if request.to else (*checks, *_expected_target(context, checks))
+    return _zone_checks(request.zone, context, checks) if request.zone else checks
 
 
-def _zone_checks(zone: str, context: RequestContext, checks: tuple[Check, ...]) -> tuple[Check, ...]:
+def target_of(request: requests.Switchover, context: _Known) -> str:
+    return _best_of(context, requested_checks(request, context)) if request.zone else request.to
+
+
+def _zone_checks(zone: str, context: _Known, checks: tuple[Check, ...]) -> tuple[Check, ...]:
     """Keep the checks of the cluster and of the zone's members."""
     inside = members_in(context.state, zone)
     if context.state.primary in inside:
@@ -41,7 +52,7 @@ def _ready(checks: tuple[Check, ...]) -> set[str]:
     return {check.candidate for check in checks if check.candidate} - {c.candidate for c in checks if not c.ok}
 
 
-def _best_of(context: RequestContext, checks: tuple[Check, ...]) -> str:
+def _best_of(context: _Known, checks: tuple[Check, ...]) -> str:
     """Return the ready member with the highest failover_priority. Any of them receives all of the primary's WAL."""
     priorities = {name: context.state.members[name].tags.get("failover_priority", 1) for name in sorted(_ready(checks))}
     return max(priorities, key=lambda name: int(priorities[name]), default="")
@@ -58,7 +69,7 @@ def _expected_target(context: RequestContext, checks: tuple[Check, ...]) -> tupl
 def switchover_command(request: requests.Switchover, context: RequestContext) -> Command:
     if context.state.standby_leader is not None:
         return standby_leader.command(request, context)
-    target = _best_of(context, check_switchover(request, context)) if request.zone else request.to
+    target = target_of(request, context)
     start = replace(context.start(OperationKind.SWITCHOVER, target), due_unix_s=request.due_unix_s)
     return StartUnheld(start) if request.no_hold and context.policy.citus is not None else start
 

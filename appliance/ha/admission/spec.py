@@ -2,24 +2,23 @@
 
 import inspect
 from collections.abc import Callable, Mapping
-from typing import Generic, TypeVar
+from dataclasses import field
+from typing import Any, Generic
 
 from appliance.cluster.commands import Command, StartOperation
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.records import Operation, OperationKind, Order, Right
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Scalar
-from appliance.frozen import frozen
+from appliance.frozen import frozen, replace
 from appliance.ha.election.candidates import Prospect
 from appliance.ha.model.checks import Check, first_failed
 from appliance.ha.model.conflicts import Conflicts
 from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.replicas import Replicas
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.requests import Request
+from appliance.ha.model.requests import R
 from appliance.ha.model.situation import Plan, Situation
-
-R = TypeVar("R", bound=Request)
 
 
 @frozen
@@ -56,6 +55,29 @@ class RequestContext:
 
 
 @frozen
+class Needs:
+    """The token scope and state format that a request, or one of its options, requires."""
+
+    scope: Right = Right.OPERATE
+    format: int = 1
+    """An earlier Raft leader might not understand the request, or might ignore the option."""
+    code: str = "format.ahead"
+    """of the refusal in an earlier format"""
+    option: str = "this request"
+    when: Callable[[Any], object] = lambda _: True
+    """whether the request uses the option"""
+
+    def only(self, option: str, when: Callable[[Any], object]) -> "Needs":
+        return replace(self, option=option, when=when)
+
+
+ADMIN = Needs(Right.ADMIN)
+BACKUPS, BACKUPS_3 = Needs(format=2, code="backup.format"), Needs(format=3, code="backup.format")
+LINKS, ZONES = Needs(format=2, code="link.format"), Needs(format=2, code="zone.format")
+ALLOW_DAMAGE = BACKUPS_3.only("--allow-damage", lambda request: request.allow_damage)
+
+
+@frozen
 class OperationSpec(Generic[R]):
     """Every function is pure. The specs are listed in ha/leader/operations.py and in the features' declarations."""
 
@@ -65,19 +87,35 @@ class OperationSpec(Generic[R]):
     """Called once the checks have passed. None: the request concerns Raft only and is not logged."""
     advance: Callable[[Situation, Operation], Plan | None] | None = None
     """Plans the next step while the operation is in progress. None: the command completes the request."""
-    target: Callable[[R], str | None] | None = lambda _: ""
-    """`Operation.target`, by which a repeated idempotency key is verified. None: the Raft leader chooses it."""
     refused_by: Callable[[tuple[Check, ...]], Check | None] = first_failed
     needs_reports: bool = True
     """Whether a new Raft leader waits for the members' first reports before it runs the checks."""
     conflicts: Conflicts | Callable[[R, RequestContext], Conflicts] | None = None
     """A function is called once the checks have passed. A test rejects None in a registered spec."""
+    needs: tuple[Needs, ...] = ()
+    constraints: Mapping[str, Callable[[R], object]] = field(default_factory=dict, hash=False)
+    """Maps an error message to the test for the invalid combination of options."""
+
+    def unmet(self, request: R, scope: Right, state_format: int) -> Check | None:
+        """Check `needs` and `constraints`. The receiving node does so too, as the Raft leader may be older."""
+        needs = [each for each in self.needs if each.when(request)]
+        if need := next((each for each in needs if not scope.includes(each.scope)), None):
+            detail = f"permission denied: the token has scope {scope}, but {need.option} needs scope {need.scope}"
+            return Check("access.right", "", False, detail)
+        if invalid := next((message for message, test in self.constraints.items() if test(request)), None):
+            return Check("request.invalid", "", False, invalid)
+        if need := next((each for each in reversed(needs) if state_format < each.format), None):
+            detail = f"{need.option} needs state format {need.format}; start and upgrade every member first"
+            return Check(need.code, "", False, detail)
+        return None
 
     def conflicts_of(self, request: R, context: RequestContext) -> Conflicts | None:
         return self.conflicts(request, context) if callable(self.conflicts) else self.conflicts
 
     def admit(self, request: R, context: RequestContext) -> tuple[Check, ...]:
-        """Run the request's own checks. If they pass, check the declared conflicts."""
+        """Check the declared needs, then run the request's own checks, then check the declared conflicts."""
+        if (unmet := self.unmet(request, context.right, context.state.format)) is not None:
+            return (unmet,)
         checks = self.checks(request, context)
         declared = self.conflicts_of(request, context) if self.refused_by(checks) is None else None
         return checks if declared is None else checks + declared.refusals(context.state)

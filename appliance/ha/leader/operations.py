@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 from appliance.cluster.commands import RemoveMember, SetPause, SetTags
 from appliance.features.registry import FEATURES
 from appliance.ha.admission import api_tokens, bootstrap, config, maintenance, members, primary_change, restart
-from appliance.ha.admission.spec import OperationSpec
+from appliance.ha.admission.spec import ADMIN, ALLOW_DAMAGE, BACKUPS, BACKUPS_3, LINKS, ZONES, Needs, OperationSpec
 from appliance.ha.leader import rolling
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import refusal
@@ -14,22 +14,40 @@ from appliance.ha.model.situation import Plan, Situation
 
 SPECS: tuple[OperationSpec[Any], ...] = (
     OperationSpec(
-        requests.Bootstrap, bootstrap.bootstrap_checks, bootstrap.bootstrap_command, conflicts=conflicts.NONE
+        requests.Bootstrap,
+        bootstrap.bootstrap_checks,
+        bootstrap.bootstrap_command,
+        conflicts=conflicts.NONE,
+        needs=(
+            LINKS.only("--standby-of", lambda request: request.standby_of),
+            BACKUPS.only("--from-backup", lambda request: request.stanza),
+            BACKUPS_3.only("--with-config", lambda request: request.with_config),
+            ALLOW_DAMAGE,
+        ),
     ),
     # These two advance in switchover.py, between the rules of the primary election.
     OperationSpec(
         requests.Switchover,
         primary_change.check_switchover,
         primary_change.switchover_command,
-        target=lambda request: None if request.zone else request.to,
         refused_by=refusal,
         conflicts=primary_change.conflicts_of,
+        needs=(
+            ZONES.only("--zone", lambda request: request.zone),
+            Needs(format=4, code="request.invalid").only(
+                "--at with --allow-slot-loss or --allow-unfit",
+                lambda request: request.due_unix_s and (request.allow_slot_loss or request.allow_unfit),
+            ),
+        ),
+        constraints={
+            "--allow-unfit needs --to": lambda request: request.allow_unfit and not request.to,
+            "--zone cannot be combined with --to": lambda request: request.zone and request.to,
+        },
     ),
     OperationSpec(
         requests.Failover,
         primary_change.check_failover,
         primary_change.failover_command,
-        target=lambda request: request.to,
         refused_by=refusal,
         conflicts=primary_change.conflicts_of,
     ),
@@ -45,8 +63,9 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         restart.check_reinit,
         restart.reinit_command,
         rolling.REINIT.advance,
-        target=lambda request: request.member,
         conflicts=restart.reinit_conflicts,
+        needs=(BACKUPS.only("--from backup", lambda request: request.from_backup),),
+        constraints={"--delta needs --from backup": lambda request: request.delta and not request.from_backup},
     ),
     OperationSpec(
         requests.Cancel,
@@ -85,6 +104,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         members.check_removal,
         lambda request, context: RemoveMember(request.member, context.order),
         conflicts=members.removal_conflicts,
+        needs=(ADMIN,),
     ),
     OperationSpec(
         requests.TransferRaft,
@@ -95,7 +115,12 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         conflicts=conflicts.NONE,
     ),
     OperationSpec(
-        requests.GiveToken, api_tokens.check_add, api_tokens.add_command, needs_reports=False, conflicts=conflicts.NONE
+        requests.GiveToken,
+        api_tokens.check_add,
+        api_tokens.add_command,
+        needs_reports=False,
+        conflicts=conflicts.NONE,
+        needs=(ADMIN,),
     ),
     OperationSpec(
         requests.RevokeToken,
@@ -103,6 +128,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         api_tokens.drop_command,
         needs_reports=False,
         conflicts=conflicts.NONE,
+        needs=(ADMIN,),
     ),
     OperationSpec(
         requests.Configure,

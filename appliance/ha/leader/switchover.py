@@ -1,19 +1,22 @@
 """The phases of a switchover or manual failover. Each step depends on the current state, not on earlier steps."""
 
 from appliance.cluster import elections
-from appliance.cluster.commands import AdvanceOperation
+from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginScheduledTo, Requested
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.values import LeaseStatus
 from appliance.frozen import replace
-from appliance.ha.election.eligibility import describe, failover_checks, switchover_checks
+from appliance.ha.admission.primary_change import requested_checks, target_of
+from appliance.ha.election.eligibility import describe, failover_checks
 from appliance.ha.election.ranking import choose, counted_votes, why_no_winner
 from appliance.ha.leader.citus_hold import after_hold, needs_hold
 from appliance.ha.model.checks import Check, refusal
+from appliance.ha.model.requests import Switchover, request_of
 from appliance.ha.model.situation import Plan, Situation, fresh
 
 CHECKPOINT_WAIT_S = 10.0
 ELECTING_LIMIT_S = 30.0
 """A switchover or failover fails if no member is elected within this time, or within two ttl if that is longer."""
+_TRANSIENT = frozenset({"candidate.lagging", "candidate.slots"})
 
 
 def advance_operation(now: Situation) -> Plan | None:
@@ -81,7 +84,7 @@ def _may_stop(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
         return None if waits else (Phase.FAILED, f"{operation.source} is not reporting")
     failed = refusal(_checks_again(now, operation))
     if failed is not None:
-        catches_up = failed.code == "candidate.lagging" and now.leader.phase_s <= CHECKPOINT_WAIT_S
+        catches_up = failed.code in _TRANSIENT and now.leader.phase_s <= CHECKPOINT_WAIT_S
         return None if catches_up else (Phase.FAILED, f"{failed.code}: {describe(failed)}")
     if needs_hold(now.state, now.policy, operation):  # the primary asks for it after its checkpoint
         return after_hold(operation, now.policy, source.report, now.leader.phase_s - CHECKPOINT_WAIT_S)
@@ -98,6 +101,20 @@ def _checks_again(now: Situation, operation: Operation) -> tuple[Check, ...]:
     if operation.kind is OperationKind.FAILOVER:
         loss = operation.allow_data_loss
         return failover_checks(idle, now.reports, now.policy, operation.target, allow_data_loss=loss)
-    # The operation does not record whether the operator has accepted the loss of slots, or an unfit target.
-    target = operation.target
-    return switchover_checks(idle, now.reports, now.policy, target, allow_slot_loss=True, allow_unfit=bool(target))
+    request = replace(_request(now, operation), to=operation.target)
+    return requested_checks(request, replace(now, state=idle))
+
+
+def _request(now: Situation, operation: Operation) -> Switchover:
+    """Before format 4, the log does not say what the requester of an immediate switchover has accepted."""
+    unknown, to = now.state.format < Requested.since_format and operation.due_unix_s is None, operation.target
+    return request_of(operation, Switchover) or Switchover(
+        to, allow_slot_loss=unknown, allow_unfit=unknown and bool(to)
+    )
+
+
+def begin_due(now: Situation, operation: Operation, epoch: int) -> tuple[Check | None, BeginScheduled]:
+    """Return the check that a scheduled switchover fails, if any, and the command that starts it."""
+    request, begin = _request(now, operation), (operation.id, epoch, now.wall_time)
+    command = BeginScheduledTo(*begin, target=target_of(request, now)) if request.zone else BeginScheduled(*begin)
+    return refusal(requested_checks(request, now)), command

@@ -2,10 +2,12 @@
 
 from appliance.cluster.commands import StartOperation
 from appliance.cluster.records import OperationKind, Phase
-from appliance.ha.election.eligibility import switchover_checks
+from appliance.ha.admission.idempotency import with_request
+from appliance.ha.admission.primary_change import requested_checks
 from appliance.ha.election.fitness import fitter
 from appliance.ha.model.checks import refusal
 from appliance.ha.model.health import fault_subjects
+from appliance.ha.model.requests import Switchover
 from appliance.ha.model.situation import Plan, Situation, fresh
 
 _ATTEMPTS = 3
@@ -26,10 +28,10 @@ def leave_unfit_primary(now: Situation) -> Plan | None:
     for target in fitter(state, now.reports, now.policy, fault_subjects(health)):
         found = now.reports[target].report.health
         # Behind the gate, this completes a failover, which does not wait for logical slots either.
-        checks = switchover_checks(state, now.reports, now.policy, target, allow_slot_loss=health.holds_gate)
+        checks = requested_checks(request := Switchover(target, allow_slot_loss=health.holds_gate), now)
         if found is not None and (found.checked or health.holds_gate) and refusal(checks) is None:
             name = f"{series}{held.epoch}-{len(mine) + 1}"
             why = f"{held.node} is unfit ({health.faults[0].code})"
             start = StartOperation(name, OperationKind.SWITCHOVER, "appliance", why, target, held.epoch, now.wall_time)
-            return Plan(why, (start,))
+            return Plan(why, (with_request(state, start, name, request),))
     return None

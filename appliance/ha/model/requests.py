@@ -2,12 +2,13 @@
 
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Literal, Protocol
+from typing import Literal, Protocol, TypeVar
 
 from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.cluster.config_input import changed
 from appliance.cluster.declared.values import Drop
-from appliance.cluster.records import AcceptedLoss, ApiToken, RestartWish
+from appliance.cluster.json_values import from_json
+from appliance.cluster.records import AcceptedLoss, ApiToken, Operation, RestartWish
 from appliance.cluster.values import Scalar
 from appliance.frozen import frozen
 
@@ -21,6 +22,14 @@ class Request(Protocol):
     @property
     def kind(self) -> str:
         """Identifies the type on the wire, and names the operation if the request becomes one."""
+
+
+R = TypeVar("R", bound=Request)
+
+
+def request_of(operation: Operation, request_type: type[R]) -> R | None:
+    """Return the stored request. An operation has none before format 4, or if a rule has started it without one."""
+    return None if operation.request is None else from_json(request_type, operation.request)
 
 
 @frozen

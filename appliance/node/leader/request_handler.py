@@ -8,9 +8,10 @@ from typing import Protocol
 from appliance.cluster.apply import refusal_of
 from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.codec import encode_command
-from appliance.cluster.commands import Command, RevokeToken
+from appliance.cluster.commands import Command, Requested, RevokeToken
 from appliance.cluster.config import ELECTION_MAX_S, needing_format_2, read_policy
 from appliance.cluster.defects import COMMAND_FAILED, Defect
+from appliance.cluster.receipts import RECEIPTS_KEPT
 from appliance.cluster.records import Order
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
@@ -18,6 +19,7 @@ from appliance.cluster.values import NodeRole
 from appliance.config.tags import problem_of
 from appliance.features.registry import FEATURES
 from appliance.frozen import replace
+from appliance.ha.admission.idempotency import digest_of, with_request
 from appliance.ha.admission.members import never_announced
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import Prospect, prospect
@@ -31,6 +33,7 @@ from appliance.node.runtime.clock import wall_s, wall_time
 from appliance.node.runtime.cluster_access import ClusterAccess
 from appliance.node.runtime.rpc import Examine, Examined, MessageError, decode, encode
 from appliance.status.explain import seconds_between
+from appliance.status.repeats import REPEATED, Repeats, mismatch
 from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 from raft import Applied, Refused, Replica, ReplicaError, ReplicaStatus
 
@@ -68,6 +71,9 @@ class RequestHandler:
         self._replica = replica
         self._reports = reports
         self._election_max_s = election_max_s
+        self._repeats = Repeats()
+        self._proposed: dict[str, OperatorRequest] = {}
+        """The requests whose proposal has no outcome yet, by ID."""
         self.serving: Callable[[str], RequestService | None] = lambda _: None
         """Returns the service of the feature that takes part in this kind of request."""
         self.linked: Callable[[ClusterState], Linked] = lambda _: UNLINKED
@@ -81,11 +87,17 @@ class RequestHandler:
             return OperatorAnswer(
                 "no_quorum", request.id, "quorum.none", f"the Raft leader has no quorum: {barrier.reason}"
             )
+        state = self._replica.view().state
+        if not request.digest and state.format >= Requested.since_format:
+            request = replace(request, digest=digest_of(request.wish, request.reason))
+        if (known := self._repeats.answer(state, request)) is not None:
+            return self._left(request, known)
         try:
             service = self.serving(request.wish.kind)
         except Exception as error:  # noqa: BLE001  the feature does not start
             return self._failed(request, error)
-        return (service.relay(request) if service is not None else None) or self._handle(request, term)
+        answer = (service.relay(request) if service is not None else None) or self._handle(request, term)
+        return self._repeats.conclude(self._replica.view().state, request, answer)
 
     def _failed(self, request: OperatorRequest, error: Exception) -> OperatorAnswer:
         self.on_defect(defect := Defect(f"the checks of {request.wish.kind}", error))
@@ -95,9 +107,6 @@ class RequestHandler:
         wish, spec = request.wish, spec_of(request.wish.kind)
         if spec.needs_reports:
             self._hear(wish)
-        started = next((o for o in self._replica.view().state.operations if o.id == request.id), None)
-        if started is not None:
-            return OperatorAnswer("accepted", started.id, message=f"{started.kind} {started.id} is {started.phase}")
         try:
             context = self._context(request, shown := self._prospect(wish))
             wish, checks = self._checked(wish, context)
@@ -119,8 +128,8 @@ class RequestHandler:
             case requests.Remove() if never_announced(wish.member, context):
                 return self._drop(context.state, request, wish, checks)
         assert spec.to_command is not None
-        answer = self._propose(spec.to_command(wish, context), request, checks)
-        return self._left(request, wish, answer) if isinstance(wish, requests.Remove) else answer
+        command = with_request(context.state, spec.to_command(wish, context), request.id, request.wish, request.digest)
+        return self._left(request, self._propose(command, request, checks))
 
     def _checked(self, wish: requests.Request, context: RequestContext) -> tuple[requests.Request, tuple[Check, ...]]:
         spec = spec_of(wish.kind)
@@ -183,8 +192,10 @@ class RequestHandler:
         )
         return found or (untested,)
 
-    def _left(self, request: OperatorRequest, wish: requests.Remove, answer: OperatorAnswer) -> OperatorAnswer:
+    def _left(self, request: OperatorRequest, answer: OperatorAnswer) -> OperatorAnswer:
         """Wait for the removal. A synchronous standby is removed only after it has left the synchronous set (R13)."""
+        if not isinstance(wish := request.wish, requests.Remove):
+            return answer
         until_s = time.monotonic() + LEAVE_LIMIT_S
         while answer.outcome == "accepted" and wish.member in self._replica.view().state.members:
             if time.monotonic() > until_s:
@@ -266,8 +277,24 @@ class RequestHandler:
                 return OperatorAnswer("unknown", request.id, "outcome.unknown", outcome.reason)
 
     def _propose(self, command: Command, request: OperatorRequest, checks: tuple[Check, ...]) -> OperatorAnswer:
-        outcome = self._replica.propose(encode_command(command), f"op-{request.id}", PROPOSE_LIMIT_S).result()
+        """Raft answers a repeated command ID with the first outcome, which may be that of another request."""
+        first = self._proposed.setdefault(request.id, request)
+        if (first.wish.kind, first.digest) != (request.wish.kind, request.digest):
+            return mismatch(request, first.wish.kind)
+        entry, before = encode_command(command), self._replica.view().index
+        outcome = self._replica.propose(entry, f"op-{request.id}", PROPOSE_LIMIT_S).result()
+        while isinstance(outcome, Refused) and outcome.index is not None and outcome.index <= before:
+            outcome = self._replica.propose(entry, f"op-{request.id}/{outcome.index}", PROPOSE_LIMIT_S).result()
+        if isinstance(outcome, Applied | Refused) or len(self._proposed) > RECEIPTS_KEPT:
+            self._proposed.pop(request.id, None)
         match outcome:
+            case Applied() if first is not request:
+                return OperatorAnswer("accepted", request.id, REPEATED)
+            case Applied(index=applied) if applied <= before:
+                message = f"a request with key {request.id} was carried out, but cannot be compared with this one"
+                hint = "check `appliance events`, and use a new Idempotency-Key if the change is missing"
+                unknown = OperatorAnswer("unknown", request.id, "outcome.unknown", message, hint)
+                return self._repeats.answer(self._replica.view().state, request) or unknown
             case Applied():
                 return OperatorAnswer("accepted", request.id, checks=checks)
             case Refused(reason=reason, index=index):

@@ -22,7 +22,7 @@ from appliance.cluster.state import ClusterState
 from appliance.features.adopt.rules.survey import FACTS_LIMIT_S, TRIAL_LIMIT_S, WARNING, Survey
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import minimums_check
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
 
@@ -83,8 +83,6 @@ def command(request: AdoptRequest, context: RequestContext) -> AdoptionCommand:
 
 def _checks(request: AdoptRequest, context: RequestContext) -> tuple[Check, ...]:
     state = context.state
-    if state.format < SINCE_FORMAT:
-        return (Check("adopt.format", "", False, "not every member has reported; start the node on each host"),)
     if request.step == "begin":
         exists = state.initialised or state.bootstrap is not None or state.adoption is not None
         detail = f"cluster {state.name} already exists, or its adoption has begun"
@@ -104,6 +102,7 @@ SPEC = OperationSpec(
     _checks,
     command,
     conflicts=lambda request, _: conflicts.EXCLUSIVE if request.step == "undo" else conflicts.NONE,
+    needs=(ADMIN, Needs(format=SINCE_FORMAT, code="adopt.format")),
 )
 
 

@@ -5,17 +5,26 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Timeout, Wait, Yes, named, seconds, seconds_ago
+from appliance.cli.options import (
+    Reason,
+    RunOptions,
+    Wait,
+    named,
+    run_options,
+    seconds,
+    seconds_ago,
+)
 from appliance.cli.restore_options import AllowDamage, BackupLabel, Latest, Repo, Timeline, To, ToLsn, ToName, target_of
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import Format
 
 _Member = Annotated[
     str | None, typer.Option("--member", metavar="MEMBER", help="Work on this member. Default: a standby with space.")
 ]
 
 
+@run_options("24h", asks=False)
 def find(
+    manner: RunOptions,
     since: Annotated[str, typer.Option(metavar="TIME", help="Start at this time, or this long ago.")] = "1h",
     until: Annotated[str, typer.Option(metavar="TIME", help="End at this time, or this long ago. Default: now.")] = "",
     min_rows: Annotated[
@@ -23,10 +32,6 @@ def find(
     ] = 1000,
     member: _Member = None,
     repo: Repo = 1,
-    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; a search changes nothing
-    dry_run: DryRun = False,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Find the transaction that dropped or changed your data.
 
@@ -40,10 +45,12 @@ def find(
         "until": cli.ago(seconds_ago("--until", until)) if until else None,
     }
     body = {**period, "min_rows": min_rows, "member": named("--member", member), "repo": repo}
-    return cli.find(body, RunOptions(True, dry_run, True, seconds("--timeout", timeout), output))
+    return cli.find(body, manner)
 
 
+@run_options("24h", wait=Wait, asks=False)
 def extract(
+    manner: RunOptions,
     database: Annotated[str, typer.Option("--database", metavar="NAME", help="Read from this database.")],
     tables: Annotated[
         list[str] | None,
@@ -63,11 +70,6 @@ def extract(
     allow_damage: AllowDamage = False,
     repo: Repo = 1,
     reason: Reason = "",
-    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; an extract overwrites nothing
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Get tables or a database back while the cluster runs.
 
@@ -78,7 +80,7 @@ def extract(
 
     if (file is None) == (into is None):
         raise CommandError(Code.USAGE, "name exactly one destination: --file or --into")
-    if file is not None and not wait:
+    if file is not None and not manner.wait:
         raise CommandError(Code.USAGE, "--file waits for the dump; omit --no-wait")
     body = {
         "target": target_of(to, to_lsn, to_name, timeline, backup, latest=latest),
@@ -90,10 +92,12 @@ def extract(
         "repo": repo,
         "reason": reason,
     }
-    return cli.extract(body, file, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
+    return cli.extract(body, file, manner)
 
 
+@run_options("24h", wait=Wait, asks=False)
 def open_copy(
+    manner: RunOptions,
     to: To = "",
     to_lsn: ToLsn = "",
     to_name: ToName = "",
@@ -108,11 +112,6 @@ def open_copy(
     allow_damage: AllowDamage = False,
     repo: Repo = 1,
     reason: Reason = "",
-    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; production is not affected
-    dry_run: DryRun = False,
-    wait: Wait = True,
-    timeout: Timeout = "24h",
-    output: Output = Format.TABLE,
 ) -> int:
     """Open a read-only copy of an earlier moment.
 
@@ -130,16 +129,12 @@ def open_copy(
         "repo": repo,
         "reason": reason,
     }
-    return cli.open_copy(body, RunOptions(True, dry_run, wait, seconds("--timeout", timeout), output))
+    return cli.open_copy(body, manner)
 
 
-def close(
-    reason: Reason = "",
-    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; the copy can be opened again
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
-) -> int:
+@run_options(asks=False)
+def close(manner: RunOptions, reason: Reason = "") -> int:
     """Close the open copy, and free its disk space."""
     from appliance.features.backup.recovery import cli
 
-    return cli.close({"reason": reason}, RunOptions(True, dry_run, True, 0.0, output))
+    return cli.close({"reason": reason}, manner)

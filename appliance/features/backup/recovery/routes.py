@@ -18,7 +18,7 @@ from appliance.api.v1.schemas import AllowDamage, Body, DryRun, Name, TargetBody
 from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation
 from appliance.cluster.backup.values import Selection
 from appliance.cluster.records import Right
-from appliance.features.backup.bodies import RepositoryBody, in_format_3
+from appliance.features.backup.bodies import RepositoryBody
 from appliance.features.backup.rules.messages import RESULT, AskOutput
 from appliance.features.backup.rules.recovery import CloseRequest, ExtractRequest, FindRequest, OpenRequest
 from appliance.node.features.transfer import PIECE_LIMIT_S
@@ -85,7 +85,7 @@ class CloseBody(Body):
 async def find(asked: Submitted, body: FindBody = FindBody()) -> JSONResponse:
     """Search the archived WAL for transactions that dropped, truncated or changed much."""
     since_s = body.since.timestamp() if body.since else time.time() - 3600
-    if body.until and body.until.timestamp() <= max(0.0, since_s):
+    if body.until and body.until.timestamp() <= max(0.0, since_s) and not asked.dispatcher.knows(asked.id):
         raise ProblemError(
             problem(422, "request.invalid", "until: must be later than since, which defaults to one hour ago")
         )
@@ -93,7 +93,7 @@ async def find(asked: Submitted, body: FindBody = FindBody()) -> JSONResponse:
         since_s=since_s, until_s=body.until.timestamp() if body.until else 0.0, least_rows=body.min_rows
     )
     return await begin_operation(
-        _allowed(asked), FindRequest(selection, second=body.second, member=body.member), body.reason
+        asked.as_given(body), FindRequest(selection, second=body.second, member=body.member), body.reason
     )
 
 
@@ -104,7 +104,7 @@ async def open_copy(asked: Submitted, body: OpenBody) -> JSONResponse:
         raise ProblemError(problem(422, "request.invalid", "keep: must be more than 0, and at most 365d"))
     selection = Selection(body.database or "", keep_s=keep_s, allow_damage=body.allow_damage)
     request = OpenRequest(selection, body.target.value(), body.second, body.member)
-    return await begin_operation(_allowed(asked), request, body.reason)
+    return await begin_operation(asked, request, body.reason)
 
 
 @router.post("/backups/extract", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
@@ -112,7 +112,7 @@ async def extract(asked: Submitted, body: ExtractBody) -> JSONResponse:
     """Dump tables or a database as of an earlier moment, for a download or into a new database."""
     selection = Selection(body.database, body.tables, body.into or "", keep_s=_DAY_S, allow_damage=body.allow_damage)
     request = ExtractRequest(selection, body.target.value(), body.second, body.member)
-    return await begin_operation(_allowed(asked), request, body.reason)
+    return await begin_operation(asked, request, body.reason)
 
 
 @router.post("/backups/close", response_model=None, responses=_REMOVED, dependencies=[TOKEN])
@@ -155,12 +155,7 @@ async def remove_result(operation: str, asked: Submitted) -> JSONResponse:
 
 async def _discard(asked: Submission, request: CloseRequest, reason: str, message: str) -> JSONResponse:
     index = asked.dispatcher.gateway.published().raft.index
-    reply = await accepted(asked.dispatcher, _allowed(asked).for_(request, reason))
+    reply = await accepted(asked.dispatcher, asked.for_(request, reason))
     if not asked.dry_run:
         await asked.dispatcher.applied(index, SEEN_LIMIT_S)
     return answer(DryRun(reply.message if asked.dry_run else message, reply.checks))
-
-
-def _allowed(asked: Submission) -> Submission:
-    asked.expect(Right.ADMIN)
-    return in_format_3(asked)

@@ -13,13 +13,13 @@ from appliance.cluster.citus.points import ConsistentPoint
 from appliance.cluster.joint.commands import BeginJoint
 from appliance.cluster.joint.values import JointKind
 from appliance.cluster.links.values import Link
-from appliance.cluster.records import OperationKind, Right
+from appliance.cluster.records import OperationKind
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import absent_checks
 from appliance.ha.admission.joint import Share, joint_checks, jointly
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, ALLOW_DAMAGE, BACKUPS, BACKUPS_3, OperationSpec, RequestContext
 from appliance.ha.leader import backup_schedule as schedule
 from appliance.ha.leader import restore
 from appliance.ha.leader.backup_members import (
@@ -153,8 +153,6 @@ def _drill_command(request: DrillRequest, context: RequestContext) -> BeginTask:
 
 
 def _expire_checks(request: ExpireRequest, context: RequestContext) -> tuple[Check, ...]:
-    if context.right is not Right.ADMIN:
-        return (Check("access.right", "", False, f"an expiry removes backups, so it needs the scope {Right.ADMIN}"),)
     member = expiry_member(context.state, context.reports)
     where = "will verify the repository before it removes a backup" if member else "no data member is reporting"
     return (
@@ -178,8 +176,6 @@ def candidates(request: RestoreRequest, context: RequestContext) -> list[str]:
 
 def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[Check, ...]:
     state, able = context.state, candidates(request, context)
-    if context.right is not Right.ADMIN:
-        return (Check("access.right", "", False, f"a restore discards data, so it needs the scope {Right.ADMIN}"),)
     if not (enabled := enabled_check(context, second=request.second)).ok:
         return (enabled,)
     if request.from_open and (problem := _not_open(request, context)):
@@ -232,12 +228,33 @@ def _restore_command(request: RestoreRequest, context: RequestContext) -> BeginT
     )
 
 
-BACKUP = OperationSpec(BackupRequest, _backup_checks, _backup_command, schedule.watch, conflicts=conflicts.REPOSITORY)
-DRILL = OperationSpec(DrillRequest, _drill_checks, _drill_command, schedule.watch, conflicts=conflicts.REPOSITORY)
+_NEEDS = (BACKUPS, BACKUPS_3.only("--repo 2", lambda request: request.second))
+BACKUP = OperationSpec(
+    BackupRequest, _backup_checks, _backup_command, schedule.watch, conflicts=conflicts.REPOSITORY, needs=_NEEDS
+)
+DRILL = OperationSpec(
+    DrillRequest, _drill_checks, _drill_command, schedule.watch, conflicts=conflicts.REPOSITORY, needs=_NEEDS
+)
 CHECK = OperationSpec(
-    CheckRequest, lambda _, context: (enabled_check(context), _archiving_check(context)), None, conflicts=conflicts.NONE
+    CheckRequest,
+    lambda _, context: (enabled_check(context), _archiving_check(context)),
+    None,
+    conflicts=conflicts.NONE,
+    needs=(BACKUPS,),
 )
 RESTORE = OperationSpec(
-    RestoreRequest, _restore_checks, _restore_command, restore.advance, target=None, conflicts=_RESTORE_CONFLICTS
+    RestoreRequest,
+    _restore_checks,
+    _restore_command,
+    restore.advance,
+    conflicts=_RESTORE_CONFLICTS,
+    needs=(ADMIN, *_NEEDS, ALLOW_DAMAGE, BACKUPS_3.only("--from-open", lambda request: request.from_open)),
 )
-EXPIRE = OperationSpec(ExpireRequest, _expire_checks, _expire_command, schedule.watch, conflicts=conflicts.REPOSITORY)
+EXPIRE = OperationSpec(
+    ExpireRequest,
+    _expire_checks,
+    _expire_command,
+    schedule.watch,
+    conflicts=conflicts.REPOSITORY,
+    needs=(ADMIN, BACKUPS_3),
+)

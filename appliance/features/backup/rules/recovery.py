@@ -4,10 +4,10 @@ from typing import ClassVar, Literal
 
 from appliance.cluster.backup.commands import BeginRepositoryTask, DiscardArtifacts
 from appliance.cluster.backup.values import RestorePlan, Selection, Target, Task
-from appliance.cluster.records import OperationKind, Right
+from appliance.cluster.records import OperationKind
 from appliance.features.backup.rules.admission import enabled_check, idle_check
 from appliance.frozen import frozen
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, BACKUPS_3, OperationSpec, RequestContext
 from appliance.ha.leader.backup_members import drill_member
 from appliance.ha.leader.backup_schedule import watch
 from appliance.ha.model import conflicts
@@ -50,7 +50,6 @@ class CloseRequest:
 
 
 RecoveryRequest = FindRequest | OpenRequest | ExtractRequest
-_NOT_ADMIN = Check("access.right", "", False, f"restored data need the scope {Right.ADMIN}")
 
 
 def members_for(request: RecoveryRequest, context: RequestContext) -> list[str]:
@@ -63,8 +62,6 @@ def members_for(request: RecoveryRequest, context: RequestContext) -> list[str]:
 
 
 def _checks(request: RecoveryRequest, context: RequestContext) -> tuple[Check, ...]:
-    if context.right is not Right.ADMIN:
-        return (_NOT_ADMIN,)
     checks = [enabled_check(context, second=request.second), idle_check(context)]
     if context.policy.citus is not None and not isinstance(request, FindRequest):
         detail = "a copy of a Citus group would read the running groups; restore into a new cluster instead"
@@ -87,8 +84,6 @@ def _command(request: RecoveryRequest, context: RequestContext) -> BeginReposito
 
 def _close_checks(request: CloseRequest, context: RequestContext) -> tuple[Check, ...]:
     copy, running = context.state.backups.open_copy, context.state.running_task()
-    if context.right is not Right.ADMIN:
-        return (_NOT_ADMIN,)
     if request.operation:
         busy = running is not None and running.id == request.operation
         return (Check("operation.running", "", not busy, f"operation {request.operation} must have ended"),)
@@ -103,7 +98,11 @@ def _close_command(request: CloseRequest, context: RequestContext) -> DiscardArt
     return DiscardArtifacts(copy.operation, "copy", context.order)
 
 
-FIND = OperationSpec(FindRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY)
-OPEN = OperationSpec(OpenRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY)
-EXTRACT = OperationSpec(ExtractRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY)
-CLOSE = OperationSpec(CloseRequest, _close_checks, _close_command, needs_reports=False, conflicts=conflicts.NONE)
+FIND = OperationSpec(FindRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN, BACKUPS_3))
+OPEN = OperationSpec(OpenRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN, BACKUPS_3))
+EXTRACT = OperationSpec(
+    ExtractRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN, BACKUPS_3)
+)
+CLOSE = OperationSpec(
+    CloseRequest, _close_checks, _close_command, needs_reports=False, conflicts=conflicts.NONE, needs=(ADMIN, BACKUPS_3)
+)

@@ -4,10 +4,10 @@ from typing import ClassVar, Literal
 
 from appliance.cluster.backup.commands import BeginRepositoryTask
 from appliance.cluster.backup.values import Task
-from appliance.cluster.records import OperationKind, Right
+from appliance.cluster.records import OperationKind
 from appliance.features.backup.rules.admission import enabled_check, idle_check
 from appliance.frozen import frozen
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, BACKUPS_3, OperationSpec, RequestContext
 from appliance.ha.leader.backup_members import expiry_member
 from appliance.ha.leader.backup_schedule import watch
 from appliance.ha.model import conflicts
@@ -38,10 +38,6 @@ class UnpinRequest:
 
 
 def _checks(request: VerifyRequest | PinRequest | UnpinRequest, context: RequestContext) -> tuple[Check, ...]:
-    if isinstance(request, UnpinRequest) and context.right is not Right.ADMIN:
-        return (
-            Check("access.right", "", False, f"an unpinned backup may expire, so this needs the scope {Right.ADMIN}"),
-        )
     member = expiry_member(context.state, context.reports)
     where = "will read the repository" if member else "no data member is reporting"
     return (
@@ -56,6 +52,6 @@ def _command(request: VerifyRequest | PinRequest | UnpinRequest, context: Reques
     return BeginRepositoryTask(context.id, OperationKind(request.kind), task, context.order, request.second)
 
 
-VERIFY = OperationSpec(VerifyRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY)
-PIN = OperationSpec(PinRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY)
-UNPIN = OperationSpec(UnpinRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY)
+VERIFY = OperationSpec(VerifyRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(BACKUPS_3,))
+PIN = OperationSpec(PinRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(BACKUPS_3,))
+UNPIN = OperationSpec(UnpinRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN, BACKUPS_3))

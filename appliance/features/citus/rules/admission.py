@@ -11,7 +11,7 @@ from appliance.cluster.citus.values import Removal, RemovalStage
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, LINKS, Needs, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
 
@@ -119,12 +119,14 @@ ACKNOWLEDGE = OperationSpec(
     _acknowledge_checks,
     lambda _, context: AcknowledgeRestores(lone_restores(context.state), context.order),
     conflicts=conflicts.NONE,
+    needs=(ADMIN, Needs(format=AcknowledgeRestores.since_format, code="link.format")),
 )
 REBALANCE = OperationSpec(
     RebalanceRequest,
     lambda _, context: _checked(not_coordinator(context.state) or _busy(context.state)),
     lambda request, context: NoteRebalance(request.jobs, request.stop, context.order),
     conflicts=conflicts.NONE,
+    needs=(LINKS,),
 )
 REMOVE_GROUP = OperationSpec(
     RemoveGroupRequest,
@@ -133,4 +135,5 @@ REMOVE_GROUP = OperationSpec(
     ),
     _change,
     conflicts=conflicts.NONE,
+    needs=(ADMIN, LINKS),
 )

@@ -18,7 +18,7 @@ from appliance.cluster.values import NodeRole, Position
 from appliance.features.link.rules.admission import applies
 from appliance.features.sites.facts import slots_of
 from appliance.frozen import frozen
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, LINKS, OperationSpec, RequestContext
 from appliance.ha.agent.sites import ANSWER_TTLS, heard_card, is_up
 from appliance.ha.election.eligibility import voters
 from appliance.ha.election.other_site import reached_primary, still_runs
@@ -198,5 +198,7 @@ def _loss(context: RequestContext, site: Site, known: Position | None, own: Posi
     return f"{last}; {amount} of that WAL and all later commits may be lost"
 
 
-SWITCHOVER = OperationSpec(SiteSwitchover, _switchover_checks, _begin, conflicts=conflicts.EXCLUSIVE)
-FORCE = OperationSpec(ForceRequest, _force_checks, _force, conflicts=_force_conflicts)
+SWITCHOVER = OperationSpec(
+    SiteSwitchover, _switchover_checks, _begin, conflicts=conflicts.EXCLUSIVE, needs=(ADMIN, LINKS)
+)
+FORCE = OperationSpec(ForceRequest, _force_checks, _force, conflicts=_force_conflicts, needs=(ADMIN, LINKS))

@@ -8,7 +8,7 @@ from appliance.cluster.standby.policy import SECTION
 from appliance.cluster.standby.values import StandbyStage
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import config_checks
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.admission.standby_cluster import leader_report, role_checks
 from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import EXCLUSIVE, NONE, Conflicts
@@ -50,4 +50,4 @@ def _conflicts(request: ForcePromotion, context: RequestContext) -> Conflicts:
     return EXCLUSIVE if isinstance(_command(request, context), SetConfig) else NONE
 
 
-FORCE = OperationSpec(ForcePromotion, _checks, _command, conflicts=_conflicts)
+FORCE = OperationSpec(ForcePromotion, _checks, _command, conflicts=_conflicts, needs=(ADMIN,))

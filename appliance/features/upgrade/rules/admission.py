@@ -24,7 +24,7 @@ from appliance.features.upgrade.rules.messages import EXAMINE_LIMIT_S, TRIAL_LIM
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import config_checks
 from appliance.ha.admission.joint import Share, joint_checks, jointly
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import Needs, OperationSpec, RequestContext
 from appliance.ha.election.sync_selection import may_be_waited_for
 from appliance.ha.leader import upgrade as leader
 from appliance.ha.model import conflicts
@@ -46,7 +46,7 @@ class UpgradeRequest:
     """empty: no member; None: the Raft leader chooses"""
     max_stop_s: float = 0.0
     """0: derived from the rehearsal"""
-    patch: Mapping[str, object] = field(default_factory=dict, hash=False)
+    patch: Mapping[str, object] = field(default_factory=dict, hash=False, repr=False)
     update_extensions: bool = False
     allow_data_loss: bool = False
     keep_current: bool = False
@@ -178,8 +178,6 @@ def _checks(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ..
 
 def _cannot_stay_current(request: UpgradeRequest, context: RequestContext) -> str:
     state = context.state
-    if state.format < BeginCurrentUpgrade.since_format:
-        return "--keep-current needs state format 3; upgrade pg-appliance on every member first"
     if state.site is not None or own_group(state) is not None:
         return "--keep-current covers one cluster, not linked sites or Citus; upgrade without it"
     if request.update_extensions:
@@ -292,4 +290,8 @@ def _restored_config_checks(context: RequestContext, previous: Previous) -> Iter
         yield Check("config.invalid", "", True, f"restores the values from before the upgrade: {', '.join(keys)}")
 
 
-SPEC = OperationSpec(UpgradeRequest, _checks, _command, leader.await_old_version, conflicts=_conflicts)
+_NEEDS = (
+    Needs(Right.ADMIN, 2, "upgrade.format"),
+    Needs(format=3, code="upgrade.format").only("--keep-current", lambda request: request.keep_current),
+)
+SPEC = OperationSpec(UpgradeRequest, _checks, _command, leader.await_old_version, conflicts=_conflicts, needs=_NEEDS)

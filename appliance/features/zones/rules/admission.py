@@ -9,7 +9,7 @@ from appliance.cluster.zones.commands import DropLost, SetZoneOut
 from appliance.cluster.zones.members import members_in
 from appliance.cluster.zones.steps import out_refused
 from appliance.frozen import frozen, replace
-from appliance.ha.admission.spec import OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, ZONES, OperationSpec, RequestContext
 from appliance.ha.election.eligibility import describe, initialised_check, switchover_checks
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check, refusal
@@ -87,7 +87,12 @@ ZONE = OperationSpec(
     _zone_checks,
     lambda asked, context: SetZoneOut(asked.zone, asked.out, context.order),
     conflicts=_zone_conflicts,
+    needs=(ADMIN, ZONES),
 )
 DROP_LOST = OperationSpec(
-    DropLostRequest, _drop_checks, lambda _, context: DropLost(_kept(context), context.order), conflicts=conflicts.NONE
+    DropLostRequest,
+    _drop_checks,
+    lambda _, context: DropLost(_kept(context), context.order),
+    conflicts=conflicts.NONE,
+    needs=(ADMIN, ZONES),
 )
