@@ -137,7 +137,8 @@ def _drill_checks(request: DrillRequest, context: RequestContext) -> tuple[Check
     catalog = context.state.backups.of(second=request.second).catalog
     member = drill_member(context.state, context.reports, context.policy)
     exists = catalog is not None and bool(catalog.windows)
-    found = "there is a backup" if exists else "there is no backup to restore yet: run `appliance backup now`"
+    remedy = "appliance backup now" + " --repo 2" * request.second
+    found = "there is a backup" if exists else f"there is no backup to restore yet: run `{remedy}`"
     where = "will restore the newest backup beside its data directory" if member else "no member is running PostgreSQL"
     return (
         enabled_check(context, second=request.second),
@@ -201,7 +202,7 @@ def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[C
 def _not_open(request: RestoreRequest, context: RequestContext) -> str:
     copy = context.state.backups.open_copy
     if copy is None or (copy.operation, copy.member) != (request.from_open, request.member):
-        return "that copy is no longer open; run `appliance backup open`"
+        return "that copy is no longer open; run `appliance backup open --to TIME`"
     return copy.database and f"the open copy is of database {copy.database!r} alone; open it without --database"
 
 

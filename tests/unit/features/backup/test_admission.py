@@ -32,7 +32,7 @@ def context(present, reports=ARCHIVING, right=Right.ADMIN):
 
 
 def refusals(wish, *arguments):
-    return [check.code for check in spec_of(wish.kind).checks(wish, context(*arguments)) if not check.ok]
+    return [check.code for check in spec_of(wish.kind).admit(wish, context(*arguments)) if not check.ok]
 
 
 @pytest.mark.parametrize(
