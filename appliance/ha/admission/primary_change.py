@@ -1,6 +1,6 @@
 """Requests for a switchover or a manual failover."""
 
-from appliance.cluster.commands import Command, StartUnheld
+from appliance.cluster.commands import Command, Requested, StartUnheld
 from appliance.cluster.records import OperationKind
 from appliance.cluster.zones.members import members_in
 from appliance.frozen import replace
@@ -33,7 +33,14 @@ def requested_checks(request: requests.Switchover, context: _Known) -> tuple[Che
 
 
 def target_of(request: requests.Switchover, context: _Known) -> str:
-    return _best_of(context, requested_checks(request, context)) if request.zone else request.to
+    checks = requested_checks(request, context)
+    return request.to or (_best_of(context, checks) if request.zone else _with_slots(context, checks))
+
+
+def _with_slots(context: _Known, checks: tuple[Check, ...]) -> str:
+    """Name a target if a candidate lacks logical slots. The election ranks disk space higher, and might choose it."""
+    lacking = any(check.code == "candidate.slots" and not check.ok for check in checks)
+    return _best_of(context, checks) if lacking and context.state.format >= Requested.since_format else ""
 
 
 def _zone_checks(zone: str, context: _Known, checks: tuple[Check, ...]) -> tuple[Check, ...]:
@@ -60,7 +67,8 @@ def _best_of(context: _Known, checks: tuple[Check, ...]) -> str:
 
 def _expected_target(context: RequestContext, checks: tuple[Check, ...]) -> tuple[Check, ...]:
     """Name the member that the election would choose. This is a forecast, and does not bind the election."""
-    winner = switchover_winner(context.state, context.reports, context.policy, _ready(checks))
+    known = (context.state, context.reports, context.policy)
+    winner = _with_slots(context, checks) or switchover_winner(*known, _ready(checks))
     if winner is None:
         return ()
     return (Check("switchover.target", "", True, f"{winner} would be promoted if positions stay as they are"),)

@@ -28,6 +28,7 @@ from appliance.cluster.joint.values import WAITING
 from appliance.cluster.records import Operation, OperationKind, Order, Phase
 from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
 from appliance.frozen import replace
+from appliance.ha.admission.primary_change import target_of
 from appliance.ha.election.eligibility import switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.adoption import advance_adoption
@@ -47,6 +48,7 @@ from appliance.ha.leader.upgrade import advance_upgrade
 from appliance.ha.leader.zone_failover import fail_over_zone
 from appliance.ha.model.abort import abort, abort_handover, running
 from appliance.ha.model.checks import refusal
+from appliance.ha.model.requests import Switchover
 from appliance.ha.model.situation import Plan, Rule, Situation, fresh, reported_position
 
 NOTE_EVERY_S = 5.0
@@ -194,7 +196,8 @@ def relieve(now: Situation) -> Plan | None:
     if refusal(switchover_checks(now.state, now.reports, now.policy, "")) is not None:
         return None
     why = f"maintenance of {held.node}{f': {rest.reason}' if rest.reason else ''}"
-    command = StartOperation(name, OperationKind.SWITCHOVER, rest.requester, why, "", held.epoch, now.wall_time)
+    target = target_of(Switchover(), now)
+    command = StartOperation(name, OperationKind.SWITCHOVER, rest.requester, why, target, held.epoch, now.wall_time)
     return Plan(why, (command,))
 
 

@@ -116,5 +116,6 @@ def _request(now: Situation, operation: Operation) -> Switchover:
 def begin_due(now: Situation, operation: Operation, epoch: int) -> tuple[Check | None, BeginScheduled]:
     """Return the check that a scheduled switchover fails, if any, and the command that starts it."""
     request, begin = _request(now, operation), (operation.id, epoch, now.wall_time)
-    command = BeginScheduledTo(*begin, target=target_of(request, now)) if request.zone else BeginScheduled(*begin)
+    target = target_of(request, now)
+    command = BeginScheduled(*begin) if target == operation.target else BeginScheduledTo(*begin, target=target)
     return refusal(requested_checks(request, now)), command

@@ -49,9 +49,10 @@ def test_the_recorded_log_tries_every_command_of_the_second_format_in_both_ways(
     assert outcomes >= {(name, was) for name, number in SINCE.items() if number == 2 for was in (True, False)}
 
 
-def test_the_recorded_log_applies_every_command_of_the_third_format():
-    applied = {json.loads(entry)["type"] for walk in read(3, "log") for entry, was in walk["steps"] if was}
-    assert applied >= {name for name, number in SINCE.items() if number == 3}
+@pytest.mark.parametrize("later", FORMATS[2:])
+def test_the_recorded_log_applies_every_command_of_a_later_format(later):
+    applied = {json.loads(entry)["type"] for walk in read(later, "log") for entry, was in walk["steps"] if was}
+    assert applied >= {name for name, number in SINCE.items() if number == later}
 
 
 @pytest.mark.parametrize("kind", ADDED_IN)

@@ -103,9 +103,9 @@ def test_a_retry_returns_no_unregistered_secret(send):
     assert send("POST /api/v1/tokens", {"name": "ci", "valid_for": "1h"}).json()["code"] == "token.told"
 
 
-def test_overrides_are_scheduled_only_where_they_are_stored(send, leader):
-    answer = send("POST /api/v1/switchovers", {"at": LATER, "allow_slot_loss": True}).json()
-    assert answer["request"]["allow_slot_loss"] if leader.state.format == 4 else answer["code"] == "request.invalid"
+def test_the_operation_shows_its_request(send, leader):
+    stored = send("POST /api/v1/switchovers", {"allow_slot_loss": True}).json()["request"]
+    assert stored["allow_slot_loss"] if leader.state.format == 4 else stored is None
 
 
 @pytest.mark.parametrize(

@@ -56,7 +56,7 @@ def test_an_admitted_request_is_applied(wish, present):
 @pytest.mark.parametrize(
     ("wish", "arguments", "code"),
     [
-        (BackupRequest(), (state(),), "backup.disabled"),
+        (BackupRequest(), (state(format=2),), "backup.disabled"),
         (BackupRequest(), (enabled(stanza=""),), "backup.disabled"),
         (BackupRequest(), (enabled(), ALL), "backup.not_archiving"),
         (BackupRequest(), (enabled(vacant()),), "backup.not_archiving"),
@@ -65,7 +65,7 @@ def test_an_admitted_request_is_applied(wish, present):
         (DrillRequest(), (enabled(catalog=replace(CATALOG, windows=())),), "backup.none"),
         (DrillRequest(), (enabled(vacant()), {}), "member.unreachable"),
         (RESTORE, (enabled(), ARCHIVING, Right.OPERATE), "access.right"),
-        (RESTORE, (state(),), "backup.disabled"),
+        (RESTORE, (state(format=2),), "backup.disabled"),
         (RESTORE, (enabled(state(config=Config(1, {"databases": {"d": {"absent": True}}}))),), "restore.absent"),
         (RESTORE, (enabled(), {}), "restore.member"),
         (replace(RESTORE, member="pg9"), (enabled(),), "restore.member"),
