@@ -9,7 +9,16 @@ from tests.harness.arp import REPLICA_VIP, VIP
 from tests.lab.lab import built
 
 ORDER = (
-    *("test_files", "test_site", "test_upkeep", "test_faults", "test_members", "test_backup", "test_packages"),
+    *(
+        "test_files",
+        "test_secrets",
+        "test_site",
+        "test_upkeep",
+        "test_faults",
+        "test_members",
+        "test_backup",
+        "test_packages",
+    ),
     *("test_adopt", "test_major_upgrade", "test_sites", "test_instances", "test_release_upgrade"),
     *("test_features_upgrade", "test_second_repository"),
 )

@@ -12,15 +12,16 @@ options:
     type: path
     default: /etc/appliance/node.yml
   settings:
-    description: Nested like the cluster configuration. Values that mention a password, secret, token or key are hidden.
+    description: Nested like the cluster configuration. Secrets, commands and custom parameters are hidden.
     type: dict
     required: true
 """
 
 import json
+import shlex
 
 from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
-from ansible_collections.pg_appliance.cluster.plugins.module_utils.discreet import Discreet, secrets
+from ansible_collections.pg_appliance.cluster.plugins.module_utils.discreet import Discreet
 
 SOURCE = "standby_cluster"
 REASON = "ansible"
@@ -78,7 +79,8 @@ def refuse_stale_drops(module, settings):
         module.fail_json(msg=stderr, rc=code)
     for key in sorted(stale):
         if any(f"{check['detail']} ".startswith(f"DROPS {key} ") for check in plan.get("checks", ())):
-            fix = f"remove it from appliance_config, or drop it with `appliance config set {key}.absent=true`"
+            setting = shlex.quote(f"{key}.absent=true")
+            fix = f"remove it from appliance_config, or drop it with `appliance config set {setting}`"
             module.fail_json(msg=f"{key}: the absent entry may be older than the object; {fix}")
 
 
@@ -87,7 +89,7 @@ def main():
     code, held, stderr = cli.run(module, "config", "show")
     if code != 0:
         module.fail_json(msg=stderr, rc=code)
-    module.no_log_values.update(secrets(held["document"]))
+    module.stored = held["document"]
     if warning := role_warning(held["document"], module.params["settings"]):
         module.warn(warning)
     settings = {key: value for key, value in module.params["settings"].items() if key.partition(".")[0] != SOURCE}

@@ -42,6 +42,7 @@ import time
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
+from ansible_collections.pg_appliance.cluster.plugins.module_utils.discreet import hidden
 
 FRESH_S = 2.0
 
@@ -106,6 +107,15 @@ def _not_ready(member):
     return "" if member["kind"] == "witness" or member["state"] in well else f"is {member['state']} ({member['doing']})"
 
 
+def hide_secrets(view):
+    """The command line runs as root, so its status has the values of all parameters."""
+    for member in view.get("members", ()):
+        for name, values in member["pending_restart"].items():
+            values.update({key: hidden(value, f"parameters.{name}") for key, value in values.items()})
+        for line in member["drift"]:
+            line["value"] = hidden(line["value"], f"parameters.{line['name']}")
+
+
 def main():
     options = {
         "wait_for": {"choices": ["nothing", "members", "whole", "routed", "citus", "registered"], "default": "nothing"},
@@ -127,6 +137,7 @@ def main():
         time.sleep(0.5)
     for problem in view["problems"] if wait_for == "routed" else ():
         module.warn(f"{problem['code']}: {problem['message']}; {problem['hint']}")
+    hide_secrets(view or {})
     module.exit_json(changed=False, view=view or {}, major=cli.running_major(view or {}))
 
 

@@ -39,6 +39,13 @@
     during_upgrade: "{{ common_during_upgrade | d(not appliance_guard | bool) }}"
     free_mb: "{{ appliance_free_mb }}"
   register: common_host
+  failed_when: false
+  no_log: true # the result has each node.yml of this machine
+
+- name: Report what is wrong with the host
+  ansible.builtin.fail:
+    msg: "{{ [common_host.msg, common_host.module_stderr | d('')] | select | join(': ') }}"
+  when: common_host.node_file is undefined
 
 - name: Check for collisions with the other clusters on this machine
   ansible.builtin.assert:

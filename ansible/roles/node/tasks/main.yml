@@ -44,7 +44,10 @@
     group: "{{ 'postgres' if node_adopted else 'root' }}"
     mode: "{{ '0640' if node_adopted else '0644' }}"
     validate: "{{ node_release.path }}/bin/appliance node --check --config %s"
-  diff: "{{ ansible_diff_mode and not node_adopted }}"
+  diff: >-
+    {{ ansible_diff_mode and not node_adopted
+       and not [node_present, appliance_node, appliance_config.standby_cluster | d({}), appliance_backup_options,
+                appliance_backup_second.options | d({})] | pg_appliance.cluster.has_secrets }}
   register: node_file
 
 - name: Write the node's systemd unit

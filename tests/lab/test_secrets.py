@@ -1,0 +1,102 @@
+"""Run the collection under real ansible-core, and search its output and the host's log for secrets.
+
+APPLIANCE_TEST_ANSIBLE names the `bin` directory of another ansible-core. A script prints the command line's responses.
+"""
+
+import json
+import os
+import shutil
+import sys
+from pathlib import Path
+
+import yaml
+
+from tests.lab.test_files import ANSIBLE, run
+
+SECRET = "Zq7x"
+PROGRAM = """#!/bin/sh
+case "$*" in
+*status*) cat "$0.status" ;;
+*refused*apply*) cat "$0.error" >&2; exit 4 ;;
+*) cat "$0.config" ;;
+esac
+"""
+SYSLOG = "import syslog\nsyslog.syslog = lambda *said: open({!r}, 'a').write(said[-1] + '\\n')\n"
+
+
+def settings(age):
+    parameters = {
+        "app.password": f"{SECRET}'\"\\ä\n{age}",
+        "app.jwt": f"{SECRET}{age[0]}",
+        "archive_command": f"sshpass -p '{SECRET}{age}' scp %p a:",
+        "work_mem": f"{age}MB",
+    }
+    return {
+        "postgresql": {"parameters": parameters, "pg_hba": [f"host all all all radius radiussecrets={SECRET}{age}"]}
+    }
+
+
+def install(home):
+    collection = home / "ansible_collections/pg_appliance/cluster"
+    for part in ("plugins", "roles/appliance"):
+        shutil.copytree(ANSIBLE / part, collection / part)
+    with (collection / "plugins/module_utils/cli.py").open("a") as cli:
+        cli.write(f"PROGRAM = '{home}/cli'\n{SYSLOG.format(str(home / 'syslog'))}")
+    preflight = collection / "plugins/modules/preflight.py"  # this host need not be fit for a node
+    preflight.write_text(preflight.read_text().replace("*problems(**host), ", "").replace("timedatectl", "true"))
+    member = {
+        "name": "a",
+        "role": "primary",
+        "pending_restart": {"app.jwt": {"old_value": SECRET, "new_value": SECRET}},
+        "drift": [{"name": "archive_command", "value": SECRET}],
+    }
+    command = settings("22")["postgresql"]["parameters"]["archive_command"]
+    files = {
+        "cli": PROGRAM,
+        "cli.config": json.dumps({"document": settings("11")}),
+        "cli.status": json.dumps({"quorum": True, "members": [member], "raft": {"members": []}}),
+        "cli.error": f"  postgresql.parameters.app.jwt: {SECRET}1 -> {SECRET}2\ninvalid value {command!r}",
+        "node.yml": f"webhooks: {{urls: ['https://localhost/{SECRET}']}}",
+    }
+    for name, text in files.items():
+        (home / name).write_text(text)
+    (home / "cli").chmod(0o755)
+
+
+def task_of(role, name):
+    tasks = yaml.safe_load((ANSIBLE / "roles" / role / "tasks/main.yml").read_text())
+    return next(task for task in tasks if task["name"] == name)
+
+
+def test_no_secret_reaches_the_output_or_the_hosts_log(tmp_path):
+    install(tmp_path)
+    config, given, file = "pg_appliance.cluster.config", {"settings": "{{ appliance_config }}"}, f"{tmp_path}/node.yml"
+    host = {"address": "127.0.0.1", "ports": [], "major": 15, "free_mb": 1, "node_file": file}
+    host |= dict.fromkeys(("state_dir", "data_dir"), f"{tmp_path}/new")
+    tasks = [
+        {config: given},
+        {config: {**given, "node_file": "/refused"}, "ignore_errors": True},
+        {config: {**given, "misspelled": 1}, "ignore_errors": True},
+        {"pg_appliance.cluster.operation": {"argv": ["config", "set", "{{ setting }}"]}},
+        {"pg_appliance.cluster.status": {}},
+        {**task_of("common", "Check address, ports and disks"), "pg_appliance.cluster.preflight": host},
+        task_of("common", "Report what is wrong with the host"),
+        {**task_of("node", "Write node.yml"), "ansible.builtin.copy": {"dest": file, "content": "name: a"}},
+    ]
+    variables = {
+        "appliance_config": settings("22"),
+        "appliance_backup_cipher_pass": f"{SECRET}-cipher",
+        "setting": f"postgresql.parameters.app.jwt={SECRET}",
+        "ansible_python_interpreter": sys.executable,
+    }
+    play = {"hosts": "all", "gather_facts": False, "roles": ["pg_appliance.cluster.appliance"], "tasks": tasks}
+    play["vars_files"] = [str(ANSIBLE / "roles/node/vars/main.yml")]
+    (tmp_path / "play.yml").write_text(yaml.safe_dump([play]))
+    (tmp_path / "hosts.yml").write_text(yaml.safe_dump({"nodes": {"hosts": {"localhost": variables}}}))
+    program = Path(os.environ.get("APPLIANCE_TEST_ANSIBLE", ""), "ansible-playbook")
+    options = {"ANSIBLE_COLLECTIONS_PATH": tmp_path, "ANSIBLE_INJECT_INVOCATION": "1", "ANSIBLE_PIPELINING": "1"}
+    output = run(tmp_path, tmp_path, f"{program} -i hosts.yml -c local --diff -vvv play.yml", **options)
+    log = (tmp_path / "syslog").read_text()
+    assert [line for line in (output + log).splitlines() if SECRET in line] == []
+    assert all(text in output for text in ("11MB", "22MB", "invalid value", "misspelled", "ignored=2"))
+    assert "22MB" in log
