@@ -1,7 +1,7 @@
 """Read roles and databases from PostgreSQL, in the form in which they are declared."""
 
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 
 from appliance.cluster.declared.values import FLAGS, Database, Extension, ObjectPath, Role, Schema
 from appliance.features.declared.locales import Locale
@@ -47,8 +47,27 @@ _EXTENSION_TABLES = """
 SELECT c.oid::regclass::text FROM pg_extension AS e, pg_depend, pg_class AS c
 WHERE extname = $1 AND (classid, objid, refobjid, deptype, relkind) = (c.tableoid, c.oid, e.oid, 'e', 'r') ORDER BY 1
 """
+_TRIGGER_PATH = """
+SELECT set_config('search_path', 'pg_catalog, ' || coalesce(nullif((
+  SELECT substr(entry, 13) FROM pg_db_role_setting, unnest(setconfig) AS entry
+  WHERE starts_with(entry, 'search_path=') AND setrole IN (0, session_user::text::regrole::oid)
+    AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+  ORDER BY setrole DESC, setdatabase DESC LIMIT 1), ''), 'public'), false)
+WHERE EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled <> 'D')
+"""
 
 Connect = Callable[[str], closing[PrimarySession]]
+
+
+@contextmanager
+def path_for_triggers(session: PrimarySession) -> Iterator[None]:
+    """Let event triggers find their tables as in the superuser's own sessions. For DDL only, never for a query."""
+    changed = session.ask(_TRIGGER_PATH)
+    try:
+        yield
+    finally:
+        if changed and not session.wire.closed:
+            session.ask("RESET search_path")
 
 
 def identity(session: PrimarySession, connect: Connect, path: ObjectPath) -> str:

@@ -68,7 +68,10 @@ class Round:
     def _identify(self, session: PrimarySession) -> None:
         for path in [path for path, identity in self.unlogged.copy().items() if identity is None]:
             self.unlogged[path] = ""  # a later attempt could find another object
-            self.unlogged[path] = catalog.identity(session, self._connect, path)
+            try:
+                self.unlogged[path] = catalog.identity(session, self._connect, path)
+            except PostgresError as error:
+                self.failures[".".join(path)] = reason(error)
 
     def _verify_drops(self, session: PrimarySession) -> None:
         self.ended = [drop for drop in self.drops if self._is_gone(session, drop.path, drop.identity)]
@@ -167,7 +170,8 @@ class Round:
         if not self.is_current():
             raise OutdatedError
         try:
-            session.ask(step.sql, limit_s=_STATEMENT_LIMIT_S)
+            with catalog.path_for_triggers(session):
+                session.ask(step.sql, limit_s=_STATEMENT_LIMIT_S)
         except PostgresError as error:
             if session.wire.closed:
                 raise PostgresError(f"cannot {step.action} ({step.key}): {reason(error)}") from error

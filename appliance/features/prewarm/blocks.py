@@ -6,13 +6,18 @@ https://www.postgresql.org/docs/current/pgprewarm.html
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager
 from typing import NamedTuple
 
 from appliance.postgres.client.connection import Row, SqlConnection
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.client.session import open_session
 from appliance.postgres.util.errors import PostgresError
 
+Failures = dict[str, list[str]]
+"""The errors by database."""
+_ATTEMPTS = 3
+"""A database is left for this round after so many failed pieces, because each may have waited for a lock."""
 LIMIT_S = 60.0
 RECHECKED = 10
 PIECE_BYTES = 32_768
@@ -46,8 +51,21 @@ class Database(NamedTuple):
     """of the extension, quoted"""
 
 
-def databases(monitor: Monitor, without: dict[str, None] | None = None) -> list[Database]:
-    """Return the databases that have the extension. One that cannot be reached is left out.
+@contextmanager
+def _noting(failures: Failures | None, database: str) -> Iterator[None]:
+    """Record an error of one database, so that the others are still served."""
+    try:
+        yield
+    except PostgresError as error:
+        if failures is None:
+            raise
+        failures.setdefault(database, []).append(str(error))
+
+
+def databases(
+    monitor: Monitor, without: dict[str, None] | None = None, failures: Failures | None = None
+) -> list[Database]:
+    """Return the databases that have the extension.
 
     `without` keeps the OIDs of the others between calls. Only a few of them are checked again, in turn.
     """
@@ -57,7 +75,7 @@ def databases(monitor: Monitor, without: dict[str, None] | None = None) -> list[
     for oid, name in _ask(monitor, monitor.database, _DATABASES):
         if oid is None or oid in without:
             continue
-        with suppress(PostgresError):
+        with _noting(failures, name or ""):
             if rows := _ask(monitor, name or "", _SCHEMA):
                 found.append(Database(oid, name or "", rows[0][0] or ""))
             else:
@@ -65,12 +83,21 @@ def databases(monitor: Monitor, without: dict[str, None] | None = None) -> list[
     return found
 
 
-def dump(monitor: Monitor, database: Database) -> None:
+def dump(monitor: Monitor, wanted: Sequence[Database], failures: Failures | None = None) -> None:
     """Write the list, which covers all databases."""
-    _ask(monitor, database.name, f"SELECT {database.schema}.autoprewarm_dump_now()")
+    for database in wanted:
+        with _noting(failures, database.name):
+            _ask(monitor, database.name, f"SELECT {database.schema}.autoprewarm_dump_now()")
+            return
 
 
-def load(monitor: Monitor, wanted: Sequence[Database], source: str, may_continue: Callable[[], bool]) -> int:
+def load(
+    monitor: Monitor,
+    wanted: Sequence[Database],
+    source: str,
+    may_continue: Callable[[], bool],
+    failures: Failures | None = None,
+) -> int:
     """Load the blocks in the list of `source`, at most as many as fit into shared_buffers. Return their number."""
     room, loaded = int(_ask(monitor, monitor.database, _BUFFERS)[0][0] or 0), 0
     with closing(SqlConnection.connect(source, time.monotonic() + LIMIT_S)) as remote:
@@ -79,7 +106,10 @@ def load(monitor: Monitor, wanted: Sequence[Database], source: str, may_continue
                 if loaded >= room or not may_continue():
                     return loaded
                 statement = _LOAD.format(schema=database.schema)
-                loaded += int(_ask(monitor, database.name, statement, (piece, database.oid))[0][0] or 0)
+                if len((failures or {}).get(database.name, ())) >= _ATTEMPTS:
+                    continue
+                with _noting(failures, database.name):
+                    loaded += int(_ask(monitor, database.name, statement, (piece, database.oid))[0][0] or 0)
     return loaded
 
 
@@ -98,5 +128,5 @@ def _ask(monitor: Monitor, database: str, sql: str, parameters: Sequence[str] = 
     """Use a session for one statement only: an idle one would block DROP DATABASE."""
     until_s = time.monotonic() + LIMIT_S
     conninfo = monitor.conninfo(f"statement_timeout={LIMIT_S:g}s", dbname=database)
-    with closing(SqlConnection.connect(conninfo, until_s)) as session:
+    with closing(open_session(conninfo, until_s)) as session:
         return session.ask(sql, parameters, until_s)

@@ -41,13 +41,16 @@ class PrewarmService(Service):
         state, me = shown.state, shown.seen.me
         if me.nofailover and state.primary != me.name:
             return
-        databases = blocks.databases(self._monitor, self._without_extension)
+        failures: blocks.Failures = {}
+        databases = blocks.databases(self._monitor, self._without_extension, failures)
         if databases and state.primary == me.name:
-            blocks.dump(self._monitor, databases[0])
+            blocks.dump(self._monitor, databases, failures)
         elif databases and state.primary is not None:
             source, began_s = self.node.local.database_of(state, state.primary), boottime_s()
-            count = blocks.load(self._monitor, databases, source, is_current)
+            count = blocks.load(self._monitor, databases, source, is_current, failures)
             self.node.events.emit("prewarm.loaded", blocks=count, seconds=round(boottime_s() - began_s, 3))
+        if failures:
+            raise PostgresError("; ".join(f"database {name}: {failures[name][0]}" for name in list(failures)[:5]))
 
 
 def _is_settled(shown: NodeSnapshot) -> bool:

@@ -6,19 +6,29 @@ A query returns rows with a column named `value`. Every other column is a label.
 import json
 import time
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from pathlib import Path
 from threading import Event, Thread
 
 from appliance.api.http.prometheus import Page
 from appliance.config.queries import NAME, Query, load_queries
 from appliance.frozen import frozen
-from appliance.postgres.client.connection import ask
-from appliance.postgres.client.conninfo import keywords
+from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
+from appliance.postgres.client.session import open_session
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.util.errors import PostgresError
 
 _POLL_S = 1.0
 _ROWS_LIMIT = 1000
+_OPTIONS = (
+    *(
+        each
+        for each in SESSION_DEFAULTS
+        if not each.startswith(("search_path", "standard_conforming", "lock_", "role"))
+    ),
+    "default_transaction_read_only=on",
+)
+"""The operator's queries keep the database's settings for names, strings, locks and privileges."""
 _COMMON = frozenset({"scope", "name"})
 """Labels that every metric has."""
 
@@ -107,11 +117,13 @@ class SqlMetrics:
 
     def _ask(self, query: Query) -> Found:
         """Run a query read-only, with a timeout on both the server and the client."""
-        options = f"-c default_transaction_read_only=on -c statement_timeout={round(1000 * query.timeout)}"
+        options = " ".join(f"-c {each}" for each in (*_OPTIONS, f"statement_timeout={round(1000 * query.timeout)}"))
         place = keywords({**self._place, "dbname": query.database, "options": options})
         wrapped = f"SELECT to_json(found) FROM ({query.query.strip().rstrip(';')}\n) AS found LIMIT {_ROWS_LIMIT}"  # noqa: S608
+        until_s = time.monotonic() + query.timeout + 1.0
         try:
-            answers = ask(place, wrapped, limit_s=query.timeout + 1.0)
+            with closing(open_session(place, until_s)) as session:
+                answers = session.ask(wrapped, (), until_s)
         except PostgresError as error:
             return Found(problem=str(error))
         rows = tuple(json.loads(answer) for (answer,) in answers if answer is not None)

@@ -68,7 +68,7 @@ class Checker:
         self._state_dir = config.state_dir
         self._reference = Reference(config.state_dir / "sort_orders.json")
         self._damage = Damage(config.name, config.state_dir / "damage", self._data_dir, log_file)
-        self._server, self._logins = Server(0, 0, leads=False), Logins(monitor, 0, clock)
+        self._server, self._logins = Server(0, 0, leads=False), Logins(monitor, clock)
         self._facts: dict[str, Any] = {}
         self._server_due_s = self._round_due_s = 0.0
         self._turn, self._urgent = deque[str](), dict[str, None]()
@@ -87,7 +87,7 @@ class Checker:
         """Run the checks that are due, and update `result`. Return the seconds until the next step."""
         before, self._server, now_s = self._server, server, self._clock()
         if server.pid != before.pid:
-            self._logins, self._facts = Logins(self._monitor, server.major, self._clock), {}
+            self._logins, self._facts = Logins(self._monitor, self._clock), {}
             self._since_s = dict.fromkeys(self._since_s, now_s - _CONFIRM_S)
         if (server.pid, server.leads) != (before.pid, before.leads):
             self._server_due_s, self._urgent = 0.0, dict.fromkeys(self._turn)

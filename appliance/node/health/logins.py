@@ -9,12 +9,10 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from psycopg.conninfo import conninfo_to_dict
-
 from appliance.ha.model.observation import FailedLogins
-from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import HEALTH_CHECK
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.client.session import log_in, login_of
 from appliance.postgres.config.unix_socket import socket_file
 from appliance.postgres.util.errors import PostgresError
 
@@ -33,9 +31,8 @@ _PROTOCOL_3 = 3 << 16
 
 
 class Logins:
-    def __init__(self, monitor: Monitor, major: int, clock: Callable[[], float]) -> None:
+    def __init__(self, monitor: Monitor, clock: Callable[[], float]) -> None:
         self._monitor, self._clock = monitor, clock
-        self._options = (*_OPTIONS, *(["event_triggers=off"] if major >= 17 else []))  # a login trigger may write
         self._refusal: tuple[str, dict[str, str]] = ("", {})
         self._failed_s: dict[str, float] = {}
         self.failed: FailedLogins | None = None
@@ -44,15 +41,16 @@ class Logins:
     @contextmanager
     def session(self, database: str) -> Iterator[Ask]:
         """Raise PostgresError, with a SQLSTATE if the server has refused the login or a query."""
-        conninfo = self._monitor.conninfo(*self._options, dbname=database, application_name=HEALTH_CHECK)
+        conninfo = self._monitor.conninfo(*_OPTIONS, dbname=database, application_name=HEALTH_CHECK)
         until_s = time.monotonic() + _WAIT_LIMIT_S
+        login = login_of(conninfo, until_s)
         try:
-            wire = SqlConnection.connect(conninfo, until_s)
+            wire = log_in(login, until_s)
         except PostgresError as error:
             if not error.lines:
                 raise
             if self._refusal[0] != str(error) or not self._refusal[1]:
-                self._refusal = (str(error), _error_fields(conninfo))
+                self._refusal = (str(error), _error_fields(login))
             raise self._count(database, self._refusal[1]) or error from None
         self._failed_s, self.failed = {}, None
         with closing(wire):
@@ -72,13 +70,12 @@ class Logins:
         return error
 
 
-def _error_fields(conninfo: str) -> dict[str, str]:
+def _error_fields(given: dict[str, str]) -> dict[str, str]:
     """Repeat a login without libpq, which hides the SQLSTATE. Return nothing unless the server sends an error.
 
     https://www.postgresql.org/docs/current/protocol-error-fields.html
     """
-    given = {key: str(value) for key, value in conninfo_to_dict(conninfo).items()}
-    body = "user\0{user}\0database\0{dbname}\0options\0{options}\0\0".format_map(given).encode()
+    body = "user\0{user}\0database\0{dbname}\0options\0{options}\0\0".format_map(given).encode(errors="surrogateescape")
     with suppress(OSError, struct.error), socket.socket(socket.AF_UNIX) as client, client.makefile("rb") as stream:
         client.settimeout(10.0)
         client.connect(str(socket_file(Path(given["host"]), int(given["port"]))))

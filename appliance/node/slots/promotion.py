@@ -7,6 +7,7 @@ from contextlib import ExitStack, closing
 from appliance.cluster.lsn import parse_lsn
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.client.session import open_session
 from appliance.postgres.util.errors import PostgresError
 
 WORKER = "appliance_slots"
@@ -38,7 +39,7 @@ def set_flags(monitor: Monitor, database: str, names: Sequence[str], between: Ca
         until_s, wires = time.monotonic() + CONNECT_LIMIT_S, []
         for _ in range(min(_FLAG_SESSIONS, 1 + len(names) // _FLAGS_PER_SESSION)):
             try:
-                wires.append(stack.enter_context(closing(SqlConnection.connect(conninfo, until_s, plain=True))))
+                wires.append(stack.enter_context(closing(open_session(conninfo, until_s, plain=True))))
             except PostgresError:
                 if not wires:  # otherwise max_wal_senders is reached, and one session is enough
                     raise

@@ -36,6 +36,7 @@ from appliance.postgres.config.settings import DEFAULTS
 from appliance.postgres.datadir.control import ControlData
 from appliance.postgres.datadir.logical_slots import DECODES_ON_DEMAND, logical_slots
 from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
 
 CONSUMER_WAIT_S = 0.2
 """A fast shutdown waits until every consumer has confirmed the last record, which some never do."""
@@ -171,8 +172,15 @@ class LogicalWatch:
         if action.skips_wal:
             self._skipped_to_lsn = promotion.skip_wal(self._monitor)
         slots = [slot for slot in (self._answer.slots if self._answer else ()) if slot.name in action.flags]
+        failures = []
         for database in sorted({slot.database for slot in slots}):
-            promotion.set_flags(self._monitor, database, [s.name for s in slots if s.database == database], between)
+            try:
+                promotion.set_flags(self._monitor, database, [s.name for s in slots if s.database == database], between)
+            except PostgresError as error:
+                failures.append(f"database {database}: {error}")
+                between()
+        if failures:
+            raise PostgresError("; ".join(failures))
 
     def end_consumers_soon(self) -> None:
         """Call at the start of a fast shutdown, after which PostgreSQL answers no SQL."""

@@ -40,7 +40,7 @@ class SqlConnection:
     @classmethod
     def connect(cls, conninfo: str, until_s: float, *, plain: bool = False) -> Self:
         """Connect by the deadline. libpq cannot time out name resolution: members use IP addresses or /etc/hosts."""
-        connection = pq.PGconn.connect_start(conninfo.encode())
+        connection = pq.PGconn.connect_start(conninfo.encode(errors="surrogateescape"))
         wire = cls(connection, plain=plain)
         with _Broken(wire):
             wire._finish_connecting(until_s)
@@ -54,6 +54,10 @@ class SqlConnection:
     @property
     def server_version(self) -> int:
         return self._connection.server_version
+
+    @property
+    def server_encoding(self) -> str:
+        return (self._connection.parameter_status(b"server_encoding") or b"").decode()
 
     @property
     def backend_pid(self) -> int:

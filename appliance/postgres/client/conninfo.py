@@ -38,6 +38,7 @@ SESSION_DEFAULTS = (
     "idle_in_transaction_session_timeout=0",
     "search_path=pg_catalog",
     "role=none",
+    "exit_on_error=off",
     "jit=off",  # the planner overestimates listings of files, and compiling one takes half a second
     "local_preload_libraries=",
     "client_encoding=UTF8",
@@ -55,9 +56,13 @@ subscriber that needs longer for one change of a large transaction, so that tran
 """
 
 
+def version_options(major: int) -> tuple[str, ...]:
+    """Return the options that older releases reject. A login trigger may write, wait, or refuse the session."""
+    return ("transaction_timeout=0", "event_triggers=off") if major >= _TRANSACTION_TIMEOUT_SINCE else ()
+
+
 def session_options(major: int) -> str:
-    newer = ("transaction_timeout=0", "event_triggers=off") if major >= _TRANSACTION_TIMEOUT_SINCE else ()
-    return " ".join(f"-c {each}" for each in (*SESSION_DEFAULTS, "session_preload_libraries=", *newer))
+    return " ".join(f"-c {each}" for each in (*SESSION_DEFAULTS, "session_preload_libraries=", *version_options(major)))
 
 
 def conninfo(

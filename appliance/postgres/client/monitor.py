@@ -15,6 +15,7 @@ from psycopg import pq
 from appliance.cluster.lsn import format_lsn, parse_lsn
 from appliance.postgres.client.connection import Row, SqlConnection
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
+from appliance.postgres.client.session import open_session
 from appliance.postgres.client.status_query import (
     APPLICATIONS,
     LOOK,
@@ -40,7 +41,6 @@ _OPTIONS = (
     "lock_timeout=5s",
     "plan_cache_mode=force_generic_plan",  # the status query is planned once
     "session_preload_libraries=",
-    "exit_on_error=off",
     _LOCAL_COMMIT,
     "citus.enable_ddl_propagation=off",  # each Citus group has its own passwords
     # Keep the frequent status queries out of the log.
@@ -71,8 +71,6 @@ _OTHER_DATABASE = (
     "SELECT datname FROM pg_database WHERE datallowconn AND datname NOT IN ('template1', $1)"
     " ORDER BY datistemplate, oid LIMIT 1"
 )
-_WITHOUT_TRIGGERS = "event_triggers=off"
-"""From release 17 on, a login trigger can block all sessions. Earlier releases have neither it nor this setting."""
 
 
 class Monitor:
@@ -214,7 +212,8 @@ class Monitor:
     def synchronize_subscription(self, database: str, name: str) -> None:
         quoted = name.replace('"', '""')
         statement = f"ALTER SUBSCRIPTION \"{quoted}\" SET (synchronous_commit = 'on')"
-        self._in_new_session(statement, _OPTIONS, ASIDE_LIMIT_S, dbname=database)
+        options = (*_OPTIONS, "session_replication_role=replica")  # without the user's event triggers
+        self._in_new_session(statement, options, ASIDE_LIMIT_S, dbname=database)
 
     def send_feedback(self, slots: Sequence[str], catalog_xmin: int = 0) -> None:
         """Stream through idle physical slots just to clear xmin and set catalog_xmin. No flush position is sent.
@@ -222,7 +221,7 @@ class Monitor:
         `catalog_xmin` is a 64-bit transaction ID, or 0 for none.
         """
         until_s, (epoch, xid) = time.monotonic() + ASIDE_LIMIT_S, divmod(catalog_xmin, 1 << 32)
-        wire = SqlConnection.connect(self._conninfo(_OPTIONS, replication="database"), until_s, plain=True)
+        wire = open_session(self._conninfo(_OPTIONS, replication="database"), until_s, plain=True)
         with closing(wire):
             ((_, timeline, lsn, _),) = wire.ask("IDENTIFY_SYSTEM", (), until_s)
             for slot in slots:
@@ -231,11 +230,7 @@ class Monitor:
 
     def _in_new_session(self, sql: str, options: Sequence[str], limit_s: float, **target: str) -> list[Row]:
         until_s = time.monotonic() + limit_s
-        wire = (
-            SqlConnection.connect(self._conninfo(options, **target), until_s)
-            if target
-            else self._connect(options, until_s)
-        )
+        wire = open_session(self._conninfo(options, **target), until_s) if target else self._connect(options, until_s)
         with closing(wire):
             return wire.ask(sql, (), until_s)
 
@@ -317,10 +312,10 @@ class Monitor:
         PostgreSQL that is merely busy.
         """
         try:
-            return SqlConnection.connect(self._conninfo(options), until_s)
+            return open_session(self._conninfo(options), until_s)
         except PostgresUnreachable as error:
             if any(_ALL_TAKEN.search(line) for line in error.lines):
-                return SqlConnection.connect(self._conninfo(options, replication="database"), until_s, plain=True)
+                return open_session(self._conninfo(options, replication="database"), until_s, plain=True)
             if any(_NOT_READY in line for line in error.lines):
                 raise
             if not error.lines or pq.PGconn.ping(self._conninfo((), connect_timeout="2").encode()) != pq.Ping.OK:
@@ -331,19 +326,17 @@ class Monitor:
     def _connect_elsewhere(self, options: Sequence[str], until_s: float) -> SqlConnection:
         """Connect to a server that accepts connections but rejected this one.
 
-        The database may have been dropped, or a login trigger may block sessions. template1 is the last resort, because
-        a session there blocks CREATE DATABASE.
+        The database may have been dropped. template1 is the last resort, as a session there blocks CREATE DATABASE.
         """
-        for once_more in (options, [*options, _WITHOUT_TRIGGERS]):  # it may have been starting a moment ago
-            with suppress(PostgresUnreachable):
-                return self._accepted(SqlConnection.connect(self._conninfo(once_more), until_s))
-        wire = SqlConnection.connect(self._conninfo(options, dbname="template1"), until_s)
+        with suppress(PostgresUnreachable):  # it may have been starting a moment ago
+            return self._accepted(open_session(self._conninfo(options), until_s))
+        wire = open_session(self._conninfo(options, dbname="template1"), until_s)
         found = wire.ask(_OTHER_DATABASE, [self._target["dbname"]], until_s)
         if not found:
             return self._accepted(wire)
         wire.close()
         self._target["dbname"] = found[0][0] or ""
-        return self._accepted(SqlConnection.connect(self._conninfo(options), until_s))
+        return self._accepted(open_session(self._conninfo(options), until_s))
 
     def _accepted(self, wire: SqlConnection) -> SqlConnection:
         self.refusal = ""

@@ -3,8 +3,8 @@
 import time
 from collections.abc import Mapping, Sequence
 
-from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
+from appliance.postgres.client.session import open_session
 from appliance.postgres.config.settings import ADMITS, SUPERUSER
 from appliance.postgres.util.errors import PostgresError
 
@@ -19,8 +19,9 @@ _OPTIONS = (
 )
 _IS_OPEN = (
     f"SELECT NOT pg_is_in_recovery() AND current_setting('{ADMITS}') = 'on',"
-    " (SELECT set_config('transaction_timeout', '0', false) WHERE current_setting('transaction_timeout', true) <> '0')"
+    " (SELECT set_config('event_triggers', 'on', false) WHERE current_setting('event_triggers', true) = 'off')"
 )
+"""Only the login skips event triggers. Those that audit or forbid DDL apply to this session too."""
 
 
 class PrimarySession:
@@ -32,7 +33,7 @@ class PrimarySession:
     def __init__(self, database: str, target: Mapping[str, str], options: Sequence[str]) -> None:
         self.database, given = database, {"user": SUPERUSER, "dbname": database, **target}
         given["options"] = " ".join(f"-c {each}" for each in (*_OPTIONS, *options))
-        self.wire = SqlConnection.connect(keywords(given), time.monotonic() + _CONNECT_LIMIT_S)
+        self.wire = open_session(keywords(given), time.monotonic() + _CONNECT_LIMIT_S)
         if self.ask(_IS_OPEN)[0][0] != "t":
             self.close()
             raise PostgresError("PostgreSQL is not an open primary")

@@ -48,7 +48,7 @@ def test_a_standby_loads_the_blocks_of_databases_with_the_extension_only(member,
     standby.start(standby=True)
     assert value(standby, ODD, _CACHED) == 0
 
-    blocks.dump(primary.monitor, *blocks.databases(primary.monitor))
+    blocks.dump(primary.monitor, blocks.databases(primary.monitor))
     source = primary.conninfo(REWIND_ROLE, standby, dbname="postgres")
     assert blocks.load(standby.monitor, blocks.databases(standby.monitor), source, lambda: True) >= count
     assert [value(standby, database, _CACHED) for database in (ODD, "postgres")] == [count, 0]

@@ -22,6 +22,7 @@ from appliance.node.slots.promotion import (
 )
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.client.session import open_session
 from appliance.postgres.util.errors import PostgresError
 
 WORK_LIMIT_S = 3600.0
@@ -160,5 +161,5 @@ def session(monitor: Monitor, database: str) -> Iterator[Session]:
     # Each advance would log two lines. The report has the errors.
     options = ("statement_timeout=0", "lock_timeout=0", "log_min_messages=fatal")
     conninfo = monitor.conninfo(*options, dbname=database, application_name=WORKER)
-    with closing(SqlConnection.connect(conninfo, time.monotonic() + CONNECT_LIMIT_S)) as wire:
+    with closing(open_session(conninfo, time.monotonic() + CONNECT_LIMIT_S)) as wire:
         yield Session(wire)
