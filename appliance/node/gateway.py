@@ -6,12 +6,14 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
+from appliance.cluster.sites.roles import bound
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.pg_parameters import refused_at_bootstrap
 from appliance.frozen import replace
-from appliance.ha.model.requests import Bootstrap, extra_wait_s
+from appliance.ha.model.reports import FRESH_S, loading_config
+from appliance.ha.model.requests import Bootstrap, Configure, Pause, Request, Resume, extra_wait_s
 from appliance.node.agent.failsafe import Failsafe
 from appliance.node.diagnostics.config_validator import ConfigValidator
 from appliance.node.diagnostics.raft_status import raft_view
@@ -61,11 +63,27 @@ if TYPE_CHECKING:
 LEADER_LOOK_S = 0.05
 PROMISE_LIMIT_S = 1.0
 REQUEST_LIMIT_S = 5.0
+APPLY_LIMIT_S = 1.0
+LOAD_LIMIT_S = 4.0
 
 
 def _index_now(replica: Replica[ClusterState]) -> IndexAnswer:
     barrier = replica.barrier(BARRIER_LIMIT_S).result()
     return IndexAnswer(replica.view().index, "" if isinstance(barrier, Applied) else barrier.reason)
+
+
+def _takes_effect(request: Request, now: NodeSnapshot, before: NodeSnapshot) -> bool:
+    """Return whether the members are still carrying out a change that has no operation to wait for."""
+    state, held, primary = now.state, now.state.appointment, now.reports.get(now.state.primary or "")
+    if isinstance(request, Configure) and loading_config(state, now.reports):
+        return True
+    if held is None or primary is None or primary.age_s > FRESH_S or primary.report.in_recovery is not False:
+        return False
+    if isinstance(request, Pause | Resume):  # R17.1: until then, the guard's deadline applies as before
+        return held.unguarded != (state.pause is not None) and bound(state) is None
+    if isinstance(request, Configure) and (mode := now.policy.synchronous_mode) != before.policy.synchronous_mode:
+        return not state.settled or state.sync_now.wanted.asynchronous != (mode == "off")
+    return False
 
 
 class PeerHandler:
@@ -183,7 +201,7 @@ class NodeGateway:
     def submit(self, request: OperatorRequest | InviteRequest, limit_s: float) -> Future[OperatorAnswer]:
         if isinstance(request, InviteRequest):
             return self._pool.submit(self._join_server.invite, request, limit_s)
-        return self._pool.submit(self._forward, request, time.monotonic() + limit_s)
+        return self._pool.submit(self._carry_out, request, time.monotonic() + limit_s)
 
     def logs(self, after: str, limit_s: float) -> Future[Logs]:
         return self._readers.submit(self._collect, after, limit_s)
@@ -231,6 +249,19 @@ class NodeGateway:
         self._closed.set()
         for pool in (self._pool, self._readers):
             pool.shutdown(wait=False, cancel_futures=True)
+
+    def _carry_out(self, request: OperatorRequest, until_s: float) -> OperatorAnswer:
+        """Forward a request, and wait briefly until the next one would see its effect. A timeout changes no answer."""
+        before, answer = self._published, self._forward(request, until_s)
+        if answer.outcome != "accepted" or request.dry_run or before is None:
+            return answer
+        until_s = min(until_s, time.monotonic() + LOAD_LIMIT_S)
+        if time.monotonic() < until_s - LEADER_LOOK_S:
+            self._catch_up(min(until_s, time.monotonic() + APPLY_LIMIT_S))
+        while _takes_effect(request.wish, self.published(), before):
+            if time.monotonic() > until_s or self._closed.wait(LEADER_LOOK_S):
+                break
+        return answer
 
     def _forward(self, request: OperatorRequest, until_s: float) -> OperatorAnswer:
         """Send a request to the Raft leader. The operation ID makes a retry safe if the leader changes."""

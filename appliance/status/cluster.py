@@ -15,7 +15,7 @@ from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Sc
 from appliance.frozen import frozen, replace
 from appliance.ha.election.fitness import faults
 from appliance.ha.model.observation import Drift, Pending, WatchdogSeen
-from appliance.ha.model.reports import CertificateSeen, Copying, ReportSeen
+from appliance.ha.model.reports import CertificateSeen, Copying, ReportSeen, lacks_config
 from appliance.status import durability
 from appliance.status.current import CurrentStatus
 from appliance.status.fault_tolerance import can_lose, summary
@@ -89,7 +89,7 @@ class MemberView:
     timeline: int | None
     lsn: str | None
     lag_bytes: int | None
-    """from the received or replayed position, whichever is later, to the primary's highest known position"""
+    """from the received or replayed position, whichever is later, to the primary's; null: unknown"""
     replay_lag_bytes: int | None
     reported_age_s: float | None
     tags: Mapping[str, Scalar]
@@ -98,6 +98,8 @@ class MemberView:
     copying: Copying | None
     pending_restart: Mapping[str, Pending]
     """parameters that need a restart, with their current and pending values"""
+    config_loaded: bool | None
+    """whether PostgreSQL has loaded the current configuration, so that `pending_restart` is complete; null: unknown"""
     rebuilding: bool
     maintenance: Rest | None
     """set while the member is in maintenance"""
@@ -339,14 +341,17 @@ def _member(present: CurrentStatus, member: Member) -> MemberView:
         api_url=member.api_url,
         timeline=(report.timeline or None) if report is not None else None,
         lsn=format_lsn(lsn) if lsn else None,
-        lag_bytes=None if primary else _behind(present, lsn),
-        replay_lag_bytes=None if primary or report is None else _behind(present, report.replayed_lsn),
+        lag_bytes=None if primary else present.lag_bytes(lsn),
+        replay_lag_bytes=None if primary or report is None else present.lag_bytes(report.replayed_lsn),
         reported_age_s=rounded(seen.age_s) if seen is not None else None,
         tags=member.tags,
         doing=hidden_message(report.doing) if report is not None else "",
         progress=report.progress if report is not None else "",
         copying=report.copying if report is not None else None,
         pending_restart=report.pending if report is not None else {},
+        config_loaded=None
+        if silent or not report or report.in_recovery is None
+        else not lacks_config(present.state, report),
         rebuilding=member.rebuilding,
         maintenance=member.maintenance,
         may_stop=_may_stop(present, member.name),
@@ -383,11 +388,6 @@ def _role(present: CurrentStatus, member: Member) -> str:
     if member.name == state.standby_leader:
         return "standby_leader"
     return present.synchronous_role(member.name) or "standby"
-
-
-def _behind(present: CurrentStatus, lsn: int) -> int | None:
-    """Return the lag in bytes, or None if either position is unknown."""
-    return max(0, present.primary_lsn - lsn) if lsn and present.primary_lsn else None
 
 
 def _replica(present: CurrentStatus, member: Member) -> MemberReplica:

@@ -132,6 +132,14 @@ class CurrentStatus:
         known = self.state.last_known.lsn if self.state.last_known is not None else 0
         return max(known, seen.report.lsn if seen is not None else 0)
 
+    def lag_bytes(self, lsn: int) -> int | None:
+        """Return how far a position is behind, or None if unknown. A silent primary may still be writing."""
+        if (leader := self.state.leader) is not None:
+            seen = self.report(leader)
+            if seen is None or seen.age_s > self.policy.failure_timeout_s or not seen.report.lsn:
+                return None
+        return max(0, self.primary_lsn - lsn) if lsn and self.primary_lsn else None
+
     def flushed_lsn(self, report: Report) -> int:
         """Return a standby's flushed position, for comparison with `primary_lsn`."""
         source = self.report(self.state.primary or "")

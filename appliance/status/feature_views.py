@@ -128,7 +128,7 @@ class SiteView:
     change: Literal["", "switchover", "yielding", "waiting", "promoting"]
     """the change of role in progress"""
     peer_ready: bool | None
-    """the other site accepts writes, or could take over in a switchover; null while it does not answer"""
+    """the other site accepts writes, or could take over in a switchover; null while that is unknown"""
     peer_problem: str
     lag_bytes: int | None
     """the primary site's WAL that the standby site has not replayed; null if unknown"""

@@ -92,7 +92,13 @@ def _shown(
         depth=depth,
         synchronous=present.synchronous_role(member.name) is not None,
         flowing=flowing,
-        lag="" if not source else size(member.lag_bytes) if flowing else "broken",
+        lag=""
+        if not source
+        else size(member.lag_bytes)
+        if flowing
+        else "unknown"
+        if report and report.streaming
+        else "broken",
         raft="leader" if member.name == leader else member.raft.role or "none",
     )
     if report is None:
@@ -100,7 +106,8 @@ def _shown(
     return replace(
         shown,
         log=f"{max(0, heard[leader].vitals.index - report.vitals.index)} behind" if leader in heard else "?",
-        config=f"v{report.vitals.config_version}{', restart pending' * bool(report.pending)}",
+        config=f"v{report.vitals.config_version}{' not loaded' * (member.config_loaded is False)}"
+        f"{', restart pending' * bool(report.pending)}",
         certificate=_certificate(report, present.published.wall_time),
         watchdog=_watchdog(report),
         disk=_disk(report),

@@ -88,6 +88,8 @@ def _own(view: ClusterView, site: SiteView) -> SiteShown:
 def _own_state(view: ClusterView, site: SiteView) -> tuple[Verdict, str]:
     if not view.quorum:
         return "stale", f"unknown: {view.node} has no quorum"
+    if any(member.name == view.primary and member.state == "unknown" for member in view.members):
+        return "stale", f"unknown: {view.primary} has not reported"
     if site.role == "primary":
         return ("healthy", f"has the primary {view.primary}") if view.primary else ("critical", "has no primary")
     if view.standby is None or view.standby.leader is None:
@@ -104,7 +106,7 @@ def _peer(site: SiteView, link: LinkView) -> SiteShown:
     role = "primary site" if primary else "standby site"
     members = ", ".join(f"{'★ ' * (m.name == link.primary)}{m.name}" for m in link.members) or "members unknown"
     if link.state != "up" or site.peer_ready is None:
-        why = "has not reported in this term" if link.state == "up" else "does not answer"
+        why = site.peer_problem or "has not reported in this term" if link.state == "up" else "does not answer"
         return SiteShown(site.peer, False, primary, f"{role}, as last known", members, "stale", f"unknown: {why}")
     if not site.peer_ready:
         return SiteShown(

@@ -245,9 +245,9 @@ def _lags(present: CurrentStatus, heard: ReportSeen | None) -> Document:
         ("replay_", report.replayed_lsn if report else 0),
         ("", flushed_lsn),
     ):
-        known = lsn > 0
+        known, lag = lsn > 0, present.lag_bytes(lsn)
         document[f"{prefix}lsn"] = format_lsn(lsn) if known else UNKNOWN
-        document[f"{prefix}lag"] = max(0, present.primary_lsn - lsn) if known else UNKNOWN
+        document[f"{prefix}lag"] = UNKNOWN if lag is None else lag
     return document
 
 

@@ -187,7 +187,7 @@ def _tls_hint(endpoint: Endpoint, cause: Exception) -> str:
     if isinstance(cause, ssl.SSLCertVerificationError):
         if endpoint.ca:
             return f"check the node's certificate and {endpoint.ca}"
-        return "give the path of the cluster's ca.crt in APPLIANCE_CA, or with `appliance contexts add --ca`"
+        return "give the path of the cluster's ca.crt in APPLIANCE_CA, or with --ca of `appliance contexts add`"
     if isinstance(cause, ConnectionResetError) and endpoint.shown.startswith("http:"):
         return "if the node runs with http.tls, use https://"
     return ""
@@ -242,11 +242,17 @@ def _passed(answer: Answer, operation: str) -> Answer:
 
 def expect_features(view: Document, *features: str) -> Document:
     """Return the view. Raise CommandError if the node could not fill in one of the features, which looks unused."""
+    if message := view_failure(view, *features):
+        raise CommandError(Code.FAILED, f"feature.failed: {message}; try another node")
+    return view
+
+
+def view_failure(view: Document, *features: str) -> str:
     for problem in view["problems"]:
         failed = problem["code"] == "feature.failed" and "its view" in problem["message"]
         if failed and any(f"the feature {name} " in problem["message"] for name in features):
-            raise CommandError(Code.FAILED, f"feature.failed: {problem['message']}; try another node")
-    return view
+            return str(problem["message"])
+    return ""
 
 
 def leader_of(view: Document) -> str | None:

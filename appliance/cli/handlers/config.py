@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Any
@@ -15,7 +16,7 @@ from urllib.parse import urlencode
 
 import yaml
 
-from appliance.cli.client.api import connect
+from appliance.cli.client.api import Client, connect
 from appliance.cli.handlers import declared
 from appliance.cli.handlers.operation import ChangeRequest, emit_checks, request
 from appliance.cli.options import RunOptions
@@ -217,9 +218,17 @@ def _propose(
     answer = request(client := connect(), wanted, manner)
     if answer is not None:
         done = [f"✓ version {held['version'] + 1} is in effect", *_later([key for key, _, _ in changed])]
+        done += _not_loaded(client)
         done += declared.outcome(client, held["document"], document, held["version"] + 1)
         emit(answer.body, _table(answer.body["document"]), manner.output, text=done)
     return Code.DONE
+
+
+def _not_loaded(client: Client) -> Iterator[str]:
+    with suppress(CommandError):
+        for member in client.cluster()["members"]:
+            if member.get("config_loaded") is False or (member["state"] == "unknown" and member["role"] != "witness"):
+                yield f"  {member['name']} has not confirmed it yet; see `appliance status`"
 
 
 def _later(changed: Sequence[str]) -> Iterator[str]:

@@ -22,8 +22,9 @@ def check(member: str, warning_lag_bytes: int, critical_lag_bytes: int) -> int:
     members = [m for m in view["members"] if not member or m["name"] == member]
     if not members:
         return report("UNKNOWN", f"{member} is not a member of the cluster", {})
-    problems = [p for p in view["problems"] if not member or p["member"] == member]
-    lag_bytes = max((m["lag_bytes"] or 0 for m in members), default=0)
+    problems = [p for p in view["problems"] if not member or p["member"] == member or p["severity"] == "stale"]
+    lags = [m["lag_bytes"] for m in members if m["role"] not in {"primary", "witness"}]
+    lag_bytes, unknown = max(filter(None, lags), default=0), set(lags) == {None}
     found = [STATES[view["verdict"]]] if not member else [STATES[p["severity"]] for p in problems]
     found += ["WARNING"] if 0 < warning_lag_bytes <= lag_bytes else []
     found += ["CRITICAL"] if 0 < critical_lag_bytes <= lag_bytes else []
@@ -32,8 +33,17 @@ def check(member: str, warning_lag_bytes: int, critical_lag_bytes: int) -> int:
         "; ".join(p["message"] for p in problems)
         or f"{'primary' if view['primary'] else 'standby leader'} {leader_of(view)}, {counted(len(members), 'member')}"
     )
+    if (
+        unknown
+        and member
+        and worst == "OK"
+        and (warning_lag_bytes or critical_lag_bytes)
+        and not members[0]["maintenance"]
+    ):
+        worst, message = "UNKNOWN", f"the lag of {member} is unknown"
+    lag = "U" if unknown else f"{lag_bytes}B"
     limits = f";{warning_lag_bytes or ''};{critical_lag_bytes or ''};0"
-    return report(worst, f"{view['name']}: {message}", {"lag": f"{lag_bytes}B{limits}", "members": str(len(members))})
+    return report(worst, f"{view['name']}: {message}", {"lag": lag + limits, "members": str(len(members))})
 
 
 def report(state: str, message: str, numbers: Mapping[str, str]) -> int:

@@ -154,6 +154,7 @@ def _pause(rest: Mapping[str, Any]) -> str:
 
 def _state(member: Mapping[str, Any]) -> str:
     known = {"restart pending": member["pending_restart"], "maintenance": member["maintenance"]}
+    known["old configuration"] = member.get("config_loaded") is False
     notes = [note for note, holds in known.items() if holds]
     return f"{member['state']} ({', '.join(notes)})" if notes else str(member["state"])
 

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from appliance.cli.client.api import Document, leader_of
+from appliance.cli.client.api import Document, leader_of, view_failure
 from appliance.cli.handlers.status import MARKS
 from appliance.cli.term.output import Table, painted
 from appliance.frozen import frozen
@@ -55,7 +55,7 @@ def row_of(context: str, view: Document) -> Row:
         postgresql_versions=tuple(f"{number // 10000}.{number % 10000}" for number in releases),
         versions=tuple(sorted({str(member["version"]) for member in members if member["version"]})),
         lag_bytes=max((int(float(m["lag_bytes"])) for m in members if m["lag_bytes"] is not None), default=None),
-        backups_enabled=bool(backup),
+        backups_enabled=bool(backup) or (None if view_failure(view, "backup") else False),
         last_backup_at=_moment(backup["backups"][-1]["finished_s"]) if backup.get("backups") else None,
         last_drill_at=_moment(drill["ended_s"]) if drill else None,
         last_drill_ok=bool(drill["ok"]) if drill else None,

@@ -54,7 +54,7 @@ def _primary(view: Document, owner: str) -> str:
 
 def promote(stopped: str, reason: str, manner: RunOptions, *, allow_data_loss: bool) -> int:
     if not (allow_data_loss or manner.dry_run):
-        message = "site promote may lose commits: pass --allow-data-loss, or use `appliance site switchover`"
+        message = "site promote may lose commits: pass --allow-data-loss, or use `appliance site switchover --to SITE`"
         raise CommandError(Code.REFUSED, message, ["--dry-run shows the positions of both sites"])
     return _force("promote", {"allow_data_loss": True, "stopped": stopped, "reason": reason}, manner)
 

@@ -13,6 +13,7 @@ from appliance.ha.agent.sites import heard_card, is_up, unconfirmed
 from appliance.ha.election.other_site import reached_primary
 from appliance.ha.leader.sites.progress import lacking_bytes, progress_of
 from appliance.ha.leader.sites.takeover import not_agreed, unable
+from appliance.ha.model.links import Progress
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import FailoverView, SiteView
 from appliance.status.notices import is_loopback
@@ -24,7 +25,6 @@ def site_view(present: CurrentStatus) -> SiteView | None:
     if site is None:
         return None
     card, peer = heard_card(state, linked), linked.site.peer if is_up(state, linked) else None
-    own, theirs = progress_of(state, present.heard()).position, peer.position if peer is not None else None
     return SiteView(
         peer=site.peer,
         role="standby" if follows(state) else "primary",
@@ -32,13 +32,27 @@ def site_view(present: CurrentStatus) -> SiteView | None:
         term=site.term.number,
         cause=site.term.cause.value,
         change=_change(present),
-        peer_ready=None if peer is None else not peer.objection,
+        peer_ready=None if peer is None or (peer.outdated and follows(state)) else not peer.objection,
         peer_problem="" if peer is None else peer.objection,
-        lag_bytes=lacking_bytes(state, theirs, own) if follows(state) else lacking_bytes(state, own, theirs),
+        lag_bytes=_lag_bytes(present, peer),
         failed_switchover=(card.failed if card is not None else None) if follows(state) else site.failed,
         failover=_failover(present),
         differences=_differences(present),
     )
+
+
+def _lag_bytes(present: CurrentStatus, peer: Progress | None) -> int | None:
+    """Compare current positions only. The standby leader also measures its lag itself, with SQL on its source."""
+    state, own = present.state, progress_of(present.state, present.heard())
+    if peer is None or own.outdated:
+        return None
+    if not peer.outdated:
+        ahead, behind = (peer, own) if follows(state) else (own, peer)
+        return lacking_bytes(state, ahead.position, behind.position)
+    seen = present.heard().get(state.standby_leader or "")
+    if seen is None or seen.report.source_lag_bytes is None or not (seen.report.source and seen.report.source.writable):
+        return None
+    return seen.report.source_lag_bytes + seen.report.replay_backlog_bytes
 
 
 def _change(present: CurrentStatus) -> Literal["", "switchover", "yielding", "waiting", "promoting"]:
@@ -88,7 +102,7 @@ def site_findings(present: CurrentStatus) -> Iterator[Finding]:
         hint = "stop one of the sites now, or repair the link; the site with the lower term then gives up its commits"
         yield Finding("site.two_primaries", "critical", "", f"site {peer} also accepts writes: {other}", hint)
     if view.change == "waiting":
-        hint = f"if it stays unreachable, power it off and run `appliance site promote` with --stopped {peer}"
+        hint = f"if it stays offline, power it off and run `appliance site promote --allow-data-loss --stopped {peer}`"
         yield Finding("site.waiting", "critical", "", f"the promotion waits until {peer} has stopped its primary", hint)
     elif (
         view.role == "primary"

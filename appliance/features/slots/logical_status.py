@@ -39,11 +39,11 @@ _REASONS: Mapping[Readiness, tuple[str, str]] = {
     ),
     Readiness.RESTART: (
         "it is copied at the next start of PostgreSQL",
-        "run `appliance restart --pending`; it restarts by itself only if commits do not need it",
+        "run `appliance restart {member}`; it restarts by itself only if commits do not need it",
     ),
     Readiness.STRANDED: (
         "the primary has no copy",
-        "switch over to a member that has the slot, or accept a gap with `appliance slots reset`",
+        "switch over to a member that has the slot, or accept a gap with `appliance slots reset NAME`",
     ),
     Readiness.ERROR: (
         "it could not be copied",
@@ -85,12 +85,18 @@ def logical_views(present: CurrentStatus) -> Iterator[LogicalSlotView]:
             two_phase=kept.spec.two_phase or any(copy.two_phase for _, copy in found.values()),
             read_on=next((member for member, (_, copy) in found.items() if copy.read), None),
             confirmed_lsn=format_lsn(lsn) if lsn else None,
-            lag_bytes=max(0, present.primary_lsn - lsn) if lsn else None,
+            lag_bytes=present.lag_bytes(lsn),
             retained_bytes=max((c.retained_bytes for c in members if c.retained_bytes is not None), default=None),
             held_back=any(copy.held_back for _, copy in found.values()),
             lost=lost,
             members=members,
         )
+
+
+def is_read(present: CurrentStatus, view: LogicalSlotView) -> bool | None:
+    """Return None if the consumer may be reading on a primary that has not reported."""
+    unknown = any(copy.state == "unknown" and copy.member == present.state.primary for copy in view.members)
+    return None if view.read_on is None and unknown else view.read_on is not None
 
 
 def _copy_view(member: str, found: tuple[Report, CopySeen] | None, *, lost: bool) -> CopyView:
@@ -137,12 +143,13 @@ def _is_up(present: CurrentStatus, member: str) -> bool:
 def _about_slot(present: CurrentStatus, view: LogicalSlotView, kept: KeptSlot) -> Iterator[Finding]:
     name, declared = view.name, present.policy.logical.declared.get(view.name)
     again = f"run `appliance slots reset {name}`, and give the consumer a new initial copy"
+    drop = f"`appliance config set slots.{name}=null` and " * (declared is not None) + f"`appliance slots drop {name}`"
     if view.lost:
         message = f"no member has a valid copy of logical slot {name}, so its consumer cannot continue"
-        yield Finding("slot.lost", "degraded", "", message, f"{again}; or run `appliance slots drop {name}`")
-    if view.read_on is None and any(name in seen.report.slot_wal for seen in present.heard().values()):
+        yield Finding("slot.lost", "degraded", "", message, f"{again}; or run {drop}")
+    if is_read(present, view) is False and any(name in seen.report.slot_wal for seen in present.heard().values()):
         message = f"logical slot {name} has no consumer, and retains {size(view.retained_bytes or 0)} of WAL"
-        hint = f"start its consumer, or run `appliance slots drop {name}`; it is invalidated before a disk is full"
+        hint = f"start its consumer, or run {drop}; it is invalidated before a disk is full"
         yield Finding("slot.unused", "degraded", "", message, hint)
     if declared is not None and declared != SlotSpec(view.database, view.plugin, view.two_phase and declared.two_phase):
         actual = f"database {view.database}, plugin {view.plugin} and two_phase {str(view.two_phase).lower()}"

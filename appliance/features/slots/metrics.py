@@ -1,7 +1,7 @@
 """Replication slots in `/metrics`."""
 
 from appliance.api.http.prometheus import Page
-from appliance.features.slots.logical_status import logical_views
+from appliance.features.slots.logical_status import is_read, logical_views
 from appliance.features.slots.status import all_owners
 from appliance.status.current import CurrentStatus
 
@@ -20,7 +20,7 @@ def slot_metrics(page: Page, present: CurrentStatus) -> None:
     own = {view.name: copy for view in views for copy in view.members if copy.member == present.me}
     for name, meaning, values in (
         ("ready", "1 if a consumer could continue on this member.", {n: c.state == "ready" for n, c in own.items()}),
-        ("read", "1 if a consumer reads the slot on any member.", {v.name: v.read_on is not None for v in views}),
+        ("read", "1 if a consumer reads the slot on any member.", {v.name: is_read(present, v) for v in views}),
         ("lost", "1 if no member has a valid copy.", {view.name: view.lost for view in views}),
         ("held_back", "1 if the primary sends only safely replicated commits.", {v.name: v.held_back for v in views}),
         ("lag_bytes", "WAL that the consumer has not confirmed.", {view.name: view.lag_bytes for view in views}),

@@ -37,7 +37,8 @@ def logical_lines(view: Mapping[str, Any]) -> Iterator[str]:
     ready = {slot["name"]: sum(copy["state"] == "ready" for copy in slot["members"]) for slot in slots}
     ordered = sorted(slots, key=lambda slot: (ready[slot["name"]] == len(slot["members"]), -(slot["lag_bytes"] or 0)))
     for slot in ordered[:_SHOWN]:
-        use = "lost" if slot["lost"] else f"read on {slot['read_on']}" if slot["read_on"] else "idle"
+        unread = "use unknown" if any(copy["state"] == "unknown" for copy in slot["members"]) else "idle"
+        use = "lost" if slot["lost"] else f"read on {slot['read_on']}" if slot["read_on"] else unread
         amounts = f"lag {size(slot['lag_bytes'])} · retains {size(slot['retained_bytes'])}"
         yield f"{slot['name']} · {use} · ready on {ready[slot['name']]} of {len(slot['members'])} · {amounts}"
     if len(slots) > _SHOWN:

@@ -53,6 +53,9 @@ def _findings(present: CurrentStatus, view: StandbyView) -> Iterator[Finding]:
         message = f"the standby leader {name} cannot follow the archive, and has no server to copy from"
         hint = "add standby_cluster.host to the configuration, or bootstrap the cluster again from a newer backup"
         yield Finding("source.diverged", "critical", name, message, hint)
+    elif seen is None:
+        message = f"the standby leader {name} has not reported, so it is unknown whether it receives WAL"
+        yield Finding("standby.not_following", "critical", name, message, doing)
     elif view.receiving not in {"stream", "archive"}:
         message = f"the standby leader {name} is not receiving WAL from the source"
         idle = not doing or doing.startswith("standby leader")

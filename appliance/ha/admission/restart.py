@@ -21,7 +21,7 @@ from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import Conflicts, Outcome
 from appliance.ha.model.observation import Pending
-from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config
 
 _NOT_LESS_THAN_PRIMARY = frozenset(
     {
@@ -51,6 +51,30 @@ def _matches(state: ClusterState, seen: ReportSeen | None, name: str, wish: Rest
     if wish.pending and (seen is None or not seen.report.pending):
         return False
     return not wish.below_version or (seen is not None and 0 < seen.report.server_version < wish.below_version)
+
+
+def undecided(state: ClusterState, reports: Mapping[str, ReportSeen], wish: RestartWish) -> Mapping[str, str]:
+    """Return the members whose reports do not show whether they match `pending` and `below_version`, with the cause."""
+    found = {}
+    for name in sorted(chosen(state, reports, replace(wish, pending=False, below_version=0))):
+        seen, member = reports.get(name), state.members.get(name)
+        if member is None or not (wish.pending or wish.below_version) or (seen is not None and seen.report.ending):
+            continue
+        if seen is None or seen.age_s > FRESH_S:
+            if member.maintenance is None and (seen is None or (wish.pending and lacks_config(state, seen.report))):
+                found[name] = "is not reporting"
+        elif seen.report.running and seen.report.in_recovery is None:
+            found[name] = "has a PostgreSQL that does not respond"
+        elif wish.pending and lacks_config(state, seen.report):
+            cause = seen.report.trouble or seen.report.doing
+            found[name] = f"has not loaded configuration version {state.config.version} ({cause})"
+    return found
+
+
+def lowered(seen: ReportSeen | None) -> frozenset[str]:
+    """Return the pending parameters that a standby can lower only after it has replayed the primary's change."""
+    waits = seen.report.pending if seen is not None else {}
+    return frozenset(name for name in _NOT_LESS_THAN_PRIMARY & waits.keys() if _difference(waits[name]) < 0)
 
 
 def order(state: ClusterState, reports: Mapping[str, ReportSeen], names: Iterable[str]) -> tuple[str, ...]:
@@ -97,6 +121,10 @@ def restart_checks(
     selected = f"reloads {_names(set(names))}" if reload else f"restart order: {', '.join(names)}"
     checks = [
         initialised_check(state),
+        *(
+            Check("restart.unknown", name, False, f"{why}, so it may need a restart: try again, or name the members")
+            for name, why in undecided(state, reports, wish).items()
+        ),
         Check("restart.nobody", "", bool(names), selected if names else _no_match(wish)),
     ]
     if state.primary is not None and state.primary in names and not reload:
@@ -105,11 +133,11 @@ def restart_checks(
     if not reload:  # a scheduled restart faces only these checks when it is due
         checks += conflicts.ROLLOUT.on(names).refusals(state)
         if state.primary in names and rolls(state, reports, wish):
-            checks += _switchover_refusals(state, reports)
+            checks += switchover_refusals(state, reports)
     return tuple(checks)
 
 
-def _switchover_refusals(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tuple[Check, ...]:
+def switchover_refusals(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tuple[Check, ...]:
     """Refuse a rolling restart whose switchover cannot work. Lag is left to the operation, which waits for it."""
     others = (m for m in state.members.values() if m.name != state.primary and m.role is not NodeRole.WITNESS)
     candidates = [member for member in others if not member.nofailover]

@@ -10,15 +10,15 @@ from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginSt
 from appliance.cluster.records import NOTHING, Operation, OperationKind, Phase, Step
 from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
-from appliance.frozen import frozen
-from appliance.ha.admission.restart import chosen, order, restart_checks, rolls
+from appliance.frozen import frozen, replace
+from appliance.ha.admission.restart import chosen, lowered, order, restart_checks, rolls, undecided
 from appliance.ha.election.cascade import donor
 from appliance.ha.election.eligibility import describe, switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.model.checks import first_failed, refusal
 from appliance.ha.model.damage import NEEDS_SPACE
 from appliance.ha.model.directory_kind import DirectoryKind
-from appliance.ha.model.reports import Report
+from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_config
 from appliance.ha.model.situation import Plan, Situation, fresh
 
 HAND_OVER_WAIT_S = 30.0
@@ -51,6 +51,8 @@ class Rollout:
     """why the member cannot complete its step, or empty"""
     obstacle: Callable[[ClusterState, Step], str] = lambda _state, _step: ""
     """why the cluster state rules out the running or next step, or empty"""
+    finish: Callable[[Situation, Operation, str], Plan | None] = lambda now, o, done: _end(now, o, Phase.DONE, done)
+    """ends the operation after its last step, with the given summary"""
 
     def advance(self, now: Situation, operation: Operation) -> Plan | None:
         waiting = operation.next_step
@@ -60,7 +62,7 @@ class Rollout:
             return _watch(self, now, operation, operation.step)
         if waiting is None:
             names = ", ".join(dict.fromkeys(step.member for step in operation.steps))
-            return _end(now, operation, Phase.DONE, f"{self.done}: {names}")
+            return self.finish(now, operation, f"{self.done}: {names}")
         return _begin_step(self, now, operation, waiting.member)
 
 
@@ -92,7 +94,9 @@ def _elected_with_old_data(state: ClusterState, step: Step) -> str:
     held = state.last_primary
     if held is None or held.node != step.member or step.replaces not in {"", held.incarnation}:
         return ""
-    return f"{held.node} was elected primary and keeps its data; switch over, and run `appliance reinit` again"
+    return (
+        f"{held.node} was elected primary and keeps its data; switch over, and run `appliance reinit {held.node}` again"
+    )
 
 
 def _copy_limit_s(now: Situation, operation: Operation, _unchanged: bool) -> float | None:
@@ -103,11 +107,46 @@ def _copy_limit_s(now: Situation, operation: Operation, _unchanged: bool) -> flo
     return _SILENCE_LIMIT_S if silent_s > _SILENCE_LIMIT_S else None
 
 
+def _finish_restart(now: Situation, operation: Operation, done: str) -> Plan | None:
+    """Let a restart of pending members succeed only if their settings are in force.
+
+    A later change of the configuration, or a limit that the primary has not lowered yet, is only mentioned.
+    """
+    state, wish = now.state, operation.wish
+    if wish is None or not wish.pending:
+        return _end(now, operation, Phase.DONE, done)
+    if wish.role:  # a switchover has changed the roles
+        wish = replace(wish, role="", members=tuple(step.member for step in operation.steps))
+    began = next((mark.at for mark in operation.marks if mark.phase is not Phase.SCHEDULED), "")
+    problems = [f"{name} {why}" for name, why in undecided(state, now.reports, wish).items()]
+    failed = bool(problems)
+    for name in sorted(chosen(state, now.reports, wish)):
+        seen = now.reports[name]
+        held = lowered(now.reports.get(state.primary or name)) if name != state.primary else frozenset()
+        left = seen.report.pending.keys() - held - {"logical_slots"}
+        failed |= bool(left)
+        why = " until the primary has lowered it" if held and not left else ""
+        problems.append(f"{name} keeps the old {', '.join(sorted(seen.report.pending))}{why}")
+    if failed and state.config.at <= began:
+        return _give_up(now, operation, PATIENCE_S, f"{done}, but {'; '.join(problems)}; see `appliance status`")
+    return _end(now, operation, Phase.DONE, "; ".join((done, *problems)))
+
+
+def _awaits_lower_limit(now: Situation, operation: Operation, seen: ReportSeen) -> bool:
+    """Return whether a standby has yet to replay the primary's lower limit. It would start with the old one again."""
+    primary = now.reports.get(now.state.primary or "")
+    if operation.kind is not OperationKind.RESTART or primary is None or not lowered(seen) - lowered(primary):
+        return False
+    behind = not 0 < primary.report.lsn <= seen.report.replayed_lsn
+    return behind and now.leader.waits_s.get(operation.id, 0.0) <= HAND_OVER_WAIT_S
+
+
 RESTART = Rollout(
     done="restarted",
     current=lambda report: report.postmaster_start if report.running else "",
     limit_s=lambda now, operation, _unchanged: start_limit_s(now, operation),
     absent=lambda state, report: state.pause is not None and not report.running,
+    finish=_finish_restart,
 )
 REINIT = Rollout(
     done="reinitialized",
@@ -140,7 +179,7 @@ def _begin(now: Situation, operation: Operation) -> Plan | None:
     if late_s > MISSED_S:
         why = f": {failed.code}: {describe(failed)}" if failed is not None else ""
         return _end(now, operation, Phase.FAILED, f"it was due {late_s:.0f} s ago and could not start{why}")
-    if failed is not None:
+    if failed is not None or (now.leader.config_s <= FRESH_S and loading_config(now.state, now.reports)):
         return None
     epoch = now.state.appointment.epoch if now.state.appointment is not None else 0
     command = BeginScheduled(operation.id, epoch, now.wall_time, members, rolling)
@@ -158,6 +197,8 @@ def _begin_step(rollout: Rollout, now: Situation, operation: Operation, member: 
             now, operation, PATIENCE_S, f"{member} is not reporting: check that its node process is running"
         )
     if rollout.stops_server and not nothing and _leaving_sync_set(rollout, now, member):
+        return None
+    if _awaits_lower_limit(now, operation, seen):
         return None
     has = NOTHING if nothing else rollout.current(seen.report)
     if not has:

@@ -96,6 +96,8 @@ class Progress:
     """its newest recovery windows"""
     slots: SiteSlots | None = None
     """None before state format 3"""
+    outdated: bool = False
+    """its primary or standby leader has reported no position, and may be far beyond `position`"""
 
     @property
     def furthest(self) -> Position | None:

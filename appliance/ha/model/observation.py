@@ -162,6 +162,8 @@ class InstanceSeen:
     """recovery waits for more WAL: all that is on this disk has been replayed"""
     pending: Mapping[str, Pending] = field(default_factory=dict)
     """parameters that wait for a restart"""
+    config_version: int | None = None
+    """see `Report.config_version`"""
     redo_lsn: int = 0
     """where recovery from the last checkpoint or restartpoint would start"""
     active_slots: frozenset[str] = frozenset()
@@ -249,13 +251,15 @@ class PostmasterSeen:
 
 @frozen
 class FailedStart:
-    """PostgreSQL exited before it first responded, or could not be started."""
+    """PostgreSQL exited with an error, or could not be started."""
 
     seconds: float
     """since it exited"""
     in_a_row: int
     error: str
     """the reason, in PostgreSQL's own words if available; empty if its log has none"""
+    crashed: bool = False
+    """it had responded before it exited"""
 
 
 @frozen

@@ -96,7 +96,7 @@ class SlotSeen:
 
 @frozen
 class Vitals:
-    """Statistics for display. No rule reads them."""
+    """Statistics, mainly for display."""
 
     index: int = 0
     """the applied Raft log index"""
@@ -229,6 +229,8 @@ class Report:
     """the output of `pgbackrest version` while backups are enabled; empty: unknown"""
     health: Health | None = None
     """None: it has no PostgreSQL, or its version has no health checks"""
+    config_version: int | None = None
+    """the configuration that its PostgreSQL has loaded, and that `pending` refers to; 0: unknown; None: not reported"""
 
     @property
     def replay_backlog_bytes(self) -> int:
@@ -277,6 +279,23 @@ class ReportSeen:
 def of_generation(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Mapping[str, ReportSeen]:
     """Drop the reports of another generation, whose timelines and positions mean something else (R22)."""
     return {name: seen for name, seen in reports.items() if seen.report.generation == state.generation.number}
+
+
+def lacks_config(state: ClusterState, report: Report) -> bool:
+    """Return whether a running PostgreSQL is not known to have loaded the current cluster configuration.
+
+    Releases before 0.4.0 report only the version that their node process has.
+    """
+    if report.config_version is None:
+        return report.running and 0 < report.vitals.config_version < state.config.version
+    return report.running and report.config_version < state.config.version
+
+
+def loading_config(state: ClusterState, reports: Mapping[str, ReportSeen]) -> bool:
+    """Return whether a member is expected to report the current cluster configuration in a moment."""
+    kept = state.upgrade.kept if state.upgrade is not None else ""
+    current = (seen.report for name, seen in reports.items() if seen.age_s <= FRESH_S and name != kept)
+    return any(lacks_config(state, report) and report.silent_s <= FRESH_S for report in current)
 
 
 def ready_slots(state: ClusterState, seen: ReportSeen | None) -> frozenset[str]:

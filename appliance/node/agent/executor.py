@@ -256,9 +256,7 @@ class Executor:
             case EndReceiver(pid, resume):
                 self._local.end_receiver(pid, resume=resume)
             case SynchronizeSubscriptions(subscriptions):
-                for database, name in subscriptions:
-                    self._local.monitor.synchronize_subscription(database, name)
-                    self.between()
+                self._local.synchronize_subscriptions(subscriptions, self.between)
             case Disarm(epoch):
                 self._notes.write(replace(self._notes.value, unguarded_epoch=epoch))
                 self._guard.set_deadline(None)

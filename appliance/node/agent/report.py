@@ -83,6 +83,7 @@ def make_report(
         conf_load_time=instance.conf_load_time if instance is not None else "",
         server_version=answer.server_version if answer is not None else 0,
         pending=instance.pending if instance is not None else {},
+        config_version=instance.config_version if instance is not None else 0,
         version=__version__,
         oldest_lsn=instance.oldest_lsn if instance is not None else 0,
         certificate=certificate,

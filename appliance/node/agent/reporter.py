@@ -49,6 +49,7 @@ class Reporter:
         self.answered: Report | None = None
         """the last report that a Raft leader answered"""
         self._next_s = 0.0
+        self._operations: set[str] = set()
         self._contact_s: float | None = None
         self._answered_s: float | None = None
         """when a Raft leader last responded"""
@@ -83,7 +84,9 @@ class Reporter:
         now_s, view = boottime_s(), self._replica.view()
         leader = view.leader
         self._next_s = min(self._next_s, now_s + interval_s)  # the interval may have been shortened
-        if _news(self._last, report):
+        operations, self._operations = self._operations, {operation.id for operation in view.state.under_way}
+        # After an operation, the response brings the reports that ended it, which the next `status` must show.
+        if _news(self._last, report) or operations - self._operations:
             self._next_s = now_s  # even with a response outstanding, which may not trigger an iteration
         if self._sent is not None and self._sent.leader != leader:
             self._sent = None
@@ -189,4 +192,6 @@ def _urgent_fields(report: Report) -> tuple[object, ...]:
         report.replay_pending,
         report.durability,
         report.site,
+        report.config_version,
+        report.pending,
     )

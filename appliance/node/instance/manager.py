@@ -5,7 +5,7 @@ Methods start an action and return. The next observation shows whether it worked
 
 import os
 import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -74,6 +74,7 @@ from appliance.postgres.datadir.tablespaces import check_mounted, make_missing
 from appliance.postgres.jobs.runner import Job
 from appliance.postgres.jobs.specs import Clone, Discard, InitdbOptions, Initialise, Rewind, Spec, kind_of
 from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import keep_reserve, remove_durably, write_if_changed
 from appliance.postgres.util.log_errors import last_words
 from appliance.postgres.wal import archive
@@ -227,6 +228,7 @@ class LocalPostgres:
             restore_command=restore,
             synchronous_standby_names=_names(waits_for(state, self.config.name, in_recovery=in_recovery), state),
             sync_version=sync.version if sync is not None else NOT_APPOINTED,
+            config_version=state.config.version if self.configuration.last_good.parameters is None else 0,
             votes=self._may_win(state) and state.standby_leader is None,
             certificate=self.certificate(),
             slot_wal_mb=self.room.slot_wal_mb,
@@ -489,6 +491,18 @@ class LocalPostgres:
         process = look_at(pid)
         if process is not None and process.state == "T":
             self._guard.clean(self.data_dir)
+
+    def synchronize_subscriptions(self, subscriptions: Iterable[tuple[str, str]], between: Callable[[], None]) -> None:
+        """Try each subscription, given by database and name. Then raise PostgresError for those that failed."""
+        failures = []
+        for database, name in subscriptions:
+            try:
+                self.monitor.synchronize_subscription(database, name)
+            except PostgresError as error:
+                failures.append(f"subscription {name} in database {database}: {error}")
+            between()
+        if failures:
+            raise PostgresError("; ".join(failures))
 
     def end_clients(self) -> None:
         if pid := postmaster_pid(self.data_dir):

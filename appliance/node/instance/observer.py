@@ -391,7 +391,9 @@ class Observer:
         if self.answer is None:
             return seen
         changed = self._settings.differ(state, policy, seen, self.answer)
-        instance = seen.instance and replace(seen.instance, pending=self._settings.pending)
+        instance = seen.instance and replace(
+            seen.instance, pending=self._settings.pending, config_version=self._settings.config_version
+        )
         return replace(seen, settings_changed=changed, instance=instance)
 
     def _away(self, state: ClusterState, reports: Mapping[str, ReportSeen], now_s: float) -> Mapping[str, float]:

@@ -9,7 +9,15 @@ from appliance.cluster.lsn import parse_lsn
 from appliance.frozen import frozen
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.pending_restart import FixedParameter
-from appliance.postgres.config.settings import ADMITS, HELD, ON_COMMAND_LINE, SUPERUSER, SYNC_NAMES, SYNC_VERSION
+from appliance.postgres.config.settings import (
+    ADMITS,
+    CONFIG_VERSION,
+    HELD,
+    ON_COMMAND_LINE,
+    SUPERUSER,
+    SYNC_NAMES,
+    SYNC_VERSION,
+)
 
 SHOWN_SYNC_VERSION = f"""
 CASE WHEN current_setting('{SYNC_NAMES}', true) = current_setting('synchronous_standby_names')
@@ -52,6 +60,7 @@ SELECT row_to_json(seen) FROM (
     current_setting('synchronous_standby_names') AS synchronous_standby_names,
     current_setting('synchronized_standby_slots', true) AS synchronized_slots,
     {SHOWN_SYNC_VERSION} AS sync_version,
+    current_setting('{CONFIG_VERSION}', true) AS config_version,
     current_setting('appliance.refuses_writes', true) AS refuses_writes,
     current_setting('{ADMITS}', true) AS admits, current_setting('{HELD}', true) AS held,
     (SELECT count(*) {APPLICATIONS}) AS applications,
@@ -163,6 +172,8 @@ class ServerStatus:
     """The timeline of the last checkpoint. It must equal `timeline` before this server is a pg_rewind source (R15)."""
     redo_lsn: int = 0
     """The redo position of the last checkpoint or restartpoint."""
+    config_version: str = ""
+    """The loaded value of `appliance.config_version`."""
     refuses_writes: bool = False
     """The loaded value of `appliance.refuses_writes`."""
     admits: bool = True
@@ -225,6 +236,7 @@ def read_answer(answer: str, known: StatusCache, server_version: int) -> tuple[S
         fixed=known.fixed,
         primary_conninfo=row["primary_conninfo"],
         sync_version=read_sync_version(row["sync_version"]),
+        config_version=row.get("config_version") or "",
         refuses_writes=row.get("refuses_writes") == "on",
         holds_clients=bool(row.get("held")),
         admits=row.get("admits") != "off",

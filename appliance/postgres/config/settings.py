@@ -45,6 +45,8 @@ HELD = "appliance.citus_admitted"
 """Set while a Citus group rejects clients: the roles that may still log in with a certificate (R30)."""
 ADMITS = "appliance.admits"
 """Shows whether the hba file that was written with it accepts application connections."""
+CONFIG_VERSION = "appliance.config_version"
+"""The version of the cluster configuration that was written. It proves that a reload has taken effect."""
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_$]*(\.[A-Za-z_][A-Za-z0-9_$]*)*")
 
 DEFAULTS: Mapping[str, str] = MappingProxyType(
@@ -166,6 +168,7 @@ class Settings:
     synchronous_standby_names: str = ""
     sync_version: int = 0
     """The version of the synchronous standby set with these names, shown as `appliance.sync_version`."""
+    config_version: int = 0
     slot_wal_mb: int | None = None
     """The default of max_slot_wal_keep_size while disk space is low; None for the value in DEFAULTS."""
     refuses_writes: bool = False
@@ -292,6 +295,7 @@ def effective(settings: Settings, data_dir: Path, floor: ControlData | None = No
         "synchronous_standby_names": settings.synchronous_standby_names,
         SYNC_NAMES: settings.synchronous_standby_names,
         SYNC_VERSION: str(settings.sync_version),
+        CONFIG_VERSION: str(settings.config_version),
         ADMITS: "on" if settings.admits else "off",
         REFUSES_WRITES: "on" if settings.refuses_writes else "off",
         **({"default_transaction_read_only": "on"} if settings.refuses_writes else {}),

@@ -38,6 +38,12 @@ def _received(state: ClusterState, fresh: Mapping[str, ReportSeen]) -> Position 
 
 def _of_leader(state: ClusterState, fresh: Mapping[str, ReportSeen]) -> Progress:
     leader = primary_report(state, fresh)
+    seen = fresh.get(state.leader or "")
+    if leader is None and state.leader and (seen is None or (seen.report.running and seen.report.in_recovery is None)):
+        role = "primary" if state.primary else "standby leader"
+        return Progress(
+            state.last_known, objection=f"has no current report of its {role} {state.leader}", outdated=True
+        )
     if leader is None or leader.wants_rebuild:
         missing = "has no standby leader with usable data" if state.last_primary is None else "has no primary"
         return Progress(state.last_known, objection=missing if state.initialised else "is not bootstrapped")

@@ -26,6 +26,8 @@ class SettingsWatch:
         self._differ = False
         self.pending: Mapping[str, Pending] = {}
         """Parameters that are pending a restart, as of the last comparison."""
+        self.config_version = 0
+        """The version of the cluster configuration that `pending` is complete for; 0 for none."""
         self.alerts: tuple[Alert, ...] = ()
 
     def differ(self, state: ClusterState, policy: Policy, seen: Observation, answer: Answer) -> bool:
@@ -69,9 +71,12 @@ class SettingsWatch:
             if answer.conf_load_time != self._conf_load_time:  # otherwise the last reload may still be in progress
                 self._local.look_at_loaded(answer)
                 self._conf_load_time = answer.conf_load_time
+            self.config_version = 0
             try:
                 self._differ = self._local.settings_differ(state, policy, there)
                 self.pending = self._local.pending(state, policy, answer)
+                if answer.config_version == str(state.config.version):
+                    self.config_version = state.config.version
                 self.alerts = self._local.configuration_alerts(policy, all_in_force=not (self.pending or self._differ))
             except (OSError, SettingsError):
                 self._differ = True  # applying the settings reports the error

@@ -305,3 +305,42 @@ def test_a_rolling_restart_that_cannot_switch_over_is_refused_at_once():
     assert refused(whole, heard(report("pg1")), rolling) == ["restart.no_switchover"]
     assert refused(replace(whole, pause=Rest("anna", "", AT)), both, rolling) == ["restart.no_switchover"]
     assert [all(check.ok for check in schedule_checks(each, rolling)) for each in (whole, alone)] == [True, False]
+
+
+PENDING = RestartWish(pending=True)
+VERSION = state().config.version
+LOWER = {"max_connections": Pending("100", "50")}
+
+
+def with_pg3(**changes):
+    return {**NEW, **heard(report("pg3", postmaster_start="new", **changes))}
+
+
+@pytest.mark.parametrize("reports", [with_pg3(config_version=VERSION - 1), with_pg3(in_recovery=None), {}])
+def test_a_member_with_an_old_or_missing_report_is_not_left_out_of_a_pending_restart(reports):
+    reports = {**reports, **heard(report("pg1", pending=LOWER), report("pg2", config_version=VERSION))}
+    failed = [(check.code, check.candidate) for check in restart_checks(state(), reports, PENDING) if not check.ok]
+    assert failed == [("restart.unknown", "pg3")]
+    assert all(check.ok for check in restart_checks(state(), reports, replace(PENDING, members=("pg1",))))
+
+
+def after_waiting(present, reports):
+    now = situation(present, reports)
+    return replace(now, leader=replace(now.leader, waits_s={"r1": HAND_OVER_WAIT_S + 1}))
+
+
+@pytest.mark.parametrize(("on_primary", "phase"), [({}, Phase.FAILED), (LOWER, Phase.DONE)])
+def test_a_pending_restart_fails_if_the_old_value_stays_without_need(on_primary, phase):
+    present = asked(replace(RESTART, members=("pg3",), wish=replace(PENDING, members=("pg3",))))
+    for reports in (OLD, NEW):
+        _, present = proposed(situation(present, reports))
+    command, _ = proposed(after_waiting(present, with_pg3(pending=LOWER) | heard(report("pg1", pending=on_primary))))
+    assert (command.phase, "pg3 keeps the old max_connections" in command.detail) == (phase, True)
+
+
+def test_a_standby_replays_the_primarys_lower_limit_before_it_restarts():
+    lsn = NEW["pg1"].report.lsn
+    behind, level = (with_pg3(pending=LOWER, replayed_lsn=each) for each in (lsn - 1, lsn))
+    assert plan(situation(asked(), behind)).commands == ()
+    for now in (situation(asked(), level), after_waiting(asked(), behind)):
+        assert proposed(now)[0] == BeginStep("r1", "pg3", "new", AT)
