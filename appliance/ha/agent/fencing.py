@@ -130,7 +130,8 @@ def crashed(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     restart_failed = seen.failed_start is not None and seen.failed_start.in_a_row > 1  # the crash counts as the first
     if crash_loop(seen) and (postmaster is None or seen.answer_age_s <= _KILLED_WAIT_S) and not restart_failed:
         return None  # the cause follows the primary role, so another failover would only add a timeline
-    reason = f"{CRASHED} {held.node}"
+    cause = seen.failed_start.error if seen.failed_start is not None and seen.failed_start.crashed else ""
+    reason = f"{CRASHED} {held.node}{cause and f' ({cause})'}"
     return let_go(held, reason) if postmaster is None else Decision(f"{reason}: {_HANGS}", (NoteFenced(held.epoch),))
 
 

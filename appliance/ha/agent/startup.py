@@ -154,7 +154,8 @@ def wait_after_failed_start(seen: Observation) -> Decision | None:
     if failed.seconds >= pause_s:
         return None
     often = f", {failed.in_a_row} times in a row" if failed.in_a_row > 1 else ""
-    return Decision(f"PostgreSQL did not start{often}: {failed.error or 'see its log'}")
+    what = "crashed" if failed.crashed else "did not start"
+    return Decision(f"PostgreSQL {what}{often}: {failed.error or 'see its log'}")
 
 
 def restart_in_place(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

@@ -60,6 +60,7 @@ CATALOGUE = frozenset(
         "node.stopped",
         "peer.refused",
         "pgbouncer.paused",
+        "postgres.crashed",
         "postgres.exited",
         "prewarm.failed",
         "prewarm.loaded",

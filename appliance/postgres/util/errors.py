@@ -21,6 +21,8 @@ class PostgresError(Exception):
 
     def _text(self) -> str:
         ended = "" if self.exit_code is None else f" exited with code {self.exit_code}"
+        if self.exit_code is not None and self.exit_code < 0:
+            ended = f" was terminated by signal {-self.exit_code}"
         return ": ".join(part for part in (f"{self.command}{ended}", "; ".join(self.lines)) if part)
 
 

@@ -23,6 +23,10 @@ _EXPLAINS = frozenset({"DETAIL", "HINT", "CONTEXT"})
 _LOGGED_STATEMENT = re.compile(r"(\w{5}: )?(statement: |execute |duration: |AUDIT: )")
 _ROW = re.compile(r"Key |Failing row |COPY |SQL statement ")
 """Background workers, such as those of a subscription, quote values without a STATEMENT line."""
+_CRASH = re.compile(
+    r"(?!background worker .* exit code 1$).* \(PID \d+\) (was terminated by signal|exited with exit code) "
+)
+"""The postmaster logs the death of a child at level LOG. Exit code 1 is a background worker's normal end."""
 _EARLY = re.compile(r"postgres: (.*)")
 """A message that the postmaster prints before logging is set up."""
 _OF_A_CLIENT = re.compile(r"\S@\S* $")
@@ -54,6 +58,18 @@ def last_words(log_file: Path, begin: int = 0, data_dir: Path | None = None) -> 
     if moved and not text:
         text = f"the cause is in PostgreSQL's own log ({'; '.join(moved[-1].explained) or 'see log_destination'})"
     return text if len(text) <= _LIMIT_CHARACTERS else f"…{text[1 - _LIMIT_CHARACTERS :]}"
+
+
+def crash_cause(log_file: Path, begin: int = 0, data_dir: Path | None = None) -> str:
+    """Return which process ended a running server and how, with its last severe error; empty if the log lacks it."""
+    logged = _messages(_tail(log_file, begin).split("\n")) + (_collected(data_dir) if data_dir is not None else [])
+    before = _Message(False, "")
+    for message in _from_last(logged, _STARTING):
+        if _CRASH.match(message.text):
+            explains = before.severe and "signal 9" not in message.text
+            return (message.text + f", after: {before.text}" * explains)[:_LIMIT_CHARACTERS]
+        before = message
+    return ""
 
 
 def last_complaint(log_file: Path, data_dir: Path | None = None) -> str:
@@ -121,7 +137,8 @@ def plain(lines: Iterable[str]) -> str:
 def _complaints(messages: Iterable[_Message]) -> Iterator[str]:
     """Yield warnings and errors, and LOG messages with a detail, hint or context, such as a port that is in use."""
     for message in messages:
-        if (message.severe or message.explained) and not message.text.startswith(_USUAL):
+        killed = ") was terminated by signal " in message.text
+        if (message.severe or message.explained or killed) and not message.text.startswith(_USUAL):
             yield f"{message.text} ({'; '.join(message.explained)})" if message.explained else message.text
 
 

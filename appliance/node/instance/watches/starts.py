@@ -7,10 +7,10 @@ from pathlib import Path
 
 from appliance.guard.client import GuardStatus
 from appliance.ha.model.observation import FailedStart
-from appliance.postgres.util.log_errors import last_words
+from appliance.postgres.util.log_errors import crash_cause, last_words
 
-_DID_NOT_START = 1
-"""The exit code of a postmaster that failed to start. One that was killed or shut down has another."""
+_FAILED = 1
+"""The exit code of a postmaster that failed to start, or whose child crashed. A kill or a shutdown gives another."""
 
 
 class StartWatch:
@@ -21,6 +21,7 @@ class StartWatch:
         self._ended_s = 0.0
         self._in_a_row = 0
         self._error = ""
+        self._ran = self._crashed = False
 
     def look(
         self, guard: GuardStatus | None, *, answered: bool, now_s: float, refused: str = "", log_begin: int = 0
@@ -34,11 +35,18 @@ class StartWatch:
             self._in_a_row = 0
         elif refused:
             self._failed(refused, now_s)
-        elif ended is not None and ended.pid != self._pid and ended.code == _DID_NOT_START:
-            self._failed(last_words(self._log_file, log_begin, self._data_dir), now_s)
+        elif ended is not None and ended.pid != self._pid and ended.code == _FAILED:
+            log = (self._log_file, log_begin, self._data_dir)
+            cause = crash_cause(*log)
+            # A new node process has not seen the server respond. A failed start ends with the startup process.
+            crashed = self._ran or (bool(cause) and not cause.startswith("startup process"))
+            self._failed(cause if crashed else last_words(*log), now_s, crashed=crashed)
+        self._ran = answered or (self._ran and (ended is None or ended.pid == self._pid))
         self._pid = ended.pid if ended is not None else self._pid
-        return FailedStart(now_s - self._ended_s, self._in_a_row, self._error) if self._in_a_row else None
+        return (
+            FailedStart(now_s - self._ended_s, self._in_a_row, self._error, self._crashed) if self._in_a_row else None
+        )
 
-    def _failed(self, error: str, now_s: float) -> None:
+    def _failed(self, error: str, now_s: float, *, crashed: bool = False) -> None:
         self._in_a_row += 1
-        self._ended_s, self._error = now_s, error
+        self._ended_s, self._error, self._crashed = now_s, error, crashed

@@ -68,3 +68,30 @@ def test_pauses_grow_up_to_a_limit(in_a_row, seconds, waits):
 
 def test_without_a_failure_nothing_waits():
     assert wait_after_failed_start(SimpleNamespace(failed_start=None)) is None
+
+
+KILLED = "server process (PID 9) was terminated by signal 9: Killed"
+ENDED = "startup process (PID 9) exited with exit code 1"
+
+
+@pytest.mark.parametrize(
+    ("ran", "line", "message"),
+    [
+        (True, KILLED, f"crashed: {KILLED}"),
+        (False, KILLED, f"crashed: {KILLED}"),
+        (True, ENDED, f"crashed: {ENDED}, after: no room"),
+        (False, ENDED, "did not start: no room"),
+        (True, 'background worker "a" (PID 9) exited with exit code 1', "crashed: see its log"),
+    ],
+)
+def test_a_crash_is_reported_with_its_own_cause(watch, tmp_path, ran, line, message):
+    (tmp_path / "postgres.log").write_text(f"FATAL:  no room\nLOG:  {line}\n")
+    watch.look(IDLE, answered=ran, now_s=10)
+    seen = SimpleNamespace(failed_start=watch.look(ended(7), answered=False, now_s=11))
+    assert wait_after_failed_start(seen).because == f"PostgreSQL {message}"
+
+
+def test_a_failed_start_after_a_shutdown_is_no_crash(watch):
+    watch.look(IDLE, answered=True, now_s=10)
+    watch.look(ended(7, code=0), answered=False, now_s=11)
+    assert watch.look(ended(8), answered=False, now_s=12) == FailedStart(0, 1, "no room")
