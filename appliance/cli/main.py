@@ -21,7 +21,7 @@ from appliance.cli.commands import (
 from appliance.cli.completion import VARIABLE as COMPLETION
 from appliance.cli.options import hoisted, split_global
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import OutputError, say
+from appliance.cli.term.output import OutputError, say, selection
 from appliance.config.instances import NAME, Instance
 
 app = typer.Typer(
@@ -113,6 +113,7 @@ def run(arguments: Sequence[str]) -> int:
         completion_init()
     try:
         words = patronictl.translated(hoisted(arguments))
+        selection.update(each for each in split_global(words)[0] if each[0] in {"--instance", "--group"})
         with _in_group(words):
             return int(app(words, prog_name="appliance", standalone_mode=False) or 0)
     except CommandError as error:
@@ -137,6 +138,8 @@ def run(arguments: Sequence[str]) -> int:
         reason = error.strerror.lower()
         say(sys.stderr, f"appliance: {error.filename}: {reason}" if error.filename else f"appliance: {reason}")
         return Code.NOT_ALLOWED if isinstance(error, PermissionError) else Code.FAILED
+    finally:
+        selection.clear()
 
 
 def _in_group(words: Sequence[str]) -> AbstractContextManager[None]:

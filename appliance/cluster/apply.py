@@ -588,7 +588,9 @@ def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None
     except ConfigError as error:
         return f"config.invalid: {error}"
     if state.site is not None and policy.source is not None:
-        return f"config.invalid: standby_cluster: this cluster is linked to {state.site.peer}; use `appliance site`"
+        return (
+            f"config.invalid: standby_cluster: this cluster is linked to {state.site.peer}; see `appliance site --help`"
+        )
     if (refused := citus.config_refused(state, policy)) is not None:
         return f"config.invalid: {refused}"
     unknown_zones = (not_among(policy.zones, state.members[name]) for name in sorted(state.members))

@@ -28,7 +28,8 @@ def enforced(policy: Policy, parameters: Mapping[str, str]) -> Mapping[str, str]
 def problems(policy: Policy) -> Iterator[str]:
     """Check what `read_policy` cannot, because it must accept every document that an earlier release stored."""
     if policy.citus is not None and policy.zone_failover is not None:
-        yield f"zone_failover: {SPLITS}; remove it, and accept each loss with `appliance failover --allow-data-loss`"
+        instead = "accept each loss with `appliance failover --allow-data-loss --to MEMBER`"
+        yield f"zone_failover: {SPLITS}; remove it, and {instead}"
     for role, parameters in (("primary", policy.parameters_primary), ("standby", policy.parameters_standby)):
         if (value := weak_commit(policy, parameters)) is not None:
             yield (

@@ -86,7 +86,7 @@ LOCAL_NOT_NEEDED: Mapping[str, str] = {
     **dict.fromkeys(("log.dateformat", "log.static_fields"), "log lines have a fixed layout"),
     **dict.fromkeys(("log.loggers", "log.traceback_level"), "log.level applies to the whole node"),
     "log.deduplicate_heartbeat_logs": "the node logs only changes",
-    "ctl": "the command line uses the node's socket, or `appliance contexts`",
+    "ctl": "the command line uses the node's socket, or `appliance contexts add NAME URL`",
     "restapi.server_tokens": "the header Server is not configurable",
     "watchdog.safety_margin": "the timeout is derived from ttl",
 }
@@ -105,7 +105,7 @@ LOCAL_REFUSED: Mapping[str, str] = {
             "restapi.connect_address": "http.advertise",
             "restapi.allowlist": "http.allowlist",
             "restapi.allowlist_include_members": "http.allowlist_include_members",
-            "restapi.authentication": "http.token_file or `appliance tokens`",
+            "restapi.authentication": "http.token_file or `appliance tokens create NAME`",
             "restapi.cafile": "tls.ca",
             "restapi.certfile": "tls.cert with http.tls",
             "restapi.keyfile": "tls.key with http.tls",

@@ -1,6 +1,7 @@
 """What `appliance node --check` verifies beyond the file itself: the files that it names, and its exposure."""
 
 import os
+import shlex
 from collections.abc import Iterator
 from ipaddress import ip_address
 from pathlib import Path
@@ -64,7 +65,7 @@ def warnings(config: NodeConfig) -> Iterator[str]:
     elif config.tls is None and not all(map(_is_loopback, (config.raft.listen, *config.members.values()))):
         yield (
             f"tls: not set, so Raft on {config.raft.listen} is unencrypted and unauthenticated beyond loopback; create"
-            f" the files with `appliance init`, or see {_TLS_HOW_TO}"
+            f" the files with `appliance init NAME=HOST...`, or see {_TLS_HOW_TO}"
         )
 
 
@@ -73,7 +74,7 @@ def _unusable(programs: dict[str, tuple[str, ...] | None]) -> Iterator[str]:
         if not os.path.isfile(path):
             yield f"{key}: the program {path} does not exist; install it, or correct the path"
         elif not os.access(path, os.X_OK):
-            yield f"{key}: {path} is not executable; run `chmod +x {path}`"
+            yield f"{key}: {path} is not executable; run `chmod +x {shlex.quote(str(path))}`"
 
 
 def _is_loopback(address: str) -> bool:

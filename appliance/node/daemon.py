@@ -429,7 +429,9 @@ class _Node:
             "node.began", version=__version__, postgresql=self._binaries.version, uid=os.geteuid(), pid=os.getpid()
         )
         if self._renewal is None:
-            self._events.emit("raft.unencrypted", "warning", hint="Raft traffic is unencrypted; see `appliance certs`")
+            self._events.emit(
+                "raft.unencrypted", "warning", hint="Raft traffic is unencrypted; see `appliance certs --help`"
+            )
         notify("READY=1", f"MAINPID={os.getpid()}")
 
     def _run_loop(self) -> None:

@@ -11,6 +11,7 @@ from appliance.cluster.redaction import hidden_message
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
 from appliance.frozen import replace
+from appliance.ha.admission.restart import switchover_refusals
 from appliance.ha.agent.connection_gate import HOLDS_CLIENTS
 from appliance.ha.election import clock_drift
 from appliance.ha.model import storage
@@ -43,10 +44,17 @@ def findings(present: CurrentStatus, features: FeatureCalls | None = None) -> tu
     """Return all findings except the `degraded` ones about members in maintenance."""
     in_maintenance = {member.name for member in present.state.members.values() if member.maintenance is not None}
     return tuple(
-        replace(found, message=hidden_message(found.message), hint=hidden_message(found.hint))
+        replace(found, message=hidden_message(found.message), hint=_usable(present, hidden_message(found.hint)))
         for found in _all(present, features or FeatureCalls())
         if found.severity != "degraded" or found.member not in in_maintenance
     )
+
+
+def _usable(present: CurrentStatus, hint: str) -> str:
+    """Leave --rolling out of a restart that would be refused with it."""
+    if " --rolling`" in hint and present.state.primary and switchover_refusals(present.state, present.heard()):
+        return hint.replace(" --rolling`", "`, which interrupts writes because no switchover is possible")
+    return hint
 
 
 def _all(present: CurrentStatus, features: FeatureCalls) -> Iterator[Finding]:
@@ -80,7 +88,7 @@ def _removal(present: CurrentStatus) -> Iterator[Finding]:
     if by := present.published.raft.removed_by:
         message = f"{present.me} was removed from the cluster, according to {', '.join(by)}"
         hint = (
-            f"to rejoin, run `appliance members add {present.me}` on a member and `appliance join` here;"
+            f"to rejoin, run `appliance members add {present.me}` on a member and `appliance join --token TOKEN` here;"
             " otherwise stop this node permanently and delete its data"
         )
         yield Finding("node.removed", "critical", present.me, message, hint)
@@ -235,7 +243,7 @@ def _gated(name: str, report: Report) -> Finding:
     if report.health is not None and report.health.holds_gate:
         hint = "this takes a minute at most; `appliance switchover --dry-run` shows what the standbys lack"
     if report.gate == HOLDS_CLIENTS:
-        hint = "see `appliance operations` and `appliance citus status`"
+        hint = "see `appliance operations list` and `appliance citus status`"
     return Finding("primary.gated", "critical", name, f"{name} {report.gate}", hint)
 
 
@@ -532,6 +540,6 @@ def _certificate_remedy(name: str, problem: str) -> str:
     if "cannot read" in problem or problem.startswith("tls.key"):
         return f"fix the file on {name}, then run `appliance node --check` there to find any other problems"
     return (
-        f"run `appliance certs renew` on {name}, or `appliance certs issue {name} --replace` on the host"
-        " that has the CA key"
+        f"run `appliance certs renew` on {name}, or `appliance certs issue {name} --replace --dir DIR --host HOST`"
+        " on the host that has the CA key"
     )

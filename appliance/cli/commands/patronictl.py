@@ -32,10 +32,10 @@ _OPTIONS = {
 _COMMANDS = {*_OPTIONS, "topology", "show-config", "edit-config", "flush", "query", "version"}
 _UNSUPPORTED_COMMANDS = {
     "remove": "there is no DCS to remove a cluster from; stop its nodes and delete their state directories, or use"
-    " `appliance members remove` for one member",
+    " `appliance members remove MEMBER` for one member",
 }
 _UNSUPPORTED_OPTIONS = {
-    "--site": "use --zone within a cluster, or `appliance site switchover` between linked clusters",
+    "--site": "use --zone within a cluster, or `appliance site switchover --to SITE` between linked clusters",
 }
 
 _Watch = Annotated[bool, typer.Option("-W", help="Repeat every 2 seconds until interrupted.")]

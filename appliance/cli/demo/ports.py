@@ -5,6 +5,7 @@ those times. It is an abstract Unix socket, which all users share and which the 
 """
 
 import errno
+import shlex
 import socket
 
 from appliance.cli.client.demo_layout import HOST, Layout
@@ -38,7 +39,7 @@ class Ports:
                     raise CommandError(
                         Code.REFUSED,
                         f"port {port} of {node.name} is used by another demo; stop that demo, or delete this one with"
-                        f" `appliance demo down --dir {layout.directory}` and start it again",
+                        f" `appliance demo down --dir {shlex.quote(str(layout.directory))}` and start it again",
                     )
 
     def close(self) -> None:

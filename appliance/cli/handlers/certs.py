@@ -1,6 +1,7 @@
 """`appliance certs`: manage the cluster's CA and its members' certificates as files on this host."""
 
 import re
+import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -107,7 +108,8 @@ def begin_rotation(directory: str, valid_for: str) -> int:
     say(
         sys.stderr,
         f"next: copy {place / CA} to every node, then issue or renew every node's certificate,",
-        f"then run `appliance certs rotate-ca finish --dir {place}` and copy {place / CA} to every node again",
+        f"then run `appliance certs rotate-ca finish --dir {shlex.quote(str(place))}`"
+        f" and copy {place / CA} to every node again",
     )
     return Code.DONE
 
@@ -153,7 +155,7 @@ def _nodes() -> list[TlsSection]:
 def _tls(path: Path) -> TlsSection:
     tls = load(path).tls
     if tls is None:
-        message = f"{path} has no tls section, so this node has no certificate; see `appliance certs`"
+        message = f"{path} has no tls section, so this node has no certificate; see `appliance certs --help`"
         raise CommandError(Code.FAILED, message)
     return tls
 

@@ -51,7 +51,7 @@ def cluster_findings(view: Found) -> Iterator[Found]:
     for member in view["members"]:
         for drift in member["drift"]:
             remedy = (
-                "set it for all members with `appliance config set` and remove it from the file;"
+                "set it for all members with `appliance config set KEY=VALUE` and remove it from the file;"
                 " a local change does not carry over to a new primary"
             )
             yield _finding(member["name"], "config.drift", "advice", drift_words(drift), remedy)
@@ -61,7 +61,7 @@ def _production_advice(view: Found) -> Iterator[Found]:
     voters = sum(member["role"] == "voter" for member in view["raft"]["members"].values())
     if 0 < voters < 3:
         detail = f"with {counted(voters, 'Raft voter')}, the loss of one stops the cluster"
-        remedy = "add data nodes or a witness with `appliance members add`, until there are three voters"
+        remedy = "add data nodes or a witness with `appliance members add NAME`, until there are three voters"
         yield _finding("", "cluster.few_voters", "advice", detail, remedy)
     sync, data_nodes = view["sync"], sum(member["kind"] == "data" for member in view["members"])
     if sync and sync["mode"] == "off" and view["primary"]:

@@ -167,8 +167,10 @@ def _chosen(target: Target, view: Document, login: Login) -> Application:
         return replace(chosen, hint=f"password omitted: {login.user} is not declared with password: {GENERATED}")
     try:
         stored = [each for path in target.configs if (each := Credentials.load(load(path).credentials_file))]
-    except PostgresError:
-        return replace(chosen, hint="password omitted: credentials.json is unreadable; run this as root")
+    except PostgresError as error:
+        denied = isinstance(error.__cause__, PermissionError)
+        why = "credentials.json is unreadable; run this as root" if denied else error
+        return replace(chosen, hint=f"password omitted: {why}")
     if not stored:
         return replace(chosen, hint="password omitted: it is available only on the host of a data member (--config)")
     newest = max(stored, key=lambda each: each.rotated_at)

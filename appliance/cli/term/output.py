@@ -62,7 +62,18 @@ def rendered(document: object, table: Table, wanted: Format, *, text: Sequence[s
         case Format.NAME:
             return [escaped(row[0]) for row in table.rows]
         case Format.TABLE:
-            return table.lines() if text is None else [escaped(line) for line in text]
+            return table.lines() if text is None else [escaped(with_selection(line)) for line in text]
+
+
+selection: dict[str, str] = {}
+"""The options with which this command selected one of several clusters."""
+
+
+def with_selection(line: str) -> str:
+    """Add those options to each suggested command, which would otherwise act on another cluster."""
+    for option, value in selection.items():
+        line = f"`appliance {option} {value} ".join(re.split(rf"`appliance (?![^`]*{option})", line))
+    return line
 
 
 class OutputError(Exception):
@@ -76,7 +87,7 @@ def say(stream: TextIO, *lines: str) -> None:
     """
     try:
         for line in lines:
-            _encoded(stream, f"{harmless(line)}\n")
+            _encoded(stream, f"{harmless(with_selection(line) if stream is sys.stderr else line)}\n")
         stream.flush()
     except BrokenPipeError:
         raise

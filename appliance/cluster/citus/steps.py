@@ -87,7 +87,9 @@ def config_refused(state: ClusterState, policy: Policy) -> str | None:
     if policy.citus is not None and (state.site is not None or upgrading):
         return "citus: a cluster with a linked site or an unfinished major upgrade cannot become a Citus group"
     if linked_groups(state) and (policy.citus is None or policy.citus.group != own_group(state)):
-        return "citus: a linked group cannot change its number or remove this section; see `appliance citus remove`"
+        return (
+            "citus: a linked group cannot change its number or remove this section; see `appliance citus remove --help`"
+        )
     return None
 
 
@@ -136,7 +138,7 @@ def link_refused(state: ClusterState, kind: LinkKind, card: Card) -> str | None:
 def _number_refused(state: ClusterState, name: str, peer: CitusCard) -> str | None:
     for number, link in linked_groups(state).items():
         if (number == peer.group) is not (link.peer == name):
-            remedy = "see `appliance link remove`" if number == COORDINATOR else f"change citus.group in {name}"
+            remedy = "see `appliance link remove --help`" if number == COORDINATOR else f"change citus.group in {name}"
             return f"citus.group: group {number} is already linked, as {link.peer}; {remedy}"
         if link.peer == name and removal_stage(state, link.id) is not None:
             return f"citus.busy: {name} is being removed; see `appliance citus status`"

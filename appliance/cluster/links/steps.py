@@ -55,7 +55,9 @@ def _not_another(state: ClusterState, kind: LinkKind, peer: str) -> str | None:
     if kind is LinkKind.ARBITER and state.site is None:
         return NOT_LINKED
     if kind is not LinkKind.CITUS and (present := link_of(state, kind)) is not None and present.peer != peer:
-        return f"link.exists: this cluster is already linked to {kind} {present.peer}; see `appliance link remove`"
+        return (
+            f"link.exists: this cluster is already linked to {kind} {present.peer}; see `appliance link remove --help`"
+        )
     return None
 
 

@@ -79,7 +79,7 @@ def blocks(state: ClusterState, command: Command) -> str | None:
     if state.site is None:
         return None
     if isinstance(command, BeginUpgrade) and not is_joint(state, command.id):
-        return "site.linked: a major upgrade would cut off the other site; run `appliance link remove` first"
+        return "site.linked: a major upgrade would cut off the other site; run `appliance link remove NAME` first"
     if isinstance(command, BootstrapFromBackup) or (isinstance(command, BeginTask) and state.standby is not None):
         return f"cluster.standby: this cluster follows site {state.site.peer}; take or restore backups there"
     if isinstance(command, SetGuarded) and not command.guarded and bound(state) is not None:

@@ -70,7 +70,7 @@ def config_conflict(state: ClusterState, previous: Previous) -> str | None:
 def conflict_message(problem: str) -> str:
     return (
         f"a rollback restores the section `postgresql` from before the upgrade, which conflicts with a later change"
-        f" ({problem}); undo the change outside that section with `appliance config set`, then roll back"
+        f" ({problem}); undo the change outside that section with `appliance config set KEY=VALUE`, then roll back"
     )
 
 

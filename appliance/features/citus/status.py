@@ -140,7 +140,9 @@ def citus_findings(present: CurrentStatus) -> Iterator[Finding]:
     for row in _unlinked_rows(present):
         if row.active and not row.synced:
             message = f"the unlinked group {row.group} is out of sync in {row.database}, so schema changes fail"
-            hint = "link it with `appliance citus add`, or call citus_disable_node() and citus_remove_node() for it"
+            hint = (
+                "link it with `appliance citus add NAME`, or call citus_disable_node() and citus_remove_node() for it"
+            )
             yield Finding("citus.rows", "degraded", "", message, hint)
 
 
@@ -178,4 +180,6 @@ def citus_notices(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("citus.unlinked", "advice", "", "this worker group is not linked to a coordinator", hint)
     for number in sorted({row.group for row in _unlinked_rows(present)}):
         message = f"pg_dist_node has group {number}, which is not linked, so its rows follow no failover"
-        yield Finding("citus.unlinked", "advice", "", message, "link it with `appliance citus add`, or remove its rows")
+        yield Finding(
+            "citus.unlinked", "advice", "", message, "link it with `appliance citus add NAME`, or remove its rows"
+        )

@@ -76,7 +76,7 @@ def _await_repair(view: Document, manner: RunOptions) -> None:
         choices = [
             "It continues by itself once that is corrected.",
             "To accept the loss, run `appliance promote-cluster --allow-data-loss`.",
-            f"To cancel it, restore {SECTION} with `appliance config rollback`.",
+            f"To cancel it, restore {SECTION} with `appliance config rollback VERSION`.",
         ]
         raise CommandError(Code.UNKNOWN, f"the promotion is waiting: {_missing(view)}", choices) from error
 
@@ -84,7 +84,7 @@ def _await_repair(view: Document, manner: RunOptions) -> None:
 def _expect_no_link(what: str, view: Document) -> None:
     if site := expect_features(view, "standby", "sites").get("site"):
         raise CommandError(
-            Code.REFUSED, f"{what} refused: this cluster is linked to {site['peer']}; use `appliance site`"
+            Code.REFUSED, f"{what} refused: this cluster is linked to {site['peer']}; see `appliance site --help`"
         )
 
 

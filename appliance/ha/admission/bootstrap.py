@@ -32,7 +32,9 @@ def bootstrap_checks(request: requests.Bootstrap, context: RequestContext) -> tu
     checks = [done, Check("bootstrap.running", "", state.bootstrap is None, running)]
     if request.standby_of != (peer := state.site.peer if state.site is not None else ""):
         linked = (
-            f"is linked to {peer}; pass --standby-of {peer}" if peer else "has no link; see `appliance link accept`"
+            f"is linked to {peer}; pass --standby-of {peer}"
+            if peer
+            else "has no link; see `appliance link accept --help`"
         )
         return (*checks, Check("bootstrap.link", "", False, f"this cluster {linked}"))
     seen = reports.get(node)

@@ -39,7 +39,7 @@ def cluster_checks(state: ClusterState, expected_primary: str, *, needs_primary:
     held = state.appointment
     if needs_primary:
         ok = state.primary is not None and held is not None and held.opened
-        missing = "there is no running primary: use `appliance failover`"
+        missing = "there is no running primary: use `appliance failover --to MEMBER`"
         missing = missing if state.standby is None else "a standby cluster has no primary"
         detail = f"{state.primary} is the primary of epoch {held.epoch}" if ok and held else missing
         checks.append(Check("cluster.primary", "", ok, detail))
@@ -228,7 +228,7 @@ def _archive(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tuple[Ch
         return ()
     alerts = {alert.code: alert.message for alert in seen.report.alerts}
     if "archive.failing" in alerts:
-        detail = f"{alerts['archive.failing']}; fix archiving first, or use `appliance failover`"
+        detail = f"{alerts['archive.failing']}; fix archiving first, or use `appliance failover --to MEMBER`"
         return (Check("archive.failing", "", False, detail),)
     return (Check("archive.failing", "", True, alerts.get("archive.gap", "WAL archiving works")),)
 
@@ -243,7 +243,7 @@ def _source(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Poli
     hung = _hung(state, reports, policy)
     if hung is None:
         return Check("cluster.primary_storage", "", True, "the primary's disk is responding")
-    detail = f"{state.primary} cannot send its remaining WAL: {hung}; use `appliance failover`"
+    detail = f"{state.primary} cannot send its remaining WAL: {hung}; use `appliance failover --to MEMBER`"
     return Check("cluster.primary_storage", "", False, detail)
 
 

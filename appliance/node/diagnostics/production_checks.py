@@ -57,7 +57,14 @@ def _certificate(config: NodeConfig) -> _Found:
             yield "host.certificate_hosts", detail, remedy
         if config.tls is not None and not config.tls.issuing_key.exists():
             detail = "this node has no CA key, so it cannot renew its certificate"
-            yield "host.renewal", detail, "reissue it in time with `appliance certs issue`, or set tls.ca_key"
+            yield (
+                "host.renewal",
+                detail,
+                (
+                    "reissue it in time with `appliance certs issue MEMBER --replace --dir DIR --host HOST`,"
+                    " or set tls.ca_key"
+                ),
+            )
 
 
 def _unit(root: Path) -> _Found:

@@ -78,6 +78,7 @@ class SortOrder:
     first_indexes: tuple[str, ...]
     refresh: str
     """the statements that follow a REINDEX"""
+    reindex: str
 
     @property
     def value(self) -> str:
@@ -145,8 +146,9 @@ def _sort_order(ask: Ask, collation: dict[str, Any], needs: dict[str, Any]) -> l
         refresh = f"{alter} REFRESH COLLATION VERSION" if is_default else f"ALTER COLLATION {name} REFRESH VERSION"
     else:
         refresh = f"{alter} SET {REBUILT_FOR} = '{_digest((parts, digest))}'"
+    reindex = f"REINDEX DATABASE {needs['quoted']}"  # the name is required before release 16
     count, first = collation["count"] or 0, tuple(collation["first"] or ())
-    return [SortOrder(_digest(parts), locale, recorded, version or "", digest, count, first, refresh)]
+    return [SortOrder(_digest(parts), locale, recorded, version or "", digest, count, first, refresh, reindex)]
 
 
 def _digest(value: object) -> str:

@@ -65,7 +65,7 @@ class Reference:
             others = count - len(order.first_indexes)
             message += f"; writes here can corrupt {', '.join(order.first_indexes)} in database {database}"
             message += f", and {others} more indexes" if others else ""
-        steps = f"run REINDEX DATABASE in {database}, then `{order.refresh}`"
+        steps = f"run `{order.reindex}` in that database, then `{order.refresh}`"
         hint = f"stop writes, {steps}"
         if not leads:
             hint = "install the primary's locale packages; or stop writes, switch over to it with --allow-unfit"

@@ -304,5 +304,5 @@ def archiving_disabled(answer: ServerStatus | None, me: str, reports: Mapping[st
     others = (seen for name, seen in reports.items() if name != me and seen.age_s <= FRESH_S)
     if answer is not None and answer.archive_mode == "off" and any(seen.report.archived for seen in others):
         message = "archive_mode is off here and on elsewhere, so WAL is not archived while this member is the primary"
-        hint = "set archive_mode in the cluster configuration, then run `appliance restart --pending`"
+        hint = "set archive_mode in the cluster configuration, then run `appliance restart --pending --rolling`"
         yield Alert("archive.disabled", message, hint)

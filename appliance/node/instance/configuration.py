@@ -59,5 +59,6 @@ class Configuration:
             yield Alert("config.ignored", message, hint)
         if error := self.last_good.fallback_error:
             message = f"PostgreSQL runs with the settings of its previous start; the current ones failed: {error}"
-            hint = "correct the setting, then run `appliance restart --pending`; if none is wrong, restart this member"
+            hint = "correct the setting, then run `appliance restart --pending --rolling`"
+            hint += "; if none is wrong, restart this member"
             yield Alert("config.fallback", message, hint)

@@ -278,7 +278,9 @@ def _require_open(databases: list[Database], target: Target) -> None:
     for database in databases:
         if database.target == target and (database.paused or database.disabled):
             state, command = ("paused", "RESUME") if database.paused else ("disabled", "ENABLE")
-            raise OSError(f"database {database.name} is {state}; run `{command} {database.name}` on its admin console")
+            name = database.name
+            name = name if name.isascii() and name.isidentifier() else '"{}"'.format(name.replace('"', '""'))
+            raise OSError(f"database {database.name} is {state}; run `{command} {name}` on its admin console")
 
 
 def _quoted(text: str | None) -> str:

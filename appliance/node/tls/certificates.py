@@ -205,7 +205,7 @@ def make_authority(directory: Path, cluster: str, valid_for: timedelta) -> Descr
         if os.path.lexists(directory / name):
             raise RefusedError(
                 f"{directory / name} already exists; choose another --dir,"
-                " or replace the CA with `appliance certs rotate-ca`"
+                " or replace the CA with `appliance certs rotate-ca begin --dir DIR`"
             )
     made = _new_authority(cluster, valid_for)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -247,7 +247,8 @@ def renew(tls: TlsSection) -> Described:
     """Replace a node's certificate with a new one for the same key. The CA key must be on this node."""
     if not tls.issuing_key.exists():
         raise CertificateError(
-            f"the CA key {tls.issuing_key} is not on this node; run `appliance certs issue MEMBER --replace`"
+            f"the CA key {tls.issuing_key} is not on this node;"
+            " run `appliance certs issue MEMBER --replace --dir DIR --host HOST`"
             " on the host that has it and copy the key and certificate here, or set tls.ca_key"
         )
     authority = read_authority(tls.ca, tls.issuing_key)

@@ -91,5 +91,6 @@ def _warnings(nodes: Sequence[Node]) -> Iterator[str]:
     if manual := [node.config.name for node in nodes if not node.has_ca_key]:
         yield (
             f"without the CA key, {', '.join(manual)} cannot renew certificates; reissue them within"
-            f" {_CERTIFICATE_LIFE.days} days with `appliance certs issue`, or use --ca-key all"
+            f" {_CERTIFICATE_LIFE.days} days with `appliance certs issue MEMBER --replace --dir DIR --host HOST`,"
+            " or use --ca-key all"
         )

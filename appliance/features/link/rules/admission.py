@@ -58,7 +58,7 @@ def applies(context: RequestContext, command: Command, code: str, detail: str) -
 def _tls_check(context: RequestContext) -> Check:
     plain = sorted(name for name, seen in context.reports.items() if seen.report.certificate is None)
     ok = not plain and context.linked.authorities is not None
-    lacks = f"a link needs TLS, which {', '.join(plain) or 'the Raft leader'} lacks; see `appliance certs`"
+    lacks = f"a link needs TLS, which {', '.join(plain) or 'the Raft leader'} lacks; see `appliance certs --help`"
     return Check("link.tls", "", ok, "the members have certificates" if ok else lacks)
 
 
@@ -120,7 +120,8 @@ def _remove_checks(request: RemoveRequest, context: RequestContext) -> tuple[Che
         and bound(context.state)
         and not is_up(context.state, context.linked)
     ):
-        detail = "the other site does not answer, so writes would stop without the arbiter; see `appliance site resume`"
+        detail = "the other site does not answer, so writes would stop without the arbiter"
+        detail += "; see `appliance site resume --help`"
         return (Check("site.bound", "", False, detail),)
     return (applies(context, _end(request, context), "site.bound", f"the link to {link.peer or 'any peer'} can end"),)
 

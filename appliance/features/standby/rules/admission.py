@@ -33,7 +33,11 @@ def _command(_request: ForcePromotion, context: RequestContext) -> SetConfig | E
 def _checks(request: ForcePromotion, context: RequestContext) -> tuple[Check, ...]:
     state, command, report = context.state, _command(request, context), leader_report(context)
     if state.site is not None:
-        return (Check("site.linked", "", False, f"this cluster is linked to {state.site.peer}; use `appliance site`"),)
+        return (
+            Check(
+                "site.linked", "", False, f"this cluster is linked to {state.site.peer}; see `appliance site --help`"
+            ),
+        )
     if state.standby is None or state.standby.stage is StandbyStage.ELECTING:
         return (Check("standby.none", "", False, "the cluster does not follow a source"),)
     if isinstance(command, SetConfig):

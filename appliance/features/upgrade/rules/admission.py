@@ -139,7 +139,7 @@ def _conflicts(request: UpgradeRequest, context: RequestContext) -> Conflicts:
 
 def _unsupported(request: UpgradeRequest, context: RequestContext) -> tuple[Check, ...]:
     if foreign := sorted(request.patch.keys() - {"postgresql"}):
-        detail = f"{foreign[0]}: an upgrade changes only `postgresql`; use `appliance config set` for other settings"
+        detail = f"{foreign[0]}: an upgrade changes only `postgresql`; use `appliance config set KEY=VALUE` instead"
         return (Check("config.invalid", "", False, detail),)
     if request.action == "start" and context.state.standby is not None and context.state.site is None:
         detail = "a standby cluster cannot be upgraded; link it to its source, or bootstrap it from the upgraded source"
@@ -148,7 +148,9 @@ def _unsupported(request: UpgradeRequest, context: RequestContext) -> tuple[Chec
         return (Check("upgrade.keep_current", "", False, problem),)
     if _is_joint(request, context.state):
         refusal = (
-            ("site.linked", "; or run `appliance link remove`") if context.state.site else ("citus.unsupported", "")
+            ("site.linked", "; or run `appliance link remove NAME`")
+            if context.state.site
+            else ("citus.unsupported", "")
         )
         return tuple(joint_checks(request.share, context, *refusal))
     return ()
