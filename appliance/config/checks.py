@@ -65,7 +65,7 @@ def warnings(config: NodeConfig) -> Iterator[str]:
     elif config.tls is None and not all(map(_is_loopback, (config.raft.listen, *config.members.values()))):
         yield (
             f"tls: not set, so Raft on {config.raft.listen} is unencrypted and unauthenticated beyond loopback; create"
-            f" the files with `appliance init NAME=HOST...`, or see {_TLS_HOW_TO}"
+            f" the files as `appliance init --help` explains, or see {_TLS_HOW_TO}"
         )
 
 

@@ -230,3 +230,22 @@ def test_a_backup_is_restored_across_the_timeline_numbers_that_a_promotion_skips
         backups.run(east, "backup", "check")
         with backups.plainly_restored(sites.east, east, f"--set={oldest['label']}") as server:
             assert server.sql("SELECT n FROM kept ORDER BY n") == [(1,), (2,), (3,)]
+
+
+def test_a_paused_primary_without_a_node_process_is_unknown_to_the_other_site():
+    with small_sites(size=3, west_size=1) as sites:
+        sites.start()
+        primary, west = sites.link(), sites["n4"]
+        other = sites.east.standbys()[0]
+        do(other, "pause")
+        primary.end(signal.SIGTERM)
+        west.order("SELECT pg_wal_replay_pause()")
+        primary.sql("CREATE TABLE notes AS SELECT generate_series(1, 200000) AS n")
+
+        def is_reported():
+            site = west.view()["site"]
+            return "no current report" in site["peer_problem"] and (site["lag_bytes"] or 0) > 10 << 20
+
+        sites.wait_until(is_reported, 60, "west measures its lag")
+        assert west.view()["site"]["peer_ready"] is None
+        assert other.view()["site"]["lag_bytes"] is None
