@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 import psycopg
 import pytest
 
+from tests.harness import backups
 from tests.harness.cluster import Cluster
 
 PARAMETER = "postgresql.parameters."
@@ -17,6 +18,7 @@ PARAMETER = "postgresql.parameters."
 @pytest.fixture(scope="module")
 def nodes():
     with Cluster(3, settings={"ttl": "30s", "failure_timeout": "10s"}) as cluster:
+        backups.with_repository(cluster, {"path": str(backups.new_repository(cluster))})
         yield cluster.up()
 
 
@@ -136,3 +138,15 @@ def test_the_signal_that_killed_a_backend_is_named(nodes, run):
     nodes.wait_whole()
     assert "terminated by signal 9" in str(run("history -o json"))
     assert "did not start" not in str(primary.log())
+
+
+def test_a_backup_is_listed_when_its_command_returns(nodes, run):
+    run("config set backup.enabled=true --yes")
+    run("restart --pending --rolling --yes")
+    assert "off" not in values(nodes, "archive_mode")
+    nodes.wait_until(lambda: nodes["n1"].view()["backup"]["last_backup"], 180, "the first backup has ended")
+    run("backup now --full --yes")
+    first, _ = (each["label"] for each in run("status -o json")["backup"]["backups"])
+    for line in (f"pin {first}", f"unpin {first}", f"expire {first}"):
+        run(f"backup {line} --yes")
+    assert first not in run("backup list")
