@@ -54,7 +54,8 @@ def test_the_object_is_json_with_stable_names():
     }  # fmt: skip
     assert set(view["members"][0]) == {
         "name", "role", "state", "host", "port", "api_url", "timeline", "lsn", "lag_bytes", "replay_lag_bytes",
-        "reported_age_s", "tags", "doing", "progress", "pending_restart", "config_loaded", "rebuilding", "version", "certificate",
+        "reported_age_s", "tags", "doing", "progress", "pending_restart", "config_loaded", "rebuilding",
+        "version", "certificate",
         "watchdog", "raft", "kind", "maintenance", "may_stop", "server_version", "upstream", "drift", "copying",
         "addresses", "passwords_at", "fit", "faults",
     }  # fmt: skip

@@ -22,6 +22,7 @@ from appliance.features.backup.runtime.context import Context
 from appliance.features.citus.runtime import catalog, locks, session
 from appliance.features.citus.runtime.keeper import Keeper
 from appliance.features.citus.runtime.recovery import Recovery
+from appliance.features.declared import catalog as declared_catalog
 from appliance.features.declared.converge import Round
 from appliance.features.integrity import service as integrity
 from appliance.features.link import client, token
@@ -142,6 +143,7 @@ class Declared(Scenario):
     def set_up(self):
         document = {"roles": {"shop": {"password": "generated"}}, "databases": {"old": {"absent": True}}}
         self.change(state(format=3, config=Config(4, document), drops=(Drop(("databases", "old"), "16400", 4),)))
+        self.patch(declared_catalog, "path_for_triggers", nullcontext)
         self.patch(Round, "run", lambda work, _: self._round(work))
 
     def _round(self, work):
