@@ -168,10 +168,11 @@ def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -
     backups = replace(previous.backups.unlisted(), second=None)  # it is named again if it is still enabled
     slots = {n: s for n, s in state.logical_slots.kept.items() if not (upgrade.current and n.startswith(SLOT_PREFIX))}
     continued = end.timeline if upgrade.diverged else None  # the kept member has written the end of this timeline
+    subscribed = upgrade.diverged or (plan.subscribes and bool(plan.primary) and state.format >= 4)
     restored = replace(
         _begun(_configured(state, document, entry), entry, end, usable, wanted),
         system_identifier=previous.system_identifier,
-        generation=Generation(state.generation.number + 1, plan.old_major, subscribed=upgrade.diverged),
+        generation=Generation(state.generation.number + 1, plan.old_major, subscribed=subscribed),
         logical_slots=replace(state.logical_slots, kept=slots),
         timelines=tuple(
             replace(each, node=plan.kept) if each.number == continued else each for each in previous.timelines

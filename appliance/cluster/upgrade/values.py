@@ -25,7 +25,7 @@ class Generation:
     start: Position | None = None
     """the shutdown checkpoint that pg_upgrade wrote"""
     subscribed: bool = False
-    """these data were kept current, and still have the subscriptions and outdated materialized views"""
+    """a rollback has left subscriptions that must be dropped or disabled"""
 
 
 class Stage(StrEnum):

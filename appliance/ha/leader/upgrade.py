@@ -288,7 +288,7 @@ def await_old_version(now: Situation, operation: Operation) -> Plan | None:
     if serves and state.generation.subscribed:
         if now.leader.waits_s.get(operation.id, 0.0) <= _PROMOTE_LIMIT_S:
             return None
-        phase, detail = Phase.FAILED, "the old version serves, but its subscriptions to the new one remain"
+        phase, detail = Phase.FAILED, "the old version serves, but its subscriptions are not stopped yet"
     elif serves:
         detail = "; ".join(
             (

@@ -11,6 +11,7 @@ from appliance.features.backup.host import site_of
 from appliance.features.backup.repository import Repository
 from tests.harness import backups
 from tests.harness.consumers import AS_POSTGRES, LOGICAL, Feeder, Subscriber, publish, wait_ready
+from tests.harness.findings import await_finding
 from tests.harness.installation import THIS
 from tests.harness.upgrades import UpgradeCluster
 
@@ -33,6 +34,25 @@ def test_a_subscriber_continues_across_the_upgrade_and_a_failover():
             primary.lose_host()
             subscriber.wait_for_rows()
         subscriber.expect_equal()
+
+
+def test_a_subscription_continues_after_the_upgrade_and_is_disabled_by_a_rollback():
+    with UpgradeCluster(17, 18) as cluster:
+        primary, source = cluster.up().primary(), Subscriber(cluster, "source")
+        source.sql("ALTER SYSTEM SET wal_level = logical")
+        source.restart()
+        source.sql("CREATE TABLE news AS SELECT 1 n; CREATE PUBLICATION news FOR TABLE news")
+        primary.order("CREATE TABLE news (n int)")
+        primary.order(f"CREATE SUBSCRIPTION news CONNECTION 'host={source.directory}' PUBLICATION news")
+        cluster.wait_until(
+            lambda: primary.order("SELECT 1 FROM pg_subscription_rel WHERE srsubstate = 'r'"), 60, "ready"
+        )
+        cluster.upgrade()
+        source.sql("INSERT INTO news VALUES (2)")
+        cluster.wait_until(lambda: primary.order("TABLE news") == [(1,), (2,)], 60, "the subscription continues")
+        assert "resynchronize" in cluster.run("--rollback", "--allow-data-loss")
+        assert cluster.primary().order("SELECT subenabled FROM pg_subscription") == [(False,)]
+        assert "news" in await_finding(cluster, cluster.primary(), "subscription.restored")["message"]
 
 
 def test_backups_use_a_new_stanza_and_a_rollback_returns_to_the_old_one():

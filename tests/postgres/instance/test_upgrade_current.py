@@ -1,14 +1,20 @@
-"""The SQL of --keep-current meets the user's objects, on every major version."""
+"""The SQL of an upgrade and of --keep-current meets the user's objects, on every major version."""
 
 import shutil
+from pathlib import Path
 
 import psycopg
 import pytest
 
+from appliance.cluster.upgrade.values import UpgradePlan
 from appliance.features.upgrade.current import contents, publisher, sql
 from appliance.features.upgrade.jobs.expressions import failing_expressions
-from appliance.features.upgrade.jobs.server import Server
+from appliance.features.upgrade.jobs.server import Server, with_server
+from appliance.features.upgrade.jobs.spec import UpgradeSpec
+from appliance.features.upgrade.jobs.tend import tend
 from appliance.features.upgrade.rules.messages import CopyToKept, KeptMatched, MatchKept
+from appliance.features.upgrade.statistics import analyze_minimally
+from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
 
@@ -67,6 +73,11 @@ def test_only_our_own_schema_and_large_objects_are_removed(copies):
     assert server.column(sql.STANDING) == ["the schema was changed by GRANT"]
     publisher.unpublish(server, finish=False)
     assert server.column("SELECT oid FROM pg_largeobject_metadata") == ["7"]
+    server.ask(sql.REMOVE)
+    server.ask(sql.PUBLISH)
+    manual = (Path(__file__).parents[3] / "docs/how-to/lossless-rollback.md").read_text()
+    execute(server, manual.partition("```sql")[2].partition("```")[0], "NONE")
+    assert server.ask("SELECT FROM pg_publication UNION SELECT FROM pg_event_trigger") == []
 
 
 @pytest.fixture
@@ -199,3 +210,39 @@ def test_expressions_that_an_apply_worker_cannot_evaluate_are_named(copies):
     assert failing(applied=True) == {"indexed", "partly", "computed", "parted", "typed", "entire", *others}
     execute(server, "ALTER FUNCTION nested SET search_path = public")
     assert failing(applied=True) == others
+
+
+def spec_of(one):
+    plan = UpgradePlan(one.binaries.major, one.binaries.major, one.name, "", 60.0, {})
+    return UpgradeSpec("test", one.name, one.data_dir, one.settings, plan, programs=(one.binaries,))
+
+
+@pytest.mark.slow
+def test_a_temporary_server_runs_no_background_worker(copies):
+    one, found = copies("pg1"), []
+
+    def use(server):
+        server.ask("CREATE EXTENSION pg_prewarm")
+        found.extend(server.column("SELECT backend_type FROM pg_stat_activity"))
+        with pytest.raises(PostgresError, match="could not register background process"):
+            server.ask("SELECT autoprewarm_start_worker()")
+
+    with_server(spec_of(one), one.binaries, one.data_dir, "postgres", use, "--shared_preload_libraries=pg_prewarm")
+    assert "logical replication launcher" not in found
+
+
+@pytest.mark.slow
+def test_a_table_that_cannot_be_analyzed_is_named_and_the_others_get_statistics(copies, tmp_path):
+    schema = """
+    CREATE FUNCTION f(int) RETURNS int IMMUTABLE RETURN $1;
+    CREATE TABLE broken AS SELECT generate_series(1, 2000) n; CREATE INDEX ON broken (f(n));
+    CREATE OR REPLACE FUNCTION f(int) RETURNS int IMMUTABLE RETURN $1 / 0;
+    """
+    schema += "".join(f"CREATE TABLE t{n} AS SELECT generate_series(1, 200) n;" for n in range(9))
+    server = started(one := copies("pg1", parameters={"autovacuum": "off"}), schema)
+    bounds = "SELECT array_length(histogram_bounds, 1) FROM pg_stats WHERE schemaname = 'public'"
+    analyze_minimally(server, lambda: False)
+    assert server.column(bounds) == ["2"] * 9
+    with pytest.raises(PostgresError, match=r"ANALYZE public\.broken in database postgres .division by zero"):
+        tend(spec_of(one), Progress(tmp_path / "progress"))
+    assert server.column(bounds) == ["101"] * 9

@@ -71,6 +71,7 @@ def rollback_checks(server: Server) -> Iterator[tuple[bool, str]]:
 def _named(server: Server, database: str, more: Iterable[_Rule]) -> Iterator[tuple[bool, str]]:
     """Apply these rules, and those that the upgrade and its rollback share."""
     rules = [*more, (True, sql.UNLOGGED, "a rollback empties unlogged {}")]
+    rules.append((True, sql.AMBIGUOUS, "clients wait while a rollback compares all rows of keyless {}"))
     with server.session(database) as ask:
         if ask(_HAS_CRON):
             stop = "suspend it for this command with cron.alter_job(JOB_ID, active := false)"
@@ -88,7 +89,6 @@ def _rules(spec: UpgradeSpec) -> Iterator[_Rule]:
     other = "use a key without one, as with REPLICA IDENTITY USING INDEX"
     yield False, f"{sql.TABLES} AND {generated}", f"the replica identity of {{}} has a generated column; {other}"
     yield False, _LARGE_AMBIGUOUS, "different rows of {} can compare as equal; add a primary key"
-    yield True, sql.AMBIGUOUS, "clients wait while a rollback compares all rows of {}, for lack of a primary key"
     yield False, _UNVALIDATED, "the kept member would check old values against constraint {}; validate or drop it"
     yield False, _INPUT_SETTINGS, "the kept member would misread values with {}; set it for the application's role only"
     without = "upgrade without --keep-current"

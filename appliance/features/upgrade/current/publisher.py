@@ -11,6 +11,7 @@ from appliance.cluster.values import Position
 from appliance.features.upgrade.current import sql
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.jobs.user_code import Ask, muted
+from appliance.postgres.config import subscriptions
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
@@ -153,10 +154,12 @@ def _written(binaries: Binaries, data_dir: Path, start_lsn: int, end: Position) 
 
 
 def end_subscriptions(server: Server) -> None:
-    """On the old version after a rollback."""
+    """On the old version after a rollback. The user's subscriptions lack what the new version has confirmed."""
     for database in server.column(sql.DATABASES):
         with server.session(database, f"{_DURABLY} -c lock_timeout=10s") as ask:
             if ask(sql.SUBSCRIPTION):
                 with muted(ask):
                     ask(f"ALTER SUBSCRIPTION {sql.NAME} SET (slot_name = NONE)")
                     ask(f"DROP SUBSCRIPTION {sql.NAME}")
+    with server.session(settings=_DURABLY) as ask:
+        ask(subscriptions.DISABLE)

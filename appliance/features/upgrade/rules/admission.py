@@ -20,7 +20,7 @@ from appliance.cluster.upgrade.commands import BeginCurrentUpgrade, BeginFinish,
 from appliance.cluster.upgrade.generation import conflict_message, restored_document, way_back
 from appliance.cluster.upgrade.values import Previous, Upgrade, UpgradePlan
 from appliance.cluster.values import Member
-from appliance.features.upgrade.rules.messages import EXAMINE_LIMIT_S, TRIAL_LIMIT_S
+from appliance.features.upgrade.rules.messages import DIGESTS_FORMAT, EXAMINE_LIMIT_S, TRIAL_LIMIT_S
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import config_checks
 from appliance.ha.admission.joint import Share, joint_checks, jointly
@@ -255,7 +255,11 @@ def _rollback_checks(request: UpgradeRequest, context: RequestContext) -> Iterat
         leader.kept_lag_bytes(state, context.reports),
     )
     if lossless and (lag_bytes is None or lag_bytes > REPLAY_LIMIT_BYTES):
-        behind = "is not connected to a primary" if lag_bytes is None else f"is {size(lag_bytes)} of WAL behind"
+        behind = (
+            "is not applying changes (see kept.log in its state directory)"
+            if lag_bytes is None
+            else f"is {size(lag_bytes)} of WAL behind"
+        )
         obstacle = obstacle or f"{behind}; wait for it, or accept the loss with --allow-data-loss"
     loss = "it is verified first that no commit is lost" if lossless else _loss(context, upgrade)
     outcome = f"becomes the primary; {loss}; unlogged tables are emptied"
@@ -294,6 +298,6 @@ def _restored_config_checks(context: RequestContext, previous: Previous) -> Iter
 
 _NEEDS = (
     Needs(Right.ADMIN, 2, "upgrade.format"),
-    Needs(format=3, code="upgrade.format").only("--keep-current", lambda request: request.keep_current),
+    Needs(format=DIGESTS_FORMAT, code="upgrade.format").only("--keep-current", lambda request: request.keep_current),
 )
 SPEC = OperationSpec(UpgradeRequest, _checks, _command, leader.await_old_version, conflicts=_conflicts, needs=_NEEDS)
