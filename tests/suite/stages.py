@@ -56,6 +56,7 @@ _BY_CLASS = ("-n", "2", "--dist", "loadscope")
 _SERIAL = ("-n", "0")
 _RULES = ("unit/cluster", "unit/ha", "unit/raft/consensus")
 _OPERATIONS = ("nodes/test_killed_operations.py",)
+_PLAYBOOKS = ("lab/test_files.py", "lab/test_secrets.py")
 _CHAOS = ("nodes/test_load.py", "netns/test_chaos.py")
 
 STAGES = (
@@ -91,8 +92,8 @@ STAGES = (
     Stage("operations", "each operation with each crash in each phase", _OPERATIONS, OPT_IN, options=_SERIAL),
     Stage("sharding", "real Citus, from $APPLIANCE_TEST_CITUS", ("citus",), None, options=_SERIAL, needs_citus=True),
     Stage("real", "the data features on databases that others wrote", ("real",), None, options=_BY_CLASS),
-    Stage("playbooks", "playbooks and Vagrantfile, without hosts", ("lab/test_files.py",), OPT_OUT, background=0),
-    Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, ("lab/test_files.py",), _SERIAL),
+    Stage("playbooks", "playbooks and Vagrantfile, without hosts", _PLAYBOOKS, OPT_OUT, background=0),
+    Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, _PLAYBOOKS, _SERIAL),
     Stage("vagrant", "`vagrant up` on the lab's hosts and on emulated machines", ("vagrant",), None, options=_SERIAL),
 )
 
