@@ -18,6 +18,9 @@ CREATE TABLE deferred (n int PRIMARY KEY DEFERRABLE);
 CREATE TABLE amounts WITH (fillfactor = 10) AS SELECT generate_series(1.0, 100000);
 ALTER TABLE amounts REPLICA IDENTITY FULL; ALTER DATABASE app SET array_nulls = off;
 """
+TAKEN_NAME = """
+CREATE EXTENSION hstore VERSION '1.4'; CREATE FUNCTION hstore_hash_extended(hstore, int8) RETURNS int8 RETURN 0
+"""
 CARRIED = """
 CREATE TABLE staging AS SELECT generate_series(1, 1000) n; ALTER TABLE staging ADD PRIMARY KEY (n);
 CREATE MATERIALIZED VIEW closing AS TABLE staging; DELETE FROM staging WHERE n > 1;
@@ -54,8 +57,9 @@ def words(output):
         (FOLDED.format("sql AS 'SELECT unaccent($1)'"), (), ("database app: CREATE INDEX by_name", "unaccent(text)")),
         (PROCEDURAL, ("--keep-current",), ("index public.by_name of public.people", "public.folded(text)")),
         (UNREPLICATED, ("--keep-current",), ("hashed", "later of domain", "deferred", "amounts can", "array_nulls")),
+        (TAKEN_NAME, ("--update-extensions",), ("ALTER EXTENSION hstore UPDATE in database app", "already exists")),
     ],
-    ids=("restore", "apply", "catalog"),
+    ids=("restore", "apply", "catalog", "extension"),
 )
 def test_a_refusal_names_the_object_and_stops_nothing(cluster, schema, options, named):
     with cluster.primary().superuser("app") as session:

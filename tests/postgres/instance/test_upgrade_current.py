@@ -134,12 +134,16 @@ def test_a_concurrent_refresh_is_noticed_and_skipped_tables_are_named(versions, 
     new, old, sender, _, _ = versions
     for server in (new, old):
         execute(server, "CREATE MATERIALIZED VIEW dice AS SELECT random() n; CREATE UNIQUE INDEX ON dice (n)")
+        execute(server, "".join(f'CREATE SEQUENCE "{{ž}}\\{n}";' for n in range(120)))
+    new.ask("SELECT setval(oid, oid::int, oid::int % 2 = 0) FROM pg_class WHERE relkind = 'S'")
     sender.carry_views()
     execute(new, "REFRESH MATERIALIZED VIEW CONCURRENTLY dice")
     assert list(sender.pending_views()) == [("postgres", "public.dice")]
     monkeypatch.setattr(contents, "COMPARED_BYTES", 8192)
     assert sender.verify().endswith("1 of 2 tables were compared, but not those of postgres.public.t")
     assert old.ask(query := "SELECT float8send(n) FROM public.dice") == new.ask(query)
+    query = "SELECT relname, nextval(oid) FROM pg_class WHERE relkind = 'S' ORDER BY 1"
+    assert old.ask(query) == new.ask(query)
 
 
 @pytest.mark.slow
@@ -192,7 +196,7 @@ def test_expressions_that_an_apply_worker_cannot_evaluate_are_named(copies):
     CREATE DOMAIN word text NOT NULL CHECK (nested(VALUE) > ''); CREATE TYPE pair AS (a word[]);
     CREATE TABLE typed (v pair);
     CREATE TABLE sampled (v text CHECK (stored(v) > '')); INSERT INTO sampled VALUES ('here');
-    CREATE TABLE calling (v text CHECK (far(v) > ''));
+    CREATE TABLE calling (v text); CREATE INDEX ON calling (far(v));
     CREATE TABLE fine (v text DEFAULT key('a') CHECK (sound(v) > ''), c citext CHECK (c <> 'x'));
     CREATE TABLE whole (v text); CREATE FUNCTION of(whole) RETURNS text IMMUTABLE RETURN $1.v;
     CREATE INDEX ON whole (of(whole));

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator
 
 from appliance.features.upgrade.current import sql
 from appliance.features.upgrade.current.contents import COMPARED_BYTES, listed
+from appliance.features.upgrade.jobs.prepare import parameters_for
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.postgres.client.primary_session import reason
-from appliance.postgres.config.settings import effective
 from appliance.postgres.util.errors import PostgresError
 
 _CODE = "upgrade.keep_current"
@@ -120,12 +120,15 @@ def _limits(spec: UpgradeSpec, server: Server, count: int) -> Iterator[str]:
         if int(server.column("SHOW max_worker_processes")[0]) <= count:
             yield f"max_worker_processes must be at least {count + 1}; raise it, and restart"
         return
-    wanted = effective(spec.settings, spec.data_dir)
+    wanted = parameters_for(spec, server, spec.new)
     if wanted["wal_level"] != "logical":
         yield "wal_level must be logical; remove it from node.yml and from --set"
     if "pg_partman_bgw" in wanted.get("shared_preload_libraries", "") and wanted.get("pg_partman_bgw.dbname"):
-        remedy = "suspend it with --set postgresql.parameters.pg_partman_bgw.dbname=null"
+        remedy = "suspend it with --set postgresql.parameters.pg_partman_bgw.dbname=null, or in its own file"
         yield f"pg_partman_bgw would write and create partitions as soon as the new version starts; {remedy}"
+    off = "SELECT FROM pg_db_role_setting, unnest(setconfig) AS s WHERE s ~* '^event_triggers=(of|[fn0])'"
+    if wanted.get("event_triggers", "").lower().startswith(("of", "f", "n", "0")) or server.ask(off):
+        yield "event_triggers = off would hide schema changes; reset it for the server, its roles and its databases"
     used = int(server.column("SELECT count(*) FROM pg_replication_slots")[0])
     # A standby needs a seed and two drafts to copy a slot, and a base backup two senders.
     for name, least in (("max_replication_slots", used + 2 * count + 2), ("max_wal_senders", used + count + 2)):

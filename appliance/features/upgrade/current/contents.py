@@ -2,6 +2,7 @@
 # ruff: noqa: S608
 
 import base64
+import json
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -22,6 +23,8 @@ _SLOWER = 20
 _SHOWN = 5
 _VERSIONS = f"SELECT oid::regclass, (xmin, relfilenode) FROM pg_class WHERE oid IN ({sql.VIEWS})"
 """Every refresh updates the view's row in pg_class, also a concurrent one."""
+_RESOLVE = "SELECT json_array_elements_text($1::json)::regclass"
+_SET_SEQUENCES = "SELECT setval(s ->> 0, (s ->> 1)::bigint, (s ->> 2)::boolean) FROM json_array_elements($1::json) AS s"
 _TABLES = f"""
 SELECT pg_stat_get_tuples_inserted(t) + pg_stat_get_tuples_updated(t) + pg_stat_get_tuples_deleted(t) = 0,
   pg_relation_size(t) + coalesce(pg_relation_size(reltoastrelid), 0), t
@@ -101,10 +104,10 @@ class Sender:
                     for (table,) in (ambiguous := ask(sql.AMBIGUOUS)):
                         self._carry(ask, database, table)
                     count += len(tables) + len(ambiguous)
-                    if not self._compare(database, {table: rows.digest(ask, table) for table in tables}):
+                    if not self._compare(database, rows.digests(ask, tables)):
                         subject = "row counts"
-                    names = ask(sql.SEQUENCES)
-                    values = [(name, *ask(f"SELECT last_value, is_called FROM {name}")[0]) for (name,) in names]
+                    names = [name for (name,) in ask(sql.SEQUENCES)]
+                    values = list(rows.read_each(ask, "SELECT last_value, is_called FROM {}", names))
                 for at in range(0, len(values), _BATCH):
                     self._send(MatchKept(database, tuple(values[at : at + _BATCH]), digested=()), TRIAL_LIMIT_S)
         rest = f", but not those of {listed(skipped)}" if skipped else ""
@@ -163,15 +166,14 @@ class Receiver:
         with rows.session(self._server, wanted.database) as ask:
             if wanted.digested is None and (unsafe := ask(f"{sql.VIEWS} UNION ALL {sql.AMBIGUOUS}")):
                 raise PostgresError(f"{unsafe[0][0]} cannot be verified; upgrade pg-appliance on the primary first")
-            names = wanted.digested or wanted.counts
-            found = {name: rows.digest(ask, ask("SELECT $1::regclass", name)[0][0]) for name in names}
+            names = list(wanted.digested or wanted.counts)
+            own_names = [name for (name,) in ask(_RESOLVE, json.dumps(names, ensure_ascii=False))]
+            digests = rows.digests(ask, own_names)
+            found = {name: digests[own] for name, own in zip(names, own_names, strict=True)}
             for table, count in wanted.counts.items():
                 if (own := found[table].split()[0]) != count:
                     raise PostgresError(f"{table} in database {wanted.database} has {own} rows instead of {count}")
-            ask("BEGIN")
-            for sequence in wanted.sequences:
-                ask("SELECT setval($1::regclass, $2, $3)", *sequence)
-            ask("COMMIT")
+            ask(_SET_SEQUENCES, json.dumps(wanted.sequences, ensure_ascii=False))
         return KeptMatched(digests=found)
 
     def _store(self, piece: CopyToKept) -> KeptMatched:

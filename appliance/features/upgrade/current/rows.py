@@ -2,6 +2,7 @@
 # ruff: noqa: S608
 
 import shutil
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 
@@ -17,6 +18,11 @@ _EXACT = (
 _LIMIT_S = 86400.0
 _SPACE_FACTOR = 4
 """The file, its temporary table, the relation and its WAL."""
+_BATCH = 50
+_DIGEST = """
+SELECT count(*), coalesce(sum(octet_length(line)), 0), sum(hashtextextended(line COLLATE "C", 0))
+FROM (SELECT ROW(t.*)::text FROM ONLY {} t OFFSET 0) AS t (line)
+"""
 _COLUMNS = """
 SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
 WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
@@ -30,10 +36,21 @@ def session(server: Server, database: str) -> AbstractContextManager[Ask]:
     return server.session(database, " ".join(f"-c {each}" for each in _EXACT), _LIMIT_S)
 
 
+def read_each(ask: Ask, query: str, relations: Sequence[str]) -> Iterator[tuple[str, ...]]:
+    """Yield each relation with the one row that the query returns for it, in few round trips and with few locks."""
+    for at in range(0, len(relations), _BATCH):
+        batch = enumerate(relations[at : at + _BATCH], at)
+        found = ask(" UNION ALL ".join(f"SELECT {number}, * FROM ({query.format(name)}) t" for number, name in batch))
+        yield from ((relations[int(number)], *values) for number, *values in found)
+
+
+def digests(ask: Ask, relations: Sequence[str]) -> dict[str, str]:
+    """Return the number of rows, their size and a sum of their hashes. They use no equality of the columns' types."""
+    return {name: " ".join(values) for name, *values in read_each(ask, _DIGEST, relations)}
+
+
 def digest(ask: Ask, relation: str) -> str:
-    """Return the number of rows, their size and a sum of their hashes. It uses no equality of the columns' types."""
-    sums = 'count(*), coalesce(sum(octet_length(line)), 0), sum(hashtextextended(line COLLATE "C", 0))'
-    return " ".join(ask(f"SELECT {sums} FROM (SELECT ROW(t.*)::text FROM ONLY {relation} t OFFSET 0) AS t (line)")[0])
+    return digests(ask, [relation])[relation]
 
 
 def check_space(file: Path, wanted: str) -> None:

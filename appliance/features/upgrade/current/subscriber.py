@@ -34,7 +34,10 @@ _SETTINGS = (
     "log_checkpoints=off", "log_statement=none", "wal_log_hints=on", "array_nulls=on", "xmloption=content",
     "session_preload_libraries=", "lc_messages=C", "log_line_prefix=%m [%p] ",
 )  # fmt: skip
-_EXACT_TEXT = "options='-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c statement_timeout=0'"
+_EXACT_TEXT = (
+    "options='-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c statement_timeout=0"
+    " -c lock_timeout=0 -c idle_session_timeout=0'"
+)
 _LIMIT_S = 600.0
 
 

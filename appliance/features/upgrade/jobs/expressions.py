@@ -60,6 +60,7 @@ WITH wrappers AS (UPDATE pg_foreign_data_wrapper SET fdwhandler = 0)
 UPDATE pg_proc SET probin = '$libdir/no access to other servers' WHERE probin ~ '/(dblink|http)$'
 """
 """A function that would reach another server fails instead. The kept member must not run it either."""
+_SCHEMAS = "SELECT string_agg(quote_ident(nspname), ',') FROM pg_namespace WHERE nspname !~ '^pg_'"
 _GUESSES = ("'1'", "'{1}'", "'2000-01-01 00:00'", f"'{'0' * 32}'", "'{}'", "'127.0.0.1'", "'empty'", "'POINT(0 0)'")
 _SAMPLES, _SAMPLE_BYTES = 10, 1 << 20
 _ENVIRONMENT = frozenset({"42883", "42P01", "42704", "3F000", "55000", "58P01"})
@@ -85,7 +86,7 @@ def failing_expressions(source: Server, copy: Server, *, applied: bool, indexes:
                             values = _guessed_rows(ask, table, [kind for (kind,) in ask(_TYPES, table)], guesses)
                             samples = (f"ARRAY[{each}::{table}]" for each in (*map("ROW({})".format, values), *real))
                             queries = [f"SELECT {expression} FROM unnest({each}) AS {alias}" for each in samples]
-                        if problem := _problem(ask, table, queries, functions):
+                        if problem := _problem(ask, table, queries, functions, applied=applied):
                             remedy = f"make {named} self-contained, as with ALTER FUNCTION ... SET search_path"
                             yield f"database {database}: {name} of {table}: {problem}; {remedy}"
 
@@ -108,18 +109,26 @@ def _guessed_rows(ask: Ask, table: str, types: list[str], guesses: dict[str, str
     return [", ".join(known.get(kind) or f"(SELECT NULL::{kind} LIMIT 0)" for kind in types) for known in (guesses, {})]
 
 
-def _problem(ask: Ask, table: str, queries: list[str], functions: str) -> str:
+def _problem(ask: Ask, table: str, queries: list[str], functions: str, *, applied: bool) -> str:
+    """Without an apply worker, only an error that a search_path avoids is due to the upgrade."""
     for query in queries:
-        if (error := _error(ask, table, query)) is not None and error.sqlstate in _ENVIRONMENT:
+        error = _error(ask, table, query)
+        if error is None or error.sqlstate not in _ENVIRONMENT:
+            continue
+        if (
+            applied
+            or (other := _error(ask, table, query, ask(_SCHEMAS)[0][0])) is None
+            or other.lines[0] != error.lines[0]
+        ):
             return reason(error).partition(" LINE ")[0]
     return next((f"{name}() is called without its schema" for (name,) in ask(_UNQUALIFIED, functions)), "")
 
 
-def _error(ask: Ask, table: str, query: str) -> PostgresError | None:
+def _error(ask: Ask, table: str, query: str, search_path: str = "") -> PostgresError | None:
     ask("SAVEPOINT trial")
     try:
         ask("SET LOCAL statement_timeout = '10s'")
-        as_owner(ask, table, query, "")
+        as_owner(ask, table, query, search_path)
     except PostgresError as error:
         return error
     finally:

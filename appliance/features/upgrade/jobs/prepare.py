@@ -45,7 +45,7 @@ def create_like(
     """Run initdb with the properties of the running server that pg_upgrade requires to be equal."""
     options = ["--auth=reject", "--no-sync", "--no-instructions", *_initdb_options(spec, server, binaries.major)]
     run_initdb([binaries.tool("initdb"), f"--pgdata={data_dir}", *options, *([f"--waldir={wal_dir}"] * bool(wal_dir))])
-    needed = {name: value for name, value in _parameters(spec, server, binaries).items() if _is_needed(name)}
+    needed = {name: value for name, value in parameters_for(spec, server, binaries).items() if _is_needed(name)}
     with (data_dir / MAIN_FILE).open("a") as file:
         file.writelines(f"{line}\n" for line in parameter_lines(needed))
 
@@ -54,7 +54,7 @@ def _is_needed(name: str) -> bool:
     return name in _NEEDED or ("." in name and not name.startswith("appliance."))
 
 
-def _parameters(spec: UpgradeSpec, server: Server, binaries: Binaries) -> Mapping[str, str]:
+def parameters_for(spec: UpgradeSpec, server: Server, binaries: Binaries) -> Mapping[str, str]:
     lines = server.ask("SELECT lower(name), setting, sourcefile FROM pg_file_settings ORDER BY seqno")
     if binaries == spec.old:
         return {name: value for name, value, _ in lines}

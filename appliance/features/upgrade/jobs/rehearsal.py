@@ -7,12 +7,14 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from appliance.cluster.config import read_policy
 from appliance.features.upgrade.jobs.checks import scratch
 from appliance.features.upgrade.jobs.expressions import failing_expressions
 from appliance.features.upgrade.jobs.pg_upgrade import pg_upgrade
 from appliance.features.upgrade.jobs.prepare import create_like
 from appliance.features.upgrade.jobs.server import Server, own_server, with_server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
+from appliance.features.upgrade.jobs.tend import update_extensions
 from appliance.features.upgrade.rules.messages import REHEARSAL_LIMIT_S, UpgradeChecked
 from appliance.ha.model.checks import Check
 from appliance.postgres.jobs.progress import Progress
@@ -40,7 +42,7 @@ def rehearse(spec: UpgradeSpec, progress: Progress) -> UpgradeChecked:
         if (seconds := _remembered_s(key)) is None:
             errors = _load(spec, server, spec.old, old, dump)
             # An ordinary dump installs the newest version of each extension, and can fail where pg_upgrade does not.
-            failed = _try_restore(spec, server, directory) if errors or outdated else []
+            failed = _try_restore(spec, server, directory) if errors or outdated or spec.plan.update_extensions else []
             if failed := failed or _try_expressions(spec, server, old):
                 return UpgradeChecked(tuple(failed[:_SHOWN]))
             create_like(spec, server, spec.new, new)
@@ -56,7 +58,9 @@ def rehearse(spec: UpgradeSpec, progress: Progress) -> UpgradeChecked:
 
 
 def _key(spec: UpgradeSpec, dump: Path, outdated: object) -> str:
-    key = hashlib.sha256(repr((spec.programs, spec.plan.document, spec.keep_current, outdated)).encode())
+    key = hashlib.sha256(
+        repr((spec.programs, spec.plan.document, spec.plan.update_extensions, spec.keep_current, outdated)).encode()
+    )
     with dump.open("rb") as lines:
         for line in lines:
             key.update(b"" if line.startswith((b"\\restrict ", b"\\unrestrict ")) else line)  # these are random
@@ -84,7 +88,8 @@ def _load(
     owner, output = server.owner(), list[str]()
 
     def load(copy: Server) -> None:
-        place = copy.conninfo(settings="-c session_replication_role=replica")
+        # PostGIS refuses to be installed while pgaudit logs.
+        place = copy.conninfo(settings="-c session_replication_role=replica -c pgaudit.log=none")
         argv = [binaries.tool("psql"), "-Xq", "--echo-errors", "-o", "/dev/null", "-d", place, "-f", str(dump)]
         output.append(run(argv, limit_s=REHEARSAL_LIMIT_S, with_errors=True))
 
@@ -103,11 +108,20 @@ def _load(
 
 
 def _try_restore(spec: UpgradeSpec, server: Server, directory: Path) -> list[Check]:
-    """Restore the real schema into the new version with the statements that pg_upgrade uses."""
+    """Restore the real schema into the new version with the statements that pg_upgrade uses, and update extensions."""
     dump = _dump(spec.new, server, directory / "exact.sql", "--binary-upgrade")
     errors = _load(spec, server, spec.new, directory / "exact", dump, "-b")
-    shutil.rmtree(directory / "exact")
     remedy = "change or drop the object, or update its extension; a function that it calls may need SET search_path"
+
+    def update(copy: Server) -> None:
+        copy.everywhere("UPDATE pg_event_trigger SET evtenabled = 'D'")
+        errors.extend(f"{each} fails" for each in update_extensions(copy))
+
+    # Citus passes such statements to its workers, and the copy has no metadata for that.
+    if spec.plan.update_extensions and not errors and not read_policy(spec.plan.document).citus:
+        remedy = "fix the cause, or upgrade without --update-extensions"
+        with_server(spec, spec.new, directory / "exact", server.owner(), update)
+    shutil.rmtree(directory / "exact")
     return [Check("upgrade.rehearsal", spec.member, False, f"{error}; {remedy}") for error in errors]
 
 

@@ -55,9 +55,13 @@ def tend(spec: UpgradeSpec, progress: Progress) -> None:
         progress.note(f"{len(failures)} partitioned tables still need ANALYZE; the first is {failures[0]}")
     if spec.plan.update_extensions:
         progress.phase("extensions")
-        failed += _run_each(server, _UPDATES)
+        failed += update_extensions(server)
     if failed:
         raise PostgresError(f"all statements succeeded except {listed(failed)}")
+
+
+def update_extensions(server: Server) -> Iterator[str]:
+    return _run_each(server, _UPDATES)
 
 
 def _run_each(server: Server, query: str) -> Iterator[str]:
