@@ -50,7 +50,8 @@ def test_a_subscription_continues_after_the_upgrade_and_is_disabled_by_a_rollbac
         cluster.upgrade()
         source.sql("INSERT INTO news VALUES (2)")
         cluster.wait_until(lambda: primary.order("TABLE news") == [(1,), (2,)], 60, "the subscription continues")
-        assert "resynchronize" in cluster.run("--rollback", "--allow-data-loss")
+        assert "resynchronize" in cluster.run("--rollback", "--allow-data-loss", "--dry-run")
+        cluster.run("--rollback", "--allow-data-loss")
         assert cluster.primary().order("SELECT subenabled FROM pg_subscription") == [(False,)]
         assert "news" in await_finding(cluster, cluster.primary(), "subscription.restored")["message"]
 

@@ -83,7 +83,8 @@ def test_a_rollback_waits_for_a_failing_apply_worker_and_returns_the_stored_rows
         assert "empties unlogged public.cache" in words(checks)
         session.execute("DELETE FROM tags WHERE tag::text = 'BLUE'; REFRESH MATERIALIZED VIEW CONCURRENTLY dice")
     dice = primary.order(query := "SELECT float8send(random) FROM dice ORDER BY n", "app")
-    assert "the contents of 2 of 2 tables" in words(cluster.run("--rollback"))
+    result = words(cluster.run("--rollback"))
+    assert "the contents of 2 of 2 tables were compared; unlogged relations are emptied: app.public.cache" in result
     primary = cluster.wait_clean(14)
     assert primary.order(query, "app") == dice
     left = "SELECT tag, (SELECT count(*) FROM closing), pubname, evtenabled FROM tags, pg_publication, pg_event_trigger"

@@ -98,7 +98,7 @@ class Sender:
         with self._lock:
             self.carry_views()
             chosen, skipped = self._choose()
-            count, subject = 0, "contents"
+            count, subject, unlogged = 0, "contents", list[str]()
             for database, tables in chosen.items():
                 with rows.session(self._server, database) as ask:
                     for (table,) in (ambiguous := ask(sql.AMBIGUOUS)):
@@ -106,11 +106,13 @@ class Sender:
                     count += len(tables) + len(ambiguous)
                     if not self._compare(database, rows.digests(ask, tables)):
                         subject = "row counts"
+                    unlogged += (f"{database}.{name}" for (name,) in ask(sql.UNLOGGED))
                     names = [name for (name,) in ask(sql.SEQUENCES)]
                     values = list(rows.read_each(ask, "SELECT last_value, is_called FROM {}", names))
                 for at in range(0, len(values), _BATCH):
                     self._send(MatchKept(database, tuple(values[at : at + _BATCH]), digested=()), TRIAL_LIMIT_S)
         rest = f", but not those of {listed(skipped)}" if skipped else ""
+        rest += f"; unlogged relations are emptied: {listed(unlogged)}" if unlogged else ""
         return f"the {subject} of {count} of {count + len(skipped)} tables were compared{rest}"
 
     def _choose(self) -> tuple[dict[str, list[str]], list[str]]:
