@@ -16,10 +16,10 @@ from tests.nodes.integrity.damage import damage
 
 WAIT_S = 1800.0
 _TENTH = (
-    "CREATE TABLE filler WITH (autovacuum_enabled = off, fillfactor = 10)"
-    " AS SELECT n, repeat('x', 700) FROM generate_series(1, {}) n"
+    "CREATE TABLE filler WITH (autovacuum_enabled = off)"
+    " AS SELECT n, repeat('x', 92) FROM generate_series(1, 61 * {}) n"
 )
-"""One row in each page: the cost of a checksum does not depend on the content."""
+"""As many rows in a page as pgbench_accounts has: the cost of a digest grows with them."""
 
 
 def integrity(runs, megabytes):
@@ -37,7 +37,7 @@ def integrity(runs, megabytes):
             cluster.wait_until(lambda n=stop - 1: standby.order("SELECT 1", f"d{n}"), WAIT_S, "it has replayed", 1.0)
             size, peaks, seconds = f"{megabytes * stop // 10} MB", [], []
             sides = (partial(_verify_s, cluster, path, peaks, seconds), partial(_checksums_s, cluster))
-            yield ratio("verify", f"verify of {size}, against pg_checksums", *alternate(sides, runs), limit=1.5)
+            yield ratio("verify", f"verify of {size}, against pg_checksums", *alternate(sides, runs), limit=2.0)
             yield Result("verify-memory", "  peak of the command and one scan", "MiB", tuple(peaks), limit=150)
             repairs.append(seconds)
         yield ratio("repair", "repair of 20 pages, ten times the data against once", *repairs[::-1], limit=1.2)

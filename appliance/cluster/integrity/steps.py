@@ -58,7 +58,7 @@ def _note(state: ClusterState, command: NoteDamage) -> ClusterState | str:
             return f"member.rebuilding: {name} has another data directory now"
         before = members.pop(name, found)
         episodes_s = before.episodes_s if before.incarnation == found.incarnation else ()
-        if found.files and name not in state.integrity.damaged:
+        if found.files and found.proven and name not in state.integrity.damaged:
             episodes_s = (*episodes_s, command.now_s)[-_EPISODES_KEPT:]
         if episodes_s or found.files or found.more:
             more = found.more or len(found.files) > FILES_KEPT
@@ -78,6 +78,8 @@ def _end(state: ClusterState, running: Operation, command: EndPageCheck) -> Clus
 
 
 def events_of(before: ClusterState, command: NoteDamage, after: ClusterState) -> Iterator[Event]:
-    for name in sorted(set(before.integrity.damaged) ^ set(after.integrity.damaged)):
-        kind, text = ("damaged", "has") if name in after.integrity.damaged else ("sound", "no longer has")
-        yield Event(0, command.at, f"member.{kind}", name, f"{name} {text} damaged pages")
+    for name in sorted(set(before.integrity.unfit) ^ set(after.integrity.unfit)):
+        kind, text = ("damaged", "has") if name in after.integrity.unfit else ("sound", "no longer has")
+        known = (after if kind == "damaged" else before).integrity.members[name]
+        pages = "damaged pages" if known.proven else "pages that differ from the primary's"
+        yield Event(0, command.at, f"member.{kind}", name, f"{name} {text} {pages}")

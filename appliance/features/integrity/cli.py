@@ -8,6 +8,7 @@ from appliance.cli.handlers.operation import ChangeRequest, carry_out, follow, r
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, emit
+from appliance.cluster.integrity.values import DISPUTED, NAME_A_SOURCE
 from appliance.words import span
 
 
@@ -28,9 +29,14 @@ def run(what: str, route: str, body: Document, manner: RunOptions) -> int:
     text = table.lines() * bool(rows) + [f"✓ {what} done: {ended['message']}"] * done
     emit({**ended, "damage": damage}, table, manner.output, text=text)
     if not done:
-        hint = "; run `appliance repair`" * (what == "verify" and bool(rows))
+        remedy = "run `appliance repair`" if _kinds(*damage.values()) - DISPUTED else NAME_A_SOURCE
+        hint = f"; {remedy}" * (what == "verify" and bool(rows))
         raise CommandError(Code.FAILED, f"{what} {operation} {ended['phase']}: {ended['message']}{hint}")
     return Code.DONE
+
+
+def _kinds(*members: Document) -> set[str]:
+    return {kind for known in members for file in known["files"] for kind in file["kinds"]}
 
 
 def _blocks(file: Document) -> str:
@@ -44,7 +50,9 @@ def _blocks(file: Document) -> str:
 def status_lines(cluster: Document) -> list[str]:
     view, lines = cluster["integrity"], []
     if last := view["last_verify"]:
-        result = f"damage on {', '.join(view['damage'])}" if view["damage"] else "no known damage"
+        damaged = [name for name, each in view["damage"].items() if not each["files"] or _kinds(each) - DISPUTED]
+        undamaged = "the members differ" if view["damage"] else "no known damage"
+        result = f"damage on {', '.join(damaged)}" if damaged else undamaged
         age = span(max(0.0, time.time() - last["ended_s"]))
         lines.append(f"last verify {age} ago{'' if last['ok'] else ', incomplete'} · {result}")
     if running := view["running"]:

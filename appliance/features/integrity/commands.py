@@ -12,6 +12,7 @@ from appliance.cli.options import (
     named,
     run_options,
 )
+from appliance.cli.restore_options import accepted
 
 _Members = Annotated[list[str] | None, typer.Argument(metavar="[MEMBER]...", help="Take only these. Default: all.")]
 
@@ -32,8 +33,8 @@ def verify(
 ) -> int:
     """Find damaged pages.
 
-    Each member checks the checksums of all its pages. A comparison of the members finds zeroed, missing and stale
-    pages. Any damage, or a member that could not be checked, gives exit code 1.
+    Each member checks the checksums of all its pages. A comparison of the members finds zeroed, missing, stale
+    and changed pages. Any damage, or a member that could not be checked, gives exit code 1.
     """
     from appliance.features.integrity import cli
 
@@ -49,7 +50,17 @@ def verify(
 
 
 @run_options("24h", wait=Wait)
-def repair(manner: RunOptions, members: _Members = None, reason: Reason = "") -> int:
+def repair(
+    manner: RunOptions,
+    members: _Members = None,
+    source: Annotated[
+        str | None, typer.Option(metavar="MEMBER", help="Take this member's version where the members differ.")
+    ] = None,
+    file: Annotated[
+        list[str] | None, typer.Option(metavar="PATH", help="Repair only this file, as verify lists it. Repeatable.")
+    ] = None,
+    reason: Reason = "",
+) -> int:
     """Replace damaged pages from a sound copy.
 
     It takes the pages that `verify` has found from another member, or else from a backup. Each damaged member restarts
@@ -58,4 +69,5 @@ def repair(manner: RunOptions, members: _Members = None, reason: Reason = "") ->
     from appliance.features.integrity import cli
 
     body = {"members": [named("MEMBER", each) for each in members or ()], "reason": reason}
-    return cli.run("repair", "repairs", body, manner)
+    options = accepted(source=None if source is None else named("--source", source), files=file)
+    return cli.run("repair", "repairs", {**body, **options}, manner)

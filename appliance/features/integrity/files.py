@@ -78,8 +78,8 @@ class DataFiles:
     def page(self, path: str, block: int) -> Page:
         """Read an invalid page a second time, because PostgreSQL may have been writing it."""
         if block == FILE_ITSELF:
-            return Page("valid", 1, "exists") if self.file(path, 0).exists() else Page("missing")
+            return Page("valid", 1, "exists") if self.file(path, 0).exists() else Page("no file")
         page = examined(content := self.read(path, block), block, self.page_bytes, checksums=self.checksums)
         if page.state == "invalid" and (again := self.read(path, block)) != content:
             return examined(again, block, self.page_bytes, checksums=self.checksums)
-        return page
+        return Page("no file") if not content and not self.file(path, 0).exists() else page

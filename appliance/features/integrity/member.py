@@ -9,13 +9,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import assert_never
 
-from appliance.cluster.integrity.values import FILE_ITSELF
+from appliance.cluster.integrity.values import FILE_ITSELF, SINCE_FORMAT
 from appliance.cluster.json_values import to_json
 from appliance.cluster.lsn import parse_lsn
 from appliance.features.integrity import messages, write
 from appliance.features.integrity.files import FORK, DataFiles, is_map
 from appliance.features.integrity.messages import PageAnswer, Position, Relation
-from appliance.features.integrity.pages import empty_page, examined
+from appliance.features.integrity.pages import HEADER_BYTES, empty_page, examined
 from appliance.frozen import replace
 from appliance.ha.agent.page_repair import STAGED_DIRECTORY
 from appliance.node.features.transfer import read_piece
@@ -41,7 +41,8 @@ _POSITION = """
 _DATABASE = "SELECT datname, datallowconn FROM pg_database WHERE oid = $1 AND datconnlimit <> -2"
 _RELATION = """
     SELECT c.oid::regclass || coalesce(' of ' || (SELECT oid::regclass FROM pg_class WHERE reltoastrelid = c.oid), ''),
-        relpersistence = 'p' AND NOT EXISTS (SELECT FROM pg_index WHERE indexrelid = c.oid AND NOT indisvalid)
+        relpersistence = 'p' AND NOT EXISTS (SELECT FROM pg_index WHERE indexrelid = c.oid AND NOT indisvalid),
+        relpages, relkind IN ('r', 'm', 't') AND reltuples >= 0
     FROM pg_class c WHERE c.oid = pg_filenode_relation($1::oid, $2::oid)
 """
 
@@ -93,7 +94,9 @@ class Member:
                 self._stage(question)
             case messages.SealPages(attempt, timeline, horizon_lsn):
                 incarnation = stored_incarnation(self._data_dir).id
-                write.seal(self._data_dir, write.Ready(_plain(attempt), incarnation, timeline, horizon_lsn))
+                write.seal(
+                    self._data_dir, write.Ready(_plain(attempt), incarnation, timeline, horizon_lsn, SINCE_FORMAT)
+                )
             case messages.ForgetDamage(repaired):
                 forget_pages(self._state_dir, repaired=repaired)
             case _:
@@ -128,6 +131,7 @@ class Member:
                 "files": to_json(self._own_files),
                 "rate_bytes": question.rate_bytes,
                 "scans": {str(self.directory / f"keys.{name}"): lsn for name, lsn in question.horizons.items()},
+                "end_lsn": question.end_lsn,
                 "bin_dir": str(self._binaries.directory),
                 "conninfo": self._server(False).conninfo,
             }
@@ -154,26 +158,32 @@ class Member:
                     return Relation(database, compared=database == "template0")
             space = fork["space"] or ("1663" if database else "1664")
             rows = server.named(database or server.name).ask(_RELATION, space, fork["file"], limit_s=_QUERY_LIMIT_S)
-            return Relation(database, rows[0][0], rows[0][1] == "t") if rows else Relation(database)
+            name, compared, pages, shrinks = rows[0] if rows else ("", "f", "0", "f")
+            return Relation(database, name, compared == "t", int(pages) % 2**32, shrinks == "t")
         return None
 
     def _stage(self, question: messages.StagePages) -> None:
         """A page that was torn or truncated on its source is left out."""
         path, size = question.pages.path, self._own_files.page_bytes
         if not (folder := self._own_files.file(path, 0).parent).is_dir():
-            raise PostgresError(f"the directory {folder} is missing; use `appliance reinit`")
+            raise PostgresError(f"the directory {folder} is missing; use `appliance reinit MEMBER`")
         usage = shutil.disk_usage(self.directory)
         if usage.free < min(_SPARE_BYTES, usage.total // 10):
             raise PostgresError(f"{self.directory} has too little free space")
         blocks = tuple(block for block in question.pages.blocks if block != FILE_ITSELF)
-        if is_map(path):
-            content = b"".join(empty_page(block, size) for block in blocks)
-        else:
+        if question.source:
             content = self._fetch(question.source, replace(question.pages, blocks=blocks))
-        pages = {block: content[at * size : (at + 1) * size] for at, block in enumerate(blocks)}
-        pages = {block: page for block, page in pages.items() if examined(page, block, size).state == "valid"}
+            pages = {block: content[at * size : (at + 1) * size] for at, block in enumerate(blocks)}
+            pages = {block: page for block, page in pages.items() if examined(page, block, size).state == "valid"}
+        else:
+            pages = {block: empty_page(block, size) if is_map(path) else bytes(size) for block in blocks}
         pages |= dict.fromkeys({FILE_ITSELF} & set(question.pages.blocks), b"")
         write.stage(self._data_dir, _plain(question.attempt), path, pages)
+        if path[-1].isdecimal():  # a visibility map has two bits for each page
+            replaced = {
+                n // (4 * (size - HEADER_BYTES)) for n in blocks if self._own_files.page(path, n).state == "valid"
+            }
+            write.stage(self._data_dir, question.attempt, f"{path}_vm", {n: empty_page(n, size) for n in replaced})
 
 
 def _plain(attempt: str) -> str:

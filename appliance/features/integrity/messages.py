@@ -27,6 +27,8 @@ class RunPageJob:
     rate_bytes: int = 0
     horizons: Mapping[str, int] = field(default_factory=dict)
     """by the members whose keys were fetched; 0 for one that is not compared"""
+    end_lsn: int = 0
+    """of the WAL, after the scans"""
 
 
 @frozen
@@ -60,6 +62,7 @@ class AskPages:
 class StagePages:
     attempt: str
     source: str
+    """empty to stage unused pages"""
     pages: AskPages
 
 
@@ -97,6 +100,13 @@ class Relation:
     name: str = ""
     compared: bool = False
     """it is logged and valid, so that all members have the same pages"""
+    pages: int = 0
+    """pg_class.relpages"""
+    shrinks: bool = False
+    """it is a table that may have been vacuumed"""
+
+    def may_end_before(self, block: int) -> bool:
+        return self.shrinks and block >= self.pages
 
 
 @frozen

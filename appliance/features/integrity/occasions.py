@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from appliance.cluster.integrity.commands import BeginPageCheck
-from appliance.cluster.integrity.values import Scope
+from appliance.cluster.integrity.values import SINCE_FORMAT, Scope
 from appliance.cluster.records import OperationKind, Order
 from appliance.features.integrity.feature import scheduled_s
 from appliance.ha.election.fitness import faults
@@ -15,7 +15,7 @@ _DAY_S = 86400
 
 def due(shown: NodeSnapshot) -> BeginPageCheck | None:
     state = shown.state
-    if state.format < BeginPageCheck.since_format or state.pause is not None:
+    if state.format < SINCE_FORMAT or state.pause is not None:
         return None
     for kind, members, reason, occasion in _occasions(shown):
         if (key := f"{reason} {occasion}") not in state.integrity.occasions and not state.page_check:
@@ -40,7 +40,9 @@ def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, 
             yield OperationKind.VERIFY, (), f"a base backup from {source} had damaged pages", shown.wall_time // _DAY_S
     for each in [each for each in state.backups.damage if each.kind == "pages" and not damaged][-1:]:
         yield OperationKind.VERIFY, (), f"backup {each.name} has damaged pages", ""
-    chosen = tuple(name for name in damaged if not integrity.members[name].repeats(shown.wall_time))
+    chosen = tuple(
+        name for name in damaged if (own := integrity.members[name]).proven and not own.repeats(shown.wall_time)
+    )
     if chosen and policy.repair == "auto":
         yield OperationKind.REPAIR, chosen, "integrity.repair is auto", last_s
     if due_s := scheduled_s(shown):

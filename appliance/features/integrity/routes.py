@@ -15,12 +15,17 @@ from appliance.features.integrity.rules import RepairPages, VerifyPages
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
 
-class RepairBody(Body):
+class _MembersBody(Body):
     members: Annotated[tuple[Name, ...], Field(max_length=100, description="Empty means all.")] = ()
     reason: Text = ""
 
 
-class VerificationBody(RepairBody):
+class RepairBody(_MembersBody):
+    source: Annotated[Name | None, Field(description="The member that is right where the members differ.")] = None
+    files: Annotated[tuple[Text, ...], Field(max_length=50, description="As verify lists them. Empty means all.")] = ()
+
+
+class VerificationBody(_MembersBody):
     rate_bytes: Annotated[
         int | None,
         Field(strict=True, ge=0, lt=1 << 50, description="Per second. Null means integrity.rate, and 0 no limit."),
@@ -39,4 +44,4 @@ async def verify_pages(asked: Submitted, body: VerificationBody = VerificationBo
 @router.post("/repairs", status_code=202, response_model=None, responses=BEGUN)
 async def repair_pages(asked: Submitted, body: RepairBody = RepairBody()) -> JSONResponse:
     """Replace the known damaged pages from a sound copy, on one member at a time."""
-    return await begin_operation(asked, RepairPages(Scope(body.members)), body.reason)
+    return await begin_operation(asked, RepairPages(Scope(body.members), body.source or "", body.files), body.reason)

@@ -5,10 +5,11 @@ from typing import Literal
 
 from appliance.cluster.integrity.commands import BeginPageCheck
 from appliance.cluster.integrity.steps import yields
-from appliance.cluster.integrity.values import Scope
+from appliance.cluster.integrity.values import SINCE_FORMAT, Scope
 from appliance.cluster.records import OperationKind, RestartWish
+from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
-from appliance.features.integrity.text import damage_in_words
+from appliance.features.integrity.text import damage_in_words, dispute_in_words, relations_in_words
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.restart import restart_checks
 from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
@@ -26,12 +27,17 @@ class VerifyPages:
 @frozen
 class RepairPages:
     scope: Scope = Scope()
+    source: str = ""
+    """the member that is right where the comparison does not decide"""
+    files: tuple[str, ...] = ()
+    """empty: all"""
     kind: Literal["repair"] = "repair"
 
 
 def _checks(request: VerifyPages | RepairPages, context: RequestContext) -> tuple[Check, ...]:
     state, running = context.state, context.state.page_check
-    for name in request.scope.members:
+    source = request.source if isinstance(request, RepairPages) else ""
+    for name in filter(None, (*request.scope.members, source)):
         if name not in state.members:
             return (unknown(state, name),)
         if state.members[name].role is NodeRole.WITNESS:
@@ -54,12 +60,39 @@ def _repair_checks(request: RepairPages, context: RequestContext) -> Iterator[Ch
         return
     if state.pause is not None:
         yield Check("cluster.paused", "", False, "a repair restarts PostgreSQL: run `appliance resume` first")
-    for name in names:
+    for path in sorted(set(request.files) - {file.path for name in names for file in state.integrity.files_of(name)}):
+        yield Check(
+            "integrity.damage", "", False, f"no damage is known in {path}: see the output of `appliance verify`"
+        )
+    if not request.source and (dispute := dispute_in_words(state)):
+        yield Check("integrity.damage", "", True, f"{dispute}; those pages stay unchanged without --source")
+    work = {name: text for name in names if (text := _work(request, state, name))}
+    for name, text in work.items():
         step = "switches over, and then restarts" if name == state.leader else "restarts"
-        yield Check("integrity.damage", "", True, f"{damage_in_words(state, [name])}; it {step}")
-    for check in restart_checks(state, context.reports, RestartWish(names, rolling=True)):
+        yield Check("integrity.damage", "", True, f"{text}; it {step}")
+    yield from _restart_checks(context, tuple(work)) if work else ()
+
+
+def _work(request: RepairPages, state: ClusterState, member: str) -> str:
+    """Describe the pages that would be written on a member."""
+    files = [file for file in state.integrity.files_of(member) if file.path in (request.files or (file.path,))]
+    other = [
+        f for f in files if f.disputed and request.source and not state.integrity.agree(member, request.source, f.path)
+    ]
+    chosen = f"{member} takes the pages of {request.source} where they differ in {relations_in_words(other)}"
+    proven = not request.files or any(file.proven for file in files)
+    return "; ".join(filter(None, (damage_in_words(state, [member] * proven), chosen * bool(other))))
+
+
+def _restart_checks(context: RequestContext, names: tuple[str, ...]) -> Iterator[Check]:
+    for check in restart_checks(context.state, context.reports, RestartWish(names, rolling=True)):
         if check.code == "member.unreachable" and not check.ok:
-            yield Check(check.code, check.candidate, False, f"{check.detail}; if it stays down, use `appliance reinit`")
+            yield Check(
+                check.code,
+                check.candidate,
+                False,
+                f"{check.detail}; if it stays down, use `appliance reinit {check.candidate}`",
+            )
         elif check.code in {"restart.no_candidate", "restart.no_switchover"}:
             yield Check(check.code, "", False, "a primary is repaired after a switchover, and no standby can take over")
 
@@ -68,7 +101,7 @@ def _command(request: VerifyPages | RepairPages, context: RequestContext) -> Beg
     return BeginPageCheck(context.id, OperationKind(request.kind), request.scope, context.order)
 
 
-_FORMAT = Needs(format=BeginPageCheck.since_format, code="integrity.format")
+_FORMAT = Needs(format=SINCE_FORMAT, code="integrity.format")
 _ACCEPT_LOSS = ADMIN.only("--accept-loss", lambda request: request.scope.accept_loss)  # backups expire again
 VERIFY = OperationSpec(VerifyPages, _checks, _command, conflicts=conflicts.NONE, needs=(_FORMAT, _ACCEPT_LOSS))
 REPAIR = OperationSpec(
@@ -76,5 +109,5 @@ REPAIR = OperationSpec(
     _checks,
     _command,
     conflicts=replace(conflicts.EXCLUSIVE, backup=conflicts.Outcome.ALLOW),
-    needs=(_FORMAT,),
+    needs=(_FORMAT, ADMIN.only("--source", lambda request: request.source)),
 )

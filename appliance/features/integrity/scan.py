@@ -1,6 +1,6 @@
 """Read every page of a member, and compare the members' results. This only nominates pages (R29).
 
-A scan writes a *key* for each page: its LSN, 0 if it is unused, or INVALID.
+A scan writes a *key* for each page: a digest of its contents, and its LSN, which is 0 if it is unused, or INVALID.
 """
 
 import heapq
@@ -15,11 +15,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from appliance.cluster.integrity.values import FILE_ITSELF
+from appliance.features.integrity.digests import digests
 from appliance.features.integrity.files import UNREADABLE, DataFiles
 from appliance.features.integrity.pages import HEADER_BYTES
 from appliance.postgres.datadir.checksum import PRIME, SEEDS
 
-Keys = NDArray[np.uint64]
+Keys = NDArray[np.void]
+_KEY = np.dtype([("lsn", "<u8"), ("digest", "<u4")])
 Words = NDArray[np.uint32]
 INVALID = np.uint64(2**64 - 1)
 _CHUNK_PAGES = 512
@@ -33,7 +35,7 @@ def scan(files: DataFiles, output: Path, rate_bytes: int, on_progress: Callable[
     words, blocks = np.empty((_CHUNK_PAGES, files.page_bytes // 4), np.uint32), np.empty(_CHUNK_PAGES, np.uint32)
     with output.open("wb") as out:
         for count, headers in _chunks(files, words, blocks):
-            keys, written = page_keys(words[:count], blocks[:count], checksums=files.checksums).astype("<u8"), 0
+            keys, written = page_keys(words[:count], blocks[:count], checksums=files.checksums), 0
             for row, header in (*headers, (count, "")):
                 out.write(keys[written:row].tobytes() + header.encode())
                 written = row
@@ -60,7 +62,7 @@ def _chunks(files: DataFiles, words: Words, blocks: Words) -> Iterator[tuple[int
     for path, segment, compared in files.segments():
         with suppress(FileNotFoundError), open(_name(files, path, segment), "rb", buffering=0) as file:
             pages, first, done = os.fstat(file.fileno()).st_size // files.page_bytes, segment * files.file_pages, 0
-            headers.append((used, f"{path} {first} {8 * pages} {compared:d}\n"))
+            headers.append((used, f"{path} {first} {_KEY.itemsize * pages} {compared:d}\n"))
             while count := min(pages - done, _CHUNK_PAGES - used):
                 _fill(words[used : used + count], file.fileno(), done * files.page_bytes)
                 blocks[used : used + count] = np.arange(first + done, first + done + count)
@@ -83,17 +85,19 @@ def _fill(rows: Words, descriptor: int, offset: int) -> None:
 
 
 def page_keys(words: Words, blocks: Words, *, checksums: bool) -> Keys:
-    """Take one page in each row. This agrees with `pages.examined`, and clears the stored checksums."""
+    """Take one page in each row. This agrees with `pages.examined`, and overwrites the pages."""
     header = words[:, :6].copy()
     stored, flags, lower, upper, special = header.view(np.uint16)[:, 4:9].T
-    keys: Keys = np.maximum(header[:, 0].astype(np.uint64) << np.uint64(32) | header[:, 1], lower > HEADER_BYTES)
+    keys = np.empty(len(words), _KEY)
+    keys["lsn"] = np.maximum(header[:, 0].astype(np.uint64) << np.uint64(32) | header[:, 1], lower > HEADER_BYTES)
     sound = (upper > 0) & (lower <= upper) & (upper <= special) & (special <= 4 * words.shape[1]) & (flags < 8)
     unused = ~sound
     unused[unused] = ~words[unused].any(axis=1)
     if checksums:
         words.view(np.uint16)[:, 4] = 0
         sound &= stored == _checksums(words, blocks)
-    keys[~(sound | unused)] = INVALID
+    keys["lsn"][~(sound | unused)] = INVALID
+    keys["digest"] = digests(words, sound & (keys["lsn"] > 0))
     return keys
 
 
@@ -111,7 +115,7 @@ def _checksums(words: Words, blocks: Words) -> Words:
     return np.asarray((np.bitwise_xor.reduce(sums, axis=1) ^ blocks) % 65535 + 1, np.uint32)
 
 
-def nominate(scans: Mapping[str, int], output: Path) -> None:
+def nominate(scans: Mapping[str, int], end_lsn: int, output: Path) -> None:
     """Write a line `PATH BLOCK` for each suspect. `scans` has each file's horizon, or 0 if it is not compared."""
     merged = heapq.merge(*map(_read, scans), key=lambda entry: entry[0])
     with output.open("w") as out:
@@ -120,15 +124,16 @@ def nominate(scans: Mapping[str, int], output: Path) -> None:
             distinct = {keys.tobytes() for _, keys in found.values()}
             if len(found) == len(scans) and len(distinct) == 1 and INVALID.tobytes() not in distinct.pop():
                 continue
-            versions = np.zeros((len(scans), max(len(keys) for _, keys in found.values())), np.uint64)
+            versions = np.zeros((len(scans), max(len(keys) for _, keys in found.values())), _KEY)
             for row, name in zip(versions, scans, strict=True):
                 if name in found:
                     row[: len(found[name][1])] = found[name][1]
-            suspect = (versions == INVALID).any(axis=0)
+            suspect = (versions["lsn"] == INVALID).any(axis=0)
             current = [name for name, horizon in scans.items() if horizon]
             if len(current) > 1 and all(compared for compared, _ in found.values()):
                 versions = versions[[bool(horizon) for horizon in scans.values()]]
-                suspect |= versions.min(axis=0) < np.where(versions <= max(scans.values()), versions, 0).max(axis=0)
+                changing = ((versions["lsn"] > max(scans.values())) & (versions["lsn"] <= end_lsn)).any(axis=0)
+                suspect |= (versions != versions[0]).any(axis=0) & ~changing
                 if not first and 0 < len(found.keys() & current) < len(current):
                     out.write(f"{path} {FILE_ITSELF}\n")
             out.writelines(f"{path} {first + number}\n" for number in np.flatnonzero(suspect).tolist())
@@ -138,4 +143,4 @@ def _read(name: str) -> Iterator[tuple[tuple[str, int], str, bool, Keys]]:
     with open(name, "rb") as file:
         while line := file.readline():
             path, first, length, compared = line.decode().split()
-            yield (path, int(first)), name, compared == "1", np.frombuffer(file.read(int(length)), "<u8")
+            yield (path, int(first)), name, compared == "1", np.frombuffer(file.read(int(length)), _KEY)

@@ -11,6 +11,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from appliance.cluster.backup.values import Attempt
 from appliance.cluster.integrity.commands import BeginPageCheck, EndPageCheck
+from appliance.cluster.integrity.values import SINCE_FORMAT
 from appliance.cluster.records import OperationKind
 from appliance.features.integrity.member import MODULE, Member
 from appliance.features.integrity.messages import AskPages, PageAnswer, Question
@@ -68,6 +69,8 @@ class IntegrityService(Service):
     def answer(self, _peer: str, question: Question) -> PageAnswer | bytes:
         """The leader repeats a question that has raised an error."""
         state, name = self.node.cluster.view().state, self.node.config.name
+        if state.format < SINCE_FORMAT:
+            return PageAnswer("pages are compared only after every member is upgraded")
         if state.page_check is None or name not in state.members:
             raise PostgresError("it has not applied the start of the operation")
         shown, key = self.runtime.snapshot, (state.page_check.id, state.members[name].incarnation)

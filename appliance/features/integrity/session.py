@@ -9,11 +9,13 @@ from typing import Any
 from appliance.cluster.commands import Command, stamped
 from appliance.cluster.integrity.commands import NoteDamage
 from appliance.cluster.integrity.values import MemberDamage
-from appliance.cluster.records import Operation, Phase
+from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.features.integrity.member import CHECKPOINT_LIMIT_S
 from appliance.features.integrity.messages import AskPosition, PageAnswer, Question, SealPages
+from appliance.features.integrity.rules import RepairPages
 from appliance.ha.model.observation import JobSeen
+from appliance.ha.model.requests import request_of
 from appliance.node.features.service import IsCurrent
 from appliance.node.runtime.clock import wall_s, wall_time
 from appliance.node.runtime.cluster_access import Applied, ClusterAccess, Unanswered
@@ -46,6 +48,8 @@ class Session:
             raise OutdatedError
         self.operation: Operation = first.page_check
         self.leader: str = first.leader
+        request = request_of(self.operation, RepairPages) if self.operation.kind is OperationKind.REPAIR else None
+        self.source, self.files = (request.source, request.files) if request else ("", ())
         self._began_s = time.monotonic()
         self.progress: JobSeen | None = None
         self._count = ByteCount()
@@ -56,6 +60,10 @@ class Session:
         if not self._is_current() or identity(state) != identity(self._first):
             raise OutdatedError
         return state
+
+    def source_of(self, path: str) -> str:
+        """Return the member that the operator has named as right about this file, or an empty string."""
+        return self.source if path in (self.files or (path,)) else ""
 
     @property
     def seconds(self) -> float:

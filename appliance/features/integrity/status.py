@@ -4,7 +4,8 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from appliance.cluster.integrity.policy import WEEKLY
-from appliance.features.integrity.text import spread_in_words
+from appliance.cluster.integrity.values import NAME_A_SOURCE
+from appliance.features.integrity.text import dispute_in_words, spread_in_words
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import IntegrityView
 from appliance.status.snapshot import Finding
@@ -22,8 +23,12 @@ def integrity_view(present: CurrentStatus) -> IntegrityView:
 
 def integrity_findings(present: CurrentStatus) -> Iterator[Finding]:
     if spread := spread_in_words(present.state):
-        hint = "compare it with `appliance backup extract`, correct it, and run `appliance verify --accept-loss`"
+        hint = (
+            "correct it from a backup (see `appliance backup extract --help`), and run `appliance verify --accept-loss`"
+        )
         yield Finding("integrity.spread", "critical", "", spread, hint)
+    if dispute := dispute_in_words(present.state):
+        yield Finding("integrity.differs", "critical", "", dispute, NAME_A_SOURCE)
     if corruption := present.state.integrity.amcheck:
         hint = "run REINDEX for an index, or reinitialize the member; then run `appliance verify --amcheck`"
         yield Finding("integrity.corruption", "degraded", "", corruption, hint)
@@ -60,7 +65,7 @@ def integrity_metrics(page: "Page", present: CurrentStatus) -> None:
     known, last = present.state.integrity, present.state.integrity.last_verify
     own, count = known.members.get(present.me), sum(file.pages for file in known.files_of(present.me))
     page.gauge(
-        "appliance_damaged_pages", "Known damaged pages of this member.", max(count, present.me in known.damaged)
+        "appliance_damaged_pages", "Known damaged pages of this member.", max(count, 1) * (present.me in known.unfit)
     )
     repeats = own is not None and own.repeats(present.published.wall_time)
     page.gauge("appliance_damage_repeats", "1 if this member was damaged three times in 30 days.", repeats)

@@ -4,22 +4,31 @@ import itertools
 import time
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import partial
 
-from appliance.cluster.integrity.values import FILES_KEPT, RUNS_KEPT, Baseline, DamagedFile, MemberDamage
+from appliance.cluster.integrity.values import (
+    FILES_KEPT,
+    RUNS_KEPT,
+    Baseline,
+    DamagedFile,
+    MemberDamage,
+)
 from appliance.cluster.records import Change
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
-from appliance.features.integrity import pages
+from appliance.features.integrity import compare, pages
 from appliance.features.integrity.messages import AskPosition, AskRelations, InspectPages, Position, Relation
 from appliance.features.integrity.pages import Page
 from appliance.features.integrity.session import PATIENCE_S, Session
-from appliance.frozen import frozen
+from appliance.frozen import frozen, replace
 from appliance.postgres.util.errors import PostgresError
 
 Place = tuple[str, int]
 """The path of a fork, and a block."""
 Found = dict[str, dict[str, dict[int, str]]]
 """The kind of damage by member, path and block."""
+Reading = dict[str, dict[int, tuple[compare.Verdict, int]]]
+"""By path and block."""
 CATCH_UP_S = 120.0
 _BATCH_PAGES = 128
 _MOST_PAGES = 300_000
@@ -47,6 +56,12 @@ def position(session: Session, member: str, question: AskPosition = AskPosition(
     found = session.ask(member, question).position
     assert found is not None
     return found
+
+
+def wal_end(session: Session, members: Collection[str]) -> int:
+    """Return a position beyond every page written so far. A standby can be ahead of a standby leader."""
+    answers = session.try_each(set(members) - {session.leader}, AskPosition(), 0).values()
+    return max([position(session, session.leader).lsn, *(each.position.lsn for each in answers if each.position)])
 
 
 def catch_up(session: Session, members: Collection[str], lsn: int, patience_s: float = PATIENCE_S) -> dict[str, str]:
@@ -95,7 +110,7 @@ def versions(
 ) -> Iterator[tuple[Place, dict[str, Page]]]:
     """Read the pages on each of the members. Their node processes get a pause after each batch."""
     places = iter(places)
-    while batch := sorted(set(itertools.islice(places, _BATCH_PAGES))):
+    while batch := sorted(itertools.islice(places, _BATCH_PAGES)):
         blocks = {
             path: tuple(block for _, block in own) for path, own in itertools.groupby(batch, lambda each: each[0])
         }
@@ -104,18 +119,18 @@ def versions(
         session.pause(0.02 * (len(batch) == _BATCH_PAGES))
 
 
-class _Catalog(dict[str, Relation]):
+class Catalog(dict[str, Relation]):
     """Looks each relation up once. One member's catalog may itself be damaged, so the others are asked too."""
 
     def __init__(self, session: Session, members: Collection[str]) -> None:
         self._session, self._members = session, sorted(members)
-        self.sound_lsn: dict[str, int] = {}
-        """by path: the lowest LSN of a version that a damaged page should have"""
 
     def __missing__(self, path: str) -> Relation:
         answers = self._session.ask_each(self._members, AskRelations((path,))).values()
         known = [each.relations[path] for each in answers if each.relations]
         self[path] = max(known, key=lambda each: (each.compared, each.name), default=_UNKNOWN)
+        if same := [each for each in known if each.compared]:
+            self[path] = replace(self[path], pages=min(e.pages for e in same), shrinks=any(e.shrinks for e in same))
         return self[path]
 
 
@@ -123,24 +138,38 @@ _UNKNOWN = Relation(name="(the catalog is unreadable)")
 
 
 def _reading(
-    session: Session, places: Iterable[Place], first: Barrier, now: Barrier, catalog: _Catalog
-) -> tuple[Found, bool]:
+    session: Session, places: Iterable[Place], first: Barrier, now: Barrier, catalog: Catalog
+) -> tuple[Reading, bool]:
     """Also return whether the limits have left pages unread."""
-    found: Found = {name: defaultdict(dict) for name in now.positions}
-    count = 0
-    for (path, block), by_member in versions(session, now.positions, places):
-        for name, own in by_member.items():
-            horizon_lsn = first.horizon(name) if name in now.current and path[-1].isdecimal() else 0
-            kind = pages.damage(own, (by_member[other] for other in now.current), horizon_lsn)
-            if kind and kind != "invalid" and catalog[path] is _UNKNOWN:
-                raise PostgresError(f"the members differ in {path}, and none can read the catalog of that database")
-            if kind == "invalid" or (kind and catalog[path].compared):
-                found[name][path][block], count = kind, count + 1
-                better = [p.lsn for p in by_member.values() if p.state == "valid" and p.digest != own.digest]
-                catalog.sound_lsn[path] = min(catalog.sound_lsn.get(path, 2**64), *better or [0])
-        if count > _MOST_PAGES or any(len(files) > 2 * FILES_KEPT for files in found.values()):
+    found: Reading = defaultdict(dict)
+    state, horizons = session.state, {name: first.horizon(name) for name in sorted(now.current)}
+    voters = sum(not state.members[name].tags.get("apply_delay") for name in data_members(state))
+    count = end_lsn = 0
+    for number, ((path, block), by_member) in enumerate(versions(session, now.positions, places)):
+        if number % _BATCH_PAGES == 0:
+            end_lsn = wal_end(session, now.current)
+        judge = partial(compare.judge, by_member, end_lsn=end_lsn, voters=voters, leader=session.leader)
+        (verdict, lsn), alone = judge(horizons if path[-1].isdecimal() else {}), judge({})[0]
+        if verdict != alone and catalog[path] is _UNKNOWN:
+            raise PostgresError(f"the members differ in {path}, and none can read the catalog of that database")
+        if verdict != alone and not catalog[path].compared:
+            verdict = alone
+        if verdict.certain or verdict.sides:
+            found[path][block], count = (verdict, lsn), count + (block not in found[path])
+        if count > _MOST_PAGES or len(found) > 2 * FILES_KEPT:
             return found, True
     return found, False
+
+
+def _by_member(session: Session, reading: Reading, members: Iterable[str], catalog: Catalog) -> Found:
+    def read(path: str, member: str, blocks: Iterable[int]) -> Iterable[Page]:
+        return session.ask(member, InspectPages({path: tuple(blocks)})).pages
+
+    found: Found = {name: {} for name in members}
+    for path, verdicts in reading.items():
+        for name, block, kind in compare.settle(verdicts, catalog[path], partial(read, path)):
+            found[name].setdefault(path, {})[block] = kind
+    return found
 
 
 def confirm(
@@ -150,21 +179,27 @@ def confirm(
     known, last = session.state.integrity, first
     places = itertools.chain(known_places(f for name in known.damaged for f in known.files_of(name)), suspects)
     session.show("reading the suspect pages")
-    found, cut = _reading(session, places, first, first, catalog := _Catalog(session, first.current))
-    if any(found.values()):
-        last, earlier = barrier(session, first), found
+    reading, cut = _reading(session, places, first, first, catalog := Catalog(session, first.current))
+    if reading:
+        last, earlier = barrier(session, first), reading
         session.show("reading the suspect pages again")
-        paths = sorted({path for files in earlier.values() for path in files})
-        again = ((p, n) for p in paths for n in sorted({n for files in earlier.values() for n in files.get(p, ())}))
-        later, _ = _reading(session, again, first, last, catalog := _Catalog(session, last.current))
-        found = {name: _common(earlier[name], files) for name, files in later.items() if name in earlier}
-    for name, files in found.items():
-        listed = {path: _described(session, path, kinds, last, catalog) for path, kinds in sorted(files.items())}
+        again = ((path, block) for path in sorted(earlier) for block in sorted(earlier[path]))
+        later, _ = _reading(session, again, first, last, catalog := Catalog(session, last.current))
+        reading = {path: _common(earlier[path], verdicts) for path, verdicts in later.items()}
+    found = _by_member(session, reading, last.positions, catalog)
+    for name, files in ((name, files) for name, files in found.items() if name in first.positions):
+        listed = {
+            path: _described(session, path, kinds, last, catalog[path], _sound_lsn(name, kinds, reading[path]))
+            for path, kinds in sorted(files.items())
+        }
         spread = []
         if cut or last.problems or name not in last.current:  # the sound version may not have been read
             listed |= {old.path: old for old in known.files_of(name) if cut or old.kinds != ("invalid",)}
         else:
-            spread = [old for old in known.files_of(name) if _has_spread(session, name, old, files, catalog)]
+            unchosen = (
+                f for f in known.files_of(name) if f.proven or not known.agree(name, session.source_of(f.path), f.path)
+            )
+            spread = [old for old in unchosen if _has_spread(session, name, old, reading, catalog)]
         unfinished = name in known.members and known.members[name].more and (cut or name not in scanned)
         record = MemberDamage(
             session.state.members[name].incarnation, tuple(listed.values()), unfinished or (cut and bool(files))
@@ -175,8 +210,14 @@ def confirm(
     return found, last
 
 
-def _described(session: Session, path: str, kinds: Mapping[int, str], last: Barrier, catalog: _Catalog) -> DamagedFile:
-    leader, relation, held = last.positions[session.leader], catalog[path], session.state.appointment
+def _sound_lsn(member: str, blocks: Iterable[int], verdicts: compare.Verdicts) -> int:
+    return min(filter(None, (verdicts[n][0].expected_lsn(member, verdicts[n][1]) for n in blocks)), default=0)
+
+
+def _described(
+    session: Session, path: str, kinds: Mapping[int, str], last: Barrier, relation: Relation, sound_lsn: int
+) -> DamagedFile:
+    leader, held = last.positions[session.leader], session.state.appointment
     assert held is not None
     return DamagedFile(
         path,
@@ -186,12 +227,12 @@ def _described(session: Session, path: str, kinds: Mapping[int, str], last: Barr
         relation.database,
         relation.name,
         path[-1].isdecimal() and (relation.compared or relation is _UNKNOWN),
-        Baseline(held.epoch, leader.horizon_lsn, leader.next_xid, catalog.sound_lsn[path]),
+        Baseline(held.epoch, leader.horizon_lsn, leader.next_xid, sound_lsn),
     )
 
 
 def _has_spread(
-    session: Session, member: str, old: DamagedFile, left: Mapping[str, Collection[int]], catalog: _Catalog
+    session: Session, member: str, old: DamagedFile, left: Mapping[str, Collection[int]], catalog: Catalog
 ) -> bool:
     """PostgreSQL uses a zeroed or stale page without an error. WAL or a clone then makes all copies equal."""
     since = [entry for entry in session.state.history if entry.epoch >= old.baseline.epoch]
@@ -206,5 +247,16 @@ def _has_spread(
     return doubtful and catalog[old.path].compared
 
 
-def _common(first: Mapping[str, dict[int, str]], second: Mapping[str, dict[int, str]]) -> dict[str, dict[int, str]]:
-    return {path: dict(same) for path, kinds in second.items() if (same := kinds.items() & first.get(path, {}).items())}
+def _common(first: compare.Verdicts, second: compare.Verdicts) -> dict[int, tuple[compare.Verdict, int]]:
+    """Keep what both readings have reported. A page that was read during a write is invalid only once."""
+    common = {}
+    for block, (verdict, lsn) in second.items():
+        earlier = first[block][0]
+        certain = tuple(each for each in verdict.certain if each in earlier.certain)
+        if verdict == earlier:
+            common[block] = second[block]
+        elif verdict.sides and earlier.sides:
+            common[block] = replace(verdict, certain=certain), lsn
+        elif certain:
+            common[block] = compare.Verdict(certain), lsn
+    return common

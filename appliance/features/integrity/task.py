@@ -28,6 +28,8 @@ def perform(spec: dict[str, Any], progress: Progress) -> None:
         progress.note(write_staged(Path(spec["data_dir"]), find(Path(spec["bin_dir"]))))
     elif spec["kind"] == "amcheck":
         _amcheck(find(Path(spec["bin_dir"])), spec["conninfo"], progress)
+    elif "end_lsn" not in spec:
+        raise PostgresError("the node process is older than the installed files; restart it")
     else:
         os.environ["OPENBLAS_NUM_THREADS"] = "1"
         from appliance.features.integrity import scan
@@ -35,7 +37,7 @@ def perform(spec: dict[str, Any], progress: Progress) -> None:
         directory = Path(spec["directory"])
         if spec["kind"] == "scan":
             scan.scan(DataFiles(**spec["files"]), directory / "keys", spec["rate_bytes"], progress.bytes)
-        scan.nominate(spec.get("scans") or {str(directory / "keys"): 0}, directory / "suspects")
+        scan.nominate(spec.get("scans") or {str(directory / "keys"): 0}, spec["end_lsn"], directory / "suspects")
 
 
 def _amcheck(binaries: Binaries, conninfo: str, progress: Progress) -> None:

@@ -9,8 +9,8 @@ from functools import partial
 from appliance.cluster.config import stored_policy
 from appliance.features.integrity.messages import AskPageKeys, ForgetDamage, PageAnswer, RunPageJob
 from appliance.features.integrity.session import Session
-from appliance.features.integrity.survey import Barrier, Place, barrier, confirm, data_members
-from appliance.features.integrity.text import damage_in_words, spread_in_words
+from appliance.features.integrity.survey import Barrier, Place, barrier, confirm, data_members, wal_end
+from appliance.features.integrity.text import damage_in_words, dispute_in_words, spread_in_words
 from appliance.frozen import frozen
 from appliance.node.features.transfer import PIECE_LIMIT_S, receive
 from appliance.node.runtime.cluster_access import Unanswered
@@ -19,6 +19,10 @@ from appliance.words import size
 
 _CORRUPTION = "pg_amcheck found corruption on {}: {}"
 _NO_CHECKSUMS = "changed bytes in its pages cannot be found (`appliance doctor` names the remedy)"
+_NOT_COMPARED = (
+    "not compared: hint bits, sequence values, visibility maps, unlogged tables, pg_xact, and databases that allow no"
+    " connections"
+)
 _STALL_LIMIT_S = 3600.0
 
 
@@ -60,10 +64,21 @@ def verify(session: Session) -> Result:
     if not gaps:
         session.try_each(last.current & set(named) - set(damaged), ForgetDamage(), 0)
     corruption = _amcheck(session, named, last, gaps, notes) if scope.amcheck else None
-    faults = [damage_in_words(session.state, damaged), spread_in_words(session.state), corruption or ""]
+    faults = [
+        damage_in_words(session.state, damaged),
+        dispute_in_words(session.state),
+        spread_in_words(session.state),
+        corruption or "",
+    ]
     problems = list(filter(None, (*faults, *gaps, *unchecked)))
     summary = f"read {size(sum(read.values()))} on {', '.join(read) or 'no member'}{'' if problems else finding}"
-    return Result(not problems, "; ".join((*problems, summary, *notes)), not gaps, sum(read.values()), corruption)
+    return Result(
+        not problems,
+        "; ".join((*problems, summary, *notes, *[_NOT_COMPARED] * (not problems))),
+        not gaps,
+        sum(read.values()),
+        corruption,
+    )
 
 
 def scan(session: Session, named: Collection[str], first: Barrier) -> tuple[dict[str, int], Barrier]:
@@ -92,7 +107,12 @@ def scan(session: Session, named: Collection[str], first: Barrier) -> tuple[dict
                 partial(piece_at, name), session.directory / f"keys.{name}", each.keys_bytes, each.keys_sha256
             ):
                 raise PostgresError(f"cannot fetch the result of {name}: {problem}")
-        job = RunPageJob(attempt, "compare", horizons={name: first.horizon(name) for name in members})
+        job = RunPageJob(
+            attempt,
+            "compare",
+            horizons={name: first.horizon(name) for name in members},
+            end_lsn=wal_end(session, first.current),
+        )
         _run(session, (session.leader,), job, "comparing the members")
     return {name: each.done_bytes for name, each in scans.items()}, confirm(
         session, _suspects(session), first, members

@@ -34,6 +34,8 @@ class Ready:
     timeline: int
     horizon_lsn: int
     """the lowest one of the sources"""
+    format: int
+    """absent if release 0.3.0 chose the pages, which are then not written"""
 
 
 def stage(data_dir: Path, attempt: str, path: str, pages: Mapping[int, bytes]) -> None:
@@ -98,11 +100,12 @@ def _wanted(files: DataFiles, staged: Path, horizon_lsn: int) -> Iterator[tuple[
         path, block = stem.replace("-", "/"), int(number)
         present = files.page(path, block)
         if block == FILE_ITSELF:
-            needed = present.state == "missing"
+            needed = present.state == "no file"
         else:
-            new = examined((staged / name).read_bytes(), block, files.page_bytes)
-            older = not is_map(path) and present.lsn < new.lsn
-            needed = new.state == "valid" and new.lsn <= horizon_lsn and (present.state == "invalid" or older)
+            new = examined(content := (staged / name).read_bytes(), block, files.page_bytes)
+            fits = present.state in {"valid", "invalid"} or (new.state == "valid" and not is_map(path))
+            needed = fits and new.state in {"valid", "zeroed"} and new.lsn <= horizon_lsn
+            needed &= content != files.read(path, block)
         if needed and files.file(path, 0).parent.is_dir():
             yield path, block
 

@@ -84,7 +84,7 @@ def donor(
     with known damage come last, followed by those in `damaged`, in that order.
     """
     turn = state.turn(name, OperationKind.REINIT)
-    damaged = (*(known for known in state.integrity.damaged if known not in {name, *damaged}), *damaged)
+    damaged = (*(known for known in state.integrity.unfit if known not in {name, *damaged}), *damaged)
     tagged = sorted(m.name for m in state.members.values() if m.tags.get("clonefrom") is True and m.name != name)
     near = _remote_neighbours(state, name)
     ranked = sorted({*tagged, *near}, key=lambda other: (other not in near, other not in tagged, other))

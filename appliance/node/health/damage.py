@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from appliance.cluster.integrity.values import NAME_A_SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.model.damage import NOTICED
@@ -44,7 +45,7 @@ def cleared_s(state_dir: Path) -> float:
 
 def with_known_damage(health: Health, state: ClusterState, member: str) -> Health:
     """Replace what PostgreSQL has noticed with what a scan has found (R29)."""
-    if member not in state.integrity.damaged:
+    if member not in state.integrity.unfit:
         return health
     files, subject = state.integrity.files_of(member), f"damage {member}"
     where = ", ".join(dict.fromkeys(file.relation or file.path for file in files[:3])) + ", ..." * (len(files) > 3)
@@ -52,6 +53,8 @@ def with_known_damage(health: Health, state: ClusterState, member: str) -> Healt
         f"has {counted(sum(file.pages for file in files), 'damaged page')} in {where}" if files else "has damaged pages"
     )
     fault = Fault("data.damaged", subject, message, f"check its storage, and run `appliance repair {member}`")
+    if not state.integrity.members[member].proven:
+        fault = replace(fault, message=f"differs from another member in {where}", hint=NAME_A_SOURCE)
     return replace(health, faults=(fault, *(each for each in health.faults if each.subject != subject)))
 
 

@@ -1,8 +1,11 @@
 """Relations to damage, and the kinds of damage."""
 
 import os
+import struct
 import subprocess
 from contextlib import contextmanager
+
+from appliance.postgres.datadir.checksum import checksum
 
 PAGE = 8192
 KINDS = {"flip": "invalid", "zero": "zeroed", "truncate": "missing", "remove": "missing", "stale": "stale"}
@@ -41,6 +44,10 @@ def damage(file, kind, block, old=b"", offset=5000):
     """`old` is the file's content before its last change."""
     if kind == "remove":
         file.unlink()
+    elif kind == "old file":
+        file.write_bytes(old)
+    elif kind in {"changed", "newer"}:
+        _forge(file, block, 8 * (kind == "newer"))
     elif kind == "truncate":
         os.truncate(file, block * PAGE + offset % 2 * 100)
     else:
@@ -49,6 +56,22 @@ def damage(file, kind, block, old=b"", offset=5000):
             page[offset] ^= 4
             new = {"flip": page, "zero": bytes(PAGE), "stale": old[block * PAGE :][:PAGE]}[kind]
             os.pwrite(opened.fileno(), new, block * PAGE)
+
+
+def _forge(file, block, lsn_step):
+    """Change the last byte of an item, and give the page a valid checksum."""
+    with file.open("r+b") as opened:
+        page = bytearray(os.pread(opened.fileno(), PAGE, block * PAGE))
+        lsn, lower = struct.unpack_from("=4xI4xH", page)
+        items = struct.unpack_from(f"={(lower - 24) // 4}I", page, 24)
+        if ends := [(item & 0x7FFF) + (item >> 17) for item in items if item >> 17]:
+            page[ends[0] - 1] ^= 1
+        else:  # an empty page gets a dead item
+            struct.pack_into("=H", page, 12, lower + 4)
+            struct.pack_into("=I", page, lower, 3 << 15)
+        struct.pack_into("=I", page, 4, lsn + lsn_step)
+        struct.pack_into("=H", page, 8, checksum(bytes(page), block))
+        os.pwrite(opened.fileno(), page, block * PAGE)
 
 
 @contextmanager

@@ -45,15 +45,16 @@ def trio(_trio):
 class Victims:
     """A table, its index, its TOAST table and a table in a tablespace, all changed once."""
 
-    def __init__(self, trio):
+    def __init__(self, trio, *, shortened=False):
         self.trio, self.name = trio, next(_names)
         trio.sql(trio.primary, victim_tables(self.name))
         self.paths = [path for (path,) in trio.sql(trio.primary, paths_query(self.name))]
         trio.sql(trio.primary, "CHECKPOINT")
         self.old = {path: (trio.data(trio.primary) / path).read_bytes() for path in self.paths}
-        trio.sql(trio.primary, change_all(self.name))
+        shorten = f"DELETE FROM {self.name} WHERE n > 250; DELETE FROM {self.name}_far WHERE n > 250"
+        trio.sql(trio.primary, shorten if shortened else change_all(self.name))
         self.rows = self.read(trio.primary)
-        trio.sql(trio.primary, f"VACUUM (TRUNCATE off) {self.name}, {self.name}_far")
+        trio.sql(trio.primary, f"VACUUM (TRUNCATE {shortened}) {self.name}, {self.name}_far")
         trio.flush()
 
     def read(self, member):
@@ -61,6 +62,12 @@ class Victims:
 
     def damage(self, member, path, kind, block, offset=5000):
         damage(self.trio.data(member) / path, kind, block, self.old.get(path, b""), offset)
+
+    def pages(self, member):
+        """Return the used pages by path and block."""
+        files = {path: file.read_bytes() for path in self.paths if (file := self.trio.data(member) / path).exists()}
+        pages = {(p, at // PAGE): file[at : at + PAGE] for p, file in files.items() for at in range(0, len(file), PAGE)}
+        return {place: page for place, page in pages.items() if page != bytes(PAGE)}
 
     def expect_sound(self):
         for member in NAMES:
@@ -99,12 +106,26 @@ def test_each_kind_of_damage_is_found_and_repaired_in_each_kind_of_file(trio, ro
 
 def test_random_damage_and_kills_never_make_a_member_worse(trio):
     for number in range(int(os.environ.get("APPLIANCE_TEST_ROUNDS", "40"))):
-        draw, victims = random.Random(f"{trio.binaries.major} {number}"), Victims(trio)
-        members, expected = [n for n in NAMES if n != trio.primary or number % 5 == 0], set()
+        draw = random.Random(f"{trio.binaries.major} {number}")
+        victims = Victims(trio, shortened=number % 3 == 2)
+        members, sound = (
+            [n for n in NAMES if n != trio.primary or number % 5 == 0],
+            {n: victims.pages(n) for n in NAMES},
+        )
+        spared, decidable = {}, True
         for path in draw.sample(victims.paths, draw.randint(1, 2)):
-            for member in draw.sample(members, draw.choice((1, 1, 1, 2))):
-                victims.damage(member, path, draw.choice(list(KINDS)), draw.choice((1, 2, 4)), draw.randrange(8, PAGE))
-                expected.add((member, path))
+            kinds = [*KINDS, "old file", "old file", "changed"]
+            if number % 3 == 2:  # the first pages have not changed, nor has the TOAST table
+                kinds = [kind for kind in kinds if kind != "stale" and (kind, path) != ("old file", victims.paths[2])]
+            chosen, kind, block = draw.sample(members, draw.choice((1, 2))), draw.choice([*kinds, "newer"]), 2
+            spared[path] = set(NAMES) - set(chosen)
+            for member in chosen:
+                victims.damage(member, path, kind, block, draw.randrange(8, PAGE))
+                decidable &= len(chosen) == 1 and kind not in {"changed", "newer"}
+                if kind == "newer" or draw.random() < 0.5:  # otherwise the second member gets the same damage
+                    kind, block = draw.choice(kinds), draw.choice((1, 2, 4))
+        expected = {(name, path) for path, names in spared.items() for name in set(NAMES) - names}
+        before = {name: victims.pages(name) for name in NAMES}
         ((busy,),) = trio.sql(trio.primary, "SELECT pg_relation_filepath('pgbench_accounts')")
         for _ in range(10 * (member != trio.primary)):  # pgbench heals some of them meanwhile
             victims.damage(member, busy, draw.choice(("flip", "zero")), draw.randrange(1600))
@@ -117,9 +138,85 @@ def test_random_damage_and_kills_never_make_a_member_worse(trio):
         trio.kill_after = lambda draw=draw: draw.choice((None, draw.randrange(100), draw.randrange(600)))
         trio.stop_mode = lambda draw=draw: draw.choice(("fast", "immediate"))
         trio.run("verify")
-        assert expected <= trio.known().keys() <= {*expected, (member, busy)}, number
-        expect_ok(trio.run("repair"))
+        assert expected <= trio.known().keys(), number
+        assert {key for key, file in trio.known().items() if file.proven} <= {*expected, (member, busy)}, number
+        assert {path for _, path in trio.known()} <= {*spared, busy}, number
+        result = trio.run("repair")
+        assert result.ok or not decidable, (number, result.message)
+        for name in NAMES:
+            after = victims.pages(name)
+            for place in (place for place in {*after, *before[name]} if after.get(place) != before[name].get(place)):
+                assert after.get(place) in [each.get(place) for each in sound.values()], (number, name, place)
+        for path, names in spared.items():
+            if any(path == known for _, known in trio.known()):
+                result = trio.run("repair", source=draw.choice(sorted(names)), files=(path,))
+        if "no standby can take over" in result.message or (result.ok and trio.known()):  # all standbys are sound now
+            result = trio.run("repair", source=standby(trio))
+        assert (result.ok, trio.known()) == (True, {}), (number, result.message)
         victims.expect_sound()
+
+
+@pytest.mark.parametrize("kept", [40, 226, 0], ids=["within a page", "at the end of a page", "no row"])
+@pytest.mark.parametrize("roles", ["s", "p", "ss", "ps"])
+def test_a_file_from_before_a_truncation_brings_no_deleted_row_back(trio, roles, kept):
+    name, members = next(_names), sorted(NAMES, key=lambda each: (each == trio.primary) != ("p" in roles))
+    trio.sql(trio.primary, f"CREATE TABLE {name} WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 5000) n")
+    trio.sql(trio.primary, f"VACUUM FREEZE {name}")
+    ((path,),) = trio.sql(trio.primary, f"SELECT pg_relation_filepath('{name}')")
+    trio.flush()
+    old = (trio.data(trio.primary) / path).read_bytes()
+    trio.sql(trio.primary, f"DELETE FROM {name} WHERE n > {kept}")
+    while (trio.data(trio.primary) / path).stat().st_size > PAGE * bool(kept):
+        trio.sql(trio.primary, f"VACUUM {name}")
+    trio.flush()
+    for member in members[: len(roles)]:
+        damage(trio.data(member) / path, "old file", 0, old)
+    before = [(trio.data(member) / path).read_bytes() for member in NAMES]
+    assert not trio.run("verify").ok
+    if (len(roles), kept) == (1, 40):
+        assert {key: file.kinds for key, file in trio.known().items()} == {(members[0], path): ("stale", "surplus")}
+        expect_ok(trio.run("repair"))
+    else:
+        result = trio.run("repair")
+        assert (result.ok, f"the members differ in public.{name}" in result.message) == (False, True)
+        assert [(trio.data(member) / path).read_bytes() for member in NAMES] == before
+        expect_ok(trio.run("repair", source=members[-1]))
+    assert [trio.sql(member, f"SELECT count(*) FROM {name}") for member in NAMES] == [[(kept,)]] * 3
+    trio.sql(trio.primary, f"INSERT INTO {name} SELECT generate_series(1, 1000)")
+    expect_ok(trio.run("verify"))
+
+
+def test_two_stale_members_do_not_replace_an_invalid_page_that_was_newer(trio):
+    victims, member = Victims(trio), standby(trio)
+    for name in NAMES:
+        victims.damage(name, victims.paths[0], "flip" if name == member else "stale", 2)
+    before = victims.pages(member)
+    trio.run("verify")
+    assert "--source MEMBER" in trio.run("repair").message
+    assert victims.pages(member) == before
+    expect_ok(trio.run("repair", source=trio.primary))
+    victims.drop()
+
+
+def test_a_named_source_does_not_pass_on_its_lost_pages(trio):
+    victims = Victims(trio)
+    for member in set(NAMES) - {trio.primary}:
+        victims.damage(member, victims.paths[0], "zero", 2)
+        victims.damage(member, victims.paths[3], "truncate", 2)
+    trio.run("verify")
+    assert "name another source" in trio.run("repair", source=standby(trio)).message
+    expect_ok(trio.run("repair", source=trio.primary))
+    victims.expect_sound()
+
+
+def test_a_write_to_a_disputed_page_is_not_taken_for_its_repair(trio):
+    victims = Victims(trio)
+    victims.damage(trio.primary, victims.paths[0], "changed", 2)
+    assert "the members differ" in trio.run("verify").message
+    trio.sql(trio.primary, change_all(victims.name))
+    assert "may have passed them on" in trio.run("verify").message
+    victims.drop()
+    expect_ok(trio.run("verify", accept_loss=True))
 
 
 def test_a_page_that_changes_or_goes_during_the_repair_is_not_overwritten(trio):
@@ -188,6 +285,10 @@ CHURN = (
     "CREATE INDEX ON churn USING gin (a); CREATE INDEX ON churn USING hash (n)",
     "CREATE INDEX ON churn USING spgist (p); CREATE INDEX ON churn USING brin (n)",
     "SELECT pg_sleep(0.5), count(*) FROM churn",
+    "ALTER TABLE churn ADD id serial UNIQUE",
+    "INSERT INTO churn (id, n) SELECT generate_series(7000, 9000), 999 ON CONFLICT (id) DO UPDATE SET p = '1,1'",
+    "BEGIN; SELECT FROM churn FOR SHARE; SAVEPOINT s; UPDATE churn SET a = '{1}'; ROLLBACK TO s; COMMIT",
+    "SELECT pg_sleep(1), setval('churn_id_seq', 9000), nextval('churn_id_seq')",
     "DELETE FROM churn WHERE n > 500",
     "VACUUM churn",
     "BEGIN; INSERT INTO churn SELECT generate_series(1, 3000); ROLLBACK",

@@ -82,6 +82,21 @@ def test_a_failed_query_leads_to_an_automatic_repair(pooled):  # noqa: F811
     run(member, "config", "set", "integrity.repair=manual", "--yes")
 
 
+def test_members_that_differ_at_one_lsn_stay_unchanged_until_the_source_is_named(pooled):  # noqa: F811
+    cluster = pooled[0]
+    (path, rows), primary, (source, _) = new_table(cluster, "balances"), cluster.primary(), cluster.standbys()
+    damage(primary.data_dir / path, "changed", 3)
+    before = [(node.data_dir / path).read_bytes() for node in cluster]
+    assert "the members differ in public.balances" in run(source, "verify", "--rate", "0", code=1)
+    assert "public.balances" in await_finding(cluster, primary, "integrity.differs")["message"]
+    assert "--source MEMBER" in run(source, "repair", "--yes", code=1)
+    assert [(node.data_dir / path).read_bytes() for node in cluster] == before
+    assert "base/1/2" in run(source, "repair", "--source", source.name, "--file", "base/1/2", "--yes", code=4)
+    assert "switches over" in run(source, "repair", "--source", source.name, "--dry-run")
+    run(source, "repair", "--source", source.name, "--file", path, "--yes")
+    expect_repaired(cluster, "balances", rows)
+
+
 def test_both_operations_survive_killed_nodes_and_a_failover(pooled):  # noqa: F811
     cluster, draw = pooled[0], random.Random(58)
     path, rows = new_table(cluster, "killed")
@@ -109,6 +124,7 @@ def test_bad_input_is_refused_and_starts_nothing(pooled):  # noqa: F811
     for *words, bad in (
         ("verify", "n9"),
         ("repair", "--yes", "n9"),
+        ("repair", "--yes", "--source", "n9"),
         ("verify", "--rate", "quick"),
         ("config", "set", "--yes", "integrity.verify=sometimes"),
         ("config", "set", "--yes", "integrity.repair=always"),

@@ -15,15 +15,17 @@ from types import SimpleNamespace
 import psycopg
 
 from appliance.cluster.apply import apply
-from appliance.cluster.commands import CancelOperation
+from appliance.cluster.codec import encode_command
+from appliance.cluster.commands import CancelOperation, Requested
 from appliance.cluster.integrity.commands import BeginPageCheck
 from appliance.cluster.integrity.values import Scope
-from appliance.cluster.records import Operation, OperationKind, Order, Phase, Step
+from appliance.cluster.json_values import to_json
+from appliance.cluster.records import Operation, OperationKind, Order, Phase, Receipt, Step
 from appliance.features.integrity import task, write
 from appliance.features.integrity.member import Member
 from appliance.features.integrity.repair import repair
 from appliance.features.integrity.session import OutdatedError, Session
-from appliance.features.integrity.verify import verify
+from appliance.features.integrity.verify import Result, verify
 from appliance.frozen import replace
 from appliance.node.runtime.cluster_access import Applied, Unanswered
 from appliance.postgres.client.database import Database
@@ -53,7 +55,7 @@ def run_inline(_kind, _module, spec, directory):
 
 class Trio:
     def __init__(self, directory, binaries):
-        self.directory, self.binaries, self.state = directory, binaries, state(format=3)
+        self.directory, self.binaries, self.state = directory, binaries, state(format=4)
         self.load, self._numbers = ExitStack(), itertools.count()
         self.before_question = self.before_stop = lambda: None
         self.kill_after = lambda: None
@@ -147,12 +149,12 @@ class Trio:
                 give(file)
         self.start(name)
 
-    def run(self, kind, *members, amcheck=False, accept_loss=False):
+    def run(self, kind, *members, amcheck=False, accept_loss=False, **options):
         """Run an operation to its end, and again after a switchover or a kill, as the service does."""
         begin = BeginPageCheck(
             str(next(self._numbers)), OperationKind(kind), Scope(members, 0, amcheck, accept_loss), Order("root")
         )
-        self.propose(begin)
+        self.propose(Requested(Receipt(begin.id, kind, ""), to_json(options), encode_command(begin).decode()))
         self._members = {
             name: Member(
                 self.data(name), self.directory / name, self.binaries, lambda _, n=name: self.server(n), self.fetch
@@ -164,6 +166,8 @@ class Trio:
                 with suppress(OutdatedError):
                     session = Session(self, self._members[self.primary].directory, lambda: True)
                     return (verify if kind == "verify" else repair)(session)
+        except PostgresError as error:
+            return Result(False, str(error))
         finally:
             self.propose(CancelOperation(begin.id, "root", ""))
             for member in self._members.values():
@@ -199,7 +203,7 @@ class Trio:
             self._restart(*wish.whose.members)
             steps = (Step(*wish.whose.members),)
         else:
-            self.switch_over(wish.to or min(set(NAMES) - {self.primary, *self.state.integrity.damaged}))
+            self.switch_over(wish.to or min(set(NAMES) - {self.primary, *self.state.integrity.unfit}))
         done = Operation(
             request.id, OperationKind(wish.kind), request.requester, "", "", "", 0, Phase.DONE, steps=steps
         )

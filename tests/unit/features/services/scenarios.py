@@ -401,7 +401,7 @@ class Integrity(Scenario):
 
     def set_up(self):
         self.script(integrity, "verify", integrity.Result(True, "no damage", complete=True))
-        self.change(format=3, config=Config(2, {**self.state.config.document, "integrity": {"verify": "hourly"}}))
+        self.change(format=4, config=Config(2, {**self.state.config.document, "integrity": {"verify": "hourly"}}))
 
     def is_done(self):
         return self.state.integrity.last_verify is not None
