@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import shutil
 from collections.abc import Iterator, Mapping
 from functools import cache
@@ -144,7 +145,7 @@ def read_secrets(path: Path) -> dict[str, str]:
     except OSError as error:
         raise PostgresError(f"{where} cannot be read: {error.strerror}") from error
     if found.st_mode & (0o037 if found.st_uid == 0 else 0o077):
-        fix = f"make PostgreSQL's user its owner, and run `chmod 600 {path}`"
+        fix = f"make PostgreSQL's user its owner, and run `chmod 600 {shlex.quote(str(path))}`"
         raise PostgresError(f"{where} is accessible to other users; {fix}")
     if len(raw) > _SECRETS_LIMIT_BYTES:
         raise PostgresError(f"{where} is larger than {_SECRETS_LIMIT_BYTES >> 10} kB; name the right file")

@@ -171,9 +171,12 @@ def test_r19_a_copy_from_inside_drop_table_is_readable_and_is_used_only_unchange
     primary = backed_up.primary()
     insert(primary)
     before = rows(primary)
+    primary.order("ALTER DATABASE postgres SET default_transaction_read_only = off")
     primary.order("DROP TABLE kept")
     target = target_before(primary, "drop", "kept")
     dsn, _ = opened(primary, *target)
+    with pytest.raises(psycopg.errors.ReadOnlySqlTransaction), psycopg.connect(dsn) as connection:
+        connection.execute("DELETE FROM kept")
     assert read(dsn) == before
     with psycopg.connect(dsn, options="-c default_transaction_read_only=off") as connection:
         connection.execute("DELETE FROM kept")

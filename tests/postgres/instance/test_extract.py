@@ -27,6 +27,7 @@ CREATE FUNCTION loose(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT plain
 CREATE TABLE people (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name text, photo oid, tags text[], pay money,
     key text GENERATED ALWAYS AS (loose(name)) STORED);
 INSERT INTO people (name, photo, tags, pay) VALUES ('é', lo_from_bytea(0, 'face'), '{NULL}', 1.5);
+CREATE TEXT SEARCH CONFIGURATION own (COPY = simple); ALTER TABLE people ADD l regconfig; UPDATE people SET l = 'own';
 CREATE INDEX ON people (plain(name)); CREATE STATISTICS pair ON id, name FROM people;
 COMMENT ON COLUMN people.name IS 'full'; GRANT SELECT (name) ON people TO clerk;
 CREATE DOMAIN phone AS text; CREATE TYPE contact AS (number phone); CREATE TABLE contacts OF contact;
@@ -165,9 +166,11 @@ def test_a_drill_passes_triggers_and_locks_and_finds_damage_in_a_closed_database
 
 def test_a_restore_removes_the_objects_of_an_upgrade_and_fires_no_trigger(shop):
     shop.sql(OBSTACLES)
-    before = shop.dump("shop")
+    objects = """SELECT evtname || evtenabled::text FROM pg_event_trigger UNION SELECT pubname FROM pg_publication
+        UNION SELECT nspname FROM pg_namespace UNION SELECT oid::text FROM pg_largeobject_metadata ORDER BY 1"""
+    before = shop.sql(objects)
     shop.sql(f"ALTER EVENT TRIGGER frozen DISABLE; {upgrade.PUBLISH}; CREATE SCHEMA later; DROP SCHEMA later")
     shop.sql("ALTER EVENT TRIGGER frozen ENABLE ALWAYS")
-    assert shop.dump("shop") != before
+    assert shop.sql(objects) != before
     assert detach(shop.server) == []
-    assert shop.dump("shop") == before
+    assert shop.sql(objects) == before

@@ -37,7 +37,6 @@ def remove_upgrade_objects(database: Database) -> None:
     if has_upgrade_objects(database):
         with without_event_triggers(database) as ask:
             ask("SET lock_timeout = '5s'")  # only a prepared transaction can hold a lock
-            ask(upgrade.UNPUBLISH)
             ask(upgrade.REMOVE)
             if ask(upgrade.SUBSCRIPTION):
                 ask(f"ALTER SUBSCRIPTION {upgrade.NAME} DISABLE")

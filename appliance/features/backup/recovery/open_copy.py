@@ -31,6 +31,8 @@ from appliance.postgres.util.files import read_text
 from appliance.postgres.util.subprocesses import run
 
 _LOCKED = "SELECT 1 FROM pg_locks WHERE mode = 'AccessExclusiveLock' LIMIT 1"
+_READ_ONLY = "options=-cdefault_transaction_read_only=on"
+"""A setting of a database or a role overrides the server's, and a write to a foreign table would leave the copy."""
 _NEXT_XID = "SELECT pg_snapshot_xmax(pg_current_snapshot())::xid"
 
 
@@ -53,7 +55,7 @@ def open_copy(site: Site, binaries: Binaries, spec: Open, progress: Progress) ->
     only = database if replay.contents.excluded else ""
     opened.write_opened(site, Opened(replay.plan, only, reached, timeline, server.column(_NEXT_XID)[0], settings))
     final = "unfinished transactions were rolled back, so a later target needs a new restore" if timeline else ""
-    dsn = server.named(database or server.name).dsn
+    dsn = f"{server.named(database or server.name).dsn} {_READ_ONLY}"
     return Result("; ".join(filter(None, (how, reached, final))), plan=replay.plan, dsn=dsn)
 
 

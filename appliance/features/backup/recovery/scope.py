@@ -5,6 +5,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from appliance.features.backup.recovery.rows import TABLE_LIMIT_S
 from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
 from appliance.postgres.util.errors import PostgresError
@@ -43,6 +44,7 @@ _NEEDS = """
         WHEN 'pg_rewrite' THEN deptype = 'i'
         ELSE classid::regclass::text IN ('pg_attrdef', 'pg_statistic_ext', 'pg_policy', 'pg_amop', 'pg_amproc') END
     UNION SELECT '1247 ' || greatest(castsource, casttarget), tableoid || ' ' || oid FROM pg_cast WHERE oid >= 16384
+    UNION SELECT '1247 ' || greatest(oprleft, oprright), tableoid || ' ' || oid FROM pg_operator WHERE oid >= 16384
     UNION SELECT '1255 ' || castfunc, tableoid || ' ' || oid FROM pg_cast WHERE oid >= 16384
 """
 _READS = """
@@ -73,6 +75,16 @@ _NAMED = """
     ) AS named (class, id, schema, name) JOIN pg_namespace n ON n.oid = schema
     WHERE id >= 16384 AND nspname !~ '^pg_temp'
 """
+_NAMING_COLUMNS = """
+    SELECT format('SELECT DISTINCT ''%s '' || %I::oid FROM ONLY %s WHERE %2$I::oid >= 16384',
+        catalog::regclass::oid, attname, attrelid::regclass)
+    FROM pg_attribute JOIN (VALUES ('regclass', 'pg_class'), ('regtype', 'pg_type'), ('regproc', 'pg_proc'),
+        ('regprocedure', 'pg_proc'), ('regnamespace', 'pg_namespace'), ('regconfig', 'pg_ts_config'),
+        ('regdictionary', 'pg_ts_dict'), ('regcollation', 'pg_collation'), ('regoperator', 'pg_operator')
+    ) AS types (type, catalog) ON atttypid = type::regtype JOIN pg_class c ON c.oid = attrelid
+    WHERE attrelid = ANY ($1::oid[]) AND relispopulated
+"""
+"""Their values are dumped as names, which must exist for the load."""
 
 
 @frozen
@@ -109,8 +121,10 @@ def scope_of(database: Database, tables: Sequence[str]) -> Scope:
     mentions = list(_mentions(database))
     needs, reads = (_graph([*database.ask(sql), *mentions]) for sql in (_NEEDS, _READS))
     filled = {_RELATION + oid for oid in tables}
+    queries = database.column(_NAMING_COLUMNS, oid_array(tables))
+    named = {each for sql in queries for each in database.column(sql, limit_s=TABLE_LIMIT_S)}
     while True:
-        objects = _reachable(needs, filled)
+        objects = _reachable(needs, filled | named)
         more = _reachable(reads, filled | {each for each in objects if each.startswith((_FUNCTION, _EXTENSION))})
         if more == filled:
             return Scope(frozenset(objects), frozenset(_relations(filled)))
