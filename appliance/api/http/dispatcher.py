@@ -133,20 +133,10 @@ class Dispatcher:
         """Wait until the cluster is initialized and its primary accepts writes, or this bootstrap has failed."""
         return await self._until(lambda: self._bootstrapped(bootstrap), limit_s) or False
 
-    async def applied(self, index: int, limit_s: float) -> bool:
-        """Wait until this node has applied the Raft log beyond `index`."""
-        more = lambda: self.gateway.published().raft.index > index or None  # noqa: E731
-        return await self._until(more, limit_s) or False
-
     async def configured(self, version: int, limit_s: float) -> bool:
         """Wait until this node has applied a cluster configuration newer than `version`."""
         newer = lambda: self.gateway.published().state.config.version > version or None  # noqa: E731
         return await self._until(newer, limit_s) or False
-
-    async def paused(self, limit_s: float, *, wanted: bool) -> bool:
-        """Wait until this node has applied a pause or a resume."""
-        so = lambda: (self.gateway.published().state.pause is not None) is wanted or None  # noqa: E731
-        return await self._until(so, limit_s) or False
 
     def _ended(self, operation: str) -> Operation | None:
         found = find(self.gateway.published(), operation)

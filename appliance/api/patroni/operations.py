@@ -12,7 +12,7 @@ from typing import TypeGuard
 
 from appliance.api.http.auth import Requester, sees_secrets
 from appliance.api.http.body import NAME_LIMIT, read_body
-from appliance.api.http.dispatcher import KEY_PATTERN, SEEN_LIMIT_S, Dispatcher, new_id
+from appliance.api.http.dispatcher import KEY_PATTERN, Dispatcher, new_id
 from appliance.api.patroni.documents import config_document
 from appliance.cluster.config_parsers import ConfigError, typed_duration_s
 from appliance.cluster.records import Operation, OperationKind, Phase, RestartWish
@@ -200,15 +200,14 @@ async def _configure(caller: Caller, body: Body, *, whole: bool) -> Text:
         raise _Refused(400, "pause must be true, false or null")
     caller = replace(caller, given=body)
     if whole or settings or "pause" not in body:
-        held = dispatcher.gateway.published().state.config.version
         _expect_taken((await caller.ask(Configure(settings, whole=whole)))[1])
-        await dispatcher.configured(held, SEEN_LIMIT_S)
+        await dispatcher.caught_up()
         caller = replace(caller, key=caller.key and f"{caller.key}/pause")
     wanted, paused = bool(body.get("pause")), dispatcher.gateway.published().state.pause is not None
     # Writing back an unchanged document must not remove the expiry time of a pause.
     if (wanted != paused) if whole else ("pause" in body):
         _expect_taken((await caller.ask(Pause() if wanted else Resume()))[1])
-        await dispatcher.paused(SEEN_LIMIT_S, wanted=wanted)
+        await dispatcher.caught_up()
     document = config_document(dispatcher.gateway.published().state, secrets=sees_secrets(caller.requester))
     return Text(200, json.dumps(document), json=True)
 

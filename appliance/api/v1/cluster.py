@@ -26,7 +26,7 @@ from appliance.api.v1.schemas import (
     TransferBody,
     Transferred,
 )
-from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.api.v1.submission import accepted, responses
 from appliance.cluster.config_input import unwrapped
 from appliance.cluster.records import Right
 from appliance.frozen import replace
@@ -34,45 +34,25 @@ from appliance.ha.model import requests
 from appliance.status.repeats import REPEATED
 from appliance.status.snapshot import InviteRequest
 
-_BOOTSTRAPPED: dict[int | str, dict[str, Any]] = {
-    200: {
-        "model": Bootstrapping | DryRun,
-        "description": "The primary accepted writes within `wait`, or a dry run passed all checks.",
-    },
-    202: {"model": Bootstrapping, "description": "Accepted. Poll the URL in `Location`."},
-    **REFUSALS,
-}
-_INVITED: dict[int | str, dict[str, Any]] = {
-    200: {"model": DryRun, "description": "The result of a dry run."},
-    201: {"model": Invited, "description": "The join token. It is shown only once."},
-    **REFUSALS,
-}
-_REMOVED: dict[int | str, dict[str, Any]] = {
-    200: {"model": Removed | DryRun, "description": "The member was removed, or a dry run passed all checks."},
-    **REFUSALS,
-}
+_BOOTSTRAPPED = responses(
+    (200, Bootstrapping | DryRun, "The primary accepted writes within `wait`, or a dry run passed all checks."),
+    (202, Bootstrapping, "Accepted. Poll the URL in `Location`."),
+)
+_INVITED = responses(
+    (200, DryRun, "The result of a dry run."), (201, Invited, "The join token. It is shown only once.")
+)
+_REMOVED = responses((200, Removed | DryRun, "The member was removed, or a dry run passed all checks."))
 
-_TRANSFERRED: dict[int | str, dict[str, Any]] = {
-    200: {
-        "model": Transferred | DryRun,
-        "description": "Raft leadership was transferred, or a dry run passed all checks.",
-    },
-    **REFUSALS,
-}
+_TRANSFERRED = responses(
+    (200, Transferred | DryRun, "Raft leadership was transferred, or a dry run passed all checks.")
+)
 
-_CONFIGURED: dict[int | str, dict[str, Any]] = {
-    200: {"model": ConfigView | DryRun, "description": "The new configuration, or a dry run that passed all checks."},
-    202: {
-        "model": ConfigView,
-        "description": "The change is committed but not yet applied on this node. The body is the old version.",
-    },
-    412: {
-        "model": Problem,
-        "description": "`config.version`: the configuration has changed since that version. Nothing was changed.",
-    },
-    428: {"model": Problem, "description": "`config.if_match`: the `If-Match` header is missing or invalid."},
-    **REFUSALS,
-}
+_CONFIGURED = responses(
+    (200, ConfigView | DryRun, "The new configuration, or a dry run that passed all checks."),
+    (202, ConfigView, "The change is committed but not yet applied on this node. The body is the old version."),
+    (412, Problem, "`config.version`: the configuration has changed since that version. Nothing was changed."),
+    (428, Problem, "`config.if_match`: the `If-Match` header is missing or invalid."),
+)
 
 _IfMatch = Annotated[
     str, Header(description='The ETag from `GET /api/v1/config`, such as `"7"`, or `*` for any version.')

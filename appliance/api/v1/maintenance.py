@@ -4,25 +4,17 @@ The middleware has already authenticated the request.
 """
 
 import time
-from typing import Any
 
 from starlette.responses import JSONResponse
 
-from appliance.api.http.dispatcher import SEEN_LIMIT_S
 from appliance.api.v1.dependencies import TOKEN, Submission, Submitted, answer, parse_duration_s
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import DryRun, RestBody, TagsBody
-from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.api.v1.submission import accepted, responses
 from appliance.ha.model import requests
 from appliance.status.cluster import ClusterView
 
-ORDERED: dict[int | str, dict[str, Any]] = {
-    200: {
-        "model": ClusterView | DryRun,
-        "description": "The updated cluster status, or a dry run that passed all checks.",
-    },
-    **REFUSALS,
-}
+ORDERED = responses((200, ClusterView | DryRun, "The updated cluster status, or a dry run that passed all checks."))
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
 
@@ -67,11 +59,8 @@ def _until(body: RestBody) -> float | None:
 
 async def submit_order(asked: Submission, wish: requests.Request, reason: str) -> JSONResponse:
     """Submit the request, and wait briefly for this node to apply it before responding."""
-    gateway = asked.dispatcher.gateway
-    index = gateway.published().raft.index
     reply = await accepted(asked.dispatcher, asked.for_(wish, reason))
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
-    await asked.dispatcher.applied(index, SEEN_LIMIT_S)
-    await asked.dispatcher.caught_up()  # an unrelated entry may have ended the first wait
+    await asked.dispatcher.caught_up()
     return answer(asked.dispatcher.cluster())

@@ -4,7 +4,6 @@ The middleware has already authenticated the request.
 """
 
 from datetime import UTC, datetime
-from typing import Any
 
 from starlette.responses import JSONResponse
 
@@ -13,17 +12,11 @@ from appliance.api.http.problem import ProblemError, problem
 from appliance.api.v1.dependencies import TOKEN, Submitted, answer
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import DryRun, FailoverBody, ReinitBody, RestartBody, SwitchoverBody
-from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation
+from appliance.api.v1.submission import BEGUN, accepted, begin_operation, responses
 from appliance.cluster.records import Operation, RestartWish
 from appliance.ha.model import requests
 
-_CANCELLED: dict[int | str, dict[str, Any]] = {
-    200: {
-        "model": Operation | DryRun,
-        "description": "The operation's current state, or a dry run that passed all checks.",
-    },
-    **REFUSALS,
-}
+_CANCELLED = responses((200, Operation | DryRun, "The operation's current state, or a dry run that passed all checks."))
 
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
 

@@ -40,6 +40,10 @@ class Body(BaseModel):
         return data
 
 
+class ReasonBody(Body):
+    reason: Text = ""
+
+
 def _with_minutes(time: object) -> object:
     """Accept a zone without minutes, as PostgreSQL prints it."""
     return f"{time}:00" if isinstance(time, str) and re.search(r":\d\d(\.\d+)?[+-]\d\d$", time) else time
@@ -84,15 +88,14 @@ class FromBackupBody(Body):
     with_config: Annotated[StrictBool, Field(description="Also restore the cluster configuration.")] = False
 
 
-class BootstrapBody(Body):
+class BootstrapBody(ReasonBody):
     from_backup: Annotated[FromBackupBody | None, Field(description="Restore a backup instead of running initdb.")] = (
         None
     )
     standby_of: Annotated[Name, Field(description="Copy this linked site instead of running initdb.")] = ""
-    reason: Text = ""
 
 
-class SwitchoverBody(Body):
+class SwitchoverBody(ReasonBody):
     to: Annotated[Name, Field(description="The new primary. Empty selects the best candidate.")] = ""
     source: _From = ""
     at: _At = None
@@ -100,10 +103,9 @@ class SwitchoverBody(Body):
     allow_unfit: Annotated[bool, Field(description="Accept that the member in `to` has a fault.")] = False
     no_hold: Annotated[bool, Field(description="In a Citus worker: the coordinator holds no statements.")] = False
     zone: Annotated[Name, Field(description="Instead of `to`: promote the best candidate in this zone.")] = ""
-    reason: Text = ""
 
 
-class RestartBody(Body):
+class RestartBody(ReasonBody):
     members: Annotated[
         tuple[Name, ...], Field(max_length=100, description="Empty means all members that run PostgreSQL.")
     ] = ()
@@ -119,10 +121,9 @@ class RestartBody(Body):
         float, Field(ge=0, le=86400, description="The timeout per member. 0 uses `primary_start_timeout`.")
     ] = 0.0
     at: _At = None
-    reason: Text = ""
 
 
-class ReinitBody(Body):
+class ReinitBody(ReasonBody):
     member: Annotated[Name, Field(min_length=1, description="The standby to reinitialize.")]
     source: Annotated[
         Name,
@@ -135,10 +136,9 @@ class ReinitBody(Body):
     delta: Annotated[StrictBool, Field(description="With `backup`: reuse the old files instead of keeping them.")] = (
         False
     )
-    reason: Text = ""
 
 
-class FailoverBody(Body):
+class FailoverBody(ReasonBody):
     to: Annotated[Name, Field(min_length=1, description="The new primary.")]
     source: _From = ""
     allow_data_loss: Annotated[
@@ -160,7 +160,6 @@ class FailoverBody(Body):
             )
         ),
     ] = None
-    reason: Text = ""
 
 
 class InviteBody(Body):
@@ -185,7 +184,7 @@ class Invited:
     expires_at: str
 
 
-class RestBody(Body):
+class RestBody(ReasonBody):
     """The duration and reason of a pause or of maintenance."""
 
     for_: Annotated[
@@ -196,15 +195,13 @@ class RestBody(Body):
             description="End automatically after this time, such as `30min`. Empty means never.",
         ),
     ] = ""
-    reason: Text = ""
 
 
-class TagsBody(Body):
+class TagsBody(ReasonBody):
     tags: Annotated[
         dict[Name, str | int | float | bool | None],
         Field(description="The tags to set. Null restores the value from the member's node.yml."),
     ]
-    reason: Text = ""
 
 
 class TokenBody(Body):
@@ -243,10 +240,9 @@ class TransferBody(Body):
     to: Annotated[Name, Field(description="The new Raft leader. Empty selects the most up-to-date voter.")] = ""
 
 
-class RemovalBody(Body):
+class RemovalBody(ReasonBody):
     member: Annotated[Name, Field(min_length=1, description="The member to remove.")]
     force: Annotated[bool, Field(description="Remove the member even if its PostgreSQL is running.")] = False
-    reason: Text = ""
 
 
 @frozen

@@ -13,16 +13,17 @@ from appliance.ha.model import requests
 from appliance.status.repeats import MISMATCH, REPEATED
 from appliance.status.snapshot import InviteRequest, OperatorAnswer, OperatorRequest
 
-REFUSALS: dict[int | str, dict[str, Any]] = {
-    401: {"model": Problem, "description": "Authentication failed. Send a valid token, or use the unix socket."},
-    409: {"model": Problem, "description": "A check failed. Nothing was changed."},
-    422: {"model": Problem, "description": "The request is invalid."},
-    503: {
-        "model": Problem,
-        "description": "`quorum.none`: nothing was changed. `outcome.unknown`: the change may still take effect.",
-    },
-}
-"""The error responses of every change request, for the OpenAPI schema."""
+_REFUSALS = (
+    (401, Problem, "Authentication failed. Send a valid token, or use the unix socket."),
+    (409, Problem, "A check failed. Nothing was changed."),
+    (422, Problem, "The request is invalid."),
+    (503, Problem, "`quorum.none`: nothing was changed. `outcome.unknown`: the change may still take effect."),
+)
+
+
+def responses(*own: tuple[int, object, str]) -> dict[int | str, dict[str, Any]]:
+    """Describe the responses of a change for the OpenAPI schema, each by its status, model and meaning."""
+    return {status: {"model": model, "description": text} for status, model, text in (*own, *_REFUSALS)}
 
 
 async def accepted(dispatcher: Dispatcher, request: OperatorRequest | InviteRequest) -> OperatorAnswer:
@@ -43,14 +44,11 @@ async def accepted(dispatcher: Dispatcher, request: OperatorRequest | InviteRequ
             raise _unknown(reply, request)
 
 
-BEGUN: dict[int | str, dict[str, Any]] = {
-    200: {
-        "model": Operation | DryRun,
-        "description": "The operation ended within `wait`, or a dry run passed all checks.",
-    },
-    202: {"model": Operation, "description": "Accepted. Poll the URL in `Location`."},
-    **REFUSALS,
-}
+RECORDED = responses((200, DryRun, "All checks passed. Unless it was a dry run, the request is recorded."))
+BEGUN = responses(
+    (200, Operation | DryRun, "The operation ended within `wait`, or a dry run passed all checks."),
+    (202, Operation, "Accepted. Poll the URL in `Location`."),
+)
 
 
 def _refused(dispatcher: Dispatcher, reply: OperatorAnswer) -> Problem:
@@ -80,6 +78,14 @@ async def begin_operation(asked: Submission, wish: requests.Request, reason: str
         operation = await dispatcher.follow(asked.id, asked.wait_s) or operation
     headers = {"location": f"/api/v1/operations/{operation.id}", "retry-after": "1"}
     return answer(operation, 200 if operation.phase.ended else 202, headers)
+
+
+async def record(asked: Submission, request: requests.Request, reason: str, message: str = "") -> JSONResponse:
+    """Submit a request that has no result but its checks."""
+    reply = await accepted(asked.dispatcher, asked.for_(request, reason))
+    if not asked.dry_run:
+        await asked.dispatcher.caught_up()
+    return answer(DryRun(reply.message or message or "the request is recorded", reply.checks))
 
 
 async def create_token(asked: Submission, request: requests.Request) -> OperatorAnswer:

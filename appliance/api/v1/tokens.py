@@ -3,27 +3,21 @@
 import secrets
 import time
 from datetime import UTC, datetime
-from typing import Any
 
 from starlette.responses import JSONResponse
 
 from appliance.api.v1.dependencies import TOKEN, AtDesk, Submitted, answer, parse_duration_s
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import DryRun, TokenBody, Tokens, TokenView
-from appliance.api.v1.submission import REFUSALS, accepted, create_token
+from appliance.api.v1.submission import accepted, create_token, responses
 from appliance.cluster.api_tokens import digest, told
 from appliance.cluster.records import ApiToken
 from appliance.ha.model import requests
 
-_GIVEN: dict[int | str, dict[str, Any]] = {
-    200: {"model": DryRun, "description": "The result of a dry run."},
-    201: {"model": TokenView, "description": "The new token. Its secret is shown only once."},
-    **REFUSALS,
-}
-_REVOKED: dict[int | str, dict[str, Any]] = {
-    200: {"model": Tokens | DryRun, "description": "The remaining tokens, or a dry run that passed all checks."},
-    **REFUSALS,
-}
+_GIVEN = responses(
+    (200, DryRun, "The result of a dry run."), (201, TokenView, "The new token. Its secret is shown only once.")
+)
+_REVOKED = responses((200, Tokens | DryRun, "The remaining tokens, or a dry run that passed all checks."))
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
 

@@ -27,7 +27,6 @@ from appliance.cli.options import (
     run_options,
     seconds,
 )
-from appliance.cli.restore_options import accepted
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 
@@ -218,7 +217,7 @@ def switchover(
     if zone == "":
         raise CommandError(Code.USAGE, "--zone needs a zone name; see `appliance zones`")
     body = {"to": named("--to", to), "from": named("--from", source), "reason": reason, "at": moment("--at", at)}
-    newer = accepted(allow_slot_loss=allow_slot_loss, zone=zone, no_hold=no_hold, allow_unfit=allow_unfit)
+    newer = targets.accepted(allow_slot_loss=allow_slot_loss, zone=zone, no_hold=no_hold, allow_unfit=allow_unfit)
     target = to or (f"the best candidate in zone {zone}" if zone else "the best candidate")
     when = f"At {body['at']}, stop" if body["at"] else "Stop"
     question = f"{when} writes for about a second and make {target} the primary?"

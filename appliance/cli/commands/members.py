@@ -4,14 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import (
-    Output,
-    Reason,
-    RunOptions,
-    WaitForMember,
-    named,
-    run_options,
-)
+from appliance.cli.options import Output, Reason, RunOptions, WaitForMember, named, run_options
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="List, add, tag or remove cluster members.", no_args_is_help=True)

@@ -9,7 +9,7 @@ from starlette.responses import JSONResponse
 from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import TOKEN, AtDesk, Submitted, answer, fresh_enough
 from appliance.api.v1.schemas import AllowDamage, DryRun, Name, TargetBody, Text
-from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation
+from appliance.api.v1.submission import BEGUN, accepted, begin_operation, responses
 from appliance.cluster.backup.values import Target
 from appliance.features.backup.bodies import RepositoryBody
 from appliance.features.backup.recovery.routes import router
@@ -27,7 +27,7 @@ from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import BackupView
 
 _DISABLED: dict[int | str, dict[str, Any]] = {409: {"model": Problem, "description": "Backups are not enabled."}}
-_CHECKED: dict[int | str, dict[str, Any]] = {200: {"model": DryRun, "description": "All checks passed."}, **REFUSALS}
+_CHECKED = responses((200, DryRun, "All checks passed."))
 
 
 class BackupBody(RepositoryBody):

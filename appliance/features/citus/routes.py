@@ -8,24 +8,22 @@ from starlette.responses import JSONResponse
 from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.router import Router
-from appliance.api.v1.schemas import Body, Name, Text
+from appliance.api.v1.schemas import Body, Name, ReasonBody, Text
 from appliance.features.citus.rules.admission import AcknowledgeRequest, RebalanceRequest, RemoveGroupRequest
 
 router = Router(prefix="/api/v1/citus", dependencies=[TOKEN])
 _BlockWrites = Annotated[bool, Field(description="Block writes to each shard while it moves.")]
 
 
-class RebalanceBody(Body):
+class RebalanceBody(ReasonBody):
     block_writes: _BlockWrites = False
     stop: Annotated[bool, Field(description="Stop the running rebalance instead.")] = False
-    reason: Text = ""
 
 
-class GroupRemovalBody(Body):
+class GroupRemovalBody(ReasonBody):
     name: Annotated[Name, Field(min_length=1, description="The worker group's cluster name or number.")]
     block_writes: _BlockWrites = False
     cancel: Annotated[bool, Field(description="Cancel the removal instead.")] = False
-    reason: Text = ""
 
 
 class AcknowledgementBody(Body):

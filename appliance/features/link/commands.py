@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import DryRun, Output, Reason, RunOptions, Yes, named, run_options
+from appliance.cli.options import Output, Reason, RunOptions, named, run_options
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Link to a site, an arbiter or a Citus coordinator.", no_args_is_help=True)
@@ -30,12 +30,11 @@ def invite(
 
 
 @app.command()
+@run_options(asks=False)
 def accept(
+    manner: RunOptions,
     token: Annotated[str, typer.Argument(metavar="TOKEN", help="The token, or - to read it from standard input.")],
     reason: Reason = "",
-    dry_run: DryRun = False,
-    output: Output = Format.TABLE,
-    yes: Yes = False,  # noqa: ARG001  # accepted for consistency; this cannot lose data, so it never asks
 ) -> int:
     """Link this cluster to the one that created the token.
 
@@ -44,7 +43,7 @@ def accept(
     """
     from appliance.features.link import cli
 
-    return cli.accept(token, reason, RunOptions(True, dry_run, True, 0.0, output))
+    return cli.accept(token, reason, manner)
 
 
 @app.command()

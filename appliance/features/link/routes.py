@@ -3,7 +3,7 @@
 import secrets
 import time
 from datetime import UTC, datetime
-from typing import Annotated, Any
+from typing import Annotated
 
 from pydantic import Field
 from starlette.responses import JSONResponse
@@ -12,8 +12,8 @@ from appliance.api.http.problem import ProblemError, problem
 from appliance.api.v1.dependencies import TOKEN, Submitted, answer, parse_duration_s
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.router import Router
-from appliance.api.v1.schemas import Body, DryRun, Name, Text
-from appliance.api.v1.submission import REFUSALS, create_token
+from appliance.api.v1.schemas import Body, DryRun, Name, ReasonBody, Text
+from appliance.api.v1.submission import create_token, responses
 from appliance.cluster.links.card import card_of
 from appliance.cluster.links.values import Link, LinkKind
 from appliance.features.link import token
@@ -36,15 +36,13 @@ class LinkInviteBody(Body):
     valid_for: Text = "1h"
 
 
-class LinkAcceptBody(Body):
+class LinkAcceptBody(ReasonBody):
     token: str
-    reason: Text = ""
 
 
-class LinkRemovalBody(Body):
+class LinkRemovalBody(ReasonBody):
     peer: Annotated[Name, Field(min_length=1, description="The peer's name, or the link's ID.")]
     stopped: Annotated[Name, Field(description="The peer's name, to state that it is powered off.")] = ""
-    reason: Text = ""
 
 
 @frozen
@@ -55,11 +53,9 @@ class LinkInvited:
     expires_at: str
 
 
-_INVITED: dict[int | str, dict[str, Any]] = {
-    200: {"model": DryRun, "description": "The result of a dry run."},
-    201: {"model": LinkInvited, "description": "The link token. It is shown only once."},
-    **REFUSALS,
-}
+_INVITED = responses(
+    (200, DryRun, "The result of a dry run."), (201, LinkInvited, "The link token. It is shown only once.")
+)
 
 
 @router.post("/invitations", status_code=201, response_model=None, responses=_INVITED)

@@ -7,7 +7,7 @@ from starlette.responses import JSONResponse
 
 from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.router import Router
-from appliance.api.v1.schemas import Body, Name, Text
+from appliance.api.v1.schemas import Name, ReasonBody
 from appliance.api.v1.submission import BEGUN, begin_operation
 from appliance.cluster.records import RestartWish
 from appliance.features.reload.rules import ReloadRequest
@@ -15,12 +15,11 @@ from appliance.features.reload.rules import ReloadRequest
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
 
-class ReloadBody(Body):
+class ReloadBody(ReasonBody):
     members: Annotated[tuple[Name, ...], Field(max_length=100, description="Empty means all data members.")] = ()
     role: Annotated[
         Literal["", "primary", "standby", "standby_leader"], Field(description="Reload only members with this role.")
     ] = ""
-    reason: Text = ""
 
 
 @router.post("/reloads", status_code=202, response_model=None, responses=BEGUN)

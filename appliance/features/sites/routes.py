@@ -8,29 +8,26 @@ from starlette.responses import JSONResponse
 from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.router import Router
-from appliance.api.v1.schemas import Body, Name, Text
+from appliance.api.v1.schemas import Name, ReasonBody
 from appliance.features.sites.rules.admission import ForceRequest, SiteSwitchover
 
 _Stopped = Annotated[Name, Field(description="The other site's name, to state that it is powered off.")]
 router = Router(prefix="/api/v1/site", dependencies=[TOKEN])
 
 
-class SiteSwitchoverBody(Body):
+class SiteSwitchoverBody(ReasonBody):
     to: Annotated[Name, Field(description="The name of the standby site.")]
     allow_unfit: Annotated[bool, Field(description="Accept that every candidate of that site is unfit.")] = False
     allow_slot_loss: Annotated[bool, Field(description="Accept that logical slots are not ready there.")] = False
-    reason: Text = ""
 
 
-class SitePromotionBody(Body):
+class SitePromotionBody(ReasonBody):
     allow_data_loss: Annotated[Literal[True], Field(description="Accept the loss of WAL that has not arrived.")]
     stopped: _Stopped = ""
-    reason: Text = ""
 
 
-class SiteResumeBody(Body):
+class SiteResumeBody(ReasonBody):
     stopped: _Stopped
-    reason: Text = ""
 
 
 @router.post("/switchover", response_model=None, responses=ORDERED)

@@ -1,25 +1,21 @@
 """`/api/v1/slots`: the logical slots that are kept on all members."""
 
-from typing import Annotated, Any
+from typing import Annotated
 
 from fastapi import Depends, Path
 from pydantic import Field
 from starlette.responses import JSONResponse
 
-from appliance.api.v1.dependencies import TOKEN, AtDesk, Submission, Submitted, answer, fresh_enough
+from appliance.api.v1.dependencies import TOKEN, AtDesk, Submitted, answer, fresh_enough
 from appliance.api.v1.router import Router
-from appliance.api.v1.schemas import Body, DryRun, Text
-from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.api.v1.schemas import ReasonBody
+from appliance.api.v1.submission import RECORDED, record
 from appliance.features.slots.logical_status import logical_views
 from appliance.features.slots.rules.admission import DropSlot
 from appliance.frozen import frozen
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import LogicalSlotView
 
-_RESPONSES: dict[int | str, dict[str, Any]] = {
-    200: {"model": DryRun, "description": "All checks passed. Unless it was a dry run, the members now carry it out."},
-    **REFUSALS,
-}
 _Name = Annotated[str, Path(pattern=r"^[a-z0-9_]{1,63}$")]
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
@@ -29,9 +25,8 @@ class LogicalSlots:
     slots: tuple[LogicalSlotView, ...]
 
 
-class SlotBody(Body):
+class SlotBody(ReasonBody):
     force: Annotated[bool, Field(description="Disconnect a consumer that is reading the slot.")] = False
-    reason: Text = ""
 
 
 @router.get("/slots", response_model=LogicalSlots, dependencies=[Depends(fresh_enough)])
@@ -41,18 +36,13 @@ async def list_slots(dispatcher: AtDesk) -> JSONResponse:
     return answer(LogicalSlots(tuple(logical_views(present))))
 
 
-@router.post("/slots/{name}/drop", response_model=None, responses=_RESPONSES)
+@router.post("/slots/{name}/drop", response_model=None, responses=RECORDED)
 async def drop_slot(name: _Name, asked: Submitted, body: SlotBody = SlotBody()) -> JSONResponse:
     """Drop a logical slot on all members."""
-    return await _submit(asked, DropSlot(name, False, body.force), body.reason)
+    return await record(asked, DropSlot(name, False, body.force), body.reason)
 
 
-@router.post("/slots/{name}/reset", response_model=None, responses=_RESPONSES)
+@router.post("/slots/{name}/reset", response_model=None, responses=RECORDED)
 async def reset_slot(name: _Name, asked: Submitted, body: SlotBody = SlotBody()) -> JSONResponse:
     """Create a logical slot again at the current position. Its consumer misses the changes before that."""
-    return await _submit(asked, DropSlot(name, True, body.force), body.reason)
-
-
-async def _submit(asked: Submission, request: DropSlot, reason: str) -> JSONResponse:
-    reply = await accepted(asked.dispatcher, asked.for_(request, reason))
-    return answer(DryRun(reply.message or "the request is recorded", reply.checks))
+    return await record(asked, DropSlot(name, True, body.force), body.reason)

@@ -2,10 +2,10 @@
 
 from starlette.responses import JSONResponse
 
-from appliance.api.v1.dependencies import TOKEN, Submitted, answer
+from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, DryRun, Text
-from appliance.api.v1.submission import REFUSALS, accepted
+from appliance.api.v1.submission import RECORDED, record
 from appliance.features.standby.rules.admission import ForcePromotion
 
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
@@ -15,12 +15,11 @@ class ForcePromotionBody(Body):
     reason: Text = ""
 
 
-@router.post("/standby/force-promotion", response_model=DryRun, responses=REFUSALS)
+@router.post("/standby/force-promotion", response_model=DryRun, responses=RECORDED)
 async def force_promotion(asked: Submitted, body: ForcePromotionBody = ForcePromotionBody()) -> JSONResponse:
     """Promote a standby cluster although WAL of its source is missing.
 
     The first request starts the promotion, which fetches all readable WAL. If the status then reports
     `standby.incomplete`, a second request gives up the rest.
     """
-    reply = await accepted(asked.dispatcher, asked.for_(ForcePromotion(), body.reason))
-    return answer(DryRun(reply.message or "the request is recorded", reply.checks))
+    return await record(asked, ForcePromotion(), body.reason)

@@ -7,14 +7,14 @@ from starlette.responses import JSONResponse
 
 from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.router import Router
-from appliance.api.v1.schemas import Body, Name, Text
+from appliance.api.v1.schemas import Body, Name, ReasonBody, Text
 from appliance.api.v1.submission import BEGUN, begin_operation
 from appliance.features.upgrade.rules.admission import UpgradeRequest
 
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
 
-class UpgradeBody(Body):
+class UpgradeBody(ReasonBody):
     to: Annotated[int, Field(ge=1, le=999, description="The new major version.")]
     keep_back: Annotated[
         Name | None, Field(description="The standby that stays on the old version. Empty: none. Null: automatic.")
@@ -23,16 +23,14 @@ class UpgradeBody(Body):
     config: dict[str, Any] = Field({}, description="A merge patch that applies to the new version.")
     update_extensions: bool = False
     keep_current: Annotated[bool, Field(description="Replicate to the kept standby, for a lossless rollback.")] = False
-    reason: Text = ""
 
 
 class FinishUpgradeBody(Body):
     reason: Text = ""
 
 
-class RollbackBody(Body):
+class RollbackBody(ReasonBody):
     allow_data_loss: Annotated[bool, Field(description="Give up all writes on the new version.")] = False
-    reason: Text = ""
 
 
 @router.post("/upgrades", status_code=202, response_model=None, responses=BEGUN)

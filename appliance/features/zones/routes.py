@@ -8,16 +8,12 @@ from starlette.responses import JSONResponse
 from appliance.api.v1.dependencies import TOKEN, Submitted
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.router import Router
-from appliance.api.v1.schemas import Body, Text
+from appliance.api.v1.schemas import ReasonBody
 from appliance.cluster.config_parsers import ZONE
 from appliance.features.zones.rules.admission import DropLostRequest, ZoneRequest
 
 _Zone = Annotated[str, Path(pattern=f"^{ZONE.pattern}$")]
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
-
-
-class ReasonBody(Body):
-    reason: Text = ""
 
 
 @router.post("/zones/{zone}/out", response_model=None, responses=ORDERED)

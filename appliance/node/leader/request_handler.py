@@ -35,7 +35,7 @@ from appliance.node.runtime.rpc import Examine, Examined, MessageError, decode, 
 from appliance.status.explain import seconds_between
 from appliance.status.repeats import REPEATED, Repeats, mismatch
 from appliance.status.snapshot import OperatorAnswer, OperatorRequest
-from raft import Applied, Refused, Replica, ReplicaError, ReplicaStatus
+from raft import Applied, Outcome, Refused, Replica, ReplicaError, ReplicaStatus
 
 EXAMINE_LIMIT_S = 15.0
 """Timeout for testing settings, which initializes and starts a temporary PostgreSQL on a host that may be busy."""
@@ -248,15 +248,9 @@ class RequestHandler:
         """Transfer Raft leadership. This is not a cluster operation and leaves no record in the cluster state."""
         status = self._replica.status()
         to = wish.to or _most_caught_up(status, checks)
-        outcome = self._replica.transfer(to, TRANSFER_LIMIT_S).result()
-        match outcome:
-            case Applied():
-                message = f"{status.name} transferred Raft leadership to {to}"
-                return OperatorAnswer("accepted", request.id, message=message)
-            case Refused(reason=reason):
-                return OperatorAnswer("refused", request.id, "raft.not_transferred", reason, checks=checks)
-            case _:
-                return OperatorAnswer("unknown", request.id, "outcome.unknown", outcome.reason)
+        answer = _answer(self._replica.transfer(to, TRANSFER_LIMIT_S).result(), request, checks, "raft.not_transferred")
+        message = f"{status.name} transferred Raft leadership to {to}"
+        return OperatorAnswer("accepted", request.id, message=message) if answer.outcome == "accepted" else answer
 
     def _drop(
         self, state: ClusterState, request: OperatorRequest, wish: requests.Remove, checks: tuple[Check, ...]
@@ -268,13 +262,7 @@ class RequestHandler:
             if not isinstance(revoked, Applied):
                 return OperatorAnswer("unknown", request.id, "outcome.unknown", revoked.reason)
         outcome = self._replica.remove_member(wish.member, CHANGE_LIMIT_S).result()
-        match outcome:
-            case Applied():
-                return OperatorAnswer("accepted", request.id, checks=checks)
-            case Refused(reason=reason):
-                return OperatorAnswer("refused", request.id, "raft.not_changed", reason, checks=checks)
-            case _:
-                return OperatorAnswer("unknown", request.id, "outcome.unknown", outcome.reason)
+        return _answer(outcome, request, checks, "raft.not_changed")
 
     def _propose(self, command: Command, request: OperatorRequest, checks: tuple[Check, ...]) -> OperatorAnswer:
         """Raft answers a repeated command ID with the first outcome, which may be that of another request."""
@@ -295,15 +283,18 @@ class RequestHandler:
                 hint = "check `appliance events`, and use a new Idempotency-Key if the change is missing"
                 unknown = OperatorAnswer("unknown", request.id, "outcome.unknown", message, hint)
                 return self._repeats.answer(self._replica.view().state, request) or unknown
-            case Applied():
-                return OperatorAnswer("accepted", request.id, checks=checks)
-            case Refused(reason=reason, index=index):
-                code, text = Refusal.parse(reason)
-                if index is None and code != COMMAND_FAILED:
-                    return OperatorAnswer("no_quorum", request.id, "quorum.none", reason)
-                return OperatorAnswer("refused", request.id, code, text, checks=checks)
-            case _:
-                return OperatorAnswer("unknown", request.id, "outcome.unknown", outcome.reason)
+            case Refused(reason=reason, index=None) if Refusal.parse(reason).code != COMMAND_FAILED:
+                return OperatorAnswer("no_quorum", request.id, "quorum.none", reason)
+        return _answer(outcome, request, checks)
+
+
+def _answer(outcome: Outcome, request: OperatorRequest, checks: tuple[Check, ...], code: str = "") -> OperatorAnswer:
+    if isinstance(outcome, Applied):
+        return OperatorAnswer("accepted", request.id, checks=checks)
+    if isinstance(outcome, Refused):
+        code, text = (code, outcome.reason) if code else Refusal.parse(outcome.reason)
+        return OperatorAnswer("refused", request.id, code, text, checks=checks)
+    return OperatorAnswer("unknown", request.id, "outcome.unknown", outcome.reason)
 
 
 def _tried(request: requests.Request, context: RequestContext) -> tuple[Check, ...]:

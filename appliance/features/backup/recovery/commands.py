@@ -5,15 +5,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import (
-    Reason,
-    RunOptions,
-    Wait,
-    named,
-    run_options,
-    seconds,
-    seconds_ago,
-)
+from appliance.cli.options import Reason, RunOptions, Wait, named, run_options, seconds, seconds_ago
 from appliance.cli.restore_options import AllowDamage, BackupLabel, Latest, Repo, Timeline, To, ToLsn, ToName, target_of
 from appliance.cli.term.exits import Code, CommandError
 

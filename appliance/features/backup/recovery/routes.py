@@ -10,12 +10,11 @@ from fastapi import Query
 from pydantic import AfterValidator, AwareDatetime, Field
 from starlette.responses import JSONResponse, StreamingResponse
 
-from appliance.api.http.dispatcher import SEEN_LIMIT_S
 from appliance.api.http.problem import Problem, ProblemError, problem
-from appliance.api.v1.dependencies import TOKEN, AtDesk, SeesSecrets, Submission, Submitted, answer, parse_duration_s
+from appliance.api.v1.dependencies import TOKEN, AtDesk, SeesSecrets, Submitted, parse_duration_s
 from appliance.api.v1.router import Router
-from appliance.api.v1.schemas import AllowDamage, Body, DryRun, Name, TargetBody, Text
-from appliance.api.v1.submission import BEGUN, REFUSALS, accepted, begin_operation
+from appliance.api.v1.schemas import AllowDamage, Body, Name, TargetBody, Text
+from appliance.api.v1.submission import BEGUN, RECORDED, begin_operation, record
 from appliance.cluster.backup.values import Selection
 from appliance.cluster.records import Right
 from appliance.features.backup.bodies import RepositoryBody
@@ -28,10 +27,6 @@ router = Router(prefix="/api/v1")
 _DAY_S = 86400.0
 _LONGEST_KEEP_S = 365 * _DAY_S
 _NAME_BYTES = 63
-_REMOVED: dict[int | str, dict[str, Any]] = {
-    200: {"model": DryRun, "description": "The removal is recorded."},
-    **REFUSALS,
-}
 _FILE: dict[int | str, dict[str, Any]] = {
     200: {"description": "The JSON of a find, or the dump of an extract.", "content": {"application/octet-stream": {}}},
     403: {"model": Problem, "description": "The scope `admin` is needed."},
@@ -115,10 +110,10 @@ async def extract(asked: Submitted, body: ExtractBody) -> JSONResponse:
     return await begin_operation(asked, request, body.reason)
 
 
-@router.post("/backups/close", response_model=None, responses=_REMOVED, dependencies=[TOKEN])
+@router.post("/backups/close", response_model=None, responses=RECORDED, dependencies=[TOKEN])
 async def close(asked: Submitted, body: CloseBody = CloseBody()) -> JSONResponse:
     """Close the open copy."""
-    return await _discard(asked, CloseRequest(), body.reason, "the copy is closed; its member is removing the files")
+    return await record(asked, CloseRequest(), body.reason, "the copy is closed; its member is removing the files")
 
 
 @router.get("/backups/results/{operation}", response_model=None, responses=_FILE, dependencies=[TOKEN])
@@ -147,15 +142,7 @@ async def download_result(
     return StreamingResponse(pieces(offset), headers=headers, media_type="application/octet-stream")
 
 
-@router.delete("/backups/results/{operation}", response_model=None, responses=_REMOVED, dependencies=[TOKEN])
+@router.delete("/backups/results/{operation}", response_model=None, responses=RECORDED, dependencies=[TOKEN])
 async def remove_result(operation: str, asked: Submitted) -> JSONResponse:
     """Remove the result of a find or an extract before it expires."""
-    return await _discard(asked, CloseRequest(operation), "", "the member is removing the result")
-
-
-async def _discard(asked: Submission, request: CloseRequest, reason: str, message: str) -> JSONResponse:
-    index = asked.dispatcher.gateway.published().raft.index
-    reply = await accepted(asked.dispatcher, asked.for_(request, reason))
-    if not asked.dry_run:
-        await asked.dispatcher.applied(index, SEEN_LIMIT_S)
-    return answer(DryRun(reply.message if asked.dry_run else message, reply.checks))
+    return await record(asked, CloseRequest(operation), "", "the member is removing the result")

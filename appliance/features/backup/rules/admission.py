@@ -3,7 +3,8 @@
 runtime/examine.py then asks the members.
 """
 
-from typing import ClassVar, Literal
+from functools import partial
+from typing import Any, ClassVar, Literal
 
 from appliance.cluster.backup import restore as stored
 from appliance.cluster.backup.commands import BeginDamagedRestore, BeginRepositoryTask, BeginTask
@@ -153,9 +154,11 @@ def _drill_command(request: DrillRequest, context: RequestContext) -> BeginTask:
     return schedule.begin_task(context.id, OperationKind.DRILL, task, context.order, second=request.second)
 
 
-def _expire_checks(request: ExpireRequest, context: RequestContext) -> tuple[Check, ...]:
+def _task_checks(request: Any, context: RequestContext) -> tuple[Check, ...]:
+    """Check an expiry, a verification or the change of a pin."""
     member = expiry_member(context.state, context.reports)
-    where = "will verify the repository before it removes a backup" if member else "no data member is reporting"
+    work = "verify the repository before it removes a backup" if request.kind == "expire" else "read the repository"
+    where = f"will {work}" if member else "no data member is reporting"
     return (
         enabled_check(context, second=request.second),
         idle_check(context),
@@ -163,9 +166,9 @@ def _expire_checks(request: ExpireRequest, context: RequestContext) -> tuple[Che
     )
 
 
-def _expire_command(request: ExpireRequest, context: RequestContext) -> BeginRepositoryTask:
+def _task_command(request: Any, context: RequestContext) -> BeginRepositoryTask:
     task = Task(expiry_member(context.state, context.reports), key=request.label)
-    return BeginRepositoryTask(context.id, OperationKind.EXPIRE, task, context.order, request.second)
+    return BeginRepositoryTask(context.id, OperationKind(request.kind), task, context.order, request.second)
 
 
 def candidates(request: RestoreRequest, context: RequestContext) -> list[str]:
@@ -251,11 +254,7 @@ RESTORE = OperationSpec(
     conflicts=_RESTORE_CONFLICTS,
     needs=(ADMIN, *_NEEDS, ALLOW_DAMAGE, BACKUPS_3.only("--from-open", lambda request: request.from_open)),
 )
-EXPIRE = OperationSpec(
-    ExpireRequest,
-    _expire_checks,
-    _expire_command,
-    schedule.watch,
-    conflicts=conflicts.REPOSITORY,
-    needs=(ADMIN, BACKUPS_3),
+task_spec = partial(
+    OperationSpec, checks=_task_checks, to_command=_task_command, advance=schedule.watch, conflicts=conflicts.REPOSITORY
 )
+EXPIRE = task_spec(ExpireRequest, needs=(ADMIN, BACKUPS_3))
