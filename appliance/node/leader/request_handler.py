@@ -27,7 +27,7 @@ from appliance.ha.leader.operations import spec_of
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check
 from appliance.ha.model.links import UNLINKED, Linked
-from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.ha.model.reports import FRESH_S, ReportSeen, loading_config
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, CHANGE_LIMIT_S, PROPOSE_LIMIT_S, replicas_of
 from appliance.node.runtime.clock import wall_s, wall_time
 from appliance.node.runtime.cluster_access import ClusterAccess
@@ -224,6 +224,8 @@ class RequestHandler:
             if isinstance(wish, requests.Bootstrap) and status.members.names <= heard:
                 supported = min(seen.report.format for seen in self._reports().values())
                 early = early or self._replica.view().state.format < supported
+            if wish.kind in {"restart", "reload"}:  # the members and their order depend on the pending parameters
+                early = loading_config(self._replica.view().state, self._reports())
             if not (ended or early or awaited - (heard & known)):
                 return
             time.sleep(HEAR_LOOK_S)
