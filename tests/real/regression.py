@@ -43,6 +43,9 @@ _IDENTITY = """
 EXCEPTION WHEN undefined_function THEN
   EXECUTE format('ALTER TABLE %s ADD IF NOT EXISTS key_ uuid DEFAULT gen_random_uuid(), ADD PRIMARY KEY (key_)', t)
 """
+_RELATIVE_LIBRARIES = """DO $$ BEGIN EXECUTE (
+  SELECT string_agg(regexp_replace(pg_get_functiondef(oid), '/.*/', '$libdir/'), ';') FROM pg_proc WHERE probin ~ '^/');
+END $$"""
 _OTHER_KEYS = """
 ALTER TABLE gtest22b ADD UNIQUE (a), REPLICA IDENTITY USING INDEX gtest22b_a_key;
 ALTER TABLE gtest23p ALTER x SET NOT NULL, ADD UNIQUE (x), REPLICA IDENTITY USING INDEX gtest23p_x_key;
@@ -83,7 +86,10 @@ class Regression(Production):
     }
     refused_tables: ClassVar = {"unlogged": r"spgist_unlogged_tbl.* is unlogged.*; "}
     omissions: ClassVar = {r"publications.*dump_pub_all": "PUBLICATION "}
-    upgrade_refusals = (Refusal(r"tab_core_types", "ALTER TABLE tab_core_types ALTER aclitem TYPE text"),)
+    upgrade_refusals = (
+        Refusal(r"library \S+/refint\.so", _RELATIVE_LIBRARIES),
+        Refusal(r"tab_core_types", "ALTER TABLE tab_core_types ALTER aclitem TYPE text"),
+    )
     rollback_refusals = (
         Refusal(r"would fail on public\.\w+.* add a primary key.* REPLICA IDENTITY FULL", _each(_KEYLESS, _IDENTITY)),
         Refusal(

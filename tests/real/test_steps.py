@@ -81,15 +81,16 @@ def extracted(production, expected, omissions, *options):
 
 def resolve(production, refusals, *options):
     """Check that an upgrade is refused for these reasons while every server runs on, and take the ways out."""
-    if pending := [refusal for refusal in refusals if refusal not in production.resolved]:
+    while pending := [refusal for refusal in refusals if refusal not in production.resolved]:
         expected, servers = production.contents(), [node.postmaster for node in production]
         output = production.appliance(*UPGRADE, "--to", str(NEW), *options, code=4)
         assert [node.postmaster for node in production] == servers
         expect_equal(expected, production.contents())
-        for refusal in pending:
+        named = [refusal for refusal in pending if re.search(refusal.pattern, output)]
+        assert named, f"expected one of {[refusal.pattern for refusal in pending]}"
+        for refusal in named:
             production.sql(refusal.way_out)
             production.resolved.add(refusal)
-        assert [refusal.pattern for refusal in pending if not re.search(refusal.pattern, output)] == [], output
 
 
 class Steps:
@@ -143,7 +144,7 @@ class Steps:
     def test_extract_table(self, production, past, respelled, kind):
         """The first kind restores a backup. The others share an open copy, which is faster."""
         (target, expected), table = past, production.tables[kind]
-        if kind != next(iter(production.tables)) and not list(production.directory.glob("*/data.open")):
+        if kind != next(iter(production.tables)) and not list(production.directory.glob("*/data.open.new")):
             production.appliance("backup", "open", *target, "--yes")
         if pattern := production.refused_tables.get(kind):
             assert re.search(pattern, extract(production, *target, "--table", table, code=1))

@@ -139,6 +139,8 @@ AREAS = {
         _SERVICES,
         _LIFECYCLES,
         "compatibility/test_stuck_rollback.py",
+        "compatibility/test_kept_current.py",
+        "postgres/instance/test_upgrade_current.py",
     ),
     "health": (
         *("unit/ha/test_fitness.py", "unit/node/test_health.py", "model/test_fitness.py"),
