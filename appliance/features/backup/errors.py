@@ -40,7 +40,7 @@ def without_noise(text: str) -> str:
 def for_second(text: str) -> str:
     """Make the commands in a message about the second repository act on that one."""
     return re.sub(
-        r"(`appliance backup (?:now|drill|verify|list|expire|unpin|find|open))(?![^`]* --repo)", r"\1 --repo 2", text
+        r"(appliance backup (?:now|drill|verify|list|expire|unpin|find|open))(?![^`]* --repo)", r"\1 --repo 2", text
     )
 
 

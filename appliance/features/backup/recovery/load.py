@@ -119,6 +119,11 @@ def _restore(data: Archive, needs: Needs) -> dict[str, str]:
     last = with_parts(entries, {each.identity for each in entries if each.text.startswith("EVENT TRIGGER ")})
     entries = [each for each in entries if each not in last]
     undefined = schema.restore(entries, "--section=pre-data")
+    if any("pgaudit.log" in error for error in undefined.values()):  # PostGIS refuses to be installed under it
+        extensions = [each for each in undefined if each.text.startswith("EXTENSION ")]
+        unaudited = replace(schema, database=replace(database, settings=("pgaudit.log=none",)))
+        unaudited.restore(extensions, "--section=pre-data")
+        undefined = schema.restore(undefined, "--section=pre-data")
     with with_search_path(database, needs.search_path):
         unfilled = data.restore(rows, data_section)
         # A definition may need the search path, or the rows of an extension's table.
