@@ -55,7 +55,7 @@ def _digests(
     return np.asarray(np.einsum("ij,j->i", longs, _weights(longs.shape[1])) >> np.uint64(32))
 
 
-def _mask_rows(words: NDArray[np.uint32], offsets: NDArray[np.intp], lengths: NDArray[np.uint32]) -> None:
+def _mask_rows(words: NDArray[np.uint32], offsets: NDArray[np.intp], lengths: NDArray[np.integer]) -> None:
     """Clear each row's command ID, hint bits and padding."""
     first, infomasks = offsets >> 3, words.view(np.uint16)[10::4]
     words[2::2][first] = 0
