@@ -272,7 +272,7 @@ def test_a_node_that_was_removed_says_by_whose_word_and_what_would_do():
     assert (first.code, first.severity, first.member) == ("node.removed", "critical", "pg3")
     assert first.message == "pg3 was removed from the cluster, according to pg1, pg2"
     assert "`appliance members add pg3`" in first.hint
-    assert "`appliance join`" in first.hint
+    assert "`appliance join --token TOKEN`" in first.hint
     assert "delete its data" in first.hint
     assert "raft.refused" not in {problem.code for problem in others}, "its node.yml is not what is wrong"
 
