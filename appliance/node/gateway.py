@@ -81,6 +81,9 @@ def _takes_effect(request: Request, now: NodeSnapshot, before: NodeSnapshot) -> 
         return False
     if isinstance(request, Pause | Resume):  # R17.1: until then, the guard's deadline applies as before
         return held.unguarded != (state.pause is not None) and bound(state) is None
+    declared = now.policy.logical.declared.keys() - before.policy.logical.declared.keys()
+    if isinstance(request, Configure) and declared - state.logical_slots.kept.keys():
+        return True
     if isinstance(request, Configure) and (mode := now.policy.synchronous_mode) != before.policy.synchronous_mode:
         return not state.settled or state.sync_now.wanted.asynchronous != (mode == "off")
     return False

@@ -106,9 +106,15 @@ def test_new_credentials_work_at_once(run):
         psycopg.connect(run("dsn --user shop").strip()).close()
 
 
-def test_a_slot_can_be_declared_right_after_its_restart(run):
+def test_a_new_slot_counts_at_once(nodes, run):
     run(f"config set {PARAMETER}wal_level=logical --yes")
     run("restart --pending --rolling --yes")
+    old = nodes.primary()
+    old.order("SELECT pg_create_logical_replication_slot('own', 'pgoutput')")
+    answer = old.post("switchovers", {}, wait="60s")
+    assert answer.body.get("phase") == "done" or "candidate.slots" in str(answer.body), answer
+    assert nodes.wait_whole(180).order("SELECT 1 FROM pg_replication_slots WHERE slot_name = 'own'")
+    run("slots drop own --yes")
     run("config set slots.feed.database=app slots.feed.plugin=pgoutput --yes")
     assert "feed" in run("slots")
     run("config set slots.feed=null --yes")

@@ -201,11 +201,12 @@ def _fitness(state: ClusterState, reports: Mapping[str, ReportSeen], name: str, 
 
 def _slots(state: ClusterState, reports: Mapping[str, ReportSeen], name: str, *, allowed: bool) -> tuple[Check, ...]:
     """Require every logical slot that consumers could read on the primary (R21)."""
-    if not state.logical_slots.kept:
+    kept, primary = state.logical_slots.kept, reports.get(state.primary or "")
+    new = primary.report.new_slots if primary is not None else frozenset()
+    if not (kept or new):
         return ()
-    primary = reports.get(state.primary or "")
-    unknown = primary is None or primary.report.logical is None
-    needed = frozenset(state.logical_slots.kept) if unknown else ready_slots(state, primary)
+    checked = {copy.id for copy in primary.report.logical.copies} if primary and primary.report.logical else set()
+    needed = ready_slots(state, primary) | new | {slot.name for slot in kept.values() if slot.id not in checked}
     lacking = sorted(needed - ready_slots(state, reports.get(name)))
     if not lacking:
         return (Check("candidate.slots", name, True, "has every logical slot that is ready on the primary"),)

@@ -110,6 +110,8 @@ class LogicalSeen:
     """this PostgreSQL version serves consumers in recovery too"""
     undeclared: frozenset[str] = frozenset()
     """the slots that were created after their name was removed from `slots`"""
+    new: frozenset[str] = frozenset()
+    """the slots that are to be kept, but are not in the log yet"""
 
 
 NO_LOGICAL = LogicalSeen()

@@ -231,6 +231,8 @@ class Report:
     """None: it has no PostgreSQL, or its version has no health checks"""
     config_version: int | None = None
     """the configuration that its PostgreSQL has loaded, and that `pending` refers to; 0: unknown; None: not reported"""
+    new_slots: frozenset[str] = frozenset()
+    """its logical slots that are to be kept, but are not in the log yet"""
 
     @property
     def replay_backlog_bytes(self) -> int:

@@ -84,6 +84,7 @@ def make_report(
         server_version=answer.server_version if answer is not None else 0,
         pending=instance.pending if instance is not None else {},
         config_version=instance.config_version if instance is not None else 0,
+        new_slots=seen.logical.new,
         version=__version__,
         oldest_lsn=instance.oldest_lsn if instance is not None else 0,
         certificate=certificate,

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from appliance.cluster.config import Policy
 from appliance.cluster.names import slot_name
-from appliance.cluster.slots.values import KeptSlot
+from appliance.cluster.slots.steps import KEPT_LIMIT
+from appliance.cluster.slots.values import KeptSlot, SlotSpec
 from appliance.cluster.spelling import pg_integer
 from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
@@ -29,9 +30,9 @@ from appliance.ha.slots.sites import other_site, serves_feedback
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.slots import promotion
 from appliance.node.slots.files import SlotFetch, Source
-from appliance.node.slots.marks import slot_directory
+from appliance.node.slots.marks import read_mark, slot_directory
 from appliance.postgres.client.monitor import Monitor
-from appliance.postgres.client.status_query import ServerStatus
+from appliance.postgres.client.status_query import ServerStatus, Slot
 from appliance.postgres.config.settings import DEFAULTS
 from appliance.postgres.datadir.control import ControlData
 from appliance.postgres.datadir.logical_slots import DECODES_ON_DEMAND, logical_slots
@@ -106,6 +107,17 @@ class LogicalWatch:
             n for n in former if not os.access(slot_directory(self._data_dir, n) / _DECLARED_FILE, os.F_OK)
         )
 
+    def _is_new(self, state: ClusterState, policy: Policy, slot: Slot) -> bool:
+        kept = state.logical_slots.kept
+        if slot.name in kept or not slot.plugin or slot.wal_status == "lost" or len(kept) >= KEPT_LIMIT:
+            return False
+        if not (is_enabled(state) and policy.logical.keeps(slot.name, SlotSpec(slot.database, slot.plugin))):
+            return False
+        with suppress(OSError):
+            mark = read_mark(slot_directory(self._data_dir, slot.name))
+            return mark is None or not mark.number  # otherwise it was kept, and is being dropped
+        return True
+
     def observe(
         self,
         state: ClusterState,
@@ -132,6 +144,7 @@ class LogicalWatch:
         unpinned = self._unpinned(state, answer)
         return replace(
             known,
+            new=frozenset(s.name for s in logical if not may_hang(seen.storage) and self._is_new(state, policy, s)),
             undeclared=self._undeclared(state, policy, seen),
             unpinned=unpinned,
             catalog_xmin=proof.oldest_needed(self._copies, answer.transactions) if unpinned else 0,

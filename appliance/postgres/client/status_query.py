@@ -76,6 +76,7 @@ SELECT row_to_json(seen) FROM (
     (SELECT json_agg(slot) FROM (
       SELECT slot_name, slot_type, active, active_pid, wal_status, restart_lsn,
         xmin IS NOT NULL OR catalog_xmin IS NOT NULL AS has_xmin, database,
+        CASE WHEN NOT temporary AND confirmed_flush_lsn IS NOT NULL THEN plugin END AS plugin,
         CASE WHEN slot_type = 'logical' THEN to_jsonb(s) -> 'failover' END AS failover
       FROM pg_replication_slots AS s
     ) AS slot) AS slots,
@@ -137,6 +138,8 @@ class Slot:
     database: str = ""
     failover: bool = False
     """PostgreSQL 17 holds only logical slots with this flag back."""
+    plugin: str = ""
+    """Empty for a slot that is physical, temporary, or still being created."""
 
 
 @frozen
@@ -296,6 +299,7 @@ def _slot(row: dict[str, Any]) -> Slot:
         active_pid=row.get("active_pid") or 0,
         has_xmin=bool(row.get("has_xmin")),
         database=row.get("database") or "",
+        plugin=row.get("plugin") or "",
         failover=bool(row.get("failover")),
     )
 

@@ -342,3 +342,9 @@ def test_the_message_names_peers_that_are_away():
     message = next(p.message for p in look(value).problems if p.code == "quorum.none")
     assert "9.0 s" in message
     assert "pg1, pg3" in message
+
+
+@pytest.mark.parametrize("changes", [{"age_s": 60.0}, {"lsn": 0, "in_recovery": None}])
+def test_the_lag_behind_a_primary_without_a_current_position_is_unknown(changes):
+    members = look(with_report("pg1", me="pg2", **changes)).members
+    assert {(each.lag_bytes, each.replay_lag_bytes) for each in members} == {(None, None)}

@@ -129,3 +129,9 @@ def test_the_dry_run_of_a_drop_says_how_much_the_consumer_loses():
     for known, words in (({"pg1": replace(reports["pg1"], report=report)}, "2.0 kB of WAL"), ({}, "unknown")):
         context = RequestContext("x1", ORDER, Right.ADMIN, True, KEPT, known, None, NOW_S, 1.0, lambda _: "")
         assert words in SPEC.checks(DropSlot("cdc"), context)[-1].detail
+
+
+def test_a_switchover_needs_a_slot_that_is_newer_than_the_log_or_the_last_check():
+    assert refused(PG2_WAITS | heard(having("pg1"))) == ["candidate.slots"]
+    created = replace(having("pg1", copy()), new_slots=frozenset({"new"}))
+    assert refused(PG2_WAITS | heard(created), "pg3") == ["candidate.slots"]
