@@ -59,7 +59,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.name }} was damaged three times in 30 days, so its disk is probably failing"
-          description: "Replace the disk, then run `appliance reinit MEMBER` for the member. It is not repaired automatically."
+          description: "Replace the disk, then run `appliance reinit MEMBER`. It is not repaired automatically."
       - alert: ApplianceWraparound
         expr: appliance_xid_age > 1500000000 or appliance_multixact_age > 1500000000
         for: 5m
@@ -276,7 +276,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }}: slot {{ $labels.slot }} is not read, and lags by {{ $value | humanize1024 }}B"
-          description: "Start its consumer, or run `appliance slots drop NAME`. The members retain this WAL on their disks."
+          description: "Start its consumer, or run `appliance slots drop NAME`. The members retain this WAL on disk."
       # The backup rules are silent unless backups are enabled. Their age limits suit the default schedule.
       # The end of the recovery window is the last archived commit. It stands still on an idle database, so no rule
       # uses its age. A standby site takes no backups, so the rules that wait for a new one exclude it.

@@ -163,7 +163,7 @@ def test_the_config_module_sees_each_declaration_until_it_is_stored(load):
     assert list(config.differences(config_input.changed(stored, wanted, whole=False).document, wanted)) == []
     dropping = {"roles": {"readers": {"absent": True}}}
     assert list(config.differences(dropping, {"roles": {"readers": {}}})) == [("roles.readers.absent", True, None)]
-    assert config.secrets([wanted, {"password": "hunter2"}]) == {"hunter2"}
+    assert sys.modules[config.Discreet.__module__].secrets([wanted, {"password": "hunter2"}]) == {"hunter2"}
 
 
 def test_a_standby_cluster_is_ready_while_it_follows_its_source(load):

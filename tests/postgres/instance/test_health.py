@@ -68,7 +68,7 @@ def test_a_changed_sort_order_is_a_fault_until_the_indexes_are_rebuilt(checks, r
     checks.restart_node()
     fault = checks.after()["collation.differs"]
     assert (fault.critical, "public.words_pkey in database shop" in fault.message) == (True, True)
-    checks.sql("REINDEX TABLE public.words", fault.hint.split("`")[1])
+    checks.sql(*fault.hint.split("`")[1::2])
     assert checks.after() == {}
 
     checks.sql(
@@ -77,7 +77,7 @@ def test_a_changed_sort_order_is_a_fault_until_the_indexes_are_rebuilt(checks, r
     )
     fault = checks.after()["collation.differs"]
     assert "instead of 2.27" in fault.message
-    checks.sql(fault.hint.split("`")[1])
+    checks.sql(*fault.hint.split("`")[1::2])
     assert checks.after() == {}
 
     checks.member.sql(f"CREATE COLLATION public.english (locale = '{host_faults.LOCALE}')")
