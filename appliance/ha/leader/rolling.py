@@ -11,14 +11,17 @@ from appliance.cluster.records import NOTHING, Operation, OperationKind, Phase, 
 from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
+from appliance.ha.admission.primary_change import target_of
 from appliance.ha.admission.restart import chosen, lowered, order, restart_checks, rolls, undecided
 from appliance.ha.election.cascade import donor
 from appliance.ha.election.eligibility import describe, switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
+from appliance.ha.leader.switchover import begin_due
 from appliance.ha.model.checks import first_failed, refusal
 from appliance.ha.model.damage import NEEDS_SPACE
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_config
+from appliance.ha.model.requests import Switchover
 from appliance.ha.model.situation import Plan, Situation, fresh
 
 HAND_OVER_WAIT_S = 30.0
@@ -169,20 +172,19 @@ def begin_scheduled(now: Situation) -> Plan | None:
 
 def _begin(now: Situation, operation: Operation) -> Plan | None:
     """Start the operation if it passes the checks that a new request would face."""
-    members, rolling, late_s = tuple[str, ...](), False, now.wall_s - (operation.due_unix_s or 0.0)
-    if operation.wish is not None:
-        failed = first_failed(restart_checks(now.state, now.reports, operation.wish))
-        members = order(now.state, now.reports, chosen(now.state, now.reports, operation.wish))
-        rolling = rolls(now.state, now.reports, operation.wish)
+    late_s = now.wall_s - (operation.due_unix_s or 0.0)
+    epoch = now.state.appointment.epoch if now.state.appointment is not None else 0
+    if (wish := operation.wish) is None:
+        failed, command = begin_due(now, operation, epoch)
     else:
-        failed = refusal(switchover_checks(now.state, now.reports, now.policy, operation.target))
+        failed = first_failed(restart_checks(now.state, now.reports, wish))
+        members = order(now.state, now.reports, chosen(now.state, now.reports, wish))
+        command = BeginScheduled(operation.id, epoch, now.wall_time, members, rolls(now.state, now.reports, wish))
     if late_s > MISSED_S:
         why = f": {failed.code}: {describe(failed)}" if failed is not None else ""
         return _end(now, operation, Phase.FAILED, f"it was due {late_s:.0f} s ago and could not start{why}")
     if failed is not None or (now.leader.config_s <= FRESH_S and loading_config(now.state, now.reports)):
         return None
-    epoch = now.state.appointment.epoch if now.state.appointment is not None else 0
-    command = BeginScheduled(operation.id, epoch, now.wall_time, members, rolling)
     return Plan(f"{operation.kind} {operation.id} is due", (command,))
 
 
@@ -235,10 +237,12 @@ def _watch(rollout: Rollout, now: Situation, operation: Operation, step: Step) -
         return Plan(f"{operation.kind} {operation.id}: {step.member} is back", (command,))
     if seen is not None and (failure := rollout.failure(now, seen.report)):
         return _end(now, operation, Phase.FAILED, failure)
-    if step.by_switchover:
-        return _switch_over(now, operation, step)
+    if step.by_switchover and ((move := _switch_over(now, operation, step)) or now.state.running_operation()):
+        return move
     unmoved = seen is not None and rollout.current(seen.report) == step.replaces
     late_s, limit_s = now.leader.waits_s.get(operation.id, 0.0), rollout.limit_s(now, operation, unmoved)
+    if step.by_switchover:  # neither the switchover nor a rewind or copy after it is limited here
+        late_s = 0.0 if seen is not None and seen.report.progress else min(late_s, now.leader.epoch_s)
     if limit_s is None or late_s <= limit_s:
         return None
     doing = "it is not reporting" if seen is None else seen.report.trouble or seen.report.doing
@@ -258,6 +262,9 @@ def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | Non
     """Run the primary's step of a rolling restart as a separate switchover, which restarts it as a standby."""
     name = f"{operation.id}-{sum(s.done for s in operation.steps)}"
     move = next((o for o in now.state.operations if o.id == name), None)
+    reason = f"rolling restart {operation.id}"
+    if move is not None and move.reason != reason:
+        return _end(now, operation, Phase.FAILED, f"another operation has the ID {name}; request the restart again")
     if move is not None:
         failed = move.phase.ended and move.phase is not Phase.DONE
         detail = f"the switchover from {step.member} failed: {move.message}"
@@ -269,8 +276,8 @@ def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | Non
         id=name,
         kind=OperationKind.SWITCHOVER,
         requester=operation.requester,
-        reason=f"rolling restart {operation.id}",
-        target="",
+        reason=reason,
+        target=target_of(Switchover(), now),
         epoch=held.epoch,
         at=now.wall_time,
     )

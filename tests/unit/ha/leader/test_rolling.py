@@ -326,7 +326,7 @@ def test_a_member_with_an_old_or_missing_report_is_not_left_out_of_a_pending_res
 
 def after_waiting(present, reports):
     now = situation(present, reports)
-    return replace(now, leader=replace(now.leader, waits_s={"r1": HAND_OVER_WAIT_S + 1}))
+    return replace(now, leader=replace(now.leader, epoch_s=99.0, waits_s={"r1": HAND_OVER_WAIT_S + 1}))
 
 
 @pytest.mark.parametrize(("on_primary", "phase"), [({}, Phase.FAILED), (LOWER, Phase.DONE)])
@@ -344,3 +344,14 @@ def test_a_standby_replays_the_primarys_lower_limit_before_it_restarts():
     assert plan(situation(asked(), behind)).commands == ()
     for now in (situation(asked(), level), after_waiting(asked(), behind)):
         assert proposed(now)[0] == BeginStep("r1", "pg3", "new", AT)
+
+
+@pytest.mark.parametrize(("reason", "detail"), [("rolling restart r1", "has not come back"), ("", "has the ID r1-0")])
+def test_a_rolling_restart_does_not_wait_for_ever_after_a_switchover(reason, detail):
+    present = asked(replace(RESTART, members=("pg1",), rolling=True, wish=RestartWish(timeout_s=5.0)))
+    for _ in range(2):
+        _, present = proposed(situation(present, OLD))
+    restart, move = present.operations
+    present = replace(present, operations=(restart, replace(move, phase=Phase.DONE, reason=reason)))
+    command, _ = proposed(after_waiting(present, OLD))
+    assert (command.phase, detail in command.detail) == (Phase.FAILED, True)
