@@ -69,6 +69,13 @@ def test_a_refusal_names_the_object_and_stops_nothing(cluster, schema, options, 
         session.execute("SELECT")
 
 
+def test_a_function_with_the_path_of_an_old_library_is_named(cluster):
+    ((directory,),) = cluster.primary().order("SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")
+    cluster.primary().order(f"CREATE FUNCTION autoinc() RETURNS trigger LANGUAGE c AS '{directory}/autoinc.so'", "app")
+    refused = words(cluster.upgrade(code=4))
+    assert all(text in refused for text in ("public.autoinc() in database app", "AS '$libdir/autoinc'"))
+
+
 def test_a_rollback_waits_for_a_failing_apply_worker_and_returns_the_stored_rows(cluster):
     primary = cluster.primary()
     primary.order(CARRIED, "app")

@@ -37,8 +37,11 @@ _KEEPS_LOGICAL_STATE = 17
 """pg_upgrade keeps the logical slots and the subscriptions' positions of a source of this version or later."""
 _SPARE_BYTES = 128 << 20
 _BACKLOG_FILES = 16
-_LIBRARIES = "SELECT DISTINCT probin FROM pg_proc WHERE prolang = 13 AND oid >= 16384"
-_PLUGINS = "SELECT DISTINCT plugin FROM pg_replication_slots WHERE slot_type = 'logical'"
+_LIBRARIES = """
+SELECT probin, format('function %s in database %s', min(oid)::regprocedure, current_catalog)
+FROM pg_proc WHERE prolang = 13 AND oid >= 16384 GROUP BY probin
+"""
+_PLUGINS = "SELECT plugin, 'slot ' || slot_name FROM pg_replication_slots WHERE slot_type = 'logical'"
 _CATALOG_BYTES = """
 SELECT sum(pg_total_relation_size(oid)) FROM pg_class
 WHERE relkind = 'r' AND oid < 16384 AND relname <> 'pg_largeobject'
@@ -215,8 +218,11 @@ def _extensions(spec: UpgradeSpec, server: Server, trial: Server) -> _Found:
         elif available[name] != version and spec.member == spec.plan.primary:
             action = "is updated" if spec.plan.update_extensions else "can be updated (--update-extensions)"
             yield "upgrade.extension", True, f"extension {name} {version} {action} to {available[name]}"
-    for (library,) in sorted({*server.everywhere(_LIBRARIES), *server.ask(_PLUGINS)}):
+    users = {row[0]: row[1] for row in (*server.everywhere(_LIBRARIES), *server.ask(_PLUGINS))}
+    for library, user in sorted(users.items()):
         try:
             trial.ask(trial.ask("SELECT format('LOAD %L', $1::text)", parameters=(library,))[0][0])
         except PostgresError as error:
-            yield "upgrade.library", False, f"library {library} cannot be loaded ({error}); {remedy}"
+            relative = f"re-create its functions with AS '$libdir/{Path(library).stem}'"
+            fix = relative if library.startswith("/") else remedy
+            yield "upgrade.library", False, f"library {library} cannot be loaded for {user} ({error}); {fix}"
