@@ -28,6 +28,8 @@ FROM (SELECT ROW(q.*)::text COLLATE "C" FROM ({}) q OFFSET 0) lines (line)
 _CATALOGS = {
     "extension version": "SELECT extname, extversion FROM pg_extension",
     "large object privileges": "SELECT oid, lomowner::regrole, lomacl FROM pg_largeobject_metadata",
+    "inherited columns": """SELECT attrelid::regclass, array_agg(attname ORDER BY attnum) FROM pg_attribute
+        WHERE attnum > 0 AND NOT attisdropped GROUP BY 1 HAVING max(attinhcount) > 0""",
     "role": "SELECT rolname, rolsuper, rolcanlogin, rolbypassrls FROM pg_roles WHERE oid >= 16384",
     "database": """SELECT 'properties', datdba::regrole, encoding, datcollate, datctype,
         ARRAY(SELECT unnest(coalesce(datacl, acldefault('d', datdba)))::text ORDER BY 1)

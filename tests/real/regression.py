@@ -85,10 +85,17 @@ class Regression(Production):
         "unlogged": "public.spgist_unlogged_tbl",
     }
     refused_tables: ClassVar = {"unlogged": r"spgist_unlogged_tbl.* is unlogged.*; "}
-    omissions: ClassVar = {r"publications.*dump_pub_all": "PUBLICATION "}
+    omissions: ClassVar = {
+        r"publications.*dump_pub_all": "PUBLICATION ",
+        r"inherited columns move.*b_star": "inherited columns ",
+    }
     upgrade_refusals = (
-        Refusal(r"library \S+/refint\.so", _RELATIVE_LIBRARIES),
+        Refusal(r"function \S*autoinc.*\$libdir/autoinc", _RELATIVE_LIBRARIES),
         Refusal(r"tab_core_types", "ALTER TABLE tab_core_types ALTER aclitem TYPE text"),
+        Refusal(
+            r"must not be a generated column.*gtest_normal_child",
+            ";".join(f"ALTER TABLE gtest_normal_child{end} NO INHERIT gtest_normal" for end in ("", "2")),
+        ),
     )
     rollback_refusals = (
         Refusal(r"would fail on public\.\w+.* add a primary key.* REPLICA IDENTITY FULL", _each(_KEYLESS, _IDENTITY)),

@@ -29,6 +29,7 @@ CHANGES = {
     "UPDATE t SET amount = amount + 2e-17": ("rows", "public.t"),
     "TRUNCATE bag; INSERT INTO bag VALUES (1), (2), (2)": ("rows", "public.bag"),
     "INSERT INTO child TABLE bag; TRUNCATE ONLY bag": ("rows", "public.bag"),
+    "ALTER TABLE bag ADD more int": ("inherited columns", "public.child"),
     "TRUNCATE cache": ("unlogged rows", "public.cache"),
     "REFRESH MATERIALIZED VIEW m": ("rows", "public.m"),
     "REFRESH MATERIALIZED VIEW m WITH NO DATA": ("rows", "public.m"),

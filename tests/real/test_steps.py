@@ -69,12 +69,13 @@ def extract(production, *options, code=0):
 
 
 def extracted(production, expected, omissions, *options):
-    """Extract into a new database. Return `expected` without the omissions that the command named, and the contents."""
+    """Extract into a new database. Return `expected` and its contents, without the omissions that were named."""
     try:
         output = extract(production, *options)
         named = [objects for message, objects in omissions.items() if re.search(message, output)]
         left_out = {key for key in expected for objects in named if re.match(objects, " ".join(key))}
-        return {key: expected[key] for key in expected.keys() - left_out}, logged(production.contents(database="x"))
+        found = logged(production.contents(database="x"))
+        return [{key: each[key] for key in each.keys() - left_out} for each in (expected, found)]
     finally:
         production.sql("DROP DATABASE IF EXISTS x (FORCE)")
 
@@ -123,6 +124,7 @@ class Steps:
             ((path, blocks),) = production.sql(
                 f"SELECT pg_relation_filepath('{relation}'), pg_relation_size('{relation}') / 8192"
             )
+            assert blocks, relation
             damage(node.data_dir / path, kind, blocks // 2)
             wanted.add((node.name, path))
         found = re.findall(r"^ *(n\d) .* ((?:base|global)/\S+)", production.appliance(*VERIFY, code=1), re.MULTILINE)
