@@ -1,6 +1,7 @@
 """An operation stores its request, and the later checks read it."""
 
 from dataclasses import make_dataclass, replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,17 +9,21 @@ from appliance.cluster.apply import apply
 from appliance.cluster.backup.values import Selection, Target
 from appliance.cluster.codec import decode_state, encode_state
 from appliance.cluster.commands import SetPause
+from appliance.cluster.joint.roles import leading_link
+from appliance.cluster.joint.values import Standing
 from appliance.cluster.receipts import ARGUMENTS_LIMIT, RECEIPTS_KEPT
 from appliance.cluster.records import Phase, Right
 from appliance.features.backup.rules.recovery import ExtractRequest
+from appliance.features.link.joint import Joints
 from appliance.features.upgrade.rules.admission import UpgradeRequest
 from appliance.ha.admission.idempotency import OPERATIONS, digest_of, may_have_started, with_request
+from appliance.ha.admission.joint import Share
 from appliance.ha.leader.operations import KINDS, spec_of
 from appliance.ha.leader.rolling import begin_scheduled
 from appliance.ha.leader.switchover import CHECKPOINT_WAIT_S, advance_operation
 from appliance.ha.model.requests import Switchover, request_of
-from tests.unit.cluster import zones
-from tests.unit.cluster.backups import after, refusal
+from tests.unit.cluster import citus, zones
+from tests.unit.cluster.backups import after, enabled, refusal
 from tests.unit.cluster.building import PLAN, REST, state
 from tests.unit.cluster.format_4 import SCHEDULE, requested
 from tests.unit.features.slots.building import copy, having, keeping
@@ -126,3 +131,16 @@ def test_a_scheduled_switchover_selects_the_member_of_its_zone_when_it_is_due():
     (begin,) = begin_scheduled(replace(situation(scheduled, reports), wall_s=101.0)).commands
     target = after(scheduled, begin).running_operation().target
     assert (target != first, zones.ZONES[target]) == (True, "west")
+
+
+def test_a_cluster_that_joins_an_operation_stores_its_own_request():
+    present, proposed = replace(enabled(citus.worker()), format=4), []
+    request = replace(STARTING["restore"][0], share=Share(relayed=True))
+    cluster = SimpleNamespace(
+        view=lambda: SimpleNamespace(state=present), propose=lambda each, _: proposed.append(each)
+    )
+    joints = Joints(SimpleNamespace(cluster=cluster), None)
+    joints.examine(request, context := healthy(present), {})
+    joints.join(leading_link(present), Standing(context.id))
+    joined = after(present, *proposed)
+    assert (joined.joint.standing.id, request_of(joined.running_task(), type(request))) == (context.id, request)
