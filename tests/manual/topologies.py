@@ -38,7 +38,7 @@ REQUESTS = {
 }
 _INTRODUCTION = """# Features by topology
 
-This table shows where each command is accepted, once all clusters use state format 3. It is generated from the
+This table shows where each command is accepted, once all clusters use state format 4. It is generated from the
 checks of the requests. *All clusters* means that the command also covers the linked ones. A refusal has its
 [reason code](refusals.md), and its message names the way out.
 
@@ -49,13 +49,13 @@ standby cluster without a link keeps none.
 
 def outcome(request, topology):
     """Return the failed check or None, and whether the request covers other clusters."""
-    present = replace(topology(), format=3)
+    present = replace(topology(), format=4)
     if present.standby is None or present.site is not None:  # a standby cluster has neither backups nor slots
         document = {**present.config.document, "backup": {"enabled": True}}
         present = replace(
             enabled(present),
             config=replace(present.config, document=document),
-            format=3,
+            format=4,
             logical_slots=(CASES["drop slot"][1] if request.kind == "drop_slot" else present).logical_slots,
         )
     context, spec = healthy(present), spec_of(request.kind)

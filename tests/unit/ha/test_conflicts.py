@@ -83,8 +83,8 @@ CASES = {
         for r in (ExpireRequest(), VerifyRequest(), PinRequest("a"), UnpinRequest("a"))
     },
     **{r.__name__: (r(Selection()), replace(PLAIN, format=3)) for r in (FindRequest, OpenRequest, ExtractRequest)},
-    "verify": (VerifyPages(), replace(PLAIN, format=3)),
-    "repair": (RepairPages(), replace(PLAIN, format=3, integrity=Integrity(members={"pg2": DAMAGED}))),
+    "verify": (VerifyPages(), replace(PLAIN, format=4)),
+    "repair": (RepairPages(), replace(PLAIN, format=4, integrity=Integrity(members={"pg2": DAMAGED}))),
     "close": (CloseRequest(), replace(PLAIN, format=3, backups=replace(PLAIN.backups, artifacts=(OPENED.artifact,)))),
     "restore": (replace(RESTORE, member="pg2", plan=PLAN), PLAIN),
     "finish adoption": (AdoptRequest("finish"), adoptions.adopted()),
