@@ -107,7 +107,8 @@ class Production(UpgradeCluster):
             expect_equal(logged(expected), logged(self.contents(node)))
 
     def respelled(self, expected: Contents) -> Contents:
-        with plain_server(self.directory, self.programs(major_of(self.primary())), self.parameters) as login:
+        parameters = {**self.parameters, "pgaudit.log": "none"}  # or PostGIS cannot be installed
+        with plain_server(self.directory, self.programs(major_of(self.primary())), parameters) as login:
             return judge.reloaded(self.new.directory, expected, login)
 
 
