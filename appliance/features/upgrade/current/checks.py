@@ -97,7 +97,11 @@ def _rules(spec: UpgradeSpec) -> Iterator[_Rule]:
         yield False, forced, f"{{}} forces row level security; set NO FORCE ROW LEVEL SECURITY, or {without}"
     if spec.plan.old_major >= 16:
         yield False, f"{sql.TABLES} AND {_REVOKED}", "changes are applied as the owner of {}; grant it all privileges"
-    yield False, f"{sql.TABLES} AND relam <> 2", f"only heap tables are replicated, and not {{}}; {without}"
+    yield (
+        False,
+        f"{sql.TABLES} AND relam <> 2",
+        f"only heap tables are replicated, and not {{}}; convert them, or {without}",
+    )
     fired = "the ALWAYS or REPLICA triggers of {} would fire on the kept member; make them ordinary triggers"
     yield False, f"{sql.TABLES} AND {_TRIGGERS}", fired
     large = f"large objects, such as {{}}, are not replicated; remove them, or {without}"

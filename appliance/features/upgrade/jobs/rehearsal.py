@@ -19,6 +19,7 @@ from appliance.features.upgrade.rules.messages import REHEARSAL_LIMIT_S, Upgrade
 from appliance.ha.model.checks import Check
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
 
 _RESULT = Path("rehearsed")
@@ -47,7 +48,13 @@ def rehearse(spec: UpgradeSpec, progress: Progress) -> UpgradeChecked:
                 return UpgradeChecked(tuple(failed[:_SHOWN]))
             create_like(spec, server, spec.new, new)
             began_s = time.monotonic()
-            pg_upgrade(spec, old, new, server.owner(), progress)
+            try:
+                pg_upgrade(spec, old, new, server.owner(), progress)
+            except PostgresError:  # it stops at the first object, and does not name the database
+                shutil.rmtree(new)
+                if failed := _try_restore(spec, server, directory):
+                    return UpgradeChecked(tuple(failed[:_SHOWN]))
+                raise
             seconds = time.monotonic() - began_s
             _RESULT.write_text("" if errors else f"{key} {seconds}")
             untested = f"; {len(errors)} statements were only restored into the new version" if errors else ""
