@@ -131,6 +131,7 @@ def _limits(spec: UpgradeSpec, server: Server, count: int) -> Iterator[str]:
         remedy = "suspend it with --set postgresql.parameters.pg_partman_bgw.dbname=null, or in its own file"
         yield f"pg_partman_bgw would write and create partitions as soon as the new version starts; {remedy}"
     off = "SELECT FROM pg_db_role_setting, unnest(setconfig) AS s WHERE s ~* '^event_triggers=(of|[fn0])'"
+    off += f" AND setrole::regrole::text NOT IN {sql.OWN_ROLES}"
     if wanted.get("event_triggers", "").lower().startswith(("of", "f", "n", "0")) or server.ask(off):
         yield "event_triggers = off would hide schema changes; reset it for the server, its roles and its databases"
     used = int(server.column("SELECT count(*) FROM pg_replication_slots")[0])

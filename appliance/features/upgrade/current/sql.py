@@ -134,13 +134,13 @@ DROP_SLOTS = f"SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replicatio
 SLOTS = f"""
 SELECT slot_name, active_pid, confirmed_flush_lsn, pg_current_wal_flush_lsn() {_OWN_SLOTS} AND wal_status <> 'lost'
 """
-_OWN_ROLES = f"('{REPLICATION_ROLE}', '{REWIND_ROLE}')"
+OWN_ROLES = f"('{REPLICATION_ROLE}', '{REWIND_ROLE}')"
 SHARED = f"""
 SELECT md5(string_agg(line, ' ' ORDER BY line COLLATE "C")) FROM (
   SELECT (to_jsonb(r) - 'rolvaliduntil')::text || concat(extract(epoch FROM rolvaliduntil))
-  FROM pg_authid r WHERE rolname NOT IN {_OWN_ROLES}
-  UNION ALL SELECT m::text FROM pg_auth_members m WHERE member::regrole::text NOT IN {_OWN_ROLES}
-  UNION ALL SELECT s::text FROM pg_db_role_setting s WHERE setrole::regrole::text NOT IN {_OWN_ROLES}
+  FROM pg_authid r WHERE rolname NOT IN {OWN_ROLES}
+  UNION ALL SELECT m::text FROM pg_auth_members m WHERE member::regrole::text NOT IN {OWN_ROLES}
+  UNION ALL SELECT s::text FROM pg_db_role_setting s WHERE setrole::regrole::text NOT IN {OWN_ROLES}
   UNION ALL SELECT p::text FROM pg_parameter_acl p
   UNION ALL SELECT t::text FROM pg_tablespace t
   UNION ALL SELECT d::text FROM pg_shdescription d
