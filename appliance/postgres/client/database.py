@@ -28,6 +28,8 @@ class Database:
     name: str = "postgres"
     encoding: str = "UTF8"
     settings: tuple[str, ...] = ()
+    inherited: tuple[str, ...] = ()
+    """the parameters that keep the user's value"""
 
     def named(self, name: str) -> "Database":
         return replace(self, name=name)
@@ -39,7 +41,8 @@ class Database:
     @property
     def conninfo(self) -> str:
         """For sessions that ignore the user's timeouts and defaults."""
-        options = " -c ".join((session_options(self.major), *_SETTINGS, *self.settings))
+        fixed = (each for each in _SETTINGS if each.partition("=")[0] not in self.inherited)
+        options = " -c ".join((session_options(self.major), *fixed, *self.settings))
         return f"{self.dsn} {keywords({'options': options})}"
 
     @contextmanager

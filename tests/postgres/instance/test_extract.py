@@ -125,6 +125,23 @@ def test_tables_come_with_what_they_need(shop):
             shop.extract(name, into="")
 
 
+def test_a_load_uses_the_time_zone_of_the_database_and_runs_no_check(shop):
+    shop.sql("""ALTER DATABASE shop SET TimeZone = 'JST-9'; SET TimeZone = 'JST-9';
+        CREATE FUNCTION day_of(timestamptz) RETURNS date IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1::date; END';
+        CREATE TABLE calls (who text); CREATE SEQUENCE numbers START 7; CREATE DOMAIN required AS int NOT NULL;
+        CREATE FUNCTION noted() RETURNS bool LANGUAGE sql AS 'INSERT INTO public.calls VALUES (user) RETURNING true';
+        CREATE TABLE other (n required); CREATE MATERIALIZED VIEW m AS SELECT n FROM (SELECT) x LEFT JOIN other ON true;
+        CREATE TABLE named ();
+        CREATE TABLE t (at timestamptz CHECK (noted()), lo text, r regclass[], id int DEFAULT nextval('numbers'::text));
+        INSERT INTO t VALUES ('2020-01-02 01:00', lo_create(0), '{named}'); CREATE INDEX ON t (day_of(at))""")
+    assert "all large objects" in shop.extract("t", "m")
+    indexed = "SET TimeZone = 'JST-9'; SET enable_seqscan = off; SELECT id FROM t WHERE day_of(at) = '2020-01-02'"
+    assert shop.sql(indexed, "copy") == [(7,)]
+    assert shop.sql("SELECT n, (SELECT count(*) FROM calls), nextval('numbers') FROM m", "copy") == [(None, 1, 8)]
+    with pytest.raises(psycopg.errors.NotNullViolation):
+        shop.sql("INSERT INTO other VALUES (NULL)", "copy")
+
+
 def test_rows_are_delivered_although_objects_fail_and_a_second_attempt_says_the_same(shop):
     shop.sql("""CREATE FUNCTION f(int) RETURNS int IMMUTABLE RETURN $1; CREATE TABLE t AS VALUES (1), (2);
         CREATE UNIQUE INDEX broken ON t (f(column1)); CREATE INDEX sound ON t (column1);

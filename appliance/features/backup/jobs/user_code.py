@@ -38,8 +38,8 @@ def without_event_triggers(database: Database) -> Iterator[Ask]:
 def without_checks(database: Database) -> Iterator[None]:
     """Make the checks of tables and domains pass. After an error the database must be dropped.
 
-    A check may read the clock or another table, and then rejects stored rows. Dropping and adding it would lose its
-    inheritance and its comment.
+    A check may read the clock or another table, and then rejects stored rows. It would also run as the superuser.
+    Dropping and adding it would lose its inheritance and its comment. An outer join can store NULL in any domain.
     """
     with database.session() as ask:
         ask("CREATE TEMP TABLE saved AS SELECT oid, conbin FROM pg_constraint WHERE contype = 'c' AND oid >= 16384")
@@ -48,7 +48,10 @@ def without_checks(database: Database) -> Iterator[None]:
             "UPDATE pg_constraint SET conbin = (SELECT conbin FROM pg_constraint WHERE conrelid = 'saved'::regclass)"
             " WHERE oid IN (SELECT oid FROM saved)"
         )
+        domains = ask("UPDATE pg_type SET typnotnull = false WHERE typnotnull AND oid >= 16384 RETURNING oid")
         yield
+        for domain in domains:
+            ask("UPDATE pg_type SET typnotnull = true WHERE oid = $1", *domain)
         ask("UPDATE pg_constraint c SET conbin = saved.conbin FROM saved WHERE c.oid = saved.oid")
         ask("DROP TABLE saved")
 

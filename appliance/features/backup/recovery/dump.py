@@ -112,7 +112,10 @@ def write_dump(
     )
     rows = {each.name: counts.get(each.name, 0) for each in relations if each.oid in chosen}
     progress.phase("running pg_dump")
+    if tables and not large and database.ask("SELECT FROM pg_largeobject_metadata LIMIT 1"):
+        notes.append(("left out, since no column of type oid refers to one (omit --table)", "all large objects"))
     if needs is None:
+        database = replace(database, inherited=("lc_monetary",))  # the user's pg_restore reads money with it
         notes += [("columns whose large objects are left out (--into keeps them)", name) for name in large]
     else:
         views = tuple(each.name for each in relations if each.kind == "m" and not each.extension)

@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Collection, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 from appliance.cluster.json_values import from_json
@@ -26,6 +27,8 @@ _PG_CRON = re.compile(r"[A-Z ]+ (?:cron|- SCHEMA cron|- pg_cron|- EXTENSION pg_c
 _LISTS = frozenset({"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"})
 """Their stored values are lists of quoted names."""
 _LIST_ITEM = re.compile(r'"((?:[^"]|"")*)"|([^\s,]+)')
+_READ_BY_FUNCTIONS = ("TimeZone", "DateStyle", "IntervalStyle", "bytea_output")
+"""Functions that are declared immutable often depend on these. An index built with other values would miss rows."""
 _INCOMPLETE = "; it is incomplete: "
 _COMMENT = "SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = $1"
 _ACTIVITY = """
@@ -91,7 +94,10 @@ def _fill(binaries: Binaries, database: Database, directory: Path, needs: Needs,
         return row
 
     progress.phase("running pg_restore")
-    failed = _restore(Archive(binaries, directory / RESULT, database, activity), needs)
+    list(_apply_settings(database, needs))  # repeated below, because one may name an object of the dump
+    loading = replace(database, inherited=_READ_BY_FUNCTIONS)
+    failed, unaudited = _restore(Archive(binaries, directory / RESULT, loading, activity), needs)
+    audit = [f"CREATE EXTENSION ran with pgaudit.log=none for: {', '.join(unaudited)}"] * bool(unaudited)
     progress.phase("comparing rows")
     relations = [each for each in stored_relations(database) if each.root in needs.digests]
     digests, installed = measure(database, relations)[1], {each.root for each in relations if each.extension}
@@ -105,13 +111,13 @@ def _fill(binaries: Binaries, database: Database, directory: Path, needs: Needs,
     problems += (f"{name}: {error:.200}" for name, error in failed.items())
     if problems:
         return _INCOMPLETE + "; ".join(
-            [f"{counted(len(problems), 'problem')}, listed in its comment", *problems[:1000]]
+            [f"{counted(len(problems), 'problem')}, listed in its comment", *audit, *problems[:1000]]
         )
-    return "".join(f"; {note}" for note in grouped(notes))
+    return "".join(f"; {note}" for note in audit + grouped(notes))
 
 
-def _restore(data: Archive, needs: Needs) -> dict[str, str]:
-    """Return the errors by object. Event triggers come last, so that none fires."""
+def _restore(data: Archive, needs: Needs) -> tuple[dict[str, str], list[str]]:
+    """Return the errors by object, and the extensions that pgaudit did not log. Event triggers come last."""
     database, data_section = data.database, "--data-only" if needs.objects else "--section=data"
     schema = replace(data, file=data.file.with_name(SCHEMA)) if needs.objects else data
     rows = _wanted(data.entries(), needs)
@@ -119,23 +125,31 @@ def _restore(data: Archive, needs: Needs) -> dict[str, str]:
     last = with_parts(entries, {each.identity for each in entries if each.text.startswith("EVENT TRIGGER ")})
     entries = [each for each in entries if each not in last]
     undefined = schema.restore(entries, "--section=pre-data")
-    if any("pgaudit.log" in error for error in undefined.values()):  # PostGIS refuses to be installed under it
-        extensions = [each for each in undefined if each.text.startswith("EXTENSION ")]
-        unaudited = replace(schema, database=replace(database, settings=("pgaudit.log=none",)))
-        unaudited.restore(extensions, "--section=pre-data")
+    unaudited = list[Entry]()
+    # PostGIS refuses to be installed under pgaudit. An extension that needs it can say so only in the next round.
+    while refused := [
+        each
+        for each, error in undefined.items()
+        if each.text.startswith("EXTENSION - postgis") and "pgaudit.log" in error and each not in unaudited
+    ]:
+        quiet = replace(schema, database=replace(database, settings=("pgaudit.log=none",)))
+        quiet.restore(refused, "--section=pre-data")
+        unaudited += refused
         undefined = schema.restore(undefined, "--section=pre-data")
     with with_search_path(database, needs.search_path):
-        unfilled = data.restore(rows, data_section)
+        with without_checks(database):
+            unfilled = data.restore(rows, data_section)
         # A definition may need the search path, or the rows of an extension's table.
         undefined = {each: undefined[each] for each in schema.restore(undefined, "--section=pre-data")}
-        views = _fill_views(data, needs, needs.views or ())
-        if unfilled or views:
+        if unfilled:
             with without_checks(database):
-                unfilled, views = data.restore(unfilled, data_section), _fill_views(data, needs, views)
+                unfilled = data.restore(unfilled, data_section)
+        views = _fill_views(data, needs, needs.views or ())
         failed = undefined | unfilled | schema.restore(entries, "--section=post-data")
         views = _fill_views(data, needs, views)  # one that relies on a primary key exists only now
     failed |= schema.restore(last, "--section=post-data")
-    return {each.text.rpartition(" ")[0]: error for each, error in failed.items()} | views
+    errors = {each.text.rpartition(" ")[0]: error for each, error in failed.items()}
+    return errors | views, [each.text.split()[2] for each in unaudited]
 
 
 def _wanted(entries: list[Entry], needs: Needs) -> list[Entry]:
@@ -145,12 +159,13 @@ def _wanted(entries: list[Entry], needs: Needs) -> list[Entry]:
 
 def _fill_views(data: Archive, needs: Needs, names: Collection[str]) -> dict[str, str]:
     failed = {}
-    for number, name in enumerate(needs.views or ()):
-        try:
-            if name in names:
-                fill_view(data.database, name, number, data.file.parent)
-        except PostgresError as error:
-            failed[name] = _rejection(error)
+    with without_checks(data.database) if names else nullcontext():
+        for number, name in enumerate(needs.views or ()):
+            try:
+                if name in names:
+                    fill_view(data.database, name, number, data.file.parent)
+            except PostgresError as error:
+                failed[name] = _rejection(error)
     return failed
 
 

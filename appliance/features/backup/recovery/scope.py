@@ -61,6 +61,10 @@ _BODIES = """
     SELECT '1255 ' || p.oid, nspname, prosrc FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
     WHERE p.oid >= 16384 AND prolang > 13
         AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))
+    UNION ALL SELECT '2604 ' || d.oid, nspname, found[1]
+    FROM pg_attrdef d JOIN pg_class c ON c.oid = adrelid JOIN pg_namespace n ON n.oid = relnamespace,
+        regexp_matches(pg_get_expr(adbin, adrelid), $$'([^']+)'::text[)]::regclass$$, 'g') found
+    WHERE relpersistence <> 't'
 """
 _NAMED = """
     SELECT class || ' ' || id, nspname, name FROM (
@@ -76,12 +80,14 @@ _NAMED = """
     WHERE id >= 16384 AND nspname !~ '^pg_temp'
 """
 _NAMING_COLUMNS = """
-    SELECT format('SELECT DISTINCT ''%s '' || %I::oid FROM ONLY %s WHERE %2$I::oid >= 16384',
+    SELECT format('SELECT DISTINCT ''%s '' || u.id FROM ONLY %3$s t, unnest(ARRAY[t.%2$I]::oid[]) u (id)'
+        ' WHERE u.id >= 16384',
         catalog::regclass::oid, attname, attrelid::regclass)
     FROM pg_attribute JOIN (VALUES ('regclass', 'pg_class'), ('regtype', 'pg_type'), ('regproc', 'pg_proc'),
         ('regprocedure', 'pg_proc'), ('regnamespace', 'pg_namespace'), ('regconfig', 'pg_ts_config'),
         ('regdictionary', 'pg_ts_dict'), ('regcollation', 'pg_collation'), ('regoperator', 'pg_operator')
-    ) AS types (type, catalog) ON atttypid = type::regtype JOIN pg_class c ON c.oid = attrelid
+    ) AS types (type, catalog) ON atttypid IN (type::regtype, (type || '[]')::regtype)
+    JOIN pg_class c ON c.oid = attrelid
     WHERE attrelid = ANY ($1::oid[]) AND relispopulated
 """
 """Their values are dumped as names, which must exist for the load."""
@@ -141,7 +147,7 @@ def names_in(source: str) -> set[tuple[str, str]]:
 
 
 def _mentions(database: Database) -> Iterator[tuple[str, str]]:
-    """PostgreSQL records no dependencies for a function whose body is a string."""
+    """PostgreSQL records no dependencies for a function whose body is a string, or for `nextval('name'::text)`."""
     named = defaultdict[str, dict[str, list[str]]](dict)
     for identity, schema, name in database.ask(_NAMED):
         named[name].setdefault(schema, []).append(identity)
