@@ -133,7 +133,7 @@ def write_dump(
     _pg_dump(binaries, database, directory / RESULT, progress, *options)
     what = f"{counted(sum(rows.values()), 'row')} of {counted(len(rows), 'table')} in " if tables else ""
     dumped = f"dumped {what}database {database.name!r} ({size((directory / RESULT).stat().st_size)})"
-    return [dumped, *omissions(database, scope, into=into), *grouped(notes)]
+    return [dumped, *grouped(notes), *omissions(database, scope, into=into)]  # a long result loses its end
 
 
 def _pg_dump(binaries: Binaries, database: Database, file: Path, progress: Progress, *options: str) -> None:
