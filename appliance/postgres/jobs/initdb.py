@@ -1,11 +1,12 @@
 """Create a new cluster with initdb and add the roles in single-user mode, so it is unreachable until complete."""
 
+import os
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 from appliance.postgres.client.conninfo import keywords
-from appliance.postgres.config import subscriptions
+from appliance.postgres.config import subscriptions, upgrade_objects
 from appliance.postgres.config.baseline import keep_originals
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.roles import make_roles
@@ -26,6 +27,8 @@ _INITDB_LIMIT_S = 300.0
 _DIAGNOSTIC = re.compile(r"\b(error|hint|detail|FATAL|PANIC|HINT|DETAIL):")
 _SQL_LIMIT_S = 120.0
 _PROGRAM_LIMIT_S = 3600.0
+_DATABASES = """SELECT encode(convert_to(datname, 'SQL_ASCII'), 'hex') FROM pg_database
+    WHERE datconnlimit <> -2 AND datname <> 'template0'"""
 
 _SINGLE_USER = (
     "exit_on_error=on",
@@ -52,7 +55,7 @@ def initialise(spec: Initialise, progress: Progress, fill: Callable[[Path], None
             fill(data_dir)
         else:
             _create(spec, growing, wal_dir, progress)
-        _finish(spec, growing, progress)
+        _finish(spec, growing, progress, own_program=bool(spec.restore) and fill is None)
     except (PostgresError, OSError, ValueError):
         discard_attempt(data_dir)
         raise
@@ -70,9 +73,11 @@ def _create(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Pro
         keep_originals(growing)
 
 
-def _finish(spec: Initialise, growing: Path, progress: Progress) -> None:
+def _finish(spec: Initialise, growing: Path, progress: Progress, *, own_program: bool) -> None:
     progress.phase("creating roles")
-    _execute(spec, growing)
+    _execute(spec, growing, _statements(spec))
+    if own_program:
+        _remove_upgrade_objects(spec, growing, progress)
     if spec.settings is not None:
         progress.phase("testing the settings")
         try_start(spec.binaries, growing, spec.settings, meanwhile=lambda: _post_bootstrap(spec, growing))
@@ -121,11 +126,22 @@ def _initdb(spec: Initialise, growing: Path, wal_dir: Path | None) -> list[str]:
     ]
 
 
-def _execute(spec: Initialise, growing: Path) -> None:
+def _remove_upgrade_objects(spec: Initialise, growing: Path, progress: Progress) -> None:
+    """They are hidden from pg_dump, and their publication would outlive the upgrade of the backup's cluster."""
+    remove = ("SET lock_timeout = '5s'", upgrade_objects.REMOVE.replace("\n\n", "\n").strip())
+    for encoded in re.findall(r'encode = "(\w+)"', _execute(spec, growing, [_DATABASES])):
+        name = os.fsdecode(bytes.fromhex(encoded))
+        try:
+            _execute(spec, growing, remove, name)
+        except PostgresError as error:
+            progress.note(f"database {name!r} may have the objects {upgrade_objects.NAME} of an upgrade: {error}")
+
+
+def _execute(spec: Initialise, growing: Path, statements: Iterable[str], database: str = "postgres") -> str:
     """Run all statements in single-user mode, stopping at the first error. The caller syncs the directory later."""
     argv = [spec.binaries.tool("postgres"), "--single", "-j", "-F", "-D", str(growing)]
     options = [part for option in _SINGLE_USER for part in ("-c", option)]
-    run([*argv, *options, "postgres"], limit_s=_SQL_LIMIT_S, text="".join(f"{s};\n\n" for s in _statements(spec)))
+    return run([*argv, *options, "--", database], limit_s=_SQL_LIMIT_S, text="".join(f"{s};\n\n" for s in statements))
 
 
 def _statements(spec: Initialise) -> Iterator[str]:

@@ -43,6 +43,7 @@ def expect_disabled(cluster, rows):
     node = cluster["n1"]
     cluster.wait_until(lambda: "subscription feed in database postgres" in str(node.view()), LIMIT_S, "it is reported")
     assert node.order("SELECT subenabled, (SELECT count(*) FROM t) FROM pg_subscription") == [(False, rows)]
+    assert node.order("SELECT oid FROM pg_publication UNION SELECT oid FROM pg_event_trigger") == []
 
 
 @pytest.mark.parametrize("own_program", [False, True])
@@ -81,7 +82,6 @@ def test_a_restored_subscriber_waits_for_the_operator(subscribed, from_open):
     assert "start disabled: feed" in run(node, "restore", *(["--from-open"] if from_open else target), "--yes")
     expect_disabled(cluster, 2)
     assert connections(publisher) == before
-    assert node.order("SELECT oid FROM pg_publication UNION SELECT oid FROM pg_event_trigger") == []
 
     node.order("ALTER SUBSCRIPTION feed SET (slot_name = NONE); DROP SUBSCRIPTION feed; TRUNCATE t")
     place = f"host=127.0.0.1 port={publisher.port}"
