@@ -113,3 +113,9 @@ def test_one_member_with_the_file_from_before_a_truncation_is_overruled():
     for files in permutations((new, new, old)):
         member = files.index(old)
         assert compared(Relation(pages=1, shrinks=True), *files) == {(member, 0): "stale", (member, 1): "surplus"}
+
+
+@pytest.mark.parametrize("rest", [{1: valid(3)}, {1: Page("zeroed"), 2: valid(4)}], ids=["short", "zeroed"])
+def test_the_only_copy_of_a_page_is_not_surplus_without_the_catalog(rest):
+    only, others = {0: valid(2), 1: valid(3), 2: valid(4)}, {0: valid(9), **rest}
+    assert set(compared(Relation(pages=1, shrinks=True), only, others, others).values()) == DISPUTED

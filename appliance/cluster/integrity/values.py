@@ -11,6 +11,8 @@ SINCE_FORMAT = 4
 DIFFERS, UNCONFIRMED = "differs", "unconfirmed"
 """The kinds of a page whose right version is unknown. The members that agree with the leader have UNCONFIRMED."""
 DISPUTED = frozenset({DIFFERS, UNCONFIRMED})
+OUTDATED = frozenset({"stale", "surplus"})
+"""The kinds of a valid page that a majority overrules."""
 NAME_A_SOURCE = "compare the rows on the members, and run `appliance repair --source MEMBER`"
 NEWEST_BUT_CONTESTED = 1
 FILES_KEPT, RUNS_KEPT = 50, 25

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
 
-from appliance.cluster.integrity.values import DIFFERS, NEWEST_BUT_CONTESTED, UNCONFIRMED
+from appliance.cluster.integrity.values import DIFFERS, NEWEST_BUT_CONTESTED, OUTDATED, UNCONFIRMED
 from appliance.features.integrity.messages import Relation
 from appliance.features.integrity.pages import Page
 from appliance.frozen import frozen
@@ -26,7 +26,7 @@ class Verdict:
     """a majority contradicts these members, but cannot overrule them"""
     newest: tuple[str, ...] = ()
     contested: bool = False
-    """another version may be as new as that of `newest`"""
+    """another member has more than a zeroed page to set against `newest`"""
 
     def expected_lsn(self, member: str, lsn: int) -> int:
         """Return the member's `Baseline.sound_lsn`, given the LSN of the newest version."""
@@ -65,20 +65,24 @@ def judge(
     overruled: Kinds = ()
     if 2 * votes > voters and not tied and lsn <= end_lsn:
         overruled = tuple((n, "stale" if p.lsn else _LACKING[p.state == "missing"]) for n, p in rivals.items())
-    elif not any(settled[name].lsn for name in majority):
+    elif all(settled[name].state == "missing" for name in majority):
         overruled = tuple((name, "surplus") for name in minority)
     as_leader = groups[settled[leader].digest] if leader in settled else []
     sides = tuple((name, UNCONFIRMED if name in as_leader else DIFFERS) for name in settled)
-    contested = bool(tied) or any(page.state == "missing" for page in rivals.values())
+    contested = any(page.state != "zeroed" for page in rivals.values())
     return _shared(certain, overruled, sides, () if overruled else minority, (*best, *tied), contested), lsn
 
 
 def settle(
-    verdicts: Verdicts, relation: Relation, read: Callable[[str, Iterable[int]], Iterable[Page]]
+    verdicts: Verdicts, relation: Relation, read: Callable[[str, Iterable[int]], Iterable[Page]], trusted: str = ""
 ) -> Iterator[tuple[str, int, str]]:
-    """Yield each member, block and kind of damage in one file. `read` returns further pages of a member's file."""
+    """Yield each member, block and kind of damage in one file.
+
+    `read` returns further pages of a member's file. No majority overrules a valid page of the `trusted` member.
+    """
     members = {name for verdict, _ in verdicts.values() for name, _ in verdict.overruled}
     doubtful = {block for name in members for block in _doubtful(name, verdicts, relation, read)}
+    doubtful |= {n for n, (each, _) in verdicts.items() if dict(each.overruled).get(trusted) in OUTDATED}
     for block, (verdict, _) in verdicts.items():
         compared = verdict.overruled if verdict.overruled and block not in doubtful else verdict.sides
         yield from ((name, block, kind) for name, kind in (*verdict.certain, *compared))
@@ -90,9 +94,10 @@ def _doubtful(
     """Return the blocks in which an overruled member may be right."""
     kinds = {block: kind for block, (each, _) in verdicts.items() for name, kind in each.overruled if name == member}
     missed_lsn = max((verdicts[block][1] for block, kind in kinds.items() if kind == "stale"), default=0)
-    surplus = (block for block, kind in kinds.items() if kind == "surplus")
+    surplus = [block for block, kind in kinds.items() if kind == "surplus"]
+    truncated = relation.shrinks and min(surplus, default=0) == relation.pages
     if any(member in verdict.outvoted for verdict, _ in verdicts.values()) or not all(
-        relation.may_end_before(block) and verdicts[block][1] < missed_lsn for block in surplus
+        truncated and verdicts[block][1] < missed_lsn for block in surplus
     ):
         return kinds
     lacking = [block for block, kind in kinds.items() if kind in _LACKING and relation.may_end_before(block)]
@@ -111,7 +116,11 @@ def source(versions: Mapping[str, Page], unsound: Iterable[str], end_lsn: int) -
     sound = (name for name in sorted(versions.keys() - set(unsound)) if versions[name].readable and versions[name].lsn)
     if not (best := max(sound, key=lambda name: versions[name].lsn, default="")):
         return ""
-    return "" if any(is_later(page, versions[best], end_lsn) for page in versions.values()) else best
+    own, others = versions[best], [page for name, page in versions.items() if name != best]
+    seconded = any(page.digest == own.digest or page.lsn == own.lsn for page in others)
+    # Only a page that is destroyed beyond recognition is replaced from a single copy.
+    doubtful = own.lsn > 1 and any(page.state == "no file" or 0 < page.lsn <= end_lsn for page in others)
+    return "" if (doubtful and not seconded) or any(is_later(page, own, end_lsn) for page in others) else best
 
 
 def is_later(page: Page, than: Page, end_lsn: int) -> bool:
@@ -119,7 +128,8 @@ def is_later(page: Page, than: Page, end_lsn: int) -> bool:
     return than.lsn < page.lsn <= end_lsn and page.digest != than.digest
 
 
-def may_empty(versions: Mapping[str, Page], named: str, block: int, relation: Relation) -> bool:
-    """Check that a named source can be right to lack a page."""
+def may_empty(versions: Mapping[str, Page], named: str, block: int, relation: Relation, *, insists: bool) -> bool:
+    """Check that a named source can be right to lack a page. An operator `insists` by naming the file too."""
     seconded = sum(page.readable and not page.lsn for page in versions.values()) > 1
-    return versions[named].state == "missing" and block >= relation.pages and (relation.shrinks or seconded)
+    plausible = block >= relation.pages and (relation.shrinks or seconded)
+    return versions[named].state == "missing" and (plausible or (insists and seconded))

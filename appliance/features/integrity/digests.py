@@ -10,12 +10,12 @@ from functools import cache
 import numpy as np
 from numpy.typing import NDArray
 
-from appliance.features.integrity.pages import BRIN_REVMAP, DEAD_HINT, FROZEN, HEADER_BYTES, HINTED_SPECIAL, ROW_LAYOUT
+from appliance.features.integrity.pages import BRIN_REVMAP, DEAD_HINT, FROZEN, HEADER_BYTES, HINTED_SPECIAL, LOGGED_BITS
 
 _PREFIXES = np.frombuffer(b"".join((b"\xff" * (count or 8)).ljust(8, b"\0") for count in range(8)), np.uint64)
 """By a length modulo 8: the bytes of the last word that are within that length."""
 _INFOMASKS = np.arange(1 << 16, dtype=np.uint16)
-_INFOMASKS &= np.where(_INFOMASKS & FROZEN == FROZEN, ROW_LAYOUT | FROZEN, ROW_LAYOUT).astype(np.uint16)
+_INFOMASKS &= np.where(_INFOMASKS & FROZEN == FROZEN, LOGGED_BITS | FROZEN, LOGGED_BITS).astype(np.uint16)
 _PAGES_IN_CACHE = 64
 
 

@@ -43,7 +43,9 @@ _RELATION = """
     SELECT c.oid::regclass || coalesce(' of ' || (SELECT oid::regclass FROM pg_class WHERE reltoastrelid = c.oid), ''),
         relpersistence = 'p' AND NOT EXISTS (SELECT FROM pg_index WHERE indexrelid = c.oid AND NOT indisvalid),
         relpages, relkind IN ('r', 'm', 't') AND reltuples >= 0
-    FROM pg_class c WHERE c.oid = pg_filenode_relation($1::oid, $2::oid)
+    FROM pg_class c WHERE c.oid = coalesce(pg_filenode_relation($1::oid, $2::oid), (
+        SELECT oid FROM pg_class WHERE $3 <> '' AND relkind IN ('r', 'm')
+            AND oid::regclass::text = regexp_replace($3, '^pg_toast[.][a-z_0-9]+ of ', '')))
 """
 
 
@@ -85,8 +87,8 @@ class Member:
             case messages.InspectPages(blocks, of_copy):
                 files = self._files(of_copy=of_copy)
                 return PageAnswer(pages=tuple(files.page(path, n) for path, numbers in blocks.items() for n in numbers))
-            case messages.AskRelations(paths):
-                return PageAnswer(relations={path: found for path in paths if (found := self._relation(path))})
+            case messages.AskRelations(paths, table):
+                return PageAnswer(relations={path: found for path in paths if (found := self._relation(path, table))})
             case messages.AskPages(path, numbers, of_copy):
                 files = self._files(of_copy=of_copy)
                 return b"".join(files.read(path, block).ljust(files.page_bytes, b"\0") for block in numbers)
@@ -147,7 +149,7 @@ class Member:
         with (self.directory / "keys").open("rb") as keys:
             return replace(answer, keys_sha256=hashlib.file_digest(keys, "sha256").hexdigest(), keys_bytes=keys.tell())
 
-    def _relation(self, path: str) -> Relation | None:
+    def _relation(self, path: str, table: str) -> Relation | None:
         """Return None if the catalog cannot be read."""
         server, fork, database = self._server(False), FORK.fullmatch(path), ""
         assert fork is not None
@@ -157,7 +159,9 @@ class Member:
                 if allowed != "t":
                     return Relation(database, compared=database == "template0")
             space = fork["space"] or ("1663" if database else "1664")
-            rows = server.named(database or server.name).ask(_RELATION, space, fork["file"], limit_s=_QUERY_LIMIT_S)
+            rows = server.named(database or server.name).ask(
+                _RELATION, space, fork["file"], table, limit_s=_QUERY_LIMIT_S
+            )
             name, compared, pages, shrinks = rows[0] if rows else ("", "f", "0", "f")
             return Relation(database, name, compared == "t", int(pages) % 2**32, shrinks == "t")
         return None

@@ -47,6 +47,8 @@ class InspectPages:
 @frozen
 class AskRelations:
     paths: tuple[str, ...]
+    table: str = ""
+    """an earlier `Relation.name`; describe that table if no relation has the path now"""
 
 
 @frozen

@@ -17,8 +17,8 @@ HEADER_BYTES = 24
 _HEADER = struct.Struct("=IIHHHHH")
 """LSN in two halves, checksum, flags, pd_lower, pd_upper and pd_special"""
 _LAYOUT_VERSION = 4
-FROZEN, ROW_LAYOUT = 0x0300, 0x000F
-"""The bits of t_infomask that are compared."""
+FROZEN, LOGGED_BITS = 0x0300, 0x108F
+"""The bits of t_infomask that are compared: frozen, the layout, and whether xmax is a lock or a multixact."""
 DEAD_HINT, HINTED_SPECIAL = 0x10000, 16
 """B-tree, GiST and hash indexes set this bit of an item without WAL. They have that much special space."""
 BRIN_REVMAP, _HASH, _GIST, _SPGIST = 0xF092, 0xFF80, 0xFF81, 0xFF82
@@ -76,11 +76,11 @@ def _is_misplaced(rows: dict[int, bytes], block: int) -> bool:
 
 
 def _masked(row: bytes, block: int, number: int) -> bytes:
-    """Leave out what `wal_consistency_checking` does: the command ID, hint bits and the token of an upsert."""
+    """Leave out what replay does not reproduce: the command ID, hint bits and the token of an upsert."""
     *pointer, infomask2, infomask = _ROW.unpack_from(row)
     if pointer[2] == _SPECULATIVE:
         pointer = [*divmod(block, 1 << 16), number]
-    infomask &= ROW_LAYOUT | FROZEN * (infomask & FROZEN == FROZEN)
+    infomask &= LOGGED_BITS | FROZEN * (infomask & FROZEN == FROZEN)
     return row[:8] + _ROW.pack(*pointer, infomask2, infomask) + row[_ROW.size :]
 
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from appliance.cluster.backup.commands import DiscardArtifacts
 from appliance.cluster.backup.values import Selection
-from appliance.cluster.integrity.values import DIFFERS, DISPUTED, FILE_ITSELF, NAME_A_SOURCE
+from appliance.cluster.integrity.values import DIFFERS, DISPUTED, FILE_ITSELF, NAME_A_SOURCE, OUTDATED
 from appliance.cluster.records import Operation, OperationKind, Order, RestartWish
 from appliance.features.integrity import compare
 from appliance.features.integrity.files import is_map
@@ -25,7 +25,7 @@ from appliance.features.integrity.survey import (
     position,
     versions,
 )
-from appliance.features.integrity.text import damage_in_words, dispute_in_words, spread_in_words
+from appliance.features.integrity.text import damage_in_words, dispute_in_words, overruled_in_words, spread_in_words
 from appliance.features.integrity.verify import Result, scan
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model import requests
@@ -37,7 +37,10 @@ _PAGES_AT_ONCE = 16
 _COPY = "the open copy"
 _NO_SOURCE = "no member has a sound version"
 _KEEP_PRIMARY = "if the primary's version is right, keep it with VACUUM FULL or REINDEX"
-_NOT_FROM = "not all of these pages were taken from {}; if it lacks some, name another source; " + _KEEP_PRIMARY
+_NOT_FROM = (
+    "not all of these pages were taken from {}; if it has lost some, name another source; if its shorter file is right,"
+    " name that with --file; " + _KEEP_PRIMARY
+)
 Plan = Mapping[tuple[str, str], list[int]]
 """The blocks to fetch, by source and path. Those without a source are emptied."""
 
@@ -103,7 +106,9 @@ class _Repair:
     def _step(self, member: str, found: Found, last: Barrier) -> bool:
         """Return whether the cluster has changed. Otherwise the member is given up."""
         session, files = self._session, self._session.state.integrity.files_of(member)
-        remedy = _KEEP_PRIMARY if any(file.disputed for file in files) else f"use `appliance reinit {member}`"
+        remedy = (
+            _KEEP_PRIMARY if files and not any(file.proven for file in files) else f"use `appliance reinit {member}`"
+        )
         work = (member, *sorted(found.get(member, ())))
         self._attempts[work] += 1
         if member not in last.current:
@@ -167,6 +172,8 @@ class _Repair:
             unsound, named = set(kinds), session.source_of(path)
             if last.problems:  # the member that showed a version to be stale may be among these
                 unsound |= {name for name in known.damaged if any(f.has(path, block) for f in known.files_of(name))}
+            if member == named and kinds[member] in OUTDATED:
+                raise PostgresError(overruled_in_words(named, path))
             if is_map(path) or kinds[member] == "surplus":
                 plan["", path].append(block)
             elif not DISPUTED & set(kinds.values()) and (source := compare.source(by_member, unsound, end_lsn)):
@@ -177,7 +184,7 @@ class _Repair:
                 continue
             elif by_member[named].readable and by_member[named].lsn:
                 plan[named, path].append(block)
-            elif compare.may_empty(by_member, named, block, catalog[path]):
+            elif compare.may_empty(by_member, named, block, catalog[path], insists=path in session.files):
                 plan["", path].append(block)
             else:
                 incomplete.add(path)

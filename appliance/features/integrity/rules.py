@@ -5,11 +5,11 @@ from typing import Literal
 
 from appliance.cluster.integrity.commands import BeginPageCheck
 from appliance.cluster.integrity.steps import yields
-from appliance.cluster.integrity.values import SINCE_FORMAT, Scope
+from appliance.cluster.integrity.values import DISPUTED, OUTDATED, SINCE_FORMAT, Scope
 from appliance.cluster.records import OperationKind, RestartWish
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
-from appliance.features.integrity.text import damage_in_words, dispute_in_words, relations_in_words
+from appliance.features.integrity.text import damage_in_words, dispute_in_words, overruled_in_words, relations_in_words
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.restart import restart_checks
 from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
@@ -66,6 +66,12 @@ def _repair_checks(request: RepairPages, context: RequestContext) -> Iterator[Ch
         )
     if not request.source and (dispute := dispute_in_words(state)):
         yield Check("integrity.damage", "", True, f"{dispute}; those pages stay unchanged without --source")
+    for file in (file for file in state.integrity.files_of(request.source) if OUTDATED & set(file.kinds)):
+        if not request.files:
+            yield Check("integrity.damage", "", False, overruled_in_words(request.source, file.path))
+        elif file.path in request.files:
+            detail = f"the other members restart, and lose their newer version of {relations_in_words([file])}"
+            yield Check("integrity.damage", "", True, detail)
     work = {name: text for name in names if (text := _work(request, state, name))}
     for name, text in work.items():
         step = "switches over, and then restarts" if name == state.leader else "restarts"
@@ -80,7 +86,8 @@ def _work(request: RepairPages, state: ClusterState, member: str) -> str:
         f for f in files if f.disputed and request.source and not state.integrity.agree(member, request.source, f.path)
     ]
     chosen = f"{member} takes the pages of {request.source} where they differ in {relations_in_words(other)}"
-    proven = not request.files or any(file.proven for file in files)
+    kept = DISPUTED | OUTDATED if member == request.source else DISPUTED
+    proven = not request.files or any(set(file.kinds) - kept for file in files)
     return "; ".join(filter(None, (damage_in_words(state, [member] * proven), chosen * bool(other))))
 
 

@@ -167,7 +167,8 @@ def _by_member(session: Session, reading: Reading, members: Iterable[str], catal
 
     found: Found = {name: {} for name in members}
     for path, verdicts in reading.items():
-        for name, block, kind in compare.settle(verdicts, catalog[path], partial(read, path)):
+        trusted = session.source if path in session.files else ""
+        for name, block, kind in compare.settle(verdicts, catalog[path], partial(read, path), trusted):
             found[name].setdefault(path, {})[block] = kind
     return found
 
@@ -242,9 +243,11 @@ def _has_spread(
         e.epoch > old.baseline.epoch and e.change in {Change.RESTORE, Change.UPGRADE, Change.ROLLBACK} for e in since
     ):
         return False
+    if not catalog[old.path].compared:  # VACUUM FULL copies what the primary reads, and removes the sound files
+        table = session.ask(session.leader, AskRelations((old.path,), old.relation)).relations.get(old.path)
+        return bool(old.baseline.sound_lsn) and (table is None or table.compared)
     gone = (place for place in known_places([old]) if place[1] not in left.get(old.path, ()))
-    doubtful = any(pages.may_have_spread(each[member], old) for _, each in versions(session, (member,), gone))
-    return doubtful and catalog[old.path].compared
+    return any(pages.may_have_spread(each[member], old) for _, each in versions(session, (member,), gone))
 
 
 def _common(first: compare.Verdicts, second: compare.Verdicts) -> dict[int, tuple[compare.Verdict, int]]:

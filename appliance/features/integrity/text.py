@@ -28,6 +28,13 @@ def dispute_in_words(state: ClusterState) -> str:
     return relations and f"the members differ in {relations}, and the right version is unknown"
 
 
+def overruled_in_words(source: str, path: str) -> str:
+    return (
+        f"most members have a newer version of {path} than {source}; run `appliance repair --file {path}` to keep"
+        f" theirs, or add `--source {source}` to that command to replace it"
+    )
+
+
 def spread_in_words(state: ClusterState) -> str:
     relations = ", ".join(state.integrity.spread[:5])
     return (

@@ -87,7 +87,7 @@ def scan(session: Session, named: Collection[str], first: Barrier) -> tuple[dict
     members = sorted(first.positions.keys() & named)
     if len(first.current.intersection(members)) == 1:
         members += sorted(
-            first.current - set(members), key=lambda n: (n in state.integrity.damaged, n == session.leader)
+            first.current - set(members), key=lambda n: (n in state.integrity.unfit, n != session.leader)
         )[:1]
     rate_bytes = state.integrity.scope.rate_bytes
     job = RunPageJob(

@@ -48,6 +48,7 @@ def with_known_damage(health: Health, state: ClusterState, member: str) -> Healt
     if member not in state.integrity.unfit:
         return health
     files, subject = state.integrity.files_of(member), f"damage {member}"
+    files = tuple(file for file in files if file.proven) or files
     where = ", ".join(dict.fromkeys(file.relation or file.path for file in files[:3])) + ", ..." * (len(files) > 3)
     message = (
         f"has {counted(sum(file.pages for file in files), 'damaged page')} in {where}" if files else "has damaged pages"

@@ -186,6 +186,18 @@ def test_a_file_from_before_a_truncation_brings_no_deleted_row_back(trio, roles,
     expect_ok(trio.run("verify"))
 
 
+def test_a_file_that_is_shorter_than_the_catalog_says_is_passed_on_only_by_name(trio):
+    victims = Victims(trio)
+    (path, *_), other = victims.paths, standby(trio)
+    for member in set(NAMES) - {other}:
+        victims.damage(member, path, "truncate", 2)
+    trio.run("verify")
+    assert "--file" in trio.run("repair", source=trio.primary).message
+    expect_ok(trio.run("repair", source=trio.primary, files=(path,)))
+    assert (path, 2) not in victims.pages(other)
+    victims.drop()
+
+
 def test_two_stale_members_do_not_replace_an_invalid_page_that_was_newer(trio):
     victims, member = Victims(trio), standby(trio)
     for name in NAMES:
@@ -209,11 +221,22 @@ def test_a_named_source_does_not_pass_on_its_lost_pages(trio):
     victims.expect_sound()
 
 
-def test_a_write_to_a_disputed_page_is_not_taken_for_its_repair(trio):
+def test_a_named_source_is_never_overruled_and_wins_in_a_named_file(trio):
+    victims, source = Victims(trio), trio.primary
+    for member in set(NAMES) - {source}:
+        victims.damage(member, victims.paths[0], "newer", 2)
+    trio.run("verify", standby(trio))
+    assert f"--file {victims.paths[0]}" in trio.run("repair", source=source).message
+    expect_ok(trio.run("repair", source=source, files=victims.paths[:1]))
+    victims.expect_sound()
+
+
+@pytest.mark.parametrize(("kind", "file"), [("changed", 0), ("newer", 0), ("zero", 0), ("zero", 2)])
+def test_a_write_or_a_rewrite_on_the_primary_is_not_taken_for_a_repair(trio, kind, file):
     victims = Victims(trio)
-    victims.damage(trio.primary, victims.paths[0], "changed", 2)
-    assert "the members differ" in trio.run("verify").message
-    trio.sql(trio.primary, change_all(victims.name))
+    victims.damage(trio.primary, victims.paths[file], kind, 2)
+    assert ("the members differ" in trio.run("verify").message) == (kind != "zero")
+    trio.sql(trio.primary, f"VACUUM FULL {victims.name}" if kind == "zero" else change_all(victims.name))
     assert "may have passed them on" in trio.run("verify").message
     victims.drop()
     expect_ok(trio.run("verify", accept_loss=True))

@@ -126,6 +126,8 @@ def test_a_source_is_neither_unused_nor_possibly_stale():
     assert compare.source({"a": old, "b": broken}, {"b"}, 500) == ""
     assert compare.source({"a": old, "b": broken, "c": old}, {"b"}, 500) == "", "two members can both be stale"
     assert compare.source({"a": old, "b": Page("invalid", 200, "x")}, {"b"}, 500) == "a", "only the LSN is damaged"
+    for other, expected in ((Page("invalid", 100), "a"), (Page("invalid", 90), ""), (Page("no file"), "")):
+        assert compare.source({"a": old, "b": other, "c": other}, {"b", "c"}, 500) == expected
     assert compare.source({"a": old, "b": Page("invalid", 1 << 60)}, {"b"}, 500) == "a"
 
 
