@@ -18,7 +18,8 @@ from tests.nodes.integrity.trio import Trio, run_inline
 from tests.suite.servers import VARIABLE
 from tests.unit.cluster.building import NAMES
 
-pytestmark = pytest.mark.timeout(1800)
+ROUNDS = int(os.environ.get("APPLIANCE_TEST_ROUNDS", "40"))
+pytestmark = pytest.mark.timeout(max(1800, 45 * ROUNDS))
 SERVERS = [Path(each) for each in os.environ.get(VARIABLE, "").split(":") if each] or [None]
 _names = (f"t{number}" for number in itertools.count())
 
@@ -105,7 +106,7 @@ def test_each_kind_of_damage_is_found_and_repaired_in_each_kind_of_file(trio, ro
 
 
 def test_random_damage_and_kills_never_make_a_member_worse(trio):
-    for number in range(int(os.environ.get("APPLIANCE_TEST_ROUNDS", "40"))):
+    for number in range(ROUNDS):
         draw = random.Random(f"{trio.binaries.major} {number}")
         victims = Victims(trio, shortened=number % 3 == 2)
         members, sound = (
