@@ -41,7 +41,7 @@ class Production(UpgradeCluster):
     refused_tables: ClassVar[Mapping[str, str]] = {}
     """The pattern of the refusal, by the table's kind."""
     omissions: ClassVar[Mapping[str, str]] = {}
-    """Patterns: if the extraction of the database prints the key, the objects that match the value may differ."""
+    """Patterns: if an extraction prints the key, the objects that match the value may differ."""
     upgrade_refusals: tuple[Refusal, ...] = ()
     rollback_refusals: tuple[Refusal, ...] = ()
 

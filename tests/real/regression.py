@@ -87,13 +87,13 @@ class Regression(Production):
     refused_tables: ClassVar = {"unlogged": r"spgist_unlogged_tbl.* is unlogged.*; "}
     omissions: ClassVar = {
         r"publications.*dump_pub_all": "PUBLICATION ",
-        r"inherited columns move.*b_star": "inherited columns ",
+        r"inherited columns move.*(b_star|gtestxx_4)": "inherited columns ",
     }
     upgrade_refusals = (
         Refusal(r"function \S*autoinc.*\$libdir/autoinc", _RELATIVE_LIBRARIES),
-        Refusal(r"tab_core_types", "ALTER TABLE tab_core_types ALTER aclitem TYPE text"),
+        Refusal(r"drop the problem columns.*tab_core_types", "ALTER TABLE tab_core_types ALTER aclitem TYPE text"),
         Refusal(
-            r"must not be a generated column.*gtest_normal_child",
+            r"database regression: .*gtest_normal_child.* generated column.*change or drop",
             ";".join(f"ALTER TABLE gtest_normal_child{end} NO INHERIT gtest_normal" for end in ("", "2")),
         ),
     )
@@ -104,7 +104,7 @@ class Regression(Production):
             "ALTER TABLE regress_rls_schema.rls_tbl_force NO FORCE ROW LEVEL SECURITY",
         ),
         Refusal(
-            r"only heap tables .*tableam_tbl_heap2.*; ",
+            r"only heap tables .*tableam_tbl_heap2.*; convert them",
             _each(f"{_TABLES} AND relam <> 2", "EXECUTE format('ALTER TABLE %s SET ACCESS METHOD heap', t)"),
         ),
         Refusal(r"gtest22b.* has a generated column.* USING INDEX", _OTHER_KEYS),

@@ -157,7 +157,8 @@ class Steps:
         names = {name for _, name in own}
         expected = {key: expected[key] for key in expected if key in own or (key[0].islower() and key[1] in names)}
         assert re.match("[1-9]", expected["rows for the application", table])
-        expected, found = extracted(production, expected, NOT_WITH_A_TABLE, *target, "--table", table)
+        omissions = {**production.omissions, **NOT_WITH_A_TABLE}
+        expected, found = extracted(production, expected, omissions, *target, "--table", table)
         expect_equal(expected, {key: found.get(key) for key in expected}, respelled)
 
     def test_restore(self, production, past):
