@@ -30,7 +30,7 @@ _CATALOGS = {
     "large object privileges": "SELECT oid, lomowner::regrole, lomacl FROM pg_largeobject_metadata",
     "inherited columns": """SELECT attrelid::regclass, array_agg(attname ORDER BY attnum) FROM pg_attribute
         WHERE attnum > 0 AND NOT attisdropped GROUP BY 1 HAVING max(attinhcount) > 0""",
-    "role": "SELECT rolname, rolsuper, rolcanlogin, rolbypassrls FROM pg_roles WHERE oid >= 16384",
+    "role": "SELECT rolname, rolsuper, rolcanlogin, rolbypassrls FROM pg_roles WHERE rolname !~ '^pg_'",
     "database": """SELECT 'properties', datdba::regrole, encoding, datcollate, datctype,
         ARRAY(SELECT unnest(coalesce(datacl, acldefault('d', datdba)))::text ORDER BY 1)
         FROM pg_database WHERE datname = current_catalog""",
