@@ -1,13 +1,14 @@
 """The SQL of an upgrade and of --keep-current meets the user's objects, on every major version."""
 
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import psycopg
 import pytest
 
 from appliance.cluster.upgrade.values import UpgradePlan
-from appliance.features.upgrade.current import contents, publisher, sql
+from appliance.features.upgrade.current import contents, publisher, rows, sql
 from appliance.features.upgrade.jobs.expressions import failing_expressions
 from appliance.features.upgrade.jobs.server import Server, with_server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
@@ -164,8 +165,9 @@ def test_a_member_that_cannot_copy_a_view_fails_the_proof(versions, tmp_path, mo
 @pytest.mark.slow
 def test_types_whose_equal_values_can_differ_are_recognized(member, template):
     ambiguous = ("citext", "numeric", "float8", "interval", "jsonb", "bpchar", "numeric[]", "numrange", "amount")
-    ambiguous += ("text COLLATE blind",)
-    kinds = (*ambiguous, "int", "text", "numeric(9,2)", "char(3)", "uuid[]", "timestamptz")
+    ambiguous += ("text COLLATE blind", "numeric UNIQUE", "numeric NOT NULL UNIQUE DEFERRABLE")
+    kinds = (*ambiguous, "int", "text", "numeric(9,2)", "char(3)", "uuid[]", "timestamptz", "inet", "name")
+    kinds += ("numeric NOT NULL UNIQUE",)
     schema = "CREATE DOMAIN amount numeric; CREATE COLLATION blind (provider=icu, locale='und', deterministic=false);"
     schema += "".join(
         f'CREATE TABLE "{each}." (v {each}); ALTER TABLE "{each}." REPLICA IDENTITY FULL;' for each in kinds
@@ -180,6 +182,7 @@ def test_expressions_that_an_apply_worker_cannot_evaluate_are_named(copies):
         "nested": "RETURN public.key($1);",
         "rare": "IF $1 = 'never' THEN RETURN unaccent($1); END IF; RETURN $1;",
         "stored": "IF $1 = 'here' THEN PERFORM FROM sampled; END IF; RETURN $1;",
+        "named": "RETURN ('pg_catalog.' || $1)::regconfig;",
         "far": "RETURN public.dblink_get_connections();",
         "sound": "/* unaccent(x) */ RETURN public.unaccent('public.unaccent', $1)::date;",
     }
@@ -196,6 +199,12 @@ def test_expressions_that_an_apply_worker_cannot_evaluate_are_named(copies):
     CREATE DOMAIN word text NOT NULL CHECK (nested(VALUE) > ''); CREATE TYPE pair AS (a word[]);
     CREATE TABLE typed (v pair);
     CREATE TABLE sampled (v text CHECK (stored(v) > '')); INSERT INTO sampled VALUES ('here');
+    CREATE TABLE tenant (v text CHECK (v = current_setting('app.tenant')));
+    CREATE TABLE languages (v text); CREATE INDEX ON languages (named(v));
+    CREATE FUNCTION gross(int) RETURNS numeric IMMUTABLE RETURN $1 * 1.19;
+    CREATE TABLE stale (n int, "G" numeric(9, 1) GENERATED ALWAYS AS (gross(n)) STORED); INSERT INTO stale VALUES (100);
+    CREATE OR REPLACE FUNCTION gross(int) RETURNS numeric IMMUTABLE RETURN $1 * 1.21;
+    CREATE TABLE fresh (LIKE stale INCLUDING ALL); INSERT INTO fresh VALUES (1), (NULL);
     CREATE TABLE calling (v text); CREATE INDEX ON calling (far(v));
     CREATE TABLE fine (v text DEFAULT key('a') CHECK (sound(v) > ''), c citext CHECK (c <> 'x'));
     CREATE TABLE whole (v text); CREATE FUNCTION of(whole) RETURNS text IMMUTABLE RETURN $1.v;
@@ -206,11 +215,12 @@ def test_expressions_that_an_apply_worker_cannot_evaluate_are_named(copies):
     server = started(copies("pg1"), schema + NO_DDL)
 
     def failing(*, applied):
-        found = failing_expressions(server, server, applied=applied, indexes=not applied)
+        found = list(failing_expressions(server, server, applied=applied, indexes=not applied))
+        assert [text for text in found if "unnest" in text] == []
         return {text.partition(" of public.")[2].partition(":")[0] for text in found}
 
     assert failing(applied=False) == {"indexed", "partly"}
-    others = {"checked", "sampled", "calling"}
+    others = {"checked", "sampled", "calling", "tenant", "stale"}
     assert failing(applied=True) == {"indexed", "partly", "computed", "parted", "typed", "entire", *others}
     execute(server, "ALTER FUNCTION nested SET search_path = public")
     assert failing(applied=True) == others
@@ -250,3 +260,56 @@ def test_a_table_that_cannot_be_analyzed_is_named_and_the_others_get_statistics(
     with pytest.raises(PostgresError, match=r"ANALYZE public\.broken in database postgres .division by zero"):
         tend(spec_of(one), Progress(tmp_path / "progress"))
     assert server.column(bounds) == ["101"] * 9
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "schema",
+    [
+        """CREATE DOMAIN known int NOT NULL CHECK (VALUE IS NOT NULL); CREATE TABLE rare (n known);
+        CREATE MATERIALIZED VIEW v AS SELECT random(), n FROM (SELECT) one LEFT JOIN rare ON true""",
+        """RESET ROLE; CREATE SCHEMA lib AUTHORIZATION owner; ALTER ROLE owner SET search_path = public, lib;
+        SET ROLE owner; SET search_path = public, lib; CREATE FUNCTION lib.one() RETURNS int RETURN 1;
+        CREATE FUNCTION f(float8) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+        CREATE MATERIALIZED VIEW v AS SELECT random(); CREATE INDEX ON v (f(random));
+        CREATE OR REPLACE FUNCTION f(float8) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN one(); END'""",
+        "CREATE MATERIALIZED VIEW v AS SELECT random(); RESET ROLE; REVOKE ALL ON SCHEMA public FROM PUBLIC, owner",
+        """CREATE FUNCTION f(float8) RETURNS text IMMUTABLE
+          RETURN set_config('appliance.unmute', 'ALTER ROLE owner CREATEDB', true);
+        CREATE MATERIALIZED VIEW v AS SELECT random(); CREATE INDEX ON v (f(random))""",
+    ],
+    ids=("null in a domain", "search path", "closed schema", "function that changes a setting"),
+)
+def test_a_copy_changes_the_rows_and_nothing_else(copies, tmp_path, schema):
+    server, file = started(one := copies("pg1"), schema), tmp_path / "rows"
+
+    def dump():
+        text = run([one.binaries.tool("pg_dumpall"), "-d", server.conninfo()], limit_s=60)
+        return [line for line in text.splitlines() if "restrict " not in line], server.ask("TABLE public.v")
+
+    before = dump()
+    with rows.session(server, "postgres") as ask:
+        digest = rows.export(ask, "public.v", file)
+    with pytest.raises(PostgresError, match="other values"), rows.session(server, "postgres") as ask:
+        rows.load(ask, "public.v", file, "another digest")
+    assert dump() == before
+    stored = server.ask(place := "SELECT pg_relation_filenode('public.v')")
+    with rows.session(server, "postgres") as ask:
+        rows.load(ask, "public.v", file, digest)
+    assert dump() == before
+    assert server.ask(place) != stored
+
+
+@pytest.mark.slow
+def test_a_copy_waits_for_an_analyze_without_a_deadlock(copies, tmp_path):
+    server = started(copies("pg1"), "CREATE MATERIALIZED VIEW v AS SELECT 1 n")
+    with ThreadPoolExecutor() as pool, rows.session(server, "postgres") as ask, server.session() as other:
+        digest = rows.export(ask, "public.v", tmp_path / "rows")
+        other("BEGIN")
+        other("COMMENT ON MATERIALIZED VIEW public.v IS 'takes the lock of ANALYZE'")
+        copied = pool.submit(rows.load, ask, "public.v", tmp_path / "rows", digest)
+        while not (copied.done() or other("SELECT FROM pg_locks WHERE NOT granted")):
+            other("SELECT pg_sleep(0.02)")
+        other("ANALYZE public.v")
+        other("COMMIT")
+        copied.result()

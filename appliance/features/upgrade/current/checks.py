@@ -18,6 +18,8 @@ _LARGE_AMBIGUOUS = f"""
 SELECT t FROM (SELECT t, sum(pg_table_size(t)) OVER (ORDER BY pg_table_size(t), t) FROM ({sql.AMBIGUOUS}) AS a (t)) AS a
 WHERE sum > {COMPARED_BYTES}
 """
+_RECOMPUTED = """EXISTS (SELECT FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
+  WHERE adrelid = c.oid AND attgenerated <> '' AND adbin::text ~ 'funcid [0-9]{5}')"""
 _UNVALIDATED = """
 SELECT format('%I of domain %s', conname, contypid::regtype) FROM pg_constraint WHERE contypid <> 0 AND NOT convalidated
 """
@@ -72,6 +74,8 @@ def _named(server: Server, database: str, more: Iterable[_Rule]) -> Iterator[tup
     """Apply these rules, and those that the upgrade and its rollback share."""
     rules = [*more, (True, sql.UNLOGGED, "a rollback empties unlogged {}")]
     rules.append((True, sql.AMBIGUOUS, "clients wait while a rollback compares all rows of keyless {}"))
+    recomputed = "the kept member recomputes the generated columns of {}, so their functions must be truly immutable"
+    rules.append((True, f"{sql.TABLES} AND {_RECOMPUTED}", recomputed))
     with server.session(database) as ask:
         if ask(_HAS_CRON):
             stop = "suspend it for this command with cron.alter_job(JOB_ID, active := false)"

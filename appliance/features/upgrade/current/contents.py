@@ -5,7 +5,7 @@ import base64
 import json
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from appliance.features.upgrade.current import rows, sql
@@ -93,6 +93,12 @@ class Sender:
         finally:
             self._file.unlink(missing_ok=True)
 
+    def _differing(self, ask: Ask, database: str, tables: Sequence[str]) -> Iterator[str]:
+        for at in range(0, len(tables), _BATCH):
+            began_s, wanted = time.monotonic(), rows.digests(ask, tables[at : at + _BATCH])
+            found = self._send(MatchKept(database, (), digested=tuple(wanted)), _limit_s(began_s)).digests or {}
+            yield from (table for table in wanted if found.get(table) != wanted[table])
+
     def verify(self) -> str:
         """Complete the kept member, which has applied every commit. Return what was compared, and what was not."""
         with self._lock:
@@ -101,7 +107,8 @@ class Sender:
             count, subject, unlogged = 0, "contents", list[str]()
             for database, tables in chosen.items():
                 with rows.session(self._server, database) as ask:
-                    for (table,) in (ambiguous := ask(sql.AMBIGUOUS)):
+                    ambiguous = [name for (name,) in ask(sql.AMBIGUOUS)]
+                    for table in self._differing(ask, database, ambiguous):
                         self._carry(ask, database, table)
                     count += len(tables) + len(ambiguous)
                     if not self._compare(database, rows.digests(ask, tables)):

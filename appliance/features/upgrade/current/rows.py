@@ -3,7 +3,7 @@
 
 import shutil
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from appliance.features.upgrade.jobs.server import Server
@@ -27,8 +27,15 @@ _COLUMNS = """
 SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute
 WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
 """
-_KIND = "relkind, relhasrules, relchecks, relforcerowsecurity, relacl"
-_SET_KIND = f"UPDATE pg_class SET ({_KIND}) = ($2, $3, $4, $5, nullif($6, '')::aclitem[]) WHERE oid = $1::regclass"
+_PLAIN = "relkind, relhasrules, relchecks, relforcerowsecurity, relacl", "'r', false, 0, false, NULL"
+_RELATION = """
+SELECT oid, oid::regclass, relkind, relowner::regrole, relnamespace, concat_ws(', ', (
+  SELECT substr(setting, 13) FROM pg_db_role_setting, unnest(setconfig) AS setting
+  WHERE setrole IN (0, relowner) AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_catalog))
+    AND starts_with(setting, 'search_path=') ORDER BY setrole DESC, setdatabase DESC LIMIT 1
+), '"$user", public', relnamespace::regnamespace) FROM pg_class WHERE oid = $1::regclass
+"""
+"""The last column is the owner's search_path, which the functions of an index may need."""
 _FILE = "SELECT format('%L (ENCODING %L)', $1::text, getdatabaseencoding())"
 
 
@@ -73,20 +80,37 @@ def export(ask: Ask, relation: str, file: Path) -> str:
 def load(ask: Ask, relation: str, file: Path, wanted: str) -> None:
     """Replace the rows by those of the file, and commit only if they have the wanted digest.
 
-    No statement stores given rows in a materialized view, and old rows may violate a NOT VALID constraint. So the
-    relation is a plain table without restrictions during this transaction.
+    No statement stores given rows in a materialized view, old rows may violate a constraint, and an outer join can
+    store NULL in any domain. So the relation is a plain table without restrictions during this transaction.
     """
-    ((name, *kind),) = ask(f"SELECT oid::regclass, {_KIND} FROM pg_class WHERE oid = $1::regclass", relation)
+    ((oid, name, kind, owner, schema, search_path),) = ask(_RELATION, relation)
     ((columns,),) = ask(_COLUMNS, name)
     with muted(ask):
         ask("CREATE TEMP TABLE appliance_rows (line text) USING heap ON COMMIT DROP")
         ask("GRANT SELECT ON pg_temp.appliance_rows TO PUBLIC")
         ask(f"COPY pg_temp.appliance_rows FROM {ask(_FILE, str(file))[0][0]}")
-        ask(_SET_KIND, name, "r", "f", "0", "f", "")
+        ask(f"ALTER TABLE {name} OWNER TO {owner}")  # LOCK rejects a materialized view; autovacuum updates pg_class too
         source = f"SELECT r.* FROM pg_temp.appliance_rows, pg_catalog.unnest(ARRAY[line::{name}]) r"
         insert = f"INSERT INTO {name} {columns and f'({columns})'} OVERRIDING SYSTEM VALUE"
-        empty = f"{'TRUNCATE' if kind[0] == 'm' else 'DELETE FROM'} ONLY {name}"
-        as_owner(ask, name, f"{empty}; {insert} SELECT {columns} FROM ({source}) r", '"$user", public')
-        ask(_SET_KIND, name, *kind)
+        empty = f"{'TRUNCATE' if kind == 'm' else 'DELETE FROM'} ONLY {name}"
+        with (
+            _overridden(ask, "pg_class", f"oid = {oid}", *_PLAIN),
+            _overridden(ask, "pg_namespace", f"oid = {schema}", "nspacl", "ARRAY[makeaclitem(0, 10, 'USAGE', false)]"),
+            _overridden(ask, "pg_type", "typnotnull AND oid >= 16384", "typnotnull", "false"),
+            _overridden(ask, "pg_constraint", "contypid >= 16384", "contype", "'n'"),
+        ):
+            as_owner(ask, name, f"{empty}; {insert} SELECT {columns} FROM ({source}) r", search_path, commits=True)
         if digest(ask, name) != wanted:
             raise PostgresError("the old version reads other values from the copied rows")
+
+
+@contextmanager
+def _overridden(ask: Ask, catalog: str, condition: str, columns: str, values: str) -> Iterator[None]:
+    """Change rows of a catalog for a part of a transaction."""
+    ((saved,),) = ask(
+        f"SELECT to_json(ARRAY(SELECT t FROM (SELECT oid, {columns} FROM {catalog} WHERE {condition}) t))"
+    )
+    ask(f"UPDATE {catalog} SET ({columns}) = ROW({values}) WHERE {condition}")
+    yield
+    source = f"json_populate_recordset(NULL::{catalog}, $1) s WHERE c.oid = s.oid"
+    ask(f"UPDATE {catalog} c SET ({columns}) = (SELECT {columns} FROM (SELECT s.*) t) FROM {source}", saved)

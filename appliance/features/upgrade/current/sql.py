@@ -2,11 +2,11 @@
 # ruff: noqa: S608
 
 from appliance.cluster.upgrade.values import SLOT_PREFIX
-from appliance.features.upgrade.jobs.user_code import MUTE, UNMUTE
+from appliance.postgres.config import upgrade_objects
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.config.upgrade_objects import DETACH, FUNCTION, MUTE, OLD_MARKS, PUBLICATION, TRIGGERS, UNMUTE
 
-NAME = "appliance_upgrade"
-"""Of the publication, the subscription, the event triggers and their schema."""
+NAME, REMOVE, UNPUBLISH = upgrade_objects.NAME, upgrade_objects.REMOVE, upgrade_objects.UNPUBLISH
 REPLICATED = "datallowconn AND datconnlimit <> -2 AND (NOT datistemplate OR datname = 'postgres')"
 """A connection to a template would make CREATE DATABASE fail."""
 DATABASES = f"SELECT datname, '{SLOT_PREFIX}' || left(md5(datname), 16) FROM pg_database WHERE {REPLICATED} ORDER BY 1"
@@ -25,24 +25,21 @@ PRIMARY_KEY = "SELECT unnest(indkey) FROM pg_index WHERE indrelid = c.oid AND in
 GENERATED_KEY = f"""EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''
   AND (attnum IN ({_IDENTITY}) OR relreplident = 'f' AND attnum IN ({PRIMARY_KEY})))"""
 KEYLESS = f"{TABLES} AND relreplident = 'f' AND NOT EXISTS ({PRIMARY_KEY})"
-AMBIGUOUS = f"""{KEYLESS} AND EXISTS (
+_UNIQUE = """EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND contype = 'u' AND NOT condeferrable
+  AND conkey <@ ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = c.oid AND attnotnull AND attgenerated = ''))"""
+AMBIGUOUS = f"""{KEYLESS} AND NOT {_UNIQUE} AND EXISTS (
   SELECT FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_collation l ON l.oid = attcollation,
     coalesce(nullif(typbasetype, 0), nullif(typelem, 0), atttypid) AS base
   WHERE attrelid = c.oid AND attnum > 0 AND (NOT collisdeterministic OR NOT (typtype = 'e'
     OR base = ANY ('{{bool,int2,int4,int8,oid,text,varchar,bytea,uuid,date,time,timestamp,timestamptz}}'::regtype[])
+    OR base = ANY ('{{inet,cidr,macaddr,money,bit,varbit,pg_lsn}}'::regtype[]) OR atttypid = 'name'::regtype
     OR base = ANY ('{{numeric,bpchar}}'::regtype[]) AND greatest(atttypmod, typtypmod) >= 0)))
 """
 """A subscriber changes the first equal row. In these tables that may be another one, as with 1.0 and 1.00."""
 VIEWS = f"{RELATIONS} AND relkind = 'm' AND relispopulated"
 UNLOGGED = f"{RELATIONS} AND relkind IN ('r', 'S') AND relpersistence = 'u'"
 
-_FUNCTION = f"to_regprocedure('{NAME}.note_change()')"
-_MARKS = f"FROM pg_description WHERE (objoid, classoid) = ({_FUNCTION}, 'pg_proc'::regclass) AND objsubid > 0"
-_OLD_MARKS = f"FROM pg_largeobject WHERE pageno = 0 AND position('{NAME}:'::bytea IN data) = 1"
-"""Those of release 0.3.0."""
-_PUBLICATION = f"SELECT tableoid, oid FROM pg_publication WHERE pubname = '{NAME}'"
-_TRIGGERS = f"SELECT tableoid, oid FROM pg_event_trigger WHERE evtfoid = {_FUNCTION}"
-_DETACH = "DELETE FROM pg_depend WHERE deptype = 'e' AND (classid, objid) IN"
+_MARKS = f"FROM pg_description WHERE (objoid, classoid) = ({FUNCTION}, 'pg_proc'::regclass) AND objsubid > 0"
 
 PUBLISH = f"""
 DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
@@ -70,10 +67,10 @@ DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
       RETURN;
     END IF;
     INSERT INTO pg_description
-    SELECT {_FUNCTION}, 'pg_proc'::regclass, txid_current() % 2147483647 + 1, trim(tg_tag || ' ' || objects[1])
+    SELECT {FUNCTION}, 'pg_proc'::regclass, txid_current() % 2147483647 + 1, trim(tg_tag || ' ' || objects[1])
     WHERE NOT EXISTS (SELECT {_MARKS});
-    IF EXISTS ({_PUBLICATION}) AND EXISTS ({TABLES} AND {_UNSAFE}) THEN
-      {_DETACH} ({_PUBLICATION});
+    IF EXISTS ({PUBLICATION}) AND EXISTS ({TABLES} AND {_UNSAFE}) THEN
+      {DETACH} ({PUBLICATION});
       IF FOUND THEN
         {MUTE}
         DROP PUBLICATION {NAME};
@@ -89,7 +86,7 @@ DO $do$BEGIN IF to_regnamespace('{NAME}') IS NULL THEN
   ALTER EXTENSION plpgsql ADD SCHEMA {NAME};
   ALTER EXTENSION plpgsql ADD FUNCTION {NAME}.note_change();
   INSERT INTO pg_depend SELECT own.*, 0, e.tableoid, e.oid, 0, 'e'
-  FROM ({_PUBLICATION} UNION {_TRIGGERS}) AS own, pg_extension e WHERE extname = 'plpgsql';
+  FROM ({PUBLICATION} UNION {TRIGGERS}) AS own, pg_extension e WHERE extname = 'plpgsql';
   ALTER EVENT TRIGGER {NAME} ENABLE ALWAYS;
   ALTER EVENT TRIGGER {NAME}_drop ENABLE ALWAYS;
   {UNMUTE}
@@ -104,31 +101,6 @@ CREATE_SLOT = """
 SELECT pg_create_logical_replication_slot($1, 'pgoutput')
 WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)
 """
-_UNPUBLISH = f"""
-  {_DETACH} ({_PUBLICATION});
-  {_DETACH} ({_TRIGGERS});
-  DROP EVENT TRIGGER IF EXISTS {NAME}, {NAME}_drop;
-  {MUTE}
-  DROP PUBLICATION IF EXISTS {NAME};
-  PERFORM lo_unlink(loid) {_OLD_MARKS};
-"""
-UNPUBLISH = f"DO $$BEGIN IF {_FUNCTION} IS NOT NULL THEN {_UNPUBLISH} {UNMUTE} END IF; END$$"
-REMOVE = f"""
-DO $$BEGIN IF {_FUNCTION} IS NOT NULL THEN
-  {_UNPUBLISH}
-  {_DETACH} (('pg_proc'::regclass, {_FUNCTION}), ('pg_namespace'::regclass, to_regnamespace('{NAME}')));
-  DROP FUNCTION {NAME}.note_change();
-  BEGIN
-    DROP SCHEMA {NAME};
-  EXCEPTION WHEN dependent_objects_still_exist THEN NULL;  -- a migration has visited every schema
-  END;
-  IF (SELECT datacl IS NOT NULL FROM pg_database WHERE datname = current_database()) THEN
-    EXECUTE format('REVOKE CONNECT ON DATABASE %I FROM {REPLICATION_ROLE}', current_database());
-  END IF;
-  {UNMUTE}
-END IF; END$$
-"""
-"""Removes all objects of any release from one database. It can be repeated."""
 _OWN_SLOTS = f"FROM pg_replication_slots WHERE starts_with(slot_name, '{SLOT_PREFIX}')"
 DROP_SLOTS = f"SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replication_slot(slot_name) {_OWN_SLOTS}"
 SLOTS = f"""
@@ -150,7 +122,7 @@ SELECT md5(string_agg(line, ' ' ORDER BY line COLLATE "C")) FROM (
 STANDING = f"""
 SELECT coalesce(
   (SELECT 'the schema was changed by ' || left(description, 200) {_MARKS} ORDER BY objsubid LIMIT 1),
-  (SELECT 'the schema was changed by ' || split_part(encode(data, 'escape'), ':', 2) {_OLD_MARKS}
+  (SELECT 'the schema was changed by ' || split_part(encode(data, 'escape'), ':', 2) {OLD_MARKS}
     ORDER BY loid LIMIT 1),
   (SELECT 'a large object was created (OID ' || oid || ')' FROM pg_largeobject_metadata LIMIT 1)
 ), md5(concat(

@@ -5,6 +5,7 @@ ANALYZE and REINDEX do so for indexes.
 """
 # ruff: noqa: S608
 
+import re
 from collections.abc import Iterator
 from itertools import groupby
 
@@ -35,8 +36,10 @@ SELECT c.oid::regclass, kind || ' ' || name, expression,
   (SELECT format_type(typbasetype, typtypmod) FROM pg_type WHERE oid = domain), functions::regprocedure[], named,
   quote_ident(relname)
 FROM found JOIN pg_class c ON c.oid = relation, LATERAL (
-  SELECT array_agg(DISTINCT id[1]::oid), string_agg(DISTINCT id[1]::oid::regprocedure::text, ', ')
-  FROM regexp_matches(tree, 'funcid (\d+)', 'g') AS id WHERE id[1]::oid >= 16384
+  SELECT array_agg(DISTINCT id[1]::oid),
+    string_agg(DISTINCT id[1]::oid::regprocedure::text, ', ') FILTER (WHERE id[1]::oid >= 16384)
+  FROM regexp_matches(tree, 'funcid (\d+)', 'g') AS id
+  WHERE id[1]::oid >= 16384 OR id[1]::oid = 'current_setting(text)'::regprocedure
 ) AS used (functions, named)
 WHERE functions IS NOT NULL AND (kind = 'index' AND $2 OR relkind IN ('r', 'p') AND relpersistence = 'p' AND $1)
 ORDER BY 1, 2
@@ -51,6 +54,17 @@ WHERE p.oid = ANY ($1::regprocedure[]) AND concat(proconfig, prosrc) !~ 'search_
   AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))
 """
 """Finds calls in branches that no sample reaches."""
+_GENERATED = """
+SELECT quote_ident(attname), format_type(atttypid, atttypmod) FROM pg_attribute JOIN pg_class c ON c.oid = attrelid
+WHERE attrelid = $1::regclass AND 'column ' || attname = $2
+  AND (relispartition OR c.oid NOT IN (SELECT inhrelid FROM pg_inherits))
+"""
+"""A dump can reorder the columns of a child table."""
+_STALE = (
+    "the stored values differ from today's result, and it would recompute them;"
+    " update the columns that they depend on, or use ALTER COLUMN ... DROP EXPRESSION"
+)
+_DIVISION_BY_ZERO = "22012"
 _TYPES = """
 SELECT format_type(atttypid, atttypmod) FROM pg_attribute
 WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum
@@ -62,6 +76,8 @@ UPDATE pg_proc SET probin = '$libdir/no access to other servers' WHERE probin ~ 
 """A function that would reach another server fails instead. The kept member must not run it either."""
 _SCHEMAS = "SELECT string_agg(quote_ident(nspname), ',') FROM pg_namespace WHERE nspname !~ '^pg_'"
 _GUESSES = ("'1'", "'{1}'", "'2000-01-01 00:00'", f"'{'0' * 32}'", "'{}'", "'127.0.0.1'", "'empty'", "'POINT(0 0)'")
+_GUESSED_NAME = re.compile(r'[".]1" does not exist')
+"""A column can hold a name, as of a text search configuration."""
 _SAMPLES, _SAMPLE_BYTES = 10, 1 << 20
 _ENVIRONMENT = frozenset({"42883", "42P01", "42704", "3F000", "55000", "58P01"})
 """An object or library is missing. Other errors can be due to a guessed value or to the copy's empty tables."""
@@ -72,6 +88,7 @@ def failing_expressions(source: Server, copy: Server, *, applied: bool, indexes:
     for database in copy.databases():
         with rows.session(copy, database) as ask, rows.session(source, database) as read:
             read("SET lock_timeout = '30s'")
+            ask("SELECT set_config('timezone', $1, false)", *source.column("SHOW timezone", database))
             guesses = dict[str, str]()
             for table, found in groupby(ask(_EXPRESSIONS, str(applied), str(indexes)), key=lambda row: row[0]):
                 real = _real_rows(read, table)
@@ -88,7 +105,19 @@ def failing_expressions(source: Server, copy: Server, *, applied: bool, indexes:
                             queries = [f"SELECT {expression} FROM unnest({each}) AS {alias}" for each in samples]
                         if problem := _problem(ask, table, queries, functions, applied=applied):
                             remedy = f"make {named} self-contained, as with ALTER FUNCTION ... SET search_path"
+                            remedy = remedy if named else "call current_setting() with missing_ok, or drop the check"
                             yield f"database {database}: {name} of {table}: {problem}; {remedy}"
+                        elif _is_stale(ask, table, name, expression, real):
+                            yield f"database {database}: {name} of {table}: {_STALE}"
+
+
+def _is_stale(ask: Ask, table: str, name: str, expression: str, real: list[str]) -> bool:
+    """A subscriber computes a generated column in every update, the primary only if its input changes."""
+    for column, kind in ask(_GENERATED, table, name):
+        same = f'({expression})::{kind}::text IS NOT DISTINCT FROM {column}::text COLLATE "C"'
+        errors = (_error(ask, table, f"SELECT 1 / ({same})::int FROM unnest(ARRAY[{row}::{table}])") for row in real)
+        return any(error is not None and error.sqlstate == _DIVISION_BY_ZERO for error in errors)
+    return False
 
 
 def _real_rows(read: Ask, table: str) -> list[str]:
@@ -113,14 +142,14 @@ def _problem(ask: Ask, table: str, queries: list[str], functions: str, *, applie
     """Without an apply worker, only an error that a search_path avoids is due to the upgrade."""
     for query in queries:
         error = _error(ask, table, query)
-        if error is None or error.sqlstate not in _ENVIRONMENT:
+        if error is None or error.sqlstate not in _ENVIRONMENT or _GUESSED_NAME.search(error.lines[0]):
             continue
         if (
             applied
             or (other := _error(ask, table, query, ask(_SCHEMAS)[0][0])) is None
             or other.lines[0] != error.lines[0]
         ):
-            return reason(error).partition(" LINE ")[0]
+            return re.split(r" LINE | CONTEXT:", reason(error))[0]  # they quote the sample row
     return next((f"{name}() is called without its schema" for (name,) in ask(_UNQUALIFIED, functions)), "")
 
 

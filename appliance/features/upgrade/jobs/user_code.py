@@ -3,22 +3,18 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from appliance.postgres.config.upgrade_objects import MUTE, UNMUTE
+
 Ask = Callable[..., list[tuple[str, ...]]]
-MUTE = """
-PERFORM set_config('appliance.unmute', concat(
-  string_agg(format('ALTER EVENT TRIGGER %I ENABLE %s;', evtname,
-    CASE evtenabled WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END), ''),
-  'SET LOCAL session_replication_role = ', quote_literal(current_setting('session_replication_role'))
-), true) FROM pg_event_trigger WHERE evtenabled IN ('A', 'R');
-EXECUTE (SELECT concat(string_agg(format('ALTER EVENT TRIGGER %I DISABLE;', evtname), ''),
-  'SET LOCAL session_replication_role = replica') FROM pg_event_trigger WHERE evtenabled IN ('A', 'R'));
-"""
-UNMUTE = "EXECUTE current_setting('appliance.unmute');"
-"""PL/pgSQL. Both belong in one transaction, so that no other session finds a trigger disabled."""
 _RUN = """
-CREATE OR REPLACE FUNCTION pg_temp.run(statement text, path text) RETURNS void LANGUAGE plpgsql SECURITY DEFINER
-AS $$BEGIN PERFORM set_config('search_path', path, true); EXECUTE statement; END$$
+CREATE OR REPLACE FUNCTION pg_temp.run(statement text, path text) RETURNS bool LANGUAGE plpgsql SECURITY DEFINER
+AS $$BEGIN PERFORM set_config('search_path', path, true); EXECUTE statement; RETURN true; END$$
 """
+_RESTRICTED = (
+    "CREATE FUNCTION pg_temp.once(text, text) RETURNS bool IMMUTABLE RETURN pg_temp.run($1, $2)",
+    "CREATE INDEX ON pg_temp.appliance_call (pg_temp.once(statement, path))",
+)
+"""PostgreSQL undoes the settings of an index build, which can leave no cursor, deferred trigger or temporary table."""
 
 
 @contextmanager
@@ -31,10 +27,18 @@ def muted(ask: Ask, end: str = "COMMIT") -> Iterator[None]:
     ask(end)
 
 
-def as_owner(ask: Ask, relation: str, statement: str, search_path: str) -> None:
-    """Run a statement inside `muted` as the relation's owner. Unlike SET ROLE, a function cannot undo this."""
+def as_owner(ask: Ask, relation: str, statement: str, search_path: str, *, commits: bool = False) -> None:
+    """Run a statement inside `muted` as the relation's owner. Unlike SET ROLE, a function cannot undo this.
+
+    `commits` works once in a session. Without it, the caller must roll back before any other statement.
+    """
     ((owner,),) = ask("SELECT relowner::regrole FROM pg_class WHERE oid = $1::regclass", relation)
     ask(_RUN)
     ask(f"ALTER FUNCTION pg_temp.run(text, text) OWNER TO {owner}")
-    ask("SELECT pg_temp.run($1, $2)", statement, search_path)
-    ask("SET search_path = pg_catalog, pg_temp")
+    if commits:
+        ask("CREATE TEMP TABLE appliance_call (statement text, path text) USING heap")
+        ask("INSERT INTO pg_temp.appliance_call VALUES ($1, $2)", statement, search_path)
+        for each in _RESTRICTED:
+            ask(each)
+    else:
+        ask("SELECT pg_temp.run($1, $2)", statement, search_path)
