@@ -27,9 +27,12 @@ _OMITTED = """
         UNION ALL SELECT 'publications left out', pubname::text FROM pg_publication WHERE whole AND loads
         UNION ALL SELECT 'invalid indexes left out', i.oid::regclass::text FROM pg_index
         JOIN taken t ON t.oid = indrelid JOIN pg_class i ON i.oid = indexrelid WHERE NOT indisvalid AND i.relkind = 'i'
-        UNION ALL SELECT 'tables whose inherited columns move to the front', name FROM taken t WHERE (
-            SELECT max(attnum) FILTER (WHERE attinhcount > 0) > min(attnum) FILTER (WHERE attinhcount = 0)
-            FROM pg_attribute WHERE attrelid = t.oid AND attnum > 0 AND NOT attisdropped)
+        UNION ALL SELECT 'tables whose inherited columns move to the front', name FROM taken t
+        WHERE relkind = 'r' AND NOT relispartition AND (
+            SELECT array_agg(attnum ORDER BY attnum) <> array_agg(attnum ORDER BY (
+                SELECT min(ARRAY[inhseqno, p.attnum]) FROM pg_inherits JOIN pg_attribute p ON p.attrelid = inhparent
+                WHERE inhrelid = a.attrelid AND p.attname = a.attname), attnum)
+            FROM pg_attribute a WHERE attrelid = t.oid AND attnum > 0 AND NOT attisdropped)
         UNION ALL SELECT 'moved to the default tablespace', name FROM taken
         WHERE reltablespace <> 0 AND loads AND relnamespace <> 'pg_toast'::regnamespace
         UNION ALL SELECT kind || ' left out', part::text FROM taken JOIN (
