@@ -11,6 +11,11 @@ CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE {};
 CREATE TABLE people (id int PRIMARY KEY, name text); CREATE INDEX by_name ON people (folded(name));
 """
 PROCEDURAL = FOLDED.format("plpgsql AS 'BEGIN RETURN unaccent($1); END'")
+STALE = """
+CREATE FUNCTION gross(int) RETURNS int IMMUTABLE RETURN $1 * 119;
+CREATE TABLE bills (net int PRIMARY KEY, due int GENERATED ALWAYS AS (gross(net)) STORED); INSERT INTO bills VALUES (1);
+CREATE OR REPLACE FUNCTION gross(int) RETURNS int IMMUTABLE RETURN $1 * 121
+"""
 UNREPLICATED = """
 CREATE TABLE hashed (n int, key text GENERATED ALWAYS AS (md5(n::text)) STORED PRIMARY KEY);
 CREATE DOMAIN digits AS text; ALTER DOMAIN digits ADD CONSTRAINT later CHECK (VALUE ~ '^[0-9]+$') NOT VALID;
@@ -55,7 +60,11 @@ def words(output):
     ("schema", "options", "named"),
     [
         (FOLDED.format("sql AS 'SELECT unaccent($1)'"), (), ("database app: CREATE INDEX by_name", "unaccent(text)")),
-        (PROCEDURAL, ("--keep-current",), ("index public.by_name of public.people", "public.folded(text)")),
+        (
+            PROCEDURAL + STALE,
+            ("--keep-current",),
+            ("index public.by_name of public.people", "public.folded(text)", "column due of public.bills"),
+        ),
         (UNREPLICATED, ("--keep-current",), ("hashed", "later of domain", "deferred", "amounts can", "array_nulls")),
         (TAKEN_NAME, ("--update-extensions",), ("ALTER EXTENSION hstore UPDATE in database app", "already exists")),
     ],

@@ -313,3 +313,16 @@ def test_a_copy_waits_for_an_analyze_without_a_deadlock(copies, tmp_path):
         other("ANALYZE public.v")
         other("COMMIT")
         copied.result()
+
+
+@pytest.mark.slow
+def test_a_cancelled_detach_is_a_change_of_the_schema(copies):
+    schema = "CREATE TABLE t (n int PRIMARY KEY) PARTITION BY LIST (n); CREATE TABLE p PARTITION OF t FOR VALUES IN (1)"
+    server = started(copies("pg1"), schema)
+    server.ask(sql.PUBLISH)
+    with server.session() as reader, server.session(settings="-c lock_timeout=100ms") as ask:
+        reader("BEGIN")
+        reader("TABLE public.t")
+        with pytest.raises(PostgresError, match="lock timeout"):
+            ask("ALTER TABLE public.t DETACH PARTITION public.p CONCURRENTLY")
+    assert server.column(sql.STANDING) == ["partition public.p is being detached"]

@@ -124,6 +124,7 @@ SELECT coalesce(
   (SELECT 'the schema was changed by ' || left(description, 200) {_MARKS} ORDER BY objsubid LIMIT 1),
   (SELECT 'the schema was changed by ' || split_part(encode(data, 'escape'), ':', 2) {OLD_MARKS}
     ORDER BY loid LIMIT 1),
+  (SELECT 'partition ' || inhrelid::regclass || ' is being detached' FROM pg_inherits WHERE inhdetachpending LIMIT 1),
   (SELECT 'a large object was created (OID ' || oid || ')' FROM pg_largeobject_metadata LIMIT 1)
 ), md5(concat(
   ARRAY(SELECT (oid, relowner, relispopulated) FROM pg_class
