@@ -25,6 +25,8 @@ _ISOLATED = (
 )  # fmt: skip
 """A background worker would act from a copy, or change the old primary's files after the standbys have stopped."""
 _TRANSACTION_TIMEOUT_SINCE = 17
+_RUNNING = 'lock file "postmaster.pid" already exists'
+"""This is how pg_upgrade --check finds out that the old server runs."""
 
 
 def session_options(major: int) -> str:
@@ -81,7 +83,7 @@ def _cause(output: Sequence[str], new: Path) -> str:
     for report in sorted(new.glob("pg_upgrade_output.d/*/*.txt")):
         found += report.read_text(errors="replace").splitlines()[:6]
     for log in sorted(new.glob("pg_upgrade_output.d/*/log/*.log")):
-        lines = log.read_text(errors="replace").splitlines()
+        lines = [line for line in log.read_text(errors="replace").splitlines() if _RUNNING not in line]
         found += [line for line in lines if "ERROR:" in line or "FATAL:" in line][-1:]
         found += [line for line in lines if "from TOC entry" in line][-1:]  # it names the object
     return " ".join(" ".join(found).split())[:900]
