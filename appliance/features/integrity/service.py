@@ -69,10 +69,10 @@ class IntegrityService(Service):
     def answer(self, _peer: str, question: Question) -> PageAnswer | bytes:
         """The leader repeats a question that has raised an error."""
         state, name = self.node.cluster.view().state, self.node.config.name
-        if state.format < SINCE_FORMAT:
-            return PageAnswer("pages are compared only after every member is upgraded")
         if state.page_check is None or name not in state.members:
             raise PostgresError("it has not applied the start of the operation")
+        if state.format < SINCE_FORMAT:
+            raise PostgresError("pages are compared only after every member is upgraded")
         shown, key = self.runtime.snapshot, (state.page_check.id, state.members[name].incarnation)
         if shown is None or not key[1] or shown.seen.directory.incarnation != key[1]:
             raise PostgresError("it is being rebuilt")
