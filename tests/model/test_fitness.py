@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from appliance.cluster.commands import StartOperation
+from appliance.cluster.commands import Requested
 from appliance.frozen import replace
 from tests.model.check import Checks
 from tests.model.clauses import ONE
@@ -39,7 +39,7 @@ def test_a_commit_that_only_the_unfit_member_has_reaches_the_fit_one_before_any_
     start = with_node(start, 1, start.nodes[1]._replace(wal=(1, 1)))._replace(acked=(1, 1))
     switched = False
     for step, world in walks(start, model, range(20)):
-        switched |= isinstance(step.subject, StartOperation)
+        switched |= isinstance(step.subject, Requested) and step.subject.receipt.kind == "switchover"
         if switched and world.nodes[2].running == "primary":
             assert world.nodes[2].wal[:2] == (1, 1)
             return
