@@ -38,6 +38,7 @@ from appliance.postgres.jobs.specs import Clone
 from appliance.postgres.jobs.verify import manifest_options, verify_files, verify_links
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import stream
+from appliance.postgres.wal.timeline_history import fill_below
 from appliance.postgres.wal.wal_end import read_wal_end
 
 _SILENCE_LIMIT_S = 600.0
@@ -128,7 +129,8 @@ def _adapt(spec: Clone, growing: Path, source: Source, placement: Placement) -> 
     verify_links(growing, {**placement.written, **inner}, major)
     write_standby_signal(growing)  # before anything can start it
     clean_auto_conf(growing, CONTROLLED)
-    read_control(spec.binaries, growing)  # never install a copy with an unreadable control file
+    control = read_control(spec.binaries, growing)  # never install a copy with an unreadable control file
+    fill_below(growing / "pg_wal", control.timeline)  # a standby that follows this one asks for each history file
     write_incarnation(growing, spec.incarnation)
 
 

@@ -88,7 +88,7 @@ def tell_history(wal_dir: Path, timeline: int, history: tuple[TimelineSwitch, ..
     """Write the history files for a standby without a WAL receiver. PostgreSQL probes them in consecutive order."""
     if history and read_history(wal_dir, timeline) != history:
         _write(wal_dir, timeline, history)
-    _fill_below(wal_dir, timeline)
+    fill_below(wal_dir, timeline)
 
 
 def _write(wal_dir: Path, timeline: int, history: tuple[TimelineSwitch, ...]) -> None:
@@ -125,10 +125,10 @@ def place_placeholders(wal_dir: Path, own: int, assigned: int) -> tuple[int, ...
         raise PostgresError(f"timeline {assigned} cannot be assigned to a node on timeline {own}")
     if history_path(wal_dir, assigned).exists():
         raise PostgresError(f"timeline {assigned} was used before: it already has a history file in {wal_dir}")
-    return _fill_below(wal_dir, assigned)
+    return fill_below(wal_dir, assigned)
 
 
-def _fill_below(wal_dir: Path, timeline: int) -> tuple[int, ...]:
+def fill_below(wal_dir: Path, timeline: int) -> tuple[int, ...]:
     placed = tuple(n for n in range(2, timeline) if not history_path(wal_dir, n).exists())
     for number in placed:  # a clone may lack one per past failover while clients wait, so sync only once
         write_unsynced(history_path(wal_dir, number), PLACEHOLDER)

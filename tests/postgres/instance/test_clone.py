@@ -39,6 +39,21 @@ def test_a_clone_streams_from_its_source(pair):
     assert primary.sql("SELECT slot_type, active FROM pg_replication_slots") == [["physical", "t"]]
 
 
+def test_a_standby_on_an_earlier_timeline_can_stream_from_a_clone(pair, member):
+    old, new = pair
+    old.stop(signal.SIGINT)
+    new.promote(5)
+    clone = member("pg3")
+    assert clone.clone(new).ok
+    clone.follow(new)
+    clone.start(standby=True)
+    old.follow(clone)
+    old.start(standby=True)
+    # It asks for every history file up to its upstream's, in order.
+    old.until(lambda _: (old.data_dir / "pg_wal/00000005.history").exists() or "could not open file" in old.log())
+    assert "could not open file" not in old.log()
+
+
 def test_a_wal_directory_and_tablespaces_are_carried_through_and_the_old_copy_is_kept_once(primary, member, root):
     space, wal_dir = root / "space", root / "wal"
     space.mkdir()

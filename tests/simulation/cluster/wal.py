@@ -185,6 +185,7 @@ class Directory:
         self.kind, self.incarnation, self.torn = DirectoryKind.CLUSTER, incarnation, False
         self.system_identifier, self.major = source.system_identifier, source.major
         self.wal = source.wal.copy(max(1, count - short))
+        self.wal.files |= set(range(2, self.wal.timeline))
         self.needs = (source.wal.records[count - 1].timeline, count) if short else None
         self.control_timeline, self.opened_timeline = source.control_timeline, 0
         self.checkpoint_lsn = source.checkpoint_lsn
