@@ -4,11 +4,9 @@ Two pages that `pages.examined` tells apart get different digests. Rare differen
 only nominate a page.
 """
 
-import hashlib
-from functools import cache
-
 import numpy as np
 from numpy.typing import NDArray
+from xxhash import xxh3_64_intdigest
 
 from appliance.features.integrity.pages import BRIN_REVMAP, DEAD_HINT, FROZEN, HEADER_BYTES, HINTED_SPECIAL, LOGGED_BITS
 
@@ -34,7 +32,7 @@ def digests(words: NDArray[np.uint32], used: NDArray[np.bool_]) -> NDArray[np.ui
 def _digests(
     words: NDArray[np.uint32], lower: NDArray[np.intp], upper: NDArray[np.intp], special: NDArray[np.intp]
 ) -> NDArray[np.uint64]:
-    page_bytes, longs = 4 * words.shape[1], words.view(np.uint64)
+    page_bytes = 4 * words.shape[1]
     starts, is_table = np.arange(len(words)) * page_bytes, special == page_bytes
     upper = np.where(~is_table & (words.view(np.uint16)[:, -1] == BRIN_REVMAP), lower, upper)
     content, zeros = words.data.cast("B"), memoryview(bytes(page_bytes))
@@ -51,8 +49,7 @@ def _digests(
         is_item &= offsets >= upper.astype(np.uint32)[:, None]
         _mask_rows(words.reshape(-1), (offsets + starts[:, None])[is_item], lengths[is_item])
     words[:, (0, 1, 2, 5)] = 0  # the LSN, the checksum, the flags and the hint for pruning
-    longs ^= longs >> np.uint64(32)  # otherwise, changes of two high bits could cancel each other
-    return np.asarray(np.einsum("ij,j->i", longs, _weights(longs.shape[1])) >> np.uint64(32))
+    return np.array([xxh3_64_intdigest(content[at : at + page_bytes]) for at in starts.tolist()], np.uint64)
 
 
 def _mask_rows(words: NDArray[np.uint32], offsets: NDArray[np.intp], lengths: NDArray[np.integer]) -> None:
@@ -61,9 +58,3 @@ def _mask_rows(words: NDArray[np.uint32], offsets: NDArray[np.intp], lengths: ND
     words[2::2][first] = 0
     infomasks[first] = _INFOMASKS.take(infomasks[first])
     words.view(np.uint64)[first + (lengths - 1 >> 3)] &= _PREFIXES.take(lengths & 7)
-
-
-@cache
-def _weights(count: int) -> NDArray[np.uint64]:
-    """Return odd factors that are the same on every host."""
-    return np.frombuffer(hashlib.shake_128().digest(8 * count), "<u8") | np.uint64(1)
