@@ -2,7 +2,7 @@
 
 import time
 
-from appliance.postgres.wal.timeline_history import history_path, place_placeholders, read_history, real_histories
+from appliance.postgres.wal.timeline_history import history_path, place_placeholders, read_history
 
 SENDER = "SELECT max(sender_port) FROM pg_stat_wal_receiver"
 
@@ -65,9 +65,7 @@ def test_a_clone_without_the_old_histories_has_all_of_them_when_it_opens(primary
     second.promote(3)
     clone, third = standby_of(member, "pg3", second), standby_of(member, "pg4", second)
     wal_dir = clone.data_dir / "pg_wal"
-    for number in set(range(2, 20)) - real_histories(wal_dir, 1):  # a clone of 0.3.0 has no placeholders
-        history_path(wal_dir, number).unlink(missing_ok=True)
-    assert not history_path(wal_dir, 2).exists()
+    history_path(wal_dir, 2).unlink()  # a clone of 0.3.0 has no placeholders
     for one in (clone, third):
         one.caught_up(second)
     second.crash()
