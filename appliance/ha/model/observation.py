@@ -8,6 +8,7 @@ from dataclasses import field
 
 from appliance.cluster.values import Member, Position
 from appliance.frozen import frozen
+from appliance.ha.model.activity import Activity, StopEstimate
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -447,6 +448,10 @@ class Observation:
     """since PostgreSQL last answered a poll, since the node process started, or since the cluster was initialized"""
     stopping_s: float | None = None
     """since a stop was signalled; None if none is in progress"""
+    activity: Activity | None = None
+    """None: PostgreSQL has no such work"""
+    stop_estimate: StopEstimate | None = None
+    """None: nothing has been measured"""
     shut_down_s: float | None = None
     """since the control file showed all WAL as written, while the postmaster only waits for others to receive it"""
     promoting_s: float | None = None

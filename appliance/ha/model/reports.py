@@ -12,6 +12,7 @@ from appliance.cluster.records import Standstill
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Vote
 from appliance.frozen import frozen
+from appliance.ha.model.activity import Activity, StopEstimate
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.citus import CitusReport, HoldSeen
@@ -48,6 +49,8 @@ _MOVING = {
     "doing",
     "progress",
     "copying",
+    "activity",
+    "stop_estimate",
     "storage",
     "slot_wal",
     "slots",
@@ -233,6 +236,11 @@ class Report:
     """the configuration that its PostgreSQL has loaded, and that `pending` refers to; 0: unknown; None: not reported"""
     new_slots: frozenset[str] = frozenset()
     """its logical slots that are to be kept, but are not in the log yet"""
+    activity: Activity | None = None
+    """None: its PostgreSQL has no such work, or its release is older than 0.4.0"""
+    stop_estimate: StopEstimate | None = None
+    killed: str = ""
+    """why the node cut the last planned shutdown of its PostgreSQL short; kept until the next shutdown begins"""
 
     @property
     def replay_backlog_bytes(self) -> int:
