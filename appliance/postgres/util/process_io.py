@@ -1,0 +1,79 @@
+"""Evidence from /proc that a process makes progress. CPU time alone is none, because a busy loop has it too.
+
+Nothing here touches the process's disk. The files are described in https://docs.kernel.org/filesystems/proc.html
+"""
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from appliance.frozen import frozen
+
+_PAGE_BYTES = 4096
+"""Signals, keepalive messages and log lines are smaller."""
+_IDLE_BYTES = 256 << 10
+"""A process that waits for an event reads less when it retries a WAL page or reloads its configuration."""
+_STATUS = re.compile(r"^State:\s+(\w).*^voluntary_ctxt_switches:\s+(\d+)", re.DOTALL | re.MULTILINE)
+
+
+@frozen
+class ProcessIo:
+    read_bytes: int
+    written_bytes: int
+    state: str
+    """R: running; D: waiting for a disk; S: sleeping; T: suspended"""
+    wakeups: int
+    waits_in: str
+    """the kernel function"""
+    files: int
+    """a hash of the paths that it has open"""
+
+    def advanced_since(self, before: "ProcessIo") -> bool:
+        """Return whether it has moved data, gone on to another file, or seen disk requests complete."""
+        moved_bytes = self.read_bytes + self.written_bytes - before.read_bytes - before.written_bytes
+        if any("epoll" in each.waits_in or "ep_poll" in each.waits_in for each in (self, before)):
+            return moved_bytes >= _IDLE_BYTES
+        # A long fsync wakes for each completed request. The dirty page throttle wakes by a timer, also on a hung disk.
+        syncs = self.state == "D" and self.wakeups > before.wakeups and "balance_dirty" not in self.waits_in
+        return moved_bytes >= _PAGE_BYTES or self.files != before.files or syncs
+
+
+def process_io(pid: int) -> ProcessIo | None:
+    """Return None if the process is gone, or belongs to another user."""
+    counters, status = _read(pid, "io").split(), _STATUS.search(_read(pid, "status"))
+    if not counters or status is None:
+        return None
+    return ProcessIo(int(counters[1]), int(counters[3]), status[1], int(status[2]), _read(pid, "wchan"), _files(pid))
+
+
+def children(pid: int) -> list[int]:
+    """List a process's children, the oldest first."""
+    with suppress(OSError):
+        tasks = os.listdir(f"/proc/{pid}/task")
+        return [int(child) for task in tasks for child in _read(pid, f"task/{task}/children").split()]
+    return []
+
+
+def descendants(pid: int) -> list[int]:
+    return [each for child in children(pid) for each in (child, *descendants(child))]
+
+
+def title(pid: int) -> str:
+    return _read(pid, "cmdline").replace("\0", " ")
+
+
+def _files(pid: int) -> int:
+    paths = []
+    with suppress(OSError):
+        for number in os.listdir(f"/proc/{pid}/fd"):
+            with suppress(OSError):
+                paths.append(os.readlink(f"/proc/{pid}/fd/{number}"))
+    return hash(frozenset(path for path in paths if path.startswith("/")))
+
+
+def _read(pid: int, name: str) -> str:
+    try:
+        return Path(f"/proc/{pid}/{name}").read_text(errors="replace")
+    except OSError:
+        return ""
