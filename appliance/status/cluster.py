@@ -3,6 +3,7 @@
 A pure function of the status snapshot. Every age includes the time since the snapshot was taken.
 """
 
+import math
 from collections.abc import Mapping
 from typing import Any
 
@@ -14,6 +15,8 @@ from appliance.cluster.redaction import hidden_message, hidden_parameter
 from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Scalar
 from appliance.frozen import frozen, replace
 from appliance.ha.election.fitness import faults
+from appliance.ha.model.activity import Activity
+from appliance.ha.model.lag import replay_left_s
 from appliance.ha.model.observation import Drift, Pending, WatchdogSeen
 from appliance.ha.model.reports import CertificateSeen, Copying, ReportSeen, lacks_config
 from appliance.status import durability
@@ -91,6 +94,16 @@ class MemberView:
     lag_bytes: int | None
     """from the received or replayed position, whichever is later, to the primary's; null: unknown"""
     replay_lag_bytes: int | None
+    lag_s: float | None
+    """the age of the oldest WAL that it has not received; null: unknown"""
+    replay_lag_s: float | None
+    """the age of the oldest WAL that it has not replayed, which is how old its reads are; null: unknown"""
+    replay_left_s: float | None
+    """how long it needs to replay the WAL that it has; null: unknown, or replay stands still"""
+    replay_blocker: str
+    """the session or the pause that replay waits for"""
+    activity: Activity | None
+    """a checkpoint, shutdown, recovery or replay in progress"""
     reported_age_s: float | None
     tags: Mapping[str, Scalar]
     doing: str
@@ -332,6 +345,8 @@ def _member(present: CurrentStatus, member: Member) -> MemberView:
     host, port = parse_address(member.postgres) or (member.postgres, None)
     lsn = present.flushed_lsn(report) if report is not None else 0
     health = heard.report.health if heard is not None else None
+    lag = present.lag(member.name)
+    left_s = replay_left_s(report) if report is not None and report.lag is not None and not silent else math.inf
     return MemberView(
         name=member.name,
         role=_role(present, member),
@@ -343,6 +358,11 @@ def _member(present: CurrentStatus, member: Member) -> MemberView:
         lsn=format_lsn(lsn) if lsn else None,
         lag_bytes=None if primary else present.lag_bytes(lsn),
         replay_lag_bytes=None if primary or report is None else present.lag_bytes(report.replayed_lsn),
+        lag_s=lag.receive_s if lag is not None else None,
+        replay_lag_s=lag.replay_s if lag is not None else None,
+        replay_left_s=None if math.isinf(left_s) else round(left_s, 1),
+        replay_blocker=lag.blocker if lag is not None else "",
+        activity=None if silent or report is None else report.activity,
         reported_age_s=rounded(seen.age_s) if seen is not None else None,
         tags=member.tags,
         doing=hidden_message(report.doing) if report is not None else "",

@@ -9,7 +9,7 @@ from appliance.cluster.member_validation import as_known
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member
 from appliance.frozen import frozen, replace
-from appliance.ha.model.observation import InstanceSeen
+from appliance.ha.model.observation import InstanceSeen, Lag
 from appliance.ha.model.predicates import needs_lease
 from appliance.ha.model.reports import Report, ReportSeen, flushed_lsn
 from appliance.status.snapshot import NodeSnapshot
@@ -139,6 +139,13 @@ class CurrentStatus:
             if seen is None or seen.age_s > self.policy.failure_timeout_s or not seen.report.lsn:
                 return None
         return max(0, self.primary_lsn - lsn) if lsn and self.primary_lsn else None
+
+    def lag(self, name: str) -> Lag | None:
+        """Return a standby's lag in seconds, or None if its report or the primary's is outdated."""
+        seen = self.report(name)
+        if seen is None or seen.age_s > self.policy.failure_timeout_s or self.lag_bytes(seen.report.lsn) is None:
+            return None
+        return seen.report.lag
 
     def flushed_lsn(self, report: Report) -> int:
         """Return a standby's flushed position, for comparison with `primary_lsn`."""

@@ -10,7 +10,8 @@ from appliance.frozen import replace
 from appliance.ha.election.fitness import faults, fit_check
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
-from appliance.ha.model.reports import FRESH_S, REPLAY_LIMIT_BYTES, ReportSeen, flushed_lsn, ready_slots
+from appliance.ha.model.lag import CATCH_UP_LIMIT_S, describe_replay, receive_left_s, replay_left_s
+from appliance.ha.model.reports import FRESH_S, ReportSeen, flushed_lsn, ready_slots
 from appliance.ha.model.storage import NO_ROOM, disk_stalled_s, hung_after_s, lack, least_room, level, why_stalled
 
 NO_PRIMARY_CHANGE = "no switchover or failover is in progress"
@@ -122,6 +123,7 @@ def _streaming(state: ClusterState, seen: ReportSeen | None, name: str) -> Check
 
 
 def lag(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> Check:
+    """Judge by time while the primary runs, because it sends the rest when it stops. Otherwise the rest is lost."""
     seen, primary = reports.get(name), reports.get(state.leader or "")
     source = primary.report if primary is not None else None
     known = state.last_known.lsn if state.last_known is not None else 0
@@ -129,17 +131,23 @@ def lag(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, 
     flushed = flushed_lsn(seen.report, source) if seen is not None else 0
     lag, limit = max(0, ahead - flushed), policy.maximum_lag_on_failover_bytes
     detail = f"replication lag is {f'{lag} bytes' if flushed else 'unknown'}, maximum_lag_on_failover is {limit}"
+    sends = primary is not None and primary.age_s <= FRESH_S and primary.report.running
+    if lag > limit and sends and seen is not None and seen.report.streaming:
+        left_s = receive_left_s(seen.report, lag)
+        if left_s <= CATCH_UP_LIMIT_S:
+            return Check("candidate.lagging", name, True, f"receives the remaining {lag} bytes in {left_s:.1f} s")
     wait = "" if lag <= limit else ": wait until it has caught up"
     return Check("candidate.lagging", name, lag <= limit, f"{detail}{wait}")
 
 
 def _replay(seen: ReportSeen | None, name: str) -> Check:
     """Check the replay backlog, because a promotion has to wait for it."""
-    left = max(0, seen.report.lsn - seen.report.replayed_lsn) if seen is not None else 0
-    ok = left <= REPLAY_LIMIT_BYTES
-    remedy = "" if ok else ": wait, or run SELECT pg_wal_replay_resume() on it if replay is paused"
-    detail = f"has {left} bytes of WAL to replay (limit {REPLAY_LIMIT_BYTES}){remedy}"
-    return Check("candidate.replay", name, ok, detail)
+    if seen is None:
+        return Check("candidate.replay", name, False, "its replay position is unknown")
+    ok = replay_left_s(seen.report) <= CATCH_UP_LIMIT_S
+    remedy = "wait, choose another member, or run SELECT pg_wal_replay_resume() on it if replay is paused"
+    limit = "" if ok else f" (limit {CATCH_UP_LIMIT_S:g} s): {remedy}"
+    return Check("candidate.replay", name, ok, f"{describe_replay(seen.report)}{limit}")
 
 
 def tags(member: Member) -> Check:

@@ -10,7 +10,8 @@ from appliance.cluster.zones.members import zone_of
 from appliance.frozen import frozen, replace
 from appliance.ha.election.cascade import relay
 from appliance.ha.model.health import fault_subjects
-from appliance.ha.model.reports import REPLAY_LIMIT_BYTES, LeaderSeen, Report, ReportSeen
+from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replays_slowly
+from appliance.ha.model.reports import LeaderSeen, Report, ReportSeen
 from appliance.ha.model.storage import lacks_room, stalled_s
 
 
@@ -135,10 +136,10 @@ def _standby(
     listed = member.name in newest.members
     if not (listed or seen.report.streaming):
         return None
-    backlog_limit = REPLAY_LIMIT_BYTES if listed else REPLAY_LIMIT_BYTES // 4  # two limits keep the set from flapping
+    replay_limit_s = CATCH_UP_LIMIT_S if listed else CATCH_UP_LIMIT_S / 4  # two limits keep the set from flapping
     impersonated = primary.durability is not None and member.name in primary.durability.impersonated
     unfit = bool(seen.report.unfit or fault_subjects(seen.report.health) - fault_subjects(primary.health))
-    slow = impersonated or unfit or seen.report.replay_backlog_bytes > backlog_limit
+    slow = impersonated or unfit or replays_slowly(seen.report, replay_limit_s)
     found = Standby(member, listed=listed, full=lacks_room(seen.report.storage, before=not listed), slow=slow)
     return replace(found, flushed_lsn=sender.flushed_lsn, streaming=sender.streaming) if sender else found
 

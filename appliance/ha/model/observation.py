@@ -226,6 +226,34 @@ class InstanceSeen:
 
 
 @frozen
+class Backlog:
+    """WAL that waits for one step, such as its replay."""
+
+    waited_s: float = 0.0
+    """for how long this node has known of the oldest such WAL"""
+    bytes_per_s: int = 0
+    """the step's recent rate while it had work"""
+
+
+@frozen
+class Lag:
+    """How far a standby is behind, measured on its own clock."""
+
+    receive: Backlog
+    replay: Backlog
+    receive_s: float | None = 0.0
+    """the age of the oldest WAL that it has not received; None: unknown"""
+    replay_s: float | None = 0.0
+    """the age of the oldest WAL that it has not replayed, whether received or not"""
+    replayed_all: bool = False
+    """it has replayed every complete record that it has received"""
+    delay_s: float = 0.0
+    """its recovery_min_apply_delay"""
+    blocker: str = ""
+    """the session or the pause that replay waits for"""
+
+
+@frozen
 class Drift:
     """A local change on one member, made in a file or with ALTER SYSTEM. It does not carry over in a failover."""
 
@@ -555,4 +583,5 @@ class Observation:
     lost: LostSeen | None = None
     source: SourceSeen = NO_SOURCE
     linked: Linked = UNLINKED
+    lag: Lag | None = None
     health: Health | None = None

@@ -25,6 +25,7 @@ from appliance.ha.model.observation import (
     Alert,
     Drift,
     Durability,
+    Lag,
     LostSeen,
     Notes,
     Pending,
@@ -36,7 +37,7 @@ from appliance.ha.model.source import SourceReport
 from appliance.ha.model.upgrade import UpgradeSeen
 
 REPLAY_LIMIT_BYTES = 64 << 20
-"""A backlog that is replayed within a second or two, during which no client can write."""
+"""The backlog that a planned change of primary accepts if the rate of replay is not measured."""
 NOT_ARCHIVED_BYTES = 64 << 20
 """The allowed lag of a member that restores from the archive, which receives only whole segments, with a delay."""
 FRESH_S = 2 * RENEW_LIMIT_S
@@ -52,6 +53,7 @@ _MOVING = {
     "activity",
     "stop_estimate",
     "storage",
+    "lag",
     "slot_wal",
     "slots",
     "silent_s",
@@ -236,6 +238,8 @@ class Report:
     """the configuration that its PostgreSQL has loaded, and that `pending` refers to; 0: unknown; None: not reported"""
     new_slots: frozenset[str] = frozenset()
     """its logical slots that are to be kept, but are not in the log yet"""
+    lag: Lag | None = None
+    """None: it is not a standby that answers SQL, or its release is older than 0.4.0"""
     activity: Activity | None = None
     """None: its PostgreSQL has no such work, or its release is older than 0.4.0"""
     stop_estimate: StopEstimate | None = None

@@ -45,6 +45,8 @@ class SourceSeen:
     may_rewind: bool = True
     astray: bool = False
     """PostgreSQL waits for a timeline that the source does not have, as after a manual promotion of its upstream"""
+    lsn: int = 0
+    """the end of the source's WAL at the last survey; 0: unknown"""
 
 
 NO_SOURCE = SourceSeen()

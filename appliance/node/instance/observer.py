@@ -54,6 +54,7 @@ from appliance.node.instance.watches.adoption import AdoptionWatch
 from appliance.node.instance.watches.cascade import CascadeWatch
 from appliance.node.instance.watches.durability import QUIET_S, DurabilityWatch
 from appliance.node.instance.watches.executable import is_replaced, outdated_alerts
+from appliance.node.instance.watches.lag import LagWatch
 from appliance.node.instance.watches.latent_faults import LatentFaults
 from appliance.node.instance.watches.readiness import ReadinessWatch
 from appliance.node.instance.watches.replay import ReplayWatch
@@ -130,6 +131,7 @@ class Observer:
         self._senders, self._crashes, self._xmin = SenderWatch(), CrashWatch(), XminWatch()
         self._readiness = ReadinessWatch(local.binaries, local.data_dir, pre_promote)
         self._durability = DurabilityWatch(local.monitor)
+        self._lag = LagWatch(local.monitor)
         self._adoption = AdoptionWatch(local.config, local.monitor)
         self._archive, self._archive_mode = local.archive_keeper(), "off"
         self.upgrade: Callable[[ClusterState], UpgradeSeen | None] = lambda _: None
@@ -279,7 +281,8 @@ class Observer:
             self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))
         sources = (self._settings, self._faults, self._archive, self._readiness, self._local.source, self.health)
         alerts = (*(alert for each in sources if each for alert in each.alerts), *outdated_alerts(seen.postmaster))
-        return replace(seen, alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)))
+        lag = self._lag.observe(state, seen, self.answer, reports, now_s)
+        return replace(seen, lag=lag, alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)))
 
     def _changing_primary(self, state: ClusterState, now_s: float) -> bool:
         """Return whether an election has just advanced. Clients are then waiting, and diagnostics can wait instead."""

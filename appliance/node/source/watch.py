@@ -226,7 +226,8 @@ class SourceWatch:
             report = replace(report, drained=False, stalled=False)
         self._archive_delivers = report.archive_delivers
         removed = result is not None and result.wal_removed and current
-        return SourceSeen(report, self._lag_bytes, adopt, removed, may_copy=current and bool(self.address))
+        lsn = (server.lsn or 0) if server is not None and current else 0
+        return SourceSeen(report, self._lag_bytes, adopt, removed, may_copy=current and bool(self.address), lsn=lsn)
 
     def _alerts(self) -> tuple[Alert, ...]:
         if self._login_problem:

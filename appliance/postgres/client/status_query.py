@@ -55,6 +55,7 @@ SELECT row_to_json(seen) FROM (
     CASE WHEN r.in_recovery
       THEN (SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup') END AS replay_waits_for,
     current_setting('primary_conninfo') AS primary_conninfo,
+    extract(epoch FROM current_setting('recovery_min_apply_delay')::interval) AS apply_delay_s,
     current_setting('archive_mode') AS archive_mode,
     current_setting('restore_command') AS restore_command,
     current_setting('synchronous_standby_names') AS synchronous_standby_names,
@@ -197,6 +198,7 @@ class ServerStatus:
     receiver_pid: int = 0
     archive_mode: str = "off"
     synchronized_slots: str = ""
+    apply_delay_s: float = 0.0
 
     @property
     def position_lsn(self) -> int:
@@ -253,6 +255,7 @@ def read_answer(answer: str, known: StatusCache, server_version: int) -> tuple[S
         redo_lsn=parse_lsn(row["redo_lsn"]),
         conf_load_time=row["conf_load_time"],
         receiver_pid=(receiver or {}).get("pid") or 0,
+        apply_delay_s=float(row.get("apply_delay_s", 0)),
         archive_mode=row.get("archive_mode") or "off",
         synchronized_slots=row.get("synchronized_slots") or "",
     )
