@@ -92,7 +92,7 @@ class Checks:
         if node.running != "primary" or node.epoch != held.epoch:
             return ""
         members, k = union(state.sync)
-        if not node.waits and k > 0:
+        if (node.clearing or not node.waits) and k > 0:
             return f"commits of {held.node} wait for nobody, an election takes {k} of {sorted(members)} for granted"
         for sender in node.senders:
             counts = sender.standby in sender.setting.members

@@ -470,12 +470,26 @@ CLAUSES: Mapping[str, Clause] = {
         "next",
         listed=(sync_set(2, "n1", "n2"),),
     ),
-    "R8 (a): a checkpoint, if the change starts from an empty set (T7)": Clause(
+    "R8 (a): a commit waits, if the change starts from an empty set (T7)": Clause(
         everywhere("_began_empty", constant(False), sync_apply),
         Budget(changes=1, writes=1),
         "listed",
         listed=(NONE,),
         nodes=2,
+    ),
+    "R8 (a): the checkpointer is seen outside a reload first (T7)": Clause(
+        everywhere("outside_reload", constant(True), model),
+        Budget(changes=2, cuts=1),
+        "listed",
+        listed=(ONE,),
+        nodes=2,
+        after=(
+            event("n1", Kind.DISCONNECT),
+            event("n0", Kind.SENDER_EXIT),
+            proposes(ChangeSync, wanted=NONE),
+            *LOADS,
+            event("n0", Kind.CHECKPOINTER_READ),
+        ),
     ),
     "R8 (a): no standby loads an empty set (T7)": Clause(
         everywhere(

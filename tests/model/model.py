@@ -31,7 +31,6 @@ from appliance.ha.leader.plan import note_position, plan
 from appliance.ha.model.actions import (
     Action,
     ApplySettings,
-    Checkpoint,
     Clone,
     Decision,
     EndSenders,
@@ -41,6 +40,7 @@ from appliance.ha.model.actions import (
     NoteFenced,
     NoteNeedsClone,
     Pledge,
+    ProbeCommit,
     Promote,
     Propose,
     RenewIncarnation,
@@ -309,8 +309,11 @@ class Model:
             )
         if node.shown != node.file:
             yield Step(Kind.POSTMASTER_RELOAD, name, node.file.version), self._signalled(world, i)
-        if node.waits != (node.shown.k > 0):
-            yield Step(Kind.CHECKPOINTER_RELOAD, name), with_node(world, i, node._replace(waits=node.shown.k > 0))
+        if node.clearing or (not node.waits and node.shown.k > 0):
+            updated = node._replace(waits=not node.clearing, clearing=False)
+            yield Step(Kind.CHECKPOINTER_RELOAD, name), with_node(world, i, updated)
+        elif node.waits and node.shown.k == 0:
+            yield Step(Kind.CHECKPOINTER_READ, name), with_node(world, i, node._replace(clearing=True))
         for at, sender in enumerate(node.senders):
             if sender.setting != node.file and (sender.cap is not None):
                 new = sender._replace(setting=node.file, cap=None)
@@ -523,7 +526,7 @@ class Model:
                 return self._propose(world, plain(command))
             case StopPostgres():
                 return self._ended(world, i)
-            case ShowSync() | MarkWal() | EndSenders() | Checkpoint() | ApplySettings() | Follow():
+            case ShowSync() | MarkWal() | EndSenders() | ProbeCommit() | ApplySettings() | Follow():
                 return self._on_running(world, i, action) if world.nodes[i].running else None
             case StartPrimary() | StartStandby() | Promote() | Clone() | Rewind():
                 return self._opens(world, i, action)
@@ -540,11 +543,9 @@ class Model:
                 return with_node(world, i, marked(node, version, first=first))
             case EndSenders(members):
                 return self._senders_ended(world, i, members)
-            case Checkpoint(_, version):
-                done = replace(
-                    node.progress, checkpointed=node.progress.checkpointed or node.progress.version == version
-                )
-                return with_node(world, i, node._replace(waits=node.shown.k > 0, progress=done))
+            case ProbeCommit():
+                proven = node._replace(progress=replace(node.progress, waits=True))
+                return with_node(world, i, proven) if outside_reload(node) and node.waits else None
             case Follow(source):
                 notes = obeyed(node.notes, self._epoch_of(state) if source else 0)
                 return with_node(world, i, node._replace(upstream=source, file=self._file(world, i), notes=notes))
@@ -721,6 +722,10 @@ def notes_lost(node: Node) -> Node:
     return node._replace(notes=Notes(), incarnation="")
 
 
+def outside_reload(node: Node) -> bool:
+    return not node.clearing
+
+
 def marked(node: Node, version: int, *, first: bool) -> Node:
     if node.progress.version != version:
         return node
@@ -731,7 +736,7 @@ def marked(node: Node, version: int, *, first: bool) -> Node:
 
 def started(node: Node) -> Node:
     """A new postmaster: every process begins with what the file says, and the flag is set before anybody connects."""
-    return node._replace(shown=node.file, waits=node.file.k > 0, senders=(), source="", upstream="")
+    return node._replace(shown=node.file, waits=node.file.k > 0, clearing=False, senders=(), source="", upstream="")
 
 
 def rebuilt(node: Node, name: str, wal: Wal) -> Node:

@@ -15,6 +15,7 @@ class Kind(Enum):
     # Of PostgreSQL. The subject is the other member, or the version of the settings.
     WRITE = auto()
     POSTMASTER_RELOAD = auto()
+    CHECKPOINTER_READ = auto()
     CHECKPOINTER_RELOAD = auto()
     SENDER_RELOAD = auto()
     SENDER_EXIT = auto()

@@ -19,7 +19,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.config import read_policy
 from appliance.cluster.values import Position, Vote
 from appliance.ha.agent.decide import decide
-from appliance.ha.model.actions import ApplySettings, Checkpoint, MarkWal, Promote, Propose
+from appliance.ha.model.actions import ApplySettings, MarkWal, ProbeCommit, Promote, Propose
 from appliance.node.leader.coordinator import LeaseLedger
 from tests.model.clauses import APPOINT_N1, BOTH, FAILOVER, LOADS, NONE, ONE, OPEN, TO_N1, settles
 from tests.model.model import Model, with_node
@@ -162,7 +162,7 @@ def test_t7_a_connection_shows_the_set_and_commits_do_not_wait():
     world = play(model, world, proposes(ChangeSync, wanted=sync_set(1, "n1", "n2")), *LOADS, event("n0", Kind.WRITE))
 
     assert world.acked == world.nodes[0].wal, "acknowledged, and nobody else has it"
-    assert named(model, world, acts("n0", "settle_sync", Checkpoint)), "so this comes before anything else"
+    assert model.look(world, 0).decision.actions == (ProbeCommit(),), "so this comes before anything else"
     nothing_breaks(model, only(world))
 
 

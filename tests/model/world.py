@@ -86,6 +86,8 @@ class Node(NamedTuple):
     """what the postmaster has read, and so what a new connection shows and a new walsender begins with"""
     waits: bool = True
     """the checkpointer's flag: whether a commit waits at all (T7)"""
+    clearing: bool = False
+    """the checkpointer has read an empty set, and has not cleared the flag yet"""
     upstream: str = ""
     """in primary_conninfo"""
     source: str = ""

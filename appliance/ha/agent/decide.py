@@ -185,7 +185,8 @@ def checkpoint_after_promotion(state: ClusterState, seen: Observation, policy: P
         return None
     if changes_role(seen) and state.synchronous:
         return None  # the first commits wait for a standby to catch up, and the checkpoint would slow that
-    return Decision(f"running the first checkpoint on timeline {held.timeline}", (Checkpoint(),))
+    first = Decision(f"running the first checkpoint on timeline {held.timeline}", (Checkpoint(),))
+    return sync_apply.await_checkpointer(state, seen) or first
 
 
 def discard_replaced(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

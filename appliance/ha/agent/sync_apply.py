@@ -6,9 +6,9 @@ from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import SyncSet, SyncVersion
-from appliance.ha.model.actions import Checkpoint, Decision, EndSenders, MarkWal, Propose, ShowSync
+from appliance.ha.model.actions import Decision, EndSenders, MarkWal, ProbeCommit, Propose, ShowSync
 from appliance.ha.model.observation import InstanceSeen, Observation, SyncProgress
-from appliance.ha.model.predicates import may_resume, wait_after_failed_checkpoint
+from appliance.ha.model.predicates import may_resume
 
 NOT_APPOINTED = 0
 """The synchronous set version loaded by every PostgreSQL that is not the elected primary."""
@@ -49,14 +49,29 @@ def settle_sync(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     done = Decision(f"{name} is in effect", (Propose(FinaliseSync(held.epoch, newest.version)),))
     if not held.before and _same_members(state):
         return done
-    if _began_empty(state) and not progress.checkpointed:
-        if seen.checkpointing or wait_after_failed_checkpoint(seen):
-            return None
-        return Decision(
-            f"{name}: running a checkpoint so that commits start to wait for it",
-            (Checkpoint(sync_version=newest.version),),
-        )
+    if _makes_wait(newest) and (probing := await_checkpointer(state, seen)):
+        return probing
     return _follow_walsenders(state, instance, progress, name) or _follow_wal(newest, instance, progress, name) or done
+
+
+def await_checkpointer(state: ClusterState, seen: Observation) -> Decision | None:
+    """Probe until commits wait, or do not wait, as the primary's newest set requires (R8 a).
+
+    The checkpointer makes that change, but not during a requested checkpoint. So one that can wait comes after this.
+    """
+    newest = state.sync_now
+    name, waits = f"synchronous set version {newest.version}", _makes_wait(newest)
+    if waits and not _began_empty(state):
+        return None
+    if seen.sync.version != newest.version:
+        return Decision(f"{name}: checking that it is loaded", (ShowSync(newest.version),))
+    if seen.sync.waits is waits:
+        return None
+    return Decision(f"{name}: checking that PostgreSQL's checkpointer has applied it to commits", (ProbeCommit(),))
+
+
+def _makes_wait(listed: SyncVersion) -> bool:
+    return listed.wanted.k > 0 or listed.wanted.blocked
 
 
 def _same_members(state: ClusterState) -> bool:
@@ -113,4 +128,4 @@ def _follow_wal(newest: SyncVersion, instance: InstanceSeen, progress: SyncProgr
 
 def _began_empty(state: ClusterState) -> bool:
     """Detect a change from an empty set: commits do not wait until the checkpointer has loaded the new one (T7)."""
-    return any(listed.wanted.k == 0 and not listed.wanted.blocked for listed in state.sync[:-1])
+    return not all(map(_makes_wait, state.sync[:-1]))

@@ -71,7 +71,6 @@ class Checkpoint:
     """Run a checkpoint in the background, and record its purpose when it has finished."""
 
     operation: str = ""
-    sync_version: int = 0
 
 
 @frozen
@@ -172,6 +171,11 @@ class ShowSync:
 
 
 @frozen
+class ProbeCommit:
+    """Observe whether a commit waits for synchronous standbys (R8 a)."""
+
+
+@frozen
 class MarkWal:
     """Write a WAL record, flush it locally without waiting for a standby, and remember the end of WAL (R8)."""
 
@@ -269,6 +273,7 @@ Action = (
     | RenewIncarnation
     | SettleHistory
     | ShowSync
+    | ProbeCommit
     | MarkWal
     | EndSenders
     | EndWalsenders

@@ -121,8 +121,8 @@ class SyncProgress:
     """a new connection has shown that this version is loaded"""
     walsenders: frozenset[int] = frozenset()
     """the pids of the walsenders that were running then; later ones started with the new set"""
-    checkpointed: bool = False
-    """a checkpoint requested after that has finished"""
+    waits: bool | None = None
+    """whether a commit after that was seen to wait for a standby; null: unknown"""
     first_lsn: int | None = None
     """the end of WAL written after that"""
     second_lsn: int | None = None

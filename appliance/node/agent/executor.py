@@ -48,6 +48,7 @@ from appliance.ha.model.actions import (
     NoteFenced,
     NoteNeedsClone,
     Pledge,
+    ProbeCommit,
     Promote,
     Propose,
     RenewIncarnation,
@@ -79,6 +80,7 @@ from raft import Applied, Outcome, Refused, Replica, ReplicaError
 
 CHECKPOINT_LIMIT_S = 600.0
 CREDENTIALS_LIMIT_S = 2.0
+PROBE_PAUSE_S = 0.25
 REWINDS_BEFORE_CLONE = 3
 
 
@@ -117,6 +119,7 @@ class Executor:
         self._refused: dict[type, tuple[float, ClusterState]] = {}
         """by command type: the time before which it is not proposed again, unless the state differs from this one"""
         self._settled_index = 0
+        self._next_probe_s = 0.0
         self._asked: Future[bytes] | None = None
         self._failure = self._cloned_from = ""
         self._done: set[tuple[str, str]] = set()
@@ -197,12 +200,9 @@ class Executor:
                 if refused:
                     return False
                 self._promote(epoch, timeline, seen, policy)
-            case Checkpoint(operation, sync_version):
+            case Checkpoint(operation):
                 self._pending_actions.checkpoint_operation = operation
-                self._pending_actions.checkpoint_sync_version = sync_version
-                self._pending_actions.checkpointing = self._local.monitor.checkpoint(
-                    CHECKPOINT_LIMIT_S, twice=sync_version > 0
-                )
+                self._pending_actions.checkpointing = self._local.monitor.checkpoint(CHECKPOINT_LIMIT_S)
             case Pledge(election):
                 self._notes.write(replace(self._notes.value, pledge=max(election, self._notes.value.pledge)))
             case NoteFenced(epoch):
@@ -242,6 +242,8 @@ class Executor:
                 return self._local.settle_history(timeline)
             case ShowSync(version):
                 return self._show_sync(version)
+            case ProbeCommit():
+                return self._probe_commit()
             case MarkWal(version, first):
                 self._mark_wal(version, first=first)
             case MendRoles():
@@ -322,6 +324,14 @@ class Executor:
             return False
         self._pending_actions.sync = SyncProgress(version, self._local.monitor.walsender_pids())
         return True
+
+    def _probe_commit(self) -> bool:
+        """Probe, with pauses: a busy checkpointer can keep the result the same for minutes."""
+        if boottime_s() < self._next_probe_s:
+            return False
+        known, waits = self._pending_actions.sync, self._local.monitor.commits_wait()
+        self._pending_actions.sync, self._next_probe_s = replace(known, waits=waits), boottime_s() + PROBE_PAUSE_S
+        return waits is not known.waits
 
     def _mark_wal(self, version: int, *, first: bool) -> None:
         if self._pending_actions.sync.version != version:

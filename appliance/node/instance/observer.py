@@ -518,8 +518,6 @@ class Observer:
         pending_actions.checkpointing = False
         if monitor.checkpoint_error is None:
             pending_actions.checkpointed_operation = pending_actions.checkpoint_operation
-            if pending_actions.checkpoint_sync_version == pending_actions.sync.version:
-                pending_actions.sync = replace(pending_actions.sync, checkpointed=True)
         else:
             pending_actions.checkpoint_failed_s = now_s
 

@@ -20,7 +20,6 @@ class PendingActions:
     checkpointing: bool = False
     checkpoint_operation: str = ""
     """The operation that requested the current or last checkpoint."""
-    checkpoint_sync_version: int = 0
     checkpointed_operation: str = ""
     sync: SyncProgress = NO_PROGRESS
     opened_lsn: int | None = None

@@ -13,6 +13,7 @@ from pathlib import Path
 from psycopg import pq
 
 from appliance.cluster.lsn import format_lsn, parse_lsn
+from appliance.postgres.client import commit_probe
 from appliance.postgres.client.connection import Row, SqlConnection
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
 from appliance.postgres.client.session import open_session
@@ -241,9 +242,15 @@ class Monitor:
 
     def mark_wal(self) -> int:
         """Write and locally flush a WAL record, which every walsender must send. Return the flush LSN after it."""
-        self.execute("SELECT pg_logical_emit_message(true, 'appliance', '')")
+        self.execute(commit_probe.MARKER)
         ((lsn,),) = self.execute("SELECT pg_current_wal_flush_lsn()")
         return parse_lsn(lsn or "")
+
+    def commits_wait(self) -> bool | None:
+        """Commit on a separate connection, and return whether that was seen to wait for a standby (R8 a)."""
+        until_s = time.monotonic() + ORDER_LIMIT_S
+        with closing(self._connect((*_OPTIONS, *commit_probe.OPTIONS), until_s)) as writer:
+            return commit_probe.commits_wait(self._connected(until_s), writer, until_s - time.monotonic())
 
     def walsender_pids(self) -> frozenset[int]:
         """List the running walsenders. After `shown_sync_version`, any later one starts with that version."""
@@ -267,21 +274,17 @@ class Monitor:
         until_s = time.monotonic() + limit_s
         return self._connected(until_s).ask(sql, parameters, until_s)
 
-    def checkpoint(self, limit_s: float, *, twice: bool = False) -> bool:
+    def checkpoint(self, limit_s: float) -> bool:
         """Start a checkpoint on a separate connection, without waiting. Return False if one is still running.
 
         After `limit_s` it counts as failed, but PostgreSQL continues it even if the connection is closed.
-
-        R8, T7: only after two consecutive checkpoints is the checkpointer certain to use the reloaded settings. It
-        checks for a reload first and for a request second. If both arrive between those checks, the first checkpoint
-        runs without the reload, but the reload is processed before the second starts.
         """
         if self.checkpointing:
             return False
         until_s = time.monotonic() + ORDER_LIMIT_S
         wire = self._connect([*_OPTIONS, "statement_timeout=0"], until_s)
         wire.send("CHECKPOINT", (), until_s)
-        self._checkpoint = _Checkpoint(wire, time.monotonic() + limit_s, again=twice)
+        self._checkpoint = _Checkpoint(wire, time.monotonic() + limit_s)
         return True
 
     @property
@@ -352,10 +355,9 @@ class Monitor:
 
 
 class _Checkpoint:
-    def __init__(self, wire: SqlConnection, until_s: float, *, again: bool) -> None:
+    def __init__(self, wire: SqlConnection, until_s: float) -> None:
         self._wire = wire
         self._until_s = until_s
-        self._again = again
         self._ended = False
         self.error: str | None = None
 
@@ -372,10 +374,7 @@ class _Checkpoint:
     def _look(self) -> bool:
         if self._wire.answered():
             self._wire.answer(self._until_s)
-            if not self._again:
-                return True
-            self._again = False
-            self._wire.send("CHECKPOINT", (), self._until_s)
+            return True
         if time.monotonic() > self._until_s:
             raise PostgresUnreachable("checkpoint", None, ["timed out"])
         return False

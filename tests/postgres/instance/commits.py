@@ -80,11 +80,9 @@ def any_of(k, *members):
 
 
 def checkpointed(member):
-    """R8 (a)."""
-    assert member.monitor.checkpoint(20, twice=True)
-    while member.monitor.checkpointing:
-        time.sleep(0.005)
-    assert member.monitor.checkpoint_error is None
+    """Make the checkpointer process a reload. It may serve one request before that, but not two."""
+    for _ in range(2):
+        member.monitor.execute("CHECKPOINT", limit_s=20)
 
 
 def acknowledged(primary, standby, lsn):

@@ -124,7 +124,8 @@ def test_where_all_connections_are_taken_there_is_one_that_applications_cannot_t
         late.end_walsenders("nobody")
         assert late.mark_wal() > seen.flushed_lsn
         late.shown_sync_version()
-        assert late.checkpoint(limit_s=20, twice=True)
+        assert late.commits_wait() is False
+        assert late.checkpoint(limit_s=20)
         while late.checkpointing:
             late.look(2)
         assert late.checkpoint_error is None

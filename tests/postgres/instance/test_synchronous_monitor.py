@@ -7,9 +7,9 @@ import pytest
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.client.status_query import UNKNOWN_SYNC_VERSION
 from appliance.postgres.config.auto_conf import foreign_auto_conf
-from appliance.postgres.config.settings import CONTROLLED, NOBODY, settings_differ, write_settings
+from appliance.postgres.config.settings import CONTROLLED, settings_differ, write_settings
 from appliance.postgres.util.errors import PostgresError
-from tests.postgres.instance.commits import Commit, any_of, checkpointed, load, sender, stopped, table, write
+from tests.postgres.instance.commits import Commit, any_of, checkpointed, sender, stopped, table, write
 
 
 @pytest.fixture
@@ -36,26 +36,14 @@ def test_nothing_that_the_node_does_waits_for_a_standby(primary, speed):
         assert first < second <= monitor.look(1).flushed_lsn
         monitor.end_walsenders("pg2")
         monitor.drop_slot("pg2")
-        assert monitor.checkpoint(10, twice=True)
+        assert monitor.commits_wait()
+        assert monitor.checkpoint(10)
         while monitor.checkpointing:
             time.sleep(0.005)
         assert monitor.checkpoint_error is None
     finally:
         monitor.close()
     speed("all calls", time.monotonic() - began_s, 2)
-
-
-@pytest.mark.parametrize(("twice", "checkpoints"), [(False, 1), (True, 2)])
-def test_a_checkpoint_is_made_twice_for_what_was_loaded_to_be_in_force(primary, twice, checkpoints):
-    """R8 (a)."""
-    primary.sql("ALTER SYSTEM SET log_checkpoints = on")
-    load(primary, 2, NOBODY)
-    before = primary.log().count("checkpoint complete")
-    assert primary.monitor.checkpoint(20, twice=twice)
-    while primary.monitor.checkpointing:
-        time.sleep(0.005)
-    assert primary.monitor.checkpoint_error is None
-    assert primary.log().count("checkpoint complete") - before == checkpoints
 
 
 def test_a_mark_cannot_be_made_on_a_standby(primary, copies):

@@ -1,13 +1,16 @@
 """When commits wait for a synchronous standby and when they do not, on each installed release of PostgreSQL."""
 
+import os
+import signal
 import threading
 import time
 
 import psycopg
 import pytest
 
-from appliance.postgres.config.settings import NOBODY
+from appliance.postgres.config.settings import NOBODY, write_settings
 from appliance.postgres.util.errors import PostgresUnreachable
+from tests.harness.slow_postgres import Delay, SlowPostgres
 from tests.postgres.instance.commits import (
     INSERT,
     Commit,
@@ -18,6 +21,7 @@ from tests.postgres.instance.commits import (
     process_of,
     stopped,
     table,
+    wait_for,
     write,
 )
 
@@ -48,13 +52,75 @@ def test_a_set_may_be_shown_before_commits_wait_for_it(alone):
     with stopped(process_of(alone, "checkpointer")):
         load(alone, 1, any_of(1, "pg2"))
         assert Commit(alone).ends() < 1
-        assert alone.monitor.checkpoint(20, twice=True)
-        assert Commit(alone).ends() < 1
-        assert alone.monitor.checkpointing
-    while alone.monitor.checkpointing:
-        pass
-    assert alone.monitor.checkpoint_error is None
+        assert not alone.monitor.commits_wait()
+    wait_for(alone.monitor.commits_wait)
     Commit(alone).waits()
+
+
+def test_a_commit_is_seen_to_wait_although_the_standby_replies_at_once(couple):
+    primary, standby = couple
+    checkpoint = "SELECT checkpoint_lsn FROM pg_control_checkpoint()"
+    before = primary.value(checkpoint)
+    with stopped(process_of(primary, "checkpointer")):
+        load(primary, 1, any_of(1, standby))
+        assert not any(primary.monitor.commits_wait() for _ in range(5))
+    wait_for(primary.monitor.commits_wait)
+    assert primary.value(checkpoint) == before
+
+
+def test_a_probe_leaves_no_waiting_session_and_no_warning(alone):
+    load(alone, 1, NOBODY)
+    wait_for(alone.monitor.commits_wait)
+    wait_for(lambda: alone.value("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == "0")
+    assert "canceling" not in alone.log()
+    load(alone, 2, "")
+    wait_for(lambda: alone.monitor.commits_wait() is False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("delay", [Delay.CHECKPOINT, Delay.PAGE_WRITE])
+def test_a_commit_is_seen_to_wait_during_a_long_checkpoint(copies, monkeypatch, delay):
+    primary = copies("pg1")
+    slow = SlowPostgres(primary.root)
+    for name, value in slow.environment.items():
+        monkeypatch.setenv(name, value)
+    write(primary, 1, any_of(1, "pg2"))
+    primary.start()
+    table(primary)
+    slow.set(delay, 180)
+    assert primary.monitor.checkpoint(600)
+    state = "SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
+    wait_for(lambda: primary.value(state) != "Activity")
+    load(primary, 2, "")
+    load(primary, 3, any_of(1, "pg2"))
+    wait_for(primary.monitor.commits_wait)
+    waiting = Commit(primary).waits()
+    assert primary.monitor.checkpointing
+    slow.reset()
+    checkpointed(primary)
+    waiting.waits()
+
+
+@pytest.mark.slow
+def test_a_waiting_commit_proves_nothing_while_the_checkpointer_reads_an_empty_set(alone):
+    """T7. A named pipe that is included last holds the checkpointer within its reload."""
+    load(alone, 1, NOBODY)
+    checkpointed(alone)
+    checkpointer = process_of(alone, "checkpointer")
+    write(alone, 2, "")
+    write_settings(alone.data_dir, alone.settings)
+    pipe = alone.root / "pipe"
+    os.mkfifo(pipe)
+    with (alone.data_dir / "postgresql.conf").open("a") as file:
+        file.write(f"include_if_exists '{pipe}'\n")
+    os.kill(checkpointer, signal.SIGHUP)
+    with pipe.open("w"):
+        pipe.unlink()
+        load(alone, 3, any_of(1, "pg2"))
+        waiting = Commit(alone).waits()
+        assert alone.monitor.commits_wait() is None
+    waiting.ends()
+    wait_for(alone.monitor.commits_wait)
 
 
 def test_the_first_commit_after_a_start_waits(alone):

@@ -362,8 +362,11 @@ class Local:
     def end_walsender(self, pid):
         self._server().end_senders(pid=pid)
 
-    def checkpoint(self, limit_s, *, twice=False):
-        return self._server().checkpoint(twice=twice)
+    def commits_wait(self):
+        return self._server().commits_wait()
+
+    def checkpoint(self, limit_s):
+        return self._server().checkpoint()
 
     def end_applications(self):
         """Every read of a client is a session of its own."""
@@ -544,8 +547,6 @@ class Observer:
         if server is None or server is not pending_actions.checkpoint_server:
             return
         pending_actions.checkpointed_operation = pending_actions.checkpoint_operation
-        if pending_actions.checkpoint_sync_version == pending_actions.sync.version:
-            pending_actions.sync = replace(pending_actions.sync, checkpointed=True)
 
 
 class Loop(ControlLoop):

@@ -538,30 +538,21 @@ class Server:
         self._flushed(len(self.wal.records))
         return self.wal.end_lsn
 
-    def checkpoint(self, *, twice):
+    def commits_wait(self):
+        self.mark_wal()
+        return self.flag
+
+    def checkpoint(self):
         self._must_answer()
         if self.checkpoint_running:
             return False
         self.checkpoint_running = True
-        self._later(self.world.random.choice((0.05, 0.3)), self._checkpoint, twice)
+        self._later(self.world.random.choice((0.05, 0.3)), self._checkpoint)
         return True
 
-    def _checkpoint(self, again):
-        """The checkpointer may work off a request before a reload that came with it, and never the next one."""
-        if self._waits_for_disk(self._checkpoint, again):
+    def _checkpoint(self):
+        if self._waits_for_disk(self._checkpoint):
             return
-        if again:
-            self._later(0.05, self._checkpoint_after_reload)
-            return
-        if self.world.random.random() < 0.5:
-            self._reload_checkpointer()
-        self._end_checkpoint()
-
-    def _checkpoint_after_reload(self):
-        self._reload_checkpointer()
-        self._end_checkpoint()
-
-    def _end_checkpoint(self):
         self.checkpoint_running = False
         self.directory.checkpoint()
         self.world.woken(self.host)

@@ -3,7 +3,7 @@
 A run that fails is shown by `./dev simulate --cluster --trace SEED --profile PROFILE`.
 
 Tried with mutants, and noticed within 84 runs each: one vote less than R7 asks, a union that is only the newest set
-(R8), votes of standbys that still receive (R6), no checkpoint (T7), a candidate that is behind, an opening with another
+(R8), votes of standbys that still receive (R6), no step (a) (T7), a candidate that is behind, an opening with another
 synchronous set (T9), a PostgreSQL that is not appointed and waits for nobody, a lease twice as long, deposing after
 half a ttl, an election while the lease is held, any lag (R10), diverged WAL that follows, no placeholders (R14), no
 guard. A deadline that goes before the log says so (R17): in 9 of 300. A gate that is always open (R5a): in 3 of 200

@@ -77,6 +77,7 @@ from appliance.ha.model.observation import (
     PlaceSeen,
     PostmasterSeen,
     StorageSeen,
+    SyncProgress,
     WatchdogSeen,
 )
 from appliance.ha.model.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
@@ -135,6 +136,7 @@ OUTDATED = standby(
 WINNER = voter("pg2", lease=LeaseSeen(5, 5.0))
 NEW_PRIMARY = primary(
     "pg2",
+    sync=SyncProgress(OPENED.sync_now.version, waits=False),
     notes=Notes(epoch=5, pledge=5),
     lease=LeaseSeen(5, 5.0),
     instance=instance(primary=True, timeline=3, checkpoint_timeline=2),

@@ -8,13 +8,22 @@ from appliance.cluster.commands import FinaliseSync
 from appliance.cluster.values import ASYNCHRONOUS, BLOCKED, SyncSet, SyncVersion
 from appliance.ha.agent.decide import decide
 from appliance.ha.agent.sync_apply import to_load, waits_for
-from appliance.ha.model.actions import ApplySettings, Checkpoint, EndSenders, MarkWal, Promote, Propose, ShowSync
-from appliance.ha.model.observation import FailedCheckpoint, Notes, SyncProgress
+from appliance.ha.model.actions import (
+    ApplySettings,
+    Checkpoint,
+    EndSenders,
+    MarkWal,
+    ProbeCommit,
+    Promote,
+    Propose,
+    ShowSync,
+)
+from appliance.ha.model.observation import Notes, SyncProgress
 from tests.unit.cluster.building import LSN, SWITCH, sync, synchronous
 from tests.unit.ha.building import APPOINTED, JOINT, WAITING, WALSENDERS, instance, primary, senders, standby, voter
 
 FINALISE = [Propose(FinaliseSync(4, 2))]
-MARKED = SyncProgress(2, WALSENDERS, checkpointed=True, first_lsn=LSN)
+MARKED = SyncProgress(2, WALSENDERS, waits=True, first_lsn=LSN)
 MARKED_TWICE = replace(MARKED, second_lsn=LSN + 8)
 
 
@@ -34,7 +43,7 @@ def all_at(lsn):
 
 def test_first_a_new_connection_has_to_show_it():
     assert actions(JOINT, SyncProgress()) == [ShowSync(2)]
-    assert actions(JOINT, SyncProgress(1, checkpointed=True, first_lsn=LSN, second_lsn=LSN)) == [ShowSync(2)]
+    assert actions(JOINT, SyncProgress(1, waits=True, first_lsn=LSN, second_lsn=LSN)) == [ShowSync(2)]
 
 
 def test_it_is_loaded_before_anything_is_asked():
@@ -53,16 +62,31 @@ def test_r16_a_set_that_only_stops_vouching_waits_for_nobody():
 def test_t7_from_nobody_to_wait_for_to_nobody_who_comes_is_no_such_change():
     """Were it final before the checkpointer has seen it, the next set would count on commits that wait."""
     strict = synchronous(sync(0), SyncVersion(2, 4, BLOCKED))
-    assert actions(strict, SyncProgress(2)) == [Checkpoint(sync_version=2)]
+    assert actions(strict, SyncProgress(2)) == [ProbeCommit()]
 
 
-def test_t7_from_an_empty_set_a_checkpoint_comes_before_the_marks():
+def test_the_first_checkpoint_comes_after_the_checkpointer_has_applied_the_set():
+    promoted = replace(instance(primary=True), checkpoint_timeline=1)
+    for present, waits in (
+        (synchronous(SyncVersion(2, 4, ASYNCHRONOUS)), False),
+        (synchronous(sync(0), sync(1, "pg2", version=2)), True),
+    ):
+        for progress, action in (
+            (SyncProgress(1, waits=waits), ShowSync(2)),
+            (SyncProgress(2), ProbeCommit()),
+            (SyncProgress(2, waits=not waits), ProbeCommit()),
+            (SyncProgress(2, waits=waits), Checkpoint()),
+        ):
+            assert decide(present, primary(instance=promoted, sync=progress), WAITING).actions == (action,)
+
+
+def test_t7_from_an_empty_set_a_commit_is_seen_to_wait_before_the_marks():
     empty = synchronous(sync(0), sync(1, "pg2", version=2))
 
-    assert actions(empty, SyncProgress(2)) == [Checkpoint(sync_version=2)]
-    assert actions(empty, SyncProgress(2), checkpointing=True) == []
-    assert actions(empty, SyncProgress(2), failed_checkpoint=FailedCheckpoint(0.5, "full")) == []
-    assert actions(empty, SyncProgress(2, checkpointed=True)) == [MarkWal(2, first=True)]
+    assert actions(empty, SyncProgress(2)) == [ProbeCommit()]
+    assert actions(empty, SyncProgress(2), checkpointing=True) == [ProbeCommit()]
+    assert actions(empty, SyncProgress(2, waits=False)) == [ProbeCommit()]
+    assert actions(empty, SyncProgress(2, waits=True)) == [MarkWal(2, first=True)]
     assert actions(JOINT, SyncProgress(2)) == [MarkWal(2, first=True)], "commits have waited all the time"
     blocked = synchronous(SyncVersion(1, 4, BLOCKED), sync(1, "pg2", version=2))
     assert actions(blocked, SyncProgress(2)) == [MarkWal(2, first=True)], "also with nobody there"
