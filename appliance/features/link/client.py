@@ -70,7 +70,9 @@ class Watcher:
 
     def seen(self) -> LinkSeen:
         last, silent_s = self._last, boottime_s() - self._heard_s
-        return LinkSeen(self.card, self._answered, silent_s, self._problem, last.groups, last.capabilities, last.joint)
+        return LinkSeen(
+            self.card, self._answered, silent_s, self._problem, last.groups, last.capabilities, last.joint, last.working
+        )
 
     def connect(self, member: str) -> Connection:
         card = self.card

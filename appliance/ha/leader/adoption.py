@@ -4,6 +4,7 @@ from appliance.cluster.adoption.commands import AdvanceAdoption, AdvanceMember
 from appliance.cluster.adoption.values import Adoption, AdoptionPhase, Stage
 from appliance.ha.model.reports import Report
 from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.waiting import standstill_s
 
 
 def advance_adoption(now: Situation) -> Plan | None:
@@ -21,7 +22,8 @@ def advance_adoption(now: Situation) -> Plan | None:
         return _next_restart(now, adoption)
     if adoption.phase is AdoptionPhase.ADOPTED:
         return None
-    over = now.state.epoch > 1 or now.leader.epoch_s > now.policy.primary_start_timeout_s
+    stalled_s = standstill_s(now, now.leader.epoch_s, adoption.stages)
+    over = now.state.epoch > 1 or stalled_s > now.policy.primary_start_timeout_s
     if over or adoption.all_reach(Stage.GUARDED):
         return Plan("the restarts of the adoption have ended", (AdvanceAdoption(AdoptionPhase.ADOPTED),))
     return Plan("waiting for the adopted servers to restart")

@@ -5,6 +5,7 @@ from appliance.cluster.joint.commands import ClearBarrier, FailJoint
 from appliance.cluster.joint.roles import drains, holds_clients
 from appliance.cluster.joint.values import DECISION, DONE, QUIET, SETTLED, STARTED, Joint, JointKind, Standing
 from appliance.ha.model.situation import Plan, Situation
+from appliance.ha.model.waiting import standstill_s
 
 _JOIN_LIMIT_S = 20.0
 _SILENCE_LIMIT_S = 60.0
@@ -65,17 +66,18 @@ def _problem(now: Situation, joint: Joint, link: str, theirs: Standing | None) -
 def _overdue(now: Situation, joint: Joint) -> str:
     """Limit the time for which clients wait."""
     state, own, waited_s = now.state, joint.standing, _waited_s(now, joint)
+    stalled_s = standstill_s(now, waited_s, (*state.members, *joint.links))
     if drains(state) and own.cleared < QUIET:
         late, what = waited_s > _DRAIN_LIMIT_S, "ended their sessions and prepared transactions"
     elif joint.held and joint.kind is JointKind.UPGRADE and state.upgrade is not None:
         given = joint.leads and state.upgrade.plan.awaits_statistics  # otherwise each cluster has its own limit
         late, what = given and now.wall_s > state.upgrade.deadline_s, "converted their data within --max-stop"
     elif joint.held:
-        late, what = joint.leads and waited_s > _STOP_LIMIT_S, "stopped"
+        late, what = joint.leads and stalled_s > _STOP_LIMIT_S, "stopped"
     else:
         waits = holds_clients(state) and own.cleared in {DECISION, STARTED}
         late, what = (
-            waits and waited_s > _SETTLE_LIMIT_S,
+            waits and stalled_s > _SETTLE_LIMIT_S,
             "a primary and current metadata; see `appliance citus status`",
         )
     return f"not all clusters have {what}" if late else ""

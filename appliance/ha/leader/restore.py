@@ -7,11 +7,12 @@ from appliance.cluster.joint.roles import is_joint
 from appliance.cluster.records import Operation, Phase
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import UNENDED
-from appliance.ha.agent.restore import STOP_LIMIT_S
 from appliance.ha.leader.backup_schedule import watch
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.situation import Plan, Situation, fresh, silence_s
+from appliance.ha.model.waiting import standstill_s
 
+_STOP_LIMIT_S = 120.0
 _SETTLE_S = 10.0
 """After the primary has stopped: how long clients wait for the last conditions, before the old data serve again."""
 _PROMOTE_LIMIT_S = 600.0
@@ -37,7 +38,7 @@ def advance(now: Situation, operation: Operation) -> Plan | None:
 def _replace_data(now: Situation, operation: Operation) -> Plan | None:
     waited_s = now.leader.waits_s.get(operation.id, 0.0)
     if now.state.lease in UNENDED:
-        late = waited_s > STOP_LIMIT_S + _SETTLE_S
+        late = standstill_s(now, waited_s, (now.state.primary or operation.source,)) > _STOP_LIMIT_S + _SETTLE_S
         return _give_up(now, operation, f"the primary has not stopped after {waited_s:.0f} s") if late else None
     missing = _missing(now, operation)
     if not missing:
@@ -73,7 +74,7 @@ def _await_primary(now: Situation, operation: Operation) -> Plan | None:
         undo += ", which returns to the last point of all groups" * bool(undo and is_joint(state, operation.id))
         parts = (f"{state.primary} is the primary", state.backups.reached, f"the standbys are being rebuilt{undo}")
         return _end(now, operation, Phase.DONE, "; ".join(filter(None, parts)))
-    if now.leader.waits_s.get(operation.id, 0.0) <= _PROMOTE_LIMIT_S:
+    if standstill_s(now, now.leader.waits_s.get(operation.id, 0.0), (operation.target,)) <= _PROMOTE_LIMIT_S:
         return None
     detail = f"only {operation.target} has the restored data, and it is not promoted: start it, or restore again"
     return _end(now, operation, Phase.FAILED, detail)

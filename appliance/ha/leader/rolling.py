@@ -4,7 +4,7 @@ Each step records what the member must replace, such as the postmaster that star
 repeated, whichever process is killed in between.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginStep, EndStep, StartOperation
 from appliance.cluster.records import NOTHING, Operation, OperationKind, Phase, Step
@@ -23,6 +23,7 @@ from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_config
 from appliance.ha.model.requests import Switchover
 from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.waiting import standstill_s
 
 HAND_OVER_WAIT_S = 30.0
 """A standby that was restarted a moment ago may have to catch up before it can take over."""
@@ -141,7 +142,7 @@ def _awaits_lower_limit(now: Situation, operation: Operation, seen: ReportSeen) 
     if operation.kind is not OperationKind.RESTART or primary is None or not lowered(seen) - lowered(primary):
         return False
     behind = not 0 < primary.report.lsn <= seen.report.replayed_lsn
-    return behind and now.leader.waits_s.get(operation.id, 0.0) <= HAND_OVER_WAIT_S
+    return behind and _stalled_s(now, operation, (seen.report.node,)) <= HAND_OVER_WAIT_S
 
 
 RESTART = Rollout(
@@ -205,19 +206,25 @@ def _begin_step(rollout: Rollout, now: Situation, operation: Operation, member: 
     has = NOTHING if nothing else rollout.current(seen.report)
     if not has:
         return _give_up(
-            now, operation, PATIENCE_S, f"{member}: PostgreSQL is {seen.report.status}, {seen.report.doing}"
+            now, operation, PATIENCE_S, f"{member}: PostgreSQL is {seen.report.status}, {seen.report.doing}", (member,)
         )
     if operation.rolling and now.state.primary == member:
         failed = refusal(switchover_checks(now.state, now.reports, now.policy, ""))
         if failed is not None:
             why = f"cannot switch over from {member}: {failed.code}: {describe(failed)}"
-            return _give_up(now, operation, HAND_OVER_WAIT_S, why)
+            return _give_up(now, operation, HAND_OVER_WAIT_S, why, now.state.members)
     command = BeginStep(operation.id, member, has, now.wall_time)
     return Plan(f"{operation.kind} {operation.id}: starting on {member}", (command,))
 
 
-def _give_up(now: Situation, operation: Operation, after_s: float, why: str) -> Plan | None:
-    return _end(now, operation, Phase.FAILED, why) if now.leader.waits_s.get(operation.id, 0.0) > after_s else None
+def _give_up(
+    now: Situation, operation: Operation, after_s: float, why: str, members: Iterable[str] = ()
+) -> Plan | None:
+    return _end(now, operation, Phase.FAILED, why) if _stalled_s(now, operation, members) > after_s else None
+
+
+def _stalled_s(now: Situation, operation: Operation, members: Iterable[str]) -> float:
+    return standstill_s(now, now.leader.waits_s.get(operation.id, 0.0), members)
 
 
 def _leaving_sync_set(rollout: Rollout, now: Situation, member: str) -> bool:
@@ -243,7 +250,10 @@ def _watch(rollout: Rollout, now: Situation, operation: Operation, step: Step) -
     late_s, limit_s = now.leader.waits_s.get(operation.id, 0.0), rollout.limit_s(now, operation, unmoved)
     if step.by_switchover:  # neither the switchover nor a rewind or copy after it is limited here
         late_s = 0.0 if seen is not None and seen.report.progress else min(late_s, now.leader.epoch_s)
-    if limit_s is None or late_s <= limit_s:
+    given = operation.wish is not None and operation.wish.timeout_s > 0
+    # A former primary may need the new one's first checkpoint for its rewind.
+    members = (step.member, now.state.primary or "") if step.by_switchover else (step.member,)
+    if limit_s is None or standstill_s(now, late_s, () if given else members) <= limit_s:
         return None
     doing = "it is not reporting" if seen is None else seen.report.trouble or seen.report.doing
     return _end(now, operation, Phase.FAILED, f"{step.member} {rollout.late} after {late_s:.0f} s: {doing}")

@@ -3,6 +3,7 @@
 from appliance.cluster import elections
 from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginScheduledTo, Requested
 from appliance.cluster.records import Operation, OperationKind, Phase
+from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
 from appliance.frozen import replace
 from appliance.ha.admission.primary_change import requested_checks, target_of
@@ -12,11 +13,13 @@ from appliance.ha.leader.citus_hold import after_hold, needs_hold
 from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.requests import Switchover, request_of
 from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.waiting import standstill_s
 
 CHECKPOINT_WAIT_S = 10.0
+"""Before the stop: how long to wait while neither the checkpoints nor a candidate's replay progress."""
 ELECTING_LIMIT_S = 30.0
 """A switchover or failover fails if no member is elected within this time, or within two ttl if that is longer."""
-_TRANSIENT = frozenset({"candidate.lagging", "candidate.slots"})
+_TRANSIENT = frozenset({"candidate.lagging", "candidate.replay", "candidate.slots"})
 
 
 def advance_operation(now: Situation) -> Plan | None:
@@ -54,7 +57,7 @@ def _fail_without_winner(now: Situation, operation: Operation, waited_s: float) 
     if refused is not None and refused.startswith("loss."):
         return (Phase.FAILED, refused)
     limit_s = max(ELECTING_LIMIT_S, 2 * now.policy.ttl_s)
-    if waited_s <= limit_s or choose(now, votes):
+    if standstill_s(now, waited_s, now.state.members) <= limit_s or choose(now, votes):
         return None
     return (Phase.FAILED, f"no primary was elected within {limit_s:.0f} s: {why_no_winner(now, votes)}")
 
@@ -78,21 +81,29 @@ def _may_stop(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
     if not operation.source:
         return None
     source = fresh(now, operation.source)
+    stalled_s = standstill_s(now, now.leader.phase_s, (operation.source, *candidates(now.state, operation.target)))
     if source is None:
         # In a failover the primary may be down, and its lease then expires. A switchover needs it running.
-        waits = operation.kind is OperationKind.FAILOVER or now.leader.phase_s <= CHECKPOINT_WAIT_S
+        waits = operation.kind is OperationKind.FAILOVER or stalled_s <= CHECKPOINT_WAIT_S
         return None if waits else (Phase.FAILED, f"{operation.source} is not reporting")
     failed = refusal(_checks_again(now, operation))
     if failed is not None:
-        catches_up = failed.code in _TRANSIENT and now.leader.phase_s <= CHECKPOINT_WAIT_S
+        # One late report must not waste minutes of checkpoints.
+        may_pass = failed.code in _TRANSIENT or now.leader.phase_s > CHECKPOINT_WAIT_S
+        catches_up = may_pass and stalled_s <= CHECKPOINT_WAIT_S
         return None if catches_up else (Phase.FAILED, f"{failed.code}: {describe(failed)}")
     if needs_hold(now.state, now.policy, operation):  # the primary asks for it after its checkpoint
-        return after_hold(operation, now.policy, source.report, now.leader.phase_s - CHECKPOINT_WAIT_S)
+        return after_hold(operation, now.policy, source.report, stalled_s - CHECKPOINT_WAIT_S)
     if source.report.checkpointed_operation == operation.id:
         return (Phase.STOPPING, "checkpoint complete")
-    if now.leader.phase_s > CHECKPOINT_WAIT_S:
-        return (Phase.STOPPING, f"no checkpoint completed within {CHECKPOINT_WAIT_S:.0f} s; shutdown may take longer")
+    if stalled_s > CHECKPOINT_WAIT_S:
+        return (Phase.STOPPING, f"no checkpoint completed within {now.leader.phase_s:.0f} s; shutdown may take longer")
     return None
+
+
+def candidates(state: ClusterState, target: str) -> list[str]:
+    others = (name for name in state.members if name != state.primary)
+    return [target] if target else [name for name in others if elections.excluded(state, name) is None]
 
 
 def _checks_again(now: Situation, operation: Operation) -> tuple[Check, ...]:

@@ -28,12 +28,14 @@ from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.situation import Plan, Situation, fresh, silence_s
 from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen
 from appliance.ha.model.upgrade import UpgradeStep as Step
+from appliance.ha.model.waiting import standstill_s
 
 _PREPARE_LIMIT_S = 900.0
 _STRAGGLER_S = 5.0
 """The switch waits this long for standbys that it does not need. They are carried afterwards."""
 _STATISTICS_SHARE = 0.15
 """Of the whole stop. Sampling takes longer for larger tables, and the stop must not grow with them."""
+_BETWEEN_STEPS_S = 20.0
 _PROMOTE_LIMIT_S = 600.0
 _FINISH_SILENCE_S = 60.0
 _REPLAY_LIMIT_S = 60.0
@@ -97,7 +99,7 @@ def _prepare(now: Situation, upgrade: Upgrade) -> Plan | None:
         return _fail(upgrade, problem)
     if all(fresh(now, name) and Step.PREPARE in _own(now, upgrade, name).record.done for name in names):
         return _advance(now, upgrade, "stopping PostgreSQL on all members")
-    late = _waited_s(now, upgrade) > _PREPARE_LIMIT_S
+    late = _stalled_s(now, upgrade) > _PREPARE_LIMIT_S
     return _fail(upgrade, f"not every member was ready after {_PREPARE_LIMIT_S:g} s") if late else None
 
 
@@ -145,12 +147,13 @@ def _open(now: Situation, upgrade: Upgrade) -> Plan | None:
     if state.primary is None or report is None or fresh(now, report.node) is None:
         has_run = any(Step.ANALYZE in _own(now, upgrade, name).record.begun for name in now.reports)
         missing_s = max(silence_s(now.leader), waited_s - upgrade.plan.max_stop_s) if has_run else waited_s
-        return _give_up_start(now, upgrade) if missing_s > OPEN_LIMIT_S else None
+        return _give_up_start(now, upgrade) if standstill_s(now, missing_s, state.members) > OPEN_LIMIT_S else None
     own, wanted = _own(now, upgrade, report.node), state.sync_now.wanted
     may_wait = not (upgrade.current and upgrade.current.problem) or _is_awaited(now, upgrade)  # else it cannot go back
     if upgrade.current is not None and may_wait and (upgrade.current.problem or not upgrade.current.published):
         reason = upgrade.current.problem or "the publications for --keep-current were not created in time"
-        return _give_up_start(now, upgrade, reason) if upgrade.current.problem or waited_s > 2 * OPEN_LIMIT_S else None
+        late = standstill_s(now, waited_s, (report.node,)) > max(2 * OPEN_LIMIT_S, upgrade.plan.max_stop_s)
+        return _give_up_start(now, upgrade, reason) if upgrade.current.problem or late else None
     if own_group(state) is not None and Step.CITUS not in own.record.done:
         problem = own.failure(Step.CITUS) if _is_awaited(now, upgrade) else ""
         return _fail(upgrade, f"cannot restore the metadata of Citus: {problem}; {_ROLL_BACK}") if problem else None
@@ -158,7 +161,7 @@ def _open(now: Situation, upgrade: Upgrade) -> Plan | None:
     streaming = {sender.member for sender in report.senders if sender.streaming}
     redundant = len(streaming & wanted.members) >= wanted.k and bool(streaming or not standbys)
     alone = all(_silent_s(now, name) > now.policy.ttl_s for name in standbys)
-    analyzed = Step.ANALYZE in own.record.done or own.failure(Step.ANALYZE) or _is_late(now, upgrade)
+    analyzed = Step.ANALYZE in own.record.done or own.failure(Step.ANALYZE) or _is_past_deadline(now, upgrade)
     stopped_s = now.wall_s - upgrade.deadline_s + upgrade.plan.max_stop_s
     impatient = not upgrade.plan.awaits_statistics and waited_s > _STATISTICS_SHARE * stopped_s
     if not (analyzed or impatient) or not (redundant or alone or waited_s > OPEN_LIMIT_S):
@@ -184,7 +187,7 @@ def _tend(now: Situation, upgrade: Upgrade) -> Plan | None:
     if problem := own.failure(Step.TEND):
         return _fail(upgrade, f"{serves}, but its statistics and extensions must be updated manually: {problem}")
     if upgrade.current is not None and own.kept_lag_bytes is None and Step.TEND in own.record.done:
-        late = _waited_s(now, upgrade) > _FINISH_SILENCE_S
+        late = _stalled_s(now, upgrade) > max(_FINISH_SILENCE_S, plan.max_stop_s)
         problem = upgrade.current.problem or "see `appliance status`" * late
         return _fail(upgrade, f"{serves}, but {plan.kept} does not follow it: {problem}") if problem else None
     kept = f"; {plan.kept} stays on {plan.old_major} until `appliance upgrade postgres --finish`" if plan.kept else ""
@@ -232,7 +235,7 @@ def _roll_back(now: Situation, upgrade: Upgrade) -> Plan | None:
         if (refused := refusal_of(now.state, command)) is None:
             return Plan(f"upgrade {upgrade.operation}: returning to PostgreSQL {upgrade.plan.old_major}", (command,))
         problem = Refusal.parse(refused).message
-    late = _waited_s(now, upgrade) > upgrade.plan.max_stop_s + now.policy.depose_after_s
+    late = _stalled_s(now, upgrade) > upgrade.plan.max_stop_s + now.policy.depose_after_s
     return _fail(upgrade, f"{problem}; {stays}") if late else None
 
 
@@ -245,7 +248,8 @@ def _follow(now: Situation, upgrade: Upgrade) -> Plan | None:
     awaited = [name for name in names if name not in carried and not _own(now, upgrade, name).failure(Step.CARRY)]
     working = not carried and any(fresh(now, name) and _own(now, upgrade, name).runs(Step.CARRY) for name in awaited)
     waited_s = min(now.leader.leading_s, now.wall_s - state.joint.since_s if state.joint else 0.0)
-    if working or ((awaited or (plan.kept and kept is None)) and waited_s < _REPLAY_LIMIT_S):
+    stalled_s = standstill_s(now, waited_s, (*awaited, plan.kept))
+    if working or ((awaited or (plan.kept and kept is None)) and stalled_s < _REPLAY_LIMIT_S):
         return None
     usable = tuple(built for name, built in carried.items() if stopped_with_primary(state, name, built.source))
     command = SwitchGeneration(
@@ -258,7 +262,7 @@ def _await_stream(now: Situation, upgrade: Upgrade) -> Plan | None:
     report, major = primary_report(now.state, now.reports), upgrade.plan.new_major
     if report is not None and report.streaming:
         return _advance(now, upgrade, f"{report.node} follows the primary site on PostgreSQL {major}")
-    late = _waited_s(now, upgrade) > _PROMOTE_LIMIT_S
+    late = _stalled_s(now, upgrade) > _PROMOTE_LIMIT_S
     return (
         _fail(upgrade, f"the site does not stream on PostgreSQL {major} yet; see `appliance status`") if late else None
     )
@@ -285,8 +289,9 @@ def await_old_version(now: Situation, operation: Operation) -> Plan | None:
         return None
     causes = [mark.detail for mark in operation.marks if mark.phase is Phase.STOPPING]
     serves = state.primary is not None and report is not None and report.status == "running" and not report.gate
+    stalled_s = standstill_s(now, now.leader.waits_s.get(operation.id, 0.0), state.members)
     if serves and state.generation.subscribed:
-        if now.leader.waits_s.get(operation.id, 0.0) <= _PROMOTE_LIMIT_S:
+        if stalled_s <= _PROMOTE_LIMIT_S:
             return None
         phase, detail = Phase.FAILED, "the old version serves, but its subscriptions are not stopped yet"
     elif serves:
@@ -300,7 +305,7 @@ def await_old_version(now: Situation, operation: Operation) -> Plan | None:
         phase = Phase.FAILED if causes else Phase.DONE
     elif state.standby_leader is not None and report is not None and report.streaming:
         phase, detail = Phase.DONE, f"{report.node} follows the primary site on PostgreSQL {state.generation.major}"
-    elif now.leader.waits_s.get(operation.id, 0.0) > _PROMOTE_LIMIT_S:
+    elif stalled_s > _PROMOTE_LIMIT_S:
         phase, detail = Phase.FAILED, "no primary accepts writes; see `appliance explain`"
     else:
         return None
@@ -336,7 +341,18 @@ def _waited_s(now: Situation, upgrade: Upgrade) -> float:
     return now.leader.waits_s.get(upgrade.operation, now.leader.epoch_s)
 
 
+def _stalled_s(now: Situation, upgrade: Upgrade) -> float:
+    return standstill_s(now, _waited_s(now, upgrade), now.state.members)
+
+
 def _is_late(now: Situation, upgrade: Upgrade) -> bool:
+    """The operator's --max-stop is a deadline. A derived one ends only an upgrade that stands still."""
+    links = now.state.joint.links if now.state.joint is not None else ()
+    stalled = standstill_s(now, now.leader.leading_s, (*now.state.members, *links)) > _BETWEEN_STEPS_S
+    return _is_past_deadline(now, upgrade) and (upgrade.plan.awaits_statistics or stalled)
+
+
+def _is_past_deadline(now: Situation, upgrade: Upgrade) -> bool:
     return now.wall_s > upgrade.deadline_s or _waited_s(now, upgrade) > upgrade.plan.max_stop_s
 
 

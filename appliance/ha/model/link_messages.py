@@ -48,3 +48,5 @@ class Answer:
     """a Citus worker's own status; from the coordinator, that of all groups"""
     capabilities: tuple[str, ...] = ()
     joint: Standing | None = None
+    working: bool = False
+    """the joint operation progresses in this cluster, or in one that it leads"""

@@ -36,6 +36,7 @@ class LinkSeen:
     """from a Citus group's last answer"""
     capabilities: tuple[str, ...] = ()
     joint: Standing | None = None
+    working: bool = False
 
     @property
     def up(self) -> bool:

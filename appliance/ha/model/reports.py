@@ -349,6 +349,8 @@ class LeaderSeen:
     """all Raft peers, voting or not, registered as members or not"""
     log_incarnation: int = 0
     """the Raft cluster generation that it leads (R13a)"""
+    idle_s: Mapping[str, float] = field(default_factory=dict)
+    """for each member or link that has shown progress: since the last one (waiting.py)"""
 
 
 _STILL = attrgetter(*(field.name for field in fields(Report) if field.name not in {*_MOVING, "senders"}))

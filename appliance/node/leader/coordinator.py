@@ -29,6 +29,7 @@ from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.replicas import ReplicaRole, Replicas, seen_by
 from appliance.ha.model.reports import ClockReading, ClockSeen, LeaderSeen, Report, ReportSeen, alike, of_generation
 from appliance.ha.model.situation import Plan, Situation, silence_s
+from appliance.ha.model.waiting import ProgressClock
 from appliance.node.leader.missed_failovers import MissedFailovers
 from appliance.node.leader.report_relay import ReportRelay
 from appliance.node.runtime.clock import boottime_s, wall_s, wall_time
@@ -46,7 +47,7 @@ CHANGE_LIMIT_S = 2.0
 CHANGE_PAUSE_S = 3.0
 """Backoff after a failed membership change. The log accepts no entries during a leadership transfer."""
 PROMOTION_LIMIT_S = 60.0
-"""An elected primary that is not accepting writes after this long gets no more lease renewals."""
+"""An elected primary that neither accepts writes nor progresses for this long gets no more lease renewals."""
 
 
 @dataclass
@@ -145,6 +146,7 @@ class Coordinator:
         self._compared: tuple[float, Mapping[str, ClockSeen]] = (-math.inf, {})
         self._epoch, self._election, self._phase, self._removed = Watch(), Watch(), Watch(), Watch()
         self._config = Watch()
+        self._progress = ProgressClock()
         self._away: dict[tuple[object, ...], float] = {}
         self._turns: dict[tuple[object, ...], float] = {}
         self._opened, self._heir = Watch(), Watch()
@@ -228,9 +230,13 @@ class Coordinator:
         applied = (report.site.term, report.site.after_s) if report.site is not None else None
         if view.state.site is not None and (follows(view.state) or applied != lease_terms(view.state)):
             return None  # R25: the primary must limit its lease as the log requires
-        if not held.opened and self._epoch.peek_s((term, epoch), boottime_s()) > PROMOTION_LIMIT_S:
+        if not held.opened and self._promotion_stalled_s(term, epoch, held.node) > PROMOTION_LIMIT_S:
             return None  # the promotion is stuck: let the lease expire so that another member is elected
         return epoch if self._ledger.confirm(term, epoch, boottime_s()) else None
+
+    def _promotion_stalled_s(self, term: int, epoch: int, node: str) -> float:
+        now_s = boottime_s()
+        return min(self._epoch.peek_s((term, epoch), now_s), self._progress.idle_s(now_s).get(node, math.inf))
 
     def step(self, view: View[ClusterState], policy: Policy) -> str:
         """Run `plan` if this node leads and no proposal is in flight. Return a description of the current activity."""
@@ -346,6 +352,9 @@ class Coordinator:
         epoch = state.appointment.epoch if state.appointment is not None else 0
         confirmed_s = self._ledger.confirmed_s(view.term, epoch)
         in_vain, vain_s, vain_because = self._no_winner
+        reports, held, linked = of_generation(state, self.reports()), state.appointment, self.linked(state)
+        working = (link for link, seen in linked.links.items() if seen.working and seen.up)
+        self._progress = self._progress.after(state, reports, now_s, working)
         leader = LeaderSeen(
             leading_s=now_s - since_s,
             confirmed_s=None if confirmed_s is None else now_s - confirmed_s,
@@ -361,8 +370,8 @@ class Coordinator:
             standstill=self._missed_failovers.last,
             replicas=consensus.members.names,
             log_incarnation=consensus.incarnation,
+            idle_s=self._progress.idle_s(now_s),
         )
-        reports, held = of_generation(state, self.reports()), state.appointment
         primary = reports.get(held.node) if held is not None else None
         heard_at = wall_time(primary.age_s) if primary is not None else ""
         own = reports.get(consensus.name)
@@ -370,7 +379,7 @@ class Coordinator:
         self.saw_writes(writable_age_s(state, policy, reports))
         wrote_at = wall_time(now_s - self._wrote_s) if self._wrote_s else ""
         times = (wall_time(), heard_at, wall_s() - ahead_s, wrote_at)
-        return Situation(state, reports, leader, policy, *times, self.linked(state))
+        return Situation(state, reports, leader, policy, *times, linked)
 
     def saw_writes(self, age_s: float | None) -> None:
         """Record when the primary last accepted writes. Followers do too, as the leader may fail with the primary."""
