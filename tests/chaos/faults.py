@@ -5,13 +5,14 @@ A new one is a function under `@fault` or `@operation`; the schedule takes it up
 
 import signal
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from random import Random
 
 from tests.chaos.field import Field, alternating, go_on, stop
 from tests.chaos.schedule import TARGETS, FaultKind
 from tests.harness.node import Node
 from tests.harness.processes import send
+from tests.harness.slow_postgres import Delay
 
 Fault = Callable[[Field, Node, float], Iterator[None]]
 """Gets the node that is struck, and a number from 0 to 1 for whatever else is to be chosen. One that finds nothing to
@@ -21,6 +22,8 @@ FAULTS: dict[FaultKind, Fault] = {}
 OPERATIONS: dict[FaultKind, Fault] = {}
 
 SHORT, LONG = (0.5, 3.0), (0.5, 9.0)
+SLOW = (6.0, 15.0)
+"""Longer than `primary_stop_timeout`."""
 HANG_S = 6.0
 """Nobody who writes to a hung disk can be killed, so it breathes before those who wait for that give up."""
 MODES = (
@@ -252,6 +255,44 @@ def clock_stepped(field: Field, node: Node, pick: float) -> Iterator[None]:
     clock.step(CLOCK_STEPS_S[int(pick * len(CLOCK_STEPS_S))])
     yield
     clock.step(0)
+
+
+# A large database
+
+
+@fault("checkpoints slow", SLOW)
+def checkpoints_slow(field: Field, node: Node, pick: float) -> Iterator[None]:
+    """Slow down every member, and request a switchover or restart that needs those checkpoints."""
+    rng = Random(pick)
+    delays = {Delay.CHECKPOINT: rng.choice((0.0, 2.0, 60.0)), Delay.SHUTDOWN: 60.0}
+    words = rng.choice((("switchover",), ("restart", node.name)))
+    with _slowed(field, field.cluster.data(), delays):
+        field.command(node, *words, "--yes", "--timeout", "20s")
+        yield
+
+
+@fault("recovery slow", SLOW)
+def recovery_slow(field: Field, node: Node, pick: float) -> Iterator[None]:
+    """Crash a server whose recovery is slow in syncing its files, or in replaying WAL."""
+    with _slowed(field, [node], {Delay.FILE_SYNC if pick < 0.5 else Delay.PAGE_READ: 0.05}):
+        yield from postmaster_killed(field, node, pick)
+
+
+@fault("replay slow", SLOW, targets=("standby",))
+def replay_slow(field: Field, node: Node, pick: float) -> Iterator[None]:
+    """Slow down one standby, or all of them."""
+    with _slowed(field, [node] if pick < 0.5 else field.cluster.data(), {Delay.PAGE_READ: 0.5}):
+        yield
+
+
+@contextmanager
+def _slowed(field: Field, nodes: list[Node], delays: dict[Delay, float]) -> Iterator[None]:
+    with ExitStack() as resets:
+        for node in nodes:
+            for delay, seconds in delays.items():
+                field.slow[node.name].set(delay, seconds)
+                resets.callback(field.slow[node.name].set, delay, 0)
+        yield
 
 
 # What operators do

@@ -22,6 +22,7 @@ from tests.harness.network import CLIENT, Network
 from tests.harness.node import Document, Node
 from tests.harness.processes import send
 from tests.harness.skew_clock import SkewClock
+from tests.harness.slow_postgres import SlowPostgres
 
 T = TypeVar("T")
 HEAL_LIMIT_S = 60.0
@@ -77,6 +78,7 @@ class Field:
         """of the cluster configuration at the start of the round"""
         self.disks: dict[str, Disk] = {}
         self.clocks: dict[str, SkewClock] = {}
+        self.slow: dict[str, SlowPostgres] = {}
         self.down: set[Node] = set()
         """whose node process is not to be started, as a fault holds it down"""
         self.silent: set[Node] = set()
@@ -132,6 +134,7 @@ class Field:
         clock = self.clocks[node.name] = SkewClock(node.directory)
         self.installed(node).mkdir()
         node.environment = dict(clock.environment)
+        self.slow[node.name] = SlowPostgres.of(node)
         self.use_installed(node)
         node.config["bootstrap"]["config"] |= {
             "synchronous_mode": self.mode,

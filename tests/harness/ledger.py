@@ -102,7 +102,9 @@ class Ledger:
         sides: Sequence[Sequence[Node]] = (),
         dsns: Sequence[str] = (),
         retry_s: float = 0.02,
+        pause_s: float = PAUSE_S,
     ) -> None:
+        self._pause_s = pause_s
         self._retry_s = retry_s
         self._cluster = cluster
         self._enter = enter
@@ -169,7 +171,7 @@ class Ledger:
             id_, sent_s = next(_ids), time.monotonic()
             node, timeline = connection.execute(_INSERT, (id_,)).fetchone()
             yield Row(id_, node, timeline, sent_s, time.monotonic())
-            self._over.wait(PAUSE_S)
+            self._over.wait(self._pause_s)
 
 
 def expect_early_election(new: Node, old: Node) -> None:

@@ -47,8 +47,9 @@ def free_ports(count: int) -> list[int]:
     raise RuntimeError(f"no {count} free ports in a row between {PORTS.start} and {PORTS.stop}")
 
 
-def _share(of: int = 4) -> list[int]:
+def _share() -> list[int]:
     """From anywhere on: two runs may be under way."""
+    of = max(4, int(os.environ.get(f"{WORKER}_COUNT", "1")))
     size, worker = len(PORTS) // of, int(os.environ.get(WORKER, "gw0").removeprefix("gw"))
     share, first = PORTS[worker % of * size :][:size], random.randrange(size)
     return [*share[first:], *share[:first]]

@@ -18,7 +18,7 @@
 #define STEP_US 50000
 #define NEXT(name) ({ static __typeof__(name) *next; next ? next : (next = dlsym(RTLD_NEXT, #name)); })
 
-enum { BACKLOG, CHECKPOINT, SHUTDOWN, PAGE_WRITE, PAGE_READ, FILE_SYNC, DELAYS };
+enum { BACKLOG, CHECKPOINT, SHUTDOWN, PAGE_WRITE, PAGE_READ, FILE_SYNC, POSTMASTER, FIELDS };
 
 static volatile int64_t *delays_us; /* negative: hang */
 static const char *title = "";      /* PostgreSQL overwrites argv[0] in place */
@@ -30,7 +30,7 @@ __attribute__((constructor)) static void attach(int argc, char **argv)
     if (!path || strcmp(program_invocation_short_name, "postgres"))
         return;
     int fd = open(path, O_RDWR);
-    delays_us = mmap(NULL, DELAYS * sizeof *delays_us, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    delays_us = mmap(NULL, FIELDS * sizeof *delays_us, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (delays_us == MAP_FAILED)
         abort();
     close(fd);
@@ -38,8 +38,9 @@ __attribute__((constructor)) static void attach(int argc, char **argv)
     single_user = argc > 1 && !strcmp(argv[1], "--single");
 }
 
-static int checkpoints(void) { return single_user || strstr(title, ": checkpointer"); }
-static int recovers(void) { return single_user || strstr(title, ": startup"); }
+static int selected(void) { return !delays_us[POSTMASTER] || delays_us[POSTMASTER] == getppid(); }
+static int checkpoints(void) { return (single_user || strstr(title, ": checkpointer")) && selected(); }
+static int recovers(void) { return (single_user || strstr(title, ": startup")) && selected(); }
 
 static int64_t now_us(void)
 {
@@ -69,7 +70,10 @@ static void write_for(int kind)
     if (!delays_us[kind])
         return;
     int scratch = open("base", O_TMPFILE | O_WRONLY, 0600);
+    uint32_t **wait_event = dlsym(RTLD_DEFAULT, "my_wait_event_info");
+    **wait_event = 0x0A000000; /* PG_WAIT_IO, as during a real page write */
     delay(kind, 1, scratch);
+    **wait_event = 0;
     close(scratch);
 }
 

@@ -1,4 +1,4 @@
-"""A stand-in for size: delays in the checkpoints, recovery and replay of a real PostgreSQL, adjustable while it runs."""
+"""A stand-in for size: adjustable delays in the checkpoints, recovery and replay of a real PostgreSQL."""
 
 import os
 import struct
@@ -13,7 +13,7 @@ from tests.harness.places import give
 SOURCE = Path(__file__).with_suffix(".c")
 HANG = -1.0
 """As a delay: the process does no I/O until the delay changes. Signals still reach it."""
-_MICROSECONDS = struct.Struct("q")
+_FIELD = struct.Struct("q")
 
 
 class Delay(IntEnum):
@@ -55,9 +55,16 @@ class SlowPostgres:
 
     def set(self, delay: Delay, seconds: float) -> None:
         """Change a delay, also for work that is in progress."""
-        with self._file.open("r+b") as file:
-            os.pwrite(file.fileno(), _MICROSECONDS.pack(round(seconds * 1e6)), delay * _MICROSECONDS.size)
+        self._write(delay, round(seconds * 1e6))
+
+    def limit_to(self, postmaster: int) -> None:
+        """Exempt all other servers, as a server that has just started has no dirty buffers."""
+        self._write(len(Delay), postmaster)
 
     def reset(self) -> None:
-        for delay in Delay:
-            self.set(delay, 0)
+        for field in range(len(Delay) + 1):
+            self._write(field, 0)
+
+    def _write(self, field: int, value: int) -> None:
+        with self._file.open("r+b") as file:
+            os.pwrite(file.fileno(), _FIELD.pack(value), field * _FIELD.size)
