@@ -19,6 +19,9 @@ clients of each route write again. `prewarm` compares the throughput after a swi
 with two linked sites and an arbiter, and `sites-load`. `citus` switches over and fails over a Citus worker; it needs
 root and $APPLIANCE_TEST_CITUS. `first-renewal` and `first-status` measure a restarted node; they need --compare.
 `databases` measures the health checks with 1, 10 and 1,000 databases; it needs 8 GB of disk space.
+`dirty` compares a switchover with PostgreSQL's tools and Patroni, with `--dirty-megabytes` of dirty buffers on slow
+disks; it needs root, four times that much memory and eight times that much disk space. `admission` requests 20
+switchovers at full write speed. `release` compares failover times and idle cost with the last release.
 """
 
 import argparse
@@ -34,6 +37,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
+from tests.bench.admission import admission
 from tests.bench.adopt import adopt
 from tests.bench.against import patroni
 from tests.bench.backup.failover import failover
@@ -42,8 +46,9 @@ from tests.bench.backup.speed import against_release, speed
 from tests.bench.backup.window import window
 from tests.bench.citus import citus
 from tests.bench.citus_points import citus_points
-from tests.bench.compare import compare
+from tests.bench.compare import compare, release
 from tests.bench.databases import databases
+from tests.bench.dirty import dirty
 from tests.bench.events import EVENTS, PARTITIONS, Seen, form, host_lost
 from tests.bench.growth import growth
 from tests.bench.health import health
@@ -94,6 +99,9 @@ ON_REQUEST = (
     "citus-upgrade",
     "sites-upgrade",
     "keep-current",
+    "dirty",
+    "admission",
+    "release",
     "limits",
 )
 LOADS = {"zones-load": zones_load, "sites-load": sites_load}
@@ -132,6 +140,8 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
     yield from databases() if "databases" in wanted else ()
     yield from recovery(options.runs, options.megabytes) if "recovery" in wanted else ()
     yield from integrity(runs, options.megabytes) if "integrity" in wanted else ()
+    yield from dirty(runs, options.dirty_megabytes) if "dirty" in wanted else ()
+    yield from admission() if "admission" in wanted else ()
     if "restore" in wanted:
         yield against_release(runs, options.megabytes)
     if "backup" in wanted:
@@ -153,6 +163,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         citus_upgrade,
         sites_upgrade,
         keep_current,
+        release,
     ):
         yield from benchmark(runs) if benchmark.__name__.replace("_", "-") in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:
@@ -211,11 +222,12 @@ def _chosen(options: argparse.Namespace) -> Iterator[Result]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__)
-    parser.add_argument("--runs", type=int, help="default: 5, or 3 with `backup` or `adopt`")
+    parser.add_argument("--runs", type=int, help="default: 5, or 3 with `backup`, `adopt` or `dirty`")
     parser.add_argument("--only", nargs="*", default=[], choices=[*NAMES, *STARTS, *patroni.LOADED])
     parser.add_argument("--mode", choices=["quorum", "on", "off"], default="quorum", help="synchronous_mode")
     parser.add_argument("--minutes", type=float, default=30.0, help="of the loads, which run only when named")
     parser.add_argument("--megabytes", type=int, default=2048, help="of data for backup, restore, adopt (default 2048)")
+    parser.add_argument("--dirty-megabytes", type=int, default=4096, help="for `dirty` (default 4096)")
     parser.add_argument("-o", "--output", choices=["table", "json"], default="table")
     parser.add_argument("--clear", action="store_true", help="nodes without certificates: nothing is encrypted")
     parser.add_argument(
@@ -231,7 +243,7 @@ def main() -> int:
         parser.error("--against patroni needs etcd in PATH; install the package etcd-server")
     if patroni.LOADED.keys() & options.only and not options.against:
         parser.error(f"{' and '.join(patroni.LOADED)} need --against patroni")
-    options.runs = options.runs or (3 if {"backup", "adopt"} & set(options.only) else 5)
+    options.runs = options.runs or (3 if {"backup", "adopt", "dirty"} & set(options.only) else 5)
     if options.compare and not (options.only and set(options.only) <= {*EVENTS, *STARTS}):
         parser.error(f"--compare needs --only with some of {', '.join([*EVENTS, *STARTS])}")
     if not (options.compare or STARTS.keys().isdisjoint(options.only)):

@@ -3,11 +3,14 @@
 import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from tests.bench.events import EVENTS
+from tests.bench.idle import IDLE_S, cpu_s, pss_mib
 from tests.bench.result import Result, ratio
 from tests.bench.start import STARTS, compare_starts
+from tests.compatibility.releases import PREVIOUS, install
 from tests.harness.cluster import Cluster
 from tests.harness.installation import Installation
 
@@ -18,6 +21,27 @@ def compare(python: Path, names: Sequence[str], runs: int) -> Iterator[Result]:
         yield from compare_starts(python, starts, runs)
     if events := [name for name in names if name in EVENTS]:
         yield from _compare_events(python, events, runs)
+
+
+def release(runs: int) -> Iterator[Result]:
+    """Require idle cost and failover times to be at most 10% worse than those of the last release."""
+    python = install(PREVIOUS).python
+    for results in (_compare_idle(python), _compare_events(python, ("postmaster-killed", "host-lost"), runs)):
+        yield from (replace(each, limit=1.1, notes=f"{each.notes} of {PREVIOUS.version}") for each in results)
+
+
+def _compare_idle(python: Path) -> Iterator[Result]:
+    with Cluster() as ours, Cluster() as theirs:
+        for node in theirs:
+            node.installation = Installation(python)
+        clusters = ours.up(), theirs.up()
+        time.sleep(15.0)
+        before = [sum(map(cpu_s, each)) for each in clusters]
+        time.sleep(2 * IDLE_S)
+        cpu = [[sum(map(cpu_s, each)) - used_s] for each, used_s in zip(clusters, before, strict=True)]
+        memory = [[sum(map(pss_mib, each))] for each in clusters]
+    yield ratio("idle-cpu", f"idle CPU of three nodes and guards in {2 * IDLE_S:g} s", *cpu)
+    yield ratio("idle-memory", "idle memory of three nodes and guards (PSS)", *memory, unit="MiB")
 
 
 def _compare_events(python: Path, names: Sequence[str], runs: int) -> Iterator[Result]:

@@ -15,6 +15,8 @@ from tests.harness.processes import send
 
 class ByHand(OldCluster):
     label = "PostgreSQL's tools"
+    checkpoints = 1
+    """before the stop of a switchover"""
 
     def __init__(self, parameters=None):
         super().__init__(on_disk=True)
@@ -44,7 +46,8 @@ class ByHand(OldCluster):
         return with_application(self, primary)
 
     def switch(self, old, target):
-        old.order("CHECKPOINT")
+        for _ in range(self.checkpoints):
+            old.order("CHECKPOINT")
         send(old.postmaster, signal.SIGINT)
         _poll(lambda: old.postmaster is None)
         self._promote(old, target)

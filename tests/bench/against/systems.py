@@ -15,10 +15,10 @@ import yaml
 
 from appliance.cluster.dsn import CLIENT_PATIENCE
 from appliance.postgres.client.conninfo import keywords
+from tests.harness.backups import run
 from tests.harness.cluster import Cluster
 from tests.harness.node import APPLICATION
 from tests.harness.old_clusters import HBA, PatroniCluster
-from tests.harness.operating import do
 from tests.harness.places import free_ports
 
 FASTEST = {"ttl": 20, "loop_wait": 1, "retry_timeout": 3, "primary_start_timeout": 0}
@@ -50,7 +50,7 @@ class Appliance(Cluster):
         return primary
 
     def switch(self, old, target):
-        do(old, "switchover", "--to", target.name)
+        run(old, "switchover", "--to", target.name, "--yes", "--timeout", "4min")
 
     def boot(self, node):
         node.start()
