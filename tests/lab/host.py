@@ -53,6 +53,7 @@ class Host:
         self._directory, self._network = directory, network
         self._groups = [root / network.namespace(name) for root in _CGROUPS or [Path("/sys/fs/cgroup")]]
         self._process = None
+        self.boots = 0
         directory.mkdir()
         self.replace_disks()
 
@@ -68,6 +69,7 @@ class Host:
         return self._process is not None and self._process.poll() is None
 
     def boot(self):
+        self.boots += 1
         self._network.ip(self.name, "link", "set", "eth0", "up")
         own = [f"--machine={self.name}", f"--network-namespace-path=/run/netns/{self._network.namespace(self.name)}"]
         own.append(f"--bind={self._directory.parent}/shared:{SHARED}")

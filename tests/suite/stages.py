@@ -46,7 +46,7 @@ def within(path: str, parents: tuple[str, ...]) -> bool:
 
 
 def _workers(count: int) -> tuple[str, ...]:
-    """For tests that mostly wait. At most four: each worker has a quarter of the test ports."""
+    """For tests that mostly wait."""
     return ("-n", str(count), "--dist", "worksteal")
 
 
@@ -92,6 +92,7 @@ STAGES = (
     Stage("operations", "each operation with each crash in each phase", _OPERATIONS, OPT_IN, options=_SERIAL),
     Stage("sharding", "real Citus, from $APPLIANCE_TEST_CITUS", ("citus",), None, options=_SERIAL, needs_citus=True),
     Stage("real", "the data features on databases that others wrote", ("real",), None, options=_BY_CLASS),
+    Stage("size", "real clusters whose checkpoints and recovery take minutes", ("size",), None, options=_workers(12)),
     Stage("playbooks", "playbooks and Vagrantfile, without hosts", _PLAYBOOKS, OPT_OUT, background=0),
     Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, _PLAYBOOKS, _SERIAL),
     Stage("vagrant", "`vagrant up` on the lab's hosts and on emulated machines", ("vagrant",), None, options=_SERIAL),
@@ -173,6 +174,7 @@ AREAS = {
         *("ui/test_terminal.py", "unit/features/fleet", "nodes/test_fleet.py"),
     ),
     "real": ("real",),
+    "size": ("size",),
     "ansible": ("lab", "vagrant"),
     "docs": ("unit/docs", "unit/config/test_node_yml.py", "unit/cli/test_help.py", "nodes/test_tutorial.py"),
     "harness": ("unit/harness", "unit/chaos"),
