@@ -176,7 +176,10 @@ AREAS = {
     "real": ("real",),
     "size": ("size",),
     "ansible": ("lab", "vagrant"),
-    "docs": ("unit/docs", "unit/config/test_node_yml.py", "unit/cli/test_help.py", "nodes/test_tutorial.py"),
+    "docs": (
+        *("unit/docs", "unit/config/test_node_yml.py", "unit/cli/test_help.py"),
+        *("nodes/test_tutorial.py", "nodes/test_plain_postgresql.py"),
+    ),
     "harness": ("unit/harness", "unit/chaos"),
     "releases": ("postgres/instance", "nodes/test_releases.py"),
     "fast": ("unit", "simulation"),
