@@ -20,3 +20,4 @@ validation:
 not_in_nav: |
   /docs/decisions/0*.md
   /appliance/features/
+  /tests/

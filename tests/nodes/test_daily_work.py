@@ -1,4 +1,4 @@
-"""Everyday Patroni tasks, with its commands and routes. docs/how-to/migrate-from-patroni.md lists them all."""
+"""Everyday Patroni tasks, with its commands and routes. tests/patroni-scenarios.md lists them all."""
 
 import json
 import os

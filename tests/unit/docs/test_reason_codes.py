@@ -38,6 +38,6 @@ def test_every_code_is_explained():
 
 
 def test_every_test_that_stands_for_a_scenario_of_patroni_is_there():
-    cited = re.findall(r"`(\S+\.py)::(\w+)`", (ROOT / "docs/how-to/migrate-from-patroni.md").read_text())
+    cited = re.findall(r"`(\S+\.py)::(\w+)`", (ROOT / "tests/patroni-scenarios.md").read_text())
     assert len(cited) > 30
     assert [name for file, name in cited if f"def {name}" not in (ROOT / "tests" / file).read_text()] == []
