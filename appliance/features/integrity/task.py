@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import Any
 
 from appliance.features.integrity.files import DataFiles
+from appliance.postgres.client.long_statement import backends
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.task import exit_job, run_job
 from appliance.postgres.util.binaries import Binaries, find
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import stream
 
-_RELATION_LIMIT_S = 86400.0
 _NOT_CORRUPTION = re.compile(
     r"canceling|terminating|connection|out of memory|could not (open relation|load|access file)"
     r"|does not exist|during recovery"
@@ -57,7 +58,7 @@ def _amcheck(binaries: Binaries, conninfo: str, progress: Progress) -> None:
 
     argv = [binaries.tool("pg_amcheck"), "--all", "--verbose", "--heapallindexed", f"--maintenance-db={conninfo}"]
     try:
-        stream(argv, read, silence_limit_s=_RELATION_LIMIT_S)
+        stream(argv, read, Stall(lambda: backends(conninfo, "pg_amcheck")))
     except PostgresError as error:
         if "no relations to check" in str(error):
             raise PostgresError("no database has the extension; run CREATE EXTENSION amcheck in each") from None

@@ -25,7 +25,6 @@ from appliance.postgres.task import run_job
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import write_atomically
 
-_RECOVERY_LIMIT_S = 7 * 86400.0
 _CONFIGURATION = ("postgresql.conf", "postgresql.auto.conf")
 
 
@@ -102,7 +101,7 @@ def _try(job: SourceJob, spec: Clone, settings: Settings, copy: Path, progress: 
             detail = f"{SUPERUSER} is not a superuser" if is_superuser == "off" else is_superuser
             raise PostgresError(f"the source needs the superuser {SUPERUSER} and the database postgres: {detail}")
 
-    run_once(server_argv(spec.binaries, copy, private, control), copy, _RECOVERY_LIMIT_S, log_in)
+    run_once(server_argv(spec.binaries, copy, private, control), copy, log_in)
     flush(spec.binaries, copy)
 
 

@@ -306,15 +306,13 @@ def keeps_present(state: ClusterState, seen: Observation, replaced_s: float) -> 
 
 
 def _rewindable(state: ClusterState, seen: Observation, policy: Policy) -> bool:
-    """Check whether pg_rewind can be used. It needs a primary's directory, or a cleanly shut down standby's (R15)."""
+    """Check whether pg_rewind can be used. The job first finishes an interrupted recovery (R15)."""
     directory = seen.directory
     if directory.kind is not DirectoryKind.CLUSTER or seen.notes.needs_clone or not policy.use_pg_rewind:
         return False
     if holds_last_copy(state, seen.me.name):  # a clone keeps the directory (R29)
         return False
-    return (
-        (directory.was_primary or directory.shut_down) and seen.source.may_rewind and seen.me.name not in state.reclone
-    )
+    return seen.source.may_rewind and seen.me.name not in state.reclone
 
 
 def standby_stop_s(policy: Policy) -> float:

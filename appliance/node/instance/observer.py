@@ -540,6 +540,8 @@ class Observer:
         stray = found.postmaster_pid if guard is not None and guard.postmaster is None else None
         if upgrade is not None and (upgrade.runs(UpgradeStep.CONVERT) or upgrade.subscribes):
             stray = None  # R22, R31: a server on a private socket
+        if stray and self._local.job is not None and self._local.job.owns(stray):
+            stray = None  # R15: the recovery before a rewind accepts no sessions
         return directory_seen(found, incarnation, stray or 0)
 
     def _replaced_kept_s(self, now_s: float) -> float | None:

@@ -1,26 +1,41 @@
 """A non-blocking libpq connection with a deadline on every step, so that a hung server cannot block the caller."""
 
+import math
 import re
 import select
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Self
 
 from psycopg import pq
 
 from appliance.cluster.lsn import format_lsn
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
+from appliance.postgres.util.stall import Stall
 
 Row = list[str | None]
+Deadline = float | Stall
+"""A time of the monotonic clock, or the end of progress."""
+_ALL_TAKEN = re.compile("too many clients already|connection slots are reserved")
 _PLACE = re.compile(r"\$([1-9])")
 _WAL_HEADER_BYTES = 25
 """https://www.postgresql.org/docs/current/protocol-replication.html#PROTOCOL-REPLICATION-XLOGDATA"""
 
 
+def lacks_connection(error: PostgresError) -> bool:
+    """Return whether a login may have failed on a connection limit. libpq gives only the text, in any language."""
+    text = " ".join(error.lines)
+    translated = re.search(r"failed: \S+ ?:  ", text) and not re.search(
+        "authentication|pg_hba|the database|exist", text
+    )
+    return bool(_ALL_TAKEN.search(text) or translated)
+
+
 def ask(conninfo: str, sql: str, *, limit_s: float) -> list[Row]:
     """Run one query on a new connection."""
     until_s = time.monotonic() + limit_s
-    wire = SqlConnection.connect(conninfo, until_s)
+    wire = SqlConnection.connect_with_reserve(conninfo, until_s)
     try:
         return wire.ask(sql, (), until_s)
     finally:
@@ -38,7 +53,7 @@ class SqlConnection:
         self._prepared: dict[str, bytes] = {}
 
     @classmethod
-    def connect(cls, conninfo: str, until_s: float, *, plain: bool = False) -> Self:
+    def connect(cls, conninfo: str, until_s: Deadline, *, plain: bool = False) -> Self:
         """Connect by the deadline. libpq cannot time out name resolution: members use IP addresses or /etc/hosts."""
         connection = pq.PGconn.connect_start(conninfo.encode(errors="surrogateescape"))
         wire = cls(connection, plain=plain)
@@ -46,6 +61,22 @@ class SqlConnection:
             wire._finish_connecting(until_s)
         connection.nonblocking = 1
         return wire
+
+    @classmethod
+    def connect_with_reserve(cls, conninfo: str, until_s: Deadline) -> Self:
+        """Connect, as a walsender if applications hold every connection. max_wal_senders is a separate limit."""
+        try:
+            return cls.connect(conninfo, until_s)
+        except PostgresUnreachable as error:
+            if lacks_connection(error):
+                with suppress(PostgresUnreachable):
+                    return cls.connect_as_walsender(conninfo, until_s)
+            raise
+
+    @classmethod
+    def connect_as_walsender(cls, conninfo: str, until_s: Deadline) -> Self:
+        """The session has a name of its own, so that it cannot be taken for a standby's."""
+        return cls.connect(f"{conninfo} replication=database application_name='appliance reserve'", until_s, plain=True)
 
     @property
     def closed(self) -> bool:
@@ -66,12 +97,12 @@ class SqlConnection:
     def fileno(self) -> int:
         return self._connection.socket
 
-    def ask(self, sql: str, parameters: Sequence[str | None], until_s: float) -> list[Row]:
+    def ask(self, sql: str, parameters: Sequence[str | None], until_s: Deadline) -> list[Row]:
         """Run a statement. Raise PostgresUnreachable on a timeout, and PostgresError if PostgreSQL rejects it."""
         self.send(sql, parameters, until_s)
         return self.answer(until_s)
 
-    def send(self, sql: str, parameters: Sequence[str | None], until_s: float) -> None:
+    def send(self, sql: str, parameters: Sequence[str | None], until_s: Deadline) -> None:
         """Send a statement. Poll for the result with `answered`, and fetch it with `answer`."""
         with _Broken(self):
             if self._plain:
@@ -83,9 +114,9 @@ class SqlConnection:
     def _written(self, sql: str, parameters: Sequence[str | None]) -> str:
         escaping = pq.Escaping(self._connection)
         values = ["NULL" if v is None else bytes(escaping.escape_literal(v.encode())).decode() for v in parameters]
-        return _PLACE.sub(lambda place: values[int(place[1]) - 1], sql)
+        return _PLACE.sub(lambda place: values[int(place[1]) - 1], sql) if values else sql
 
-    def ask_prepared(self, sql: str, parameters: Sequence[str | None], until_s: float) -> list[Row]:
+    def ask_prepared(self, sql: str, parameters: Sequence[str | None], until_s: Deadline) -> list[Row]:
         """Run a statement like `ask`, but have PostgreSQL parse and plan it only once per connection."""
         if self._plain:
             return self.ask(sql, parameters, until_s)
@@ -96,7 +127,7 @@ class SqlConnection:
             self._flush(until_s)
         return self.answer(until_s)
 
-    def _prepare(self, sql: str, name: bytes, until_s: float) -> None:
+    def _prepare(self, sql: str, name: bytes, until_s: Deadline) -> None:
         with _Broken(self):
             self._connection.send_prepare(name, sql.encode())
             self._flush(until_s)
@@ -116,7 +147,7 @@ class SqlConnection:
             poll.poll(limit_s * 1000)
         return self.answered()
 
-    def answer(self, until_s: float) -> list[Row]:
+    def answer(self, until_s: Deadline) -> list[Row]:
         rows: list[Row] = []
         refusal: PostgresError | None = None
         while (result := self._result(until_s)) is not None:
@@ -131,12 +162,36 @@ class SqlConnection:
             raise self._explained(refusal)
         return rows
 
-    def stream_once(self, command: str, message: bytes, until_s: float) -> None:
+    def column_types(self, query: str, until_s: Deadline) -> list[int]:
+        """Return the OIDs of a query's result types, without running it."""
+        self.send(f"SELECT * FROM ({query}) AS query LIMIT 0", (), until_s)  # noqa: S608
+        result = self._expect(pq.ExecStatus.TUPLES_OK, until_s)
+        self.answer(until_s)
+        return [result.ftype(column) for column in range(result.nfields)]
+
+    def copy_out(self, sql: str, until_s: Deadline) -> Iterator[bytes]:
+        """Yield the rows of a COPY TO STDOUT."""
+        self.send(sql, (), until_s)
+        self._expect(pq.ExecStatus.COPY_OUT, until_s)
+        with _Broken(self):
+            while (row := self._connection.get_copy_data(1))[0] >= 0:
+                if row[0]:
+                    yield bytes(row[1])
+                else:
+                    self._wait(select.POLLIN, until_s)
+                    self._connection.consume_input()
+        self.answer(until_s)
+
+    def _expect(self, status: pq.ExecStatus, until_s: Deadline) -> pq.abc.PGresult:
+        result = self._result(until_s)
+        if result is None or result.status != status:
+            raise PostgresError("statement", None, result.get_error_message().splitlines() if result else [])
+        return result
+
+    def stream_once(self, command: str, message: bytes, until_s: Deadline) -> None:
         """Start replication, send one message, and wait until the server has read it and left streaming mode."""
         self.send(command, (), until_s)
-        result = self._result(until_s)
-        if result is None or result.status != pq.ExecStatus.COPY_BOTH:
-            raise PostgresError("statement", None, result.get_error_message().splitlines() if result else [])
+        self._expect(pq.ExecStatus.COPY_BOTH, until_s)
         with _Broken(self):
             self._connection.put_copy_data(message)
             self._connection.put_copy_end()
@@ -147,7 +202,7 @@ class SqlConnection:
                     self._connection.consume_input()
         self.answer(until_s)
 
-    def read_wal(self, timeline: int, begin_lsn: int, size_bytes: int, until_s: float) -> bytes:
+    def read_wal(self, timeline: int, begin_lsn: int, size_bytes: int, until_s: Deadline) -> bytes:
         """Stream this much WAL on a replication connection, which can only be closed afterwards."""
         self.send(f"START_REPLICATION PHYSICAL {format_lsn(begin_lsn)} TIMELINE {timeline}", (), until_s)
         result, wal = self._result(until_s), bytearray()
@@ -165,16 +220,10 @@ class SqlConnection:
             raise PostgresError("replication", None, result.get_error_message().splitlines() if result else [])
         return bytes(wal[:size_bytes])
 
-    def leading_results(self, command: str, count: int, until_s: float) -> list[list[Row]]:
+    def leading_results(self, command: str, count: int, until_s: Deadline) -> list[list[Row]]:
         """Return the first result sets of a replication command. The connection can only be closed afterwards."""
         self.send(command, (), until_s)
-        results = []
-        for _ in range(count):
-            result = self._result(until_s)
-            if result is None or result.status != pq.ExecStatus.TUPLES_OK:
-                raise PostgresError("statement", None, result.get_error_message().splitlines() if result else [])
-            results.append(_rows(result))
-        return results
+        return [_rows(self._expect(pq.ExecStatus.TUPLES_OK, until_s)) for _ in range(count)]
 
     def close(self) -> None:
         self._connection.finish()
@@ -186,7 +235,7 @@ class SqlConnection:
         self.close()
         return PostgresUnreachable("connection", None, refusal.lines)
 
-    def _finish_connecting(self, until_s: float) -> None:
+    def _finish_connecting(self, until_s: Deadline) -> None:
         while True:
             match self._connection.connect_poll():
                 case pq.PollingStatus.OK:
@@ -198,24 +247,30 @@ class SqlConnection:
                 case _:
                     raise PostgresUnreachable("connect", None, self._connection.get_error_message().splitlines())
 
-    def _flush(self, until_s: float) -> None:
+    def _flush(self, until_s: Deadline) -> None:
         while self._connection.flush():
             self._wait(select.POLLIN | select.POLLOUT, until_s)
             self._connection.consume_input()
 
-    def _result(self, until_s: float) -> pq.abc.PGresult | None:
+    def _result(self, until_s: Deadline) -> pq.abc.PGresult | None:
         with _Broken(self):
             while self._connection.is_busy():
                 self._wait(select.POLLIN, until_s)
                 self._connection.consume_input()
             return self._connection.get_result()
 
-    def _wait(self, events: int, until_s: float) -> None:
-        left_s = until_s - time.monotonic()
+    def _wait(self, events: int, until_s: Deadline) -> None:
         descriptor = self._connection.socket
         self._poll.register(descriptor, events)
         try:
-            if left_s <= 0 or not self._poll.poll(left_s * 1000):
+            if isinstance(until_s, Stall):
+                while not self._poll.poll(until_s.poll_s * 1000):
+                    if not until_s.progresses():
+                        raise PostgresUnreachable(f"the statement has made {until_s.problem}")
+                until_s.reset()
+                return
+            left_s = until_s - time.monotonic()
+            if left_s <= 0 or not self._poll.poll(None if left_s == math.inf else left_s * 1000):
                 raise PostgresUnreachable("timed out waiting for a response")
         finally:
             self._poll.unregister(descriptor)

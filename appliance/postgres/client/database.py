@@ -7,6 +7,7 @@ from contextlib import closing, contextmanager
 from appliance.frozen import frozen, replace
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import keywords, session_options
+from appliance.postgres.client.long_statement import CONNECT_LIMIT_S, ask_long
 from appliance.postgres.config.settings import SUPERUSER
 
 Ask = Callable[..., list[list[str]]]
@@ -46,26 +47,29 @@ class Database:
         return f"{self.dsn} {keywords({'options': options})}"
 
     @contextmanager
-    def session(self, limit_s: float = 120.0) -> Iterator[Ask]:
-        """Keep one connection. The limit applies to each statement."""
+    def session(self, limit_s: float | None = None) -> Iterator[Ask]:
+        """Keep one connection. The limit applies to each statement. Without one, it runs while it progresses."""
 
         def ask(sql: str, *parameters: str) -> list[list[str]]:
-            return [
-                [value or "" for value in row] for row in connection.ask(sql, parameters, time.monotonic() + limit_s)
-            ]
+            if limit_s is None:
+                rows = ask_long(connection, sql, parameters)
+            else:
+                rows = connection.ask(sql, parameters, time.monotonic() + limit_s)
+            return [[value or "" for value in row] for row in rows]
 
         conninfo = f"{self.conninfo} client_encoding={self.encoding}"
-        with closing(SqlConnection.connect(conninfo, time.monotonic() + limit_s)) as connection:
+        until_s = time.monotonic() + (limit_s or CONNECT_LIMIT_S)
+        with closing(SqlConnection.connect_with_reserve(conninfo, until_s)) as connection:
             yield ask
 
-    def ask(self, sql: str, *parameters: str, limit_s: float = 120.0) -> list[list[str]]:
+    def ask(self, sql: str, *parameters: str, limit_s: float | None = None) -> list[list[str]]:
         with self.session(limit_s) as ask:
             return ask(sql, *parameters)
 
-    def column(self, sql: str, *parameters: str, limit_s: float = 120.0) -> list[str]:
+    def column(self, sql: str, *parameters: str, limit_s: float | None = None) -> list[str]:
         return [row[0] for row in self.ask(sql, *parameters, limit_s=limit_s)]
 
-    def execute(self, template: str, *values: str, limit_s: float = 120.0) -> None:
+    def execute(self, template: str, *values: str, limit_s: float | None = None) -> None:
         """Run a statement whose `%I` and `%L` the server has replaced with the quoted values."""
         places = ", ".join(f"${number + 1}::text" for number in range(1 + len(values)))
         self.ask(self.column(f"SELECT format({places})", template, *values)[0], limit_s=limit_s)

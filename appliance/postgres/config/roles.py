@@ -54,14 +54,14 @@ def wrong_roles(found: Sequence[Sequence[str | None]], credentials: Credentials)
     """Return the roles that could not log in with these passwords, given the rows of OWN_ROLES."""
     rows = {row[0]: row[1:] for row in found}
     wanted = {REPLICATION_ROLE: credentials.replication, REWIND_ROLE: credentials.rewind}
-    return tuple(role for role, password in wanted.items() if not _can_log_in(role, rows.get(role), password))
+    return tuple(role for role, password in wanted.items() if not _can_log_in(rows.get(role), password))
 
 
-def _can_log_in(role: str, row: Sequence[str | None] | None, password: str) -> bool:
+def _can_log_in(row: Sequence[str | None] | None, password: str) -> bool:
     if row is None:
         return False
     written, may_login, replicates, unlimited = row
-    able = (may_login, unlimited) == ("t", "t") and (role == REWIND_ROLE or replicates == "t")
+    able = may_login == unlimited == replicates == "t"
     return able and shows(written or "", password)
 
 
@@ -69,7 +69,7 @@ def make_roles(credentials: Credentials, major: int, present: Collection[str | N
     """Yield the statements that create the roles, or alter those in `present`. None contains a clear-text password."""
     for role, may, password in (
         (REPLICATION_ROLE, "LOGIN REPLICATION", credentials.replication),
-        (REWIND_ROLE, "LOGIN INHERIT", credentials.rewind),
+        (REWIND_ROLE, "LOGIN INHERIT REPLICATION", credentials.rewind),  # a walsender is its reserve connection
     ):
         verb = "ALTER" if role in present else "CREATE"
         yield f"{verb} ROLE {role} {may} CONNECTION LIMIT -1 PASSWORD '{verifier(password)}' VALID UNTIL 'infinity'"

@@ -2,14 +2,15 @@
 
 import re
 import shutil
+import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from stat import S_ISDIR
 
 from appliance.frozen import replace
 from appliance.ha.model.damage import DAMAGED_PAGES, NEEDS_SPACE
-from appliance.postgres.client.connection import ask
+from appliance.postgres.client.connection import SqlConnection, ask
 from appliance.postgres.client.status_query import COPY_NAME
 from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.settings import CONTROLLED, write_standby_signal
@@ -33,21 +34,21 @@ from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.page_headers import verify_pages
 from appliance.postgres.jobs.placement import Placement, move_in, plan, tablespace_link
 from appliance.postgres.jobs.progress import Progress
-from appliance.postgres.jobs.source import Source, read_replication_source, read_source, unreadable
+from appliance.postgres.jobs.source import Source, accepts_replication, read_replication_source, read_source, unreadable
 from appliance.postgres.jobs.specs import Clone
 from appliance.postgres.jobs.verify import manifest_options, verify_files, verify_links
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import stream
 from appliance.postgres.wal.timeline_history import fill_below
 from appliance.postgres.wal.wal_end import read_wal_end
 
-_SILENCE_LIMIT_S = 600.0
-"""A checkpoint on a busy source can print nothing for this long."""
 _SIZE = "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace WHERE oid <> ALL ('{{{outside}}}')"
-_SIZE_LIMIT_S = 60.0
-"""PostgreSQL has to stat every file to compute the size."""
-_CHECKPOINT_S = "SELECT setting FROM pg_settings WHERE name = 'checkpoint_timeout'"
-_LONGEST_CHECKPOINT_S = 86400
+_ASK_LIMIT_S = 60.0
+_PREPARING = """
+SELECT FROM pg_stat_progress_basebackup JOIN pg_stat_activity USING (pid)
+WHERE phase = 'estimating backup size' OR wait_event ~ '^Checkpoint'
+"""
 _NO_SPACE = "No space left on device"
 _FILE = re.compile(r'"(/[^"]+)"')
 _PROGRESS = re.compile(r"(\d+)/(\d+) kB")
@@ -98,8 +99,9 @@ def _claim(spec: Clone, record: LostRecord, data_dir: Path) -> None:
 def _grow(spec: Clone, growing: Path, source: Source, placement: Placement, progress: Progress) -> None:
     progress.phase("waiting for a checkpoint")
     copying = _Watch(progress, "copying")
+    stall = Stall(waits=lambda: not copying.total_bytes and _source_prepares(spec))
     try:
-        stream(_basebackup(spec, growing, source, placement), copying.said, silence_limit_s=_silence_limit_s(spec))
+        stream(_basebackup(spec, growing, source, placement), copying.said, stall)
     except PostgresError as error:
         if any(_UNREADABLE.search(line) for line in error.lines):
             raise unreadable(error) from error
@@ -108,7 +110,7 @@ def _grow(spec: Clone, growing: Path, source: Source, placement: Placement, prog
         raise
     progress.phase("verifying")
     verify_links(growing, placement.written, spec.binaries.major)
-    verify_files(spec.binaries, growing, copying.total_bytes, progress, _Watch(progress, "verifying").said)
+    verify_files(spec.binaries, growing, progress, _Watch(progress, "verifying").said)
     if "--no-verify-checksums" not in spec.arguments:
         verify_pages(spec.binaries, growing, progress)
     progress.phase("installing the copy")
@@ -139,7 +141,9 @@ def _needed_bytes(spec: Clone, source: Source, placement: Placement) -> int:
     if source.size_bytes is not None:
         return source.size_bytes
     outside = ",".join(oid for oid in source.tablespaces if tablespace_link(oid) not in placement.inner)
-    return int(ask(spec.source_database, _SIZE.format(outside=outside), limit_s=_SIZE_LIMIT_S)[0][0] or 0)
+    stall = Stall(waits=lambda: accepts_replication(spec.source))  # the source reads the size of every file
+    with closing(SqlConnection.connect_with_reserve(spec.source_database, time.monotonic() + _ASK_LIMIT_S)) as wire:
+        return int(wire.ask(_SIZE.format(outside=outside), (), stall)[0][0] or 0)
 
 
 def _expendable(spec: Clone, data_dir: Path) -> Path | None:
@@ -220,13 +224,12 @@ def _arguments(spec: Clone) -> list[str]:
     return list({argument.partition("=")[0]: argument for argument in ("--checkpoint=fast", *spec.arguments)}.values())
 
 
-def _silence_limit_s(spec: Clone) -> float:
-    """A spread checkpoint may first wait for one that is in progress, and each takes up to checkpoint_timeout."""
-    if "--checkpoint=spread" not in _arguments(spec):
-        return _SILENCE_LIMIT_S
-    if not spec.source_database:
-        return _SILENCE_LIMIT_S + 2 * _LONGEST_CHECKPOINT_S
-    return _SILENCE_LIMIT_S + 2 * int(ask(spec.source_database, _CHECKPOINT_S, limit_s=_SIZE_LIMIT_S)[0][0] or 0)
+def _source_prepares(spec: Clone) -> bool:
+    """Return whether the base backup waits for its checkpoint. Another attempt would only wait for one more."""
+    with suppress(PostgresError):
+        if spec.source_database:
+            return bool(ask(spec.source_database, _PREPARING, limit_s=_ASK_LIMIT_S))
+    return accepts_replication(spec.source)
 
 
 def _escaped(path: Path) -> str:

@@ -8,9 +8,6 @@ from appliance.postgres.util.files import remove_durably
 from appliance.postgres.util.subprocesses import stream
 from appliance.postgres.wal.partial_segments import remove_shadows
 
-_SILENCE_LIMIT_S = 3600.0
-"""PostgreSQL 14 prints nothing while it replays."""
-
 
 def recover(spec: Recover, progress: Progress) -> None:
     """Write a shutdown checkpoint on the directory's own timeline. The directory must have been a primary's."""
@@ -20,4 +17,4 @@ def recover(spec: Recover, progress: Progress) -> None:
     remove_shadows(data_dir / "pg_wal")
     remove_durably(data_dir / STANDBY_SIGNAL)  # Single-user mode cannot run as a standby.
     argv = [spec.binaries.tool("postgres"), "--single", "-D", str(data_dir), "-c", "exit_on_error=on", "template1"]
-    stream(argv, lambda _: None, silence_limit_s=_SILENCE_LIMIT_S)
+    stream(argv)

@@ -6,18 +6,28 @@ from pathlib import Path
 
 from appliance.postgres.datadir.layout import storage_links
 from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.files import read_text
+from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import run
 
-_LIMIT_S = 3600.0
+_STALL_LIMIT_S = 3600.0
+"""The kernel's threads do the work of syncfs, and a file system without a block device shows no evidence of it."""
 _SYNCFS_REPORTS_ERRORS_SINCE = (5, 8)
 
 
 def flush(binaries: Binaries, data_dir: Path) -> None:
     """Sync each file system once, which writes only what has changed. On an old kernel, sync every file."""
     if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < _SYNCFS_REPORTS_ERRORS_SINCE:
-        run([binaries.tool("initdb"), "--sync-only", "-D", str(data_dir)], limit_s=_LIMIT_S)
+        run([binaries.tool("initdb"), "--sync-only", "-D", str(data_dir)], limit_s=Stall())
     else:
-        run(["sync", "--file-system", "--", *file_systems(data_dir)], limit_s=_LIMIT_S)
+        places = file_systems(data_dir)
+        devices = [os.stat(place).st_dev for place in places]
+        stall = Stall(measure=lambda: list(map(_completed_writes, devices)), limit_s=_STALL_LIMIT_S)
+        run(["sync", "--file-system", "--", *places], limit_s=stall)
+
+
+def _completed_writes(device: int) -> list[str]:
+    return (read_text(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")) or "").split()[4:5]
 
 
 def file_systems(data_dir: Path) -> list[str]:

@@ -20,12 +20,12 @@ from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.specs import Initialise
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import run
 from appliance.postgres.util.user_scripts import run_program
 
 _INITDB_LIMIT_S = 300.0
 _DIAGNOSTIC = re.compile(r"\b(error|hint|detail|FATAL|PANIC|HINT|DETAIL):")
-_SQL_LIMIT_S = 120.0
 _PROGRAM_LIMIT_S = 3600.0
 _DATABASES = """SELECT encode(convert_to(datname, 'SQL_ASCII'), 'hex') FROM pg_database
     WHERE datconnlimit <> -2 AND datname <> 'template0'"""
@@ -141,7 +141,7 @@ def _execute(spec: Initialise, growing: Path, statements: Iterable[str], databas
     """Run all statements in single-user mode, stopping at the first error. The caller syncs the directory later."""
     argv = [spec.binaries.tool("postgres"), "--single", "-j", "-F", "-D", str(growing)]
     options = [part for option in _SINGLE_USER for part in ("-c", option)]
-    return run([*argv, *options, "--", database], limit_s=_SQL_LIMIT_S, text="".join(f"{s};\n\n" for s in statements))
+    return run([*argv, *options, "--", database], limit_s=Stall(), text="".join(f"{s};\n\n" for s in statements))
 
 
 def _statements(spec: Initialise) -> Iterator[str]:

@@ -60,7 +60,7 @@ def without_replayed(
             while end_lsn > start_lsn and not (wal_dir / segment_name(timeline, end_lsn, size)).exists():
                 end_lsn = (end_lsn - 1) // size * size  # a rewind may not have copied the last segments
             span = waldump_range(wal_dir, timeline, start_lsn, end_lsn, size)
-            stream([binaries.tool("pg_waldump"), *span], overwritten, silence_limit_s=_LIMIT_S)
+            stream([binaries.tool("pg_waldump"), *span], overwritten)
     return list(left.values())
 
 

@@ -13,11 +13,13 @@ from appliance.postgres.datadir.control import read_control
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.specs import Initialise
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import run
 from appliance.postgres.wal.archive_reader import Archive
 from appliance.postgres.wal.timeline_history import read_history
 
-_LIMIT_S = 7 * 86400.0
+_PROGRAM_STALL_S = 7 * 86400.0
+"""The operator's program may wait for a tape, or have another host do the work."""
 _ALONE = {
     "listen_addresses": "",
     "unix_socket_directories": ".",
@@ -46,7 +48,7 @@ def restore(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Pro
 
 def run_restore_program(program: tuple[str, ...], growing: Path, wal_dir: Path | None) -> None:
     growing.mkdir(mode=0o700, parents=True, exist_ok=True)
-    run([*program, str(growing)], limit_s=_LIMIT_S)
+    run([*program, str(growing)], limit_s=Stall(limit_s=_PROGRAM_STALL_S))
     if not (growing / "PG_VERSION").exists():
         raise PostgresError(
             f"bootstrap.restore: {program[0]} did not create a data directory in {growing}, its last argument"
@@ -70,7 +72,7 @@ def _recover(spec: Initialise, growing: Path) -> None:
         raise PostgresError(f"bootstrap.restore: the restored settings set data_directory to {named}; remove that line")
     options = {**_ALONE, "hba_file": str(growing / HBA_FILE)}
     verify_end = _end_check(spec, growing, lambda name: run([*postgres, "-C", name], limit_s=60.0).strip())
-    run_once([*postgres, *(f"--{name}={value}" for name, value in options.items())], growing, _LIMIT_S)
+    run_once([*postgres, *(f"--{name}={value}" for name, value in options.items())], growing)
     verify_end()
 
 

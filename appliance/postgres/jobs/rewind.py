@@ -4,10 +4,11 @@ import re
 import shutil
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn, parse_lsn
-from appliance.postgres.client.connection import ask
+from appliance.postgres.client.connection import ask, lacks_connection
 from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.settings import CONTROLLED, STANDBY_SIGNAL, directory_options, write_standby_signal
 from appliance.postgres.datadir.control import ControlData, ControlState, read_control
@@ -20,9 +21,11 @@ from appliance.postgres.jobs import diverged
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.placement import tablespace_link
 from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.jobs.rewind_relay import relayed
 from appliance.postgres.jobs.rewound_pages import Chunk, verify_rewound
 from appliance.postgres.jobs.source import Source, check_readable, read_source
 from appliance.postgres.jobs.specs import Rewind
+from appliance.postgres.jobs.standby_recovery import KEEP_WAL, finish_recovery
 from appliance.postgres.jobs.verify import verify_links
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable, RewindError
 from appliance.postgres.util.files import read_text, remove_durably, write_atomically
@@ -36,12 +39,14 @@ from appliance.postgres.wal.timeline_history import (
 )
 from appliance.postgres.wal.wal_end import reaches, read_wal_end
 
-_SILENCE_LIMIT_S = 600.0
-_CHECKPOINT_LIMIT_S = 60.0
+_RESTARTPOINT_WAIT_S = 60.0
 _ASK_LIMIT_S = 5.0
 _POLL_S = 0.1
 _IN_PLACE_TABLESPACES_SINCE = 17
-_SOURCE_TIMELINE = "SELECT timeline_id FROM pg_control_checkpoint()"
+_SOURCE_TIMELINE = """
+SELECT timeline_id, NOT pg_is_in_recovery() AND (pg_stat_file('pg_wal/{:08X}.history', true)).size IS NOT NULL
+FROM pg_control_checkpoint()
+"""
 _SOURCE_LSN = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END"
 _SOURCE_HISTORY = "SELECT encode(pg_read_binary_file('pg_wal/{:08X}.history', 0, 1048576, true), 'escape')"
 _BEGINS_AT = re.compile(r"START WAL LOCATION: ([0-9A-F]+/[0-9A-F]+)")
@@ -67,14 +72,22 @@ def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = la
     data_dir = spec.data_dir.resolve()
     control = _check_target(spec, data_dir)
     check_parkable(data_dir)
+    if control.state in {ControlState.IN_ARCHIVE_RECOVERY, ControlState.SHUT_DOWN_IN_RECOVERY}:
+        read_source(spec.source_database)  # an attempt without a source must stay cheap
+        progress.phase("finishing the standby's recovery")
+        finish_recovery(spec.binaries, data_dir, control)
+        control = read_control(spec.binaries, data_dir)
+        if control.state is not ControlState.SHUT_DOWN_IN_RECOVERY:
+            raise PostgresError(f"{data_dir} is {control.state} after its recovery as a standby")
     progress.phase("waiting for the source's checkpoint")
     timeline = _await_checkpoint(spec)
     source = read_source(spec.source_database)
     _check_tablespaces(source, data_dir, spec.binaries.major)
-    if _ends_at_fork(spec, data_dir, control, timeline):
+    diverges = True if control.cleanly_shut_down else _passes_fork(spec, data_dir, control, timeline)
+    if diverges is False:
         progress.note(NOT_DIVERGED)
     else:
-        _discard_diverged(spec, control, source, timeline, progress)
+        _discard_diverged(spec, control, source, timeline, progress, end_is_known=bool(diverges))
     progress.phase("configuring the standby")
     finish(data_dir)
     _become_standby(data_dir)
@@ -82,33 +95,33 @@ def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = la
     remove_durably(rewind_mark(data_dir))  # last, because the mark prevents any start
 
 
-def _ends_at_fork(spec: Rewind, data_dir: Path, control: ControlData, source_timeline: int) -> bool:
-    """Return whether a crashed primary can simply follow the source. Only its crash recovery would diverge (R15).
+def _passes_fork(spec: Rewind, data_dir: Path, control: ControlData, source_timeline: int) -> bool | None:
+    """Return whether a crashed primary has WAL after the fork; None: unknown. Without any, it can simply follow (R15).
 
-    Refuse one that ends before the fork: pg_rewind would take the checkpoint of that recovery for common history.
+    Refuse one that ends before the fork: pg_rewind would take the checkpoint of its recovery for common history.
     """
-    if control.cleanly_shut_down:
-        return False
     try:
         forks = {each.timeline: each.switch_lsn for each in without_empty(_source_history(spec, source_timeline))}
         own = max(real_histories(data_dir / "pg_wal", control.timeline), default=control.timeline)
         if own in forks and reaches(data_dir / "pg_wal", forks[own] + 1, control.wal_segment_bytes):
-            return False  # the usual case, which needs no scan
+            return True  # the usual case, which needs no scan
         end = read_wal_end(spec.binaries, data_dir)
     except PostgresUnreachable:
         raise
     except (PostgresError, OSError, ValueError):
-        return False
+        return None
     if end.lsn < forks.get(end.timeline, 0):
         raise RewindError(PostgresError(_LOST_WAL), needs_clone=True)
-    return end.timeline == control.timeline and end.lsn == forks.get(end.timeline)
+    return end.timeline != control.timeline or end.lsn != forks.get(end.timeline)
 
 
 def _source_history(spec: Rewind, timeline: int) -> diverged.History:
     return parse_history(ask(spec.source_database, _SOURCE_HISTORY.format(timeline), limit_s=_ASK_LIMIT_S)[0][0] or "")
 
 
-def _discard_diverged(spec: Rewind, control: ControlData, source: Source, timeline: int, progress: Progress) -> None:
+def _discard_diverged(
+    spec: Rewind, control: ControlData, source: Source, timeline: int, progress: Progress, *, end_is_known: bool
+) -> None:
     data_dir = spec.data_dir.resolve()
     source_lsn = parse_lsn(ask(spec.source_database, _SOURCE_LSN, limit_s=_ASK_LIMIT_S)[0][0] or "")
     check_readable(spec.source_database)
@@ -116,10 +129,15 @@ def _discard_diverged(spec: Rewind, control: ControlData, source: Source, timeli
     kept = _keep_wal(spec, data_dir, control, timeline)
     if kept.report:
         progress.note(kept.report)
-    progress.phase("comparing")
     watch = _Watch(progress)
     try:
-        rewound = _run(spec, data_dir, control, source, watch)
+        if not control.cleanly_shut_down:
+            progress.phase("crash recovery")
+            if not end_is_known:  # its checkpoint may land before the fork, which a later attempt would miss (R15)
+                _mark(data_dir)
+            _recover(spec, data_dir)
+        progress.phase("comparing")
+        rewound = _run(spec, data_dir, source, watch)
         if not rewound and kept.created is not None:
             shutil.rmtree(kept.created, ignore_errors=True)
             progress.note("no WAL was discarded, so the kept segments were removed again")
@@ -135,26 +153,40 @@ def _discard_diverged(spec: Rewind, control: ControlData, source: Source, timeli
         raise RewindError(PostgresError(_LOST_WAL), needs_clone=True)
 
 
-def _run(spec: Rewind, data_dir: Path, control: ControlData, source: Source, watch: "_Watch") -> bool:
-    """Run pg_rewind with the rewind mark set and host-local files moved aside. Return whether it wrote anything."""
-    mark = rewind_mark(data_dir)
-    write_atomically(mark, "a rewind began and has not ended well: only a clone helps\n")
-    # Crash recovery runs in single-user mode, which does not support standby mode.
-    was_standby = remove_durably(data_dir / STANDBY_SIGNAL)
+def _recover(spec: Rewind, data_dir: Path) -> None:
+    """Run the crash recovery that pg_rewind would run itself, too late: the configuration may include parked files.
+
+    It can take hours, so it runs with fsync and survives an interruption.
+    """
+    options = [*directory_options(data_dir), "-c", KEEP_WAL, "-c", "recovery_init_sync_method=syncfs"]
+    was_standby = remove_durably(data_dir / STANDBY_SIGNAL)  # single-user mode does not support it
     try:
-        if not control.cleanly_shut_down:
-            stream(_crash_recovery(spec, data_dir), lambda _: None, silence_limit_s=_SILENCE_LIMIT_S)
+        stream([spec.binaries.tool("postgres"), "--single", *options, "template1"])
+    except PostgresError as error:
+        remove_durably(rewind_mark(data_dir))
+        raise RewindError(error, needs_clone=True) from error
+    finally:
+        if was_standby:
+            write_standby_signal(data_dir)
+
+
+def _mark(data_dir: Path) -> None:
+    write_atomically(rewind_mark(data_dir), "a rewind began and has not ended well: only a clone helps\n")
+
+
+def _run(spec: Rewind, data_dir: Path, source: Source, watch: "_Watch") -> bool:
+    """Run pg_rewind with the rewind mark set and host-local files moved aside. Return whether it wrote anything."""
+    _mark(data_dir)
+    try:
         try:
             park(data_dir, source.logs, spec.binaries.major)
-            watch.run(_pg_rewind(spec, data_dir))
+            _pg_rewind(spec, data_dir, watch)
         finally:
             unpark(data_dir)
         flush(spec.binaries, data_dir)
     except PostgresError as error:
         if not watch.writing:
-            if was_standby:
-                write_standby_signal(data_dir)
-            remove_durably(mark)
+            remove_durably(rewind_mark(data_dir))
         raise RewindError(error, needs_clone=watch.writing or not _source_trouble(error)) from error
     return watch.writing
 
@@ -193,22 +225,13 @@ def _check_links(spec: Rewind, data_dir: Path) -> None:
 
 
 def _check_target(spec: Rewind, data_dir: Path) -> ControlData:
-    """Refuse a directory that pg_rewind would handle incorrectly.
-
-    Single-user recovery of an interrupted standby writes a checkpoint record that its source never had. If the
-    timelines fork after that record, pg_rewind reports "no rewind required" (tested).
-    """
+    """Refuse a directory that pg_rewind would handle incorrectly."""
     if rewind_mark(data_dir).exists():
         raise RewindError(PostgresError(f"an earlier rewind of {data_dir} did not complete"), needs_clone=True)
     if pid := postmaster_pid(data_dir):
         raise PostgresError(f"{data_dir} is in use by the postmaster {pid}; stop it first")
     remove_stale_lock(data_dir)
     control = read_control(spec.binaries, data_dir)
-    if control.state is ControlState.IN_ARCHIVE_RECOVERY:
-        raise PostgresError(
-            f"{data_dir} is a standby that was not shut down cleanly; "
-            "start it without an upstream and stop it before the rewind"
-        )
     if others := strangers(data_dir):
         raise RewindError(
             PostgresError(f"pg_rewind would remove {others[0]}, which is stored in a tablespace location"),
@@ -223,40 +246,34 @@ def _check_target(spec: Rewind, data_dir: Path) -> ControlData:
 
 
 def _await_checkpoint(spec: Rewind) -> int:
-    """Return the source's timeline."""
-    until_s = time.monotonic() + _CHECKPOINT_LIMIT_S
-    while (seen := _source_timeline(spec)) < spec.source_timeline:
-        if time.monotonic() > until_s:
-            raise PostgresError(
-                f"the source's last checkpoint is still on timeline {seen}, not {spec.source_timeline}, "
-                f"after {_CHECKPOINT_LIMIT_S:g} s"
-            )
-        time.sleep(_POLL_S)
-    return seen
+    """Return the source's timeline. Wait for as long as it is the primary of that timeline, whose node watches it.
 
-
-def _source_timeline(spec: Rewind) -> int:
-    return int(ask(spec.source_database, _SOURCE_TIMELINE, limit_s=_ASK_LIMIT_S)[0][0] or 0)
-
-
-def _crash_recovery(spec: Rewind, data_dir: Path) -> list[str]:
-    """Return the command that pg_rewind would run itself, too late: the configuration may include parked files.
-
-    Its checkpoint must remove no WAL, because pg_rewind reads back to the last checkpoint before the fork (R15).
+    Any other source counts as unreachable after a while, so that the node chooses again. That is no failed attempt.
     """
-    options = ["--single", "-F", *directory_options(data_dir), "-c", "wal_keep_size=1000000GB"]
-    return [spec.binaries.tool("postgres"), *options, "template1"]
+    began_s, query = time.monotonic(), _SOURCE_TIMELINE.format(spec.source_timeline)
+    while True:
+        ((timeline, promoted),) = ask(spec.source_database, query, limit_s=_ASK_LIMIT_S)
+        if (seen := int(timeline or 0)) >= spec.source_timeline:
+            return seen
+        waited_s = time.monotonic() - began_s
+        if promoted != "t" and waited_s > _RESTARTPOINT_WAIT_S:
+            raise PostgresUnreachable(
+                f"the source's last checkpoint is still on timeline {seen}, not {spec.source_timeline}"
+            )
+        time.sleep(min(1.0, max(_POLL_S, waited_s / 20)))
 
 
-def _pg_rewind(spec: Rewind, data_dir: Path) -> list[str]:
-    return [
-        spec.binaries.tool("pg_rewind"),
-        f"--target-pgdata={data_dir}",
-        f"--source-server={spec.source_database}",
-        "--progress",
-        "--debug",
-        "--no-sync",
-    ]
+def _pg_rewind(spec: Rewind, data_dir: Path, watch: "_Watch") -> None:
+    argv = [spec.binaries.tool("pg_rewind"), f"--target-pgdata={data_dir}", "--progress", "--debug", "--no-sync"]
+    try:
+        watch.run([*argv, f"--source-server={spec.source_database}"])
+    except PostgresError as error:
+        if watch.writing or not lacks_connection(error):
+            raise
+        with suppress(PostgresUnreachable, OSError), relayed(spec.source_database) as relay:
+            watch.run([*argv, f"--source-server={relay}"])
+            return
+        raise
 
 
 def _check_replay(spec: Rewind, data_dir: Path, source_lsn: int, copied: list[Chunk]) -> None:
@@ -301,7 +318,7 @@ class _Watch:
 
     def run(self, argv: list[str]) -> None:
         try:
-            stream(argv, self.said, silence_limit_s=_SILENCE_LIMIT_S)
+            stream(argv, self.said)
         except PostgresError as error:
             lines = [line for line in error.lines if not _DEBUGGING.match(line)]
             raise PostgresError("pg_rewind", error.exit_code, lines) from error

@@ -106,6 +106,13 @@ class Job:
                 self._process.wait(_KILL_LIMIT_S)
         self._release()
 
+    def owns(self, pid: int) -> bool:
+        """Return whether a process belongs to this running job, or has ended since the caller saw it."""
+        try:
+            return self._process.poll() is None and os.getsid(pid) == self.pid
+        except ProcessLookupError:
+            return True
+
     def fileno(self) -> int | None:
         """Return a descriptor that is readable once the job has exited.
 

@@ -10,6 +10,7 @@ from appliance.frozen import frozen
 from appliance.postgres.client.connection import SqlConnection, ask
 from appliance.postgres.datadir.layout import CLUSTER_DIRECTORIES, CURRENT_LOGFILES, is_cluster_name
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
+from appliance.postgres.util.stall import Stall
 
 _ASK_LIMIT_S = 10.0
 _LAYOUT = """
@@ -35,7 +36,6 @@ SELECT count(pg_read_binary_file(path, 0, 1, true)) FROM files WHERE NOT isdir A
 _USUAL_LOG_DIRECTORIES = ("log", "pg_log")
 _HIDDEN = {"data_directory": "/unknown", "log_directory": "log", "log_filename": "postgresql-%Y-%m-%d_%H%M%S.log"}
 """Assumed for the source of a standby cluster, whose roles may not read these settings."""
-_CHECKPOINT_LIMIT_S = 3600.0
 
 
 @frozen
@@ -64,12 +64,13 @@ def read_source(conninfo: str) -> Source:
 
 def read_replication_source(conninfo: str, *, spread: bool) -> Source:
     """Read the layout with nothing but a replication role: start a base backup, and abandon it after its header."""
-    until_s = time.monotonic() + _CHECKPOINT_LIMIT_S
     connection = SqlConnection.connect(f"{conninfo} replication=true", time.monotonic() + _ASK_LIMIT_S, plain=True)
     try:
         modern = f"(PROGRESS, CHECKPOINT '{'spread' if spread else 'fast'}')"
         options = modern if connection.server_version >= 150000 else f"PROGRESS{'' if spread else ' FAST'}"
-        _, spaces = connection.leading_results(f"BASE_BACKUP {options}", 2, until_s)
+        _, spaces = connection.leading_results(
+            f"BASE_BACKUP {options}", 2, Stall(waits=lambda: accepts_replication(conninfo))
+        )
     finally:
         connection.close()
     data_dir = Path(_HIDDEN["data_directory"])
@@ -77,6 +78,15 @@ def read_replication_source(conninfo: str, *, spread: bool) -> Source:
     size_bytes = sum(1024 * int(size_kb or 0) for oid, _, size_kb in spaces if oid not in places)
     logs = log_patterns(data_dir, _HIDDEN["log_directory"], _HIDDEN["log_filename"])
     return Source(data_dir, places, len(spaces) > len(places) + 1, logs, size_bytes)
+
+
+def accepts_replication(conninfo: str) -> bool:
+    """A checkpoint shows no progress to another host, so a base backup waits for it while its source responds."""
+    try:
+        SqlConnection.connect(f"{conninfo} replication=true", time.monotonic() + _ASK_LIMIT_S).close()
+    except PostgresError:
+        return False
+    return True
 
 
 def log_patterns(data_dir: Path, log_directory: str, log_filename: str) -> tuple[str, ...]:

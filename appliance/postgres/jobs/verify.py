@@ -12,9 +12,7 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run, stream
 
-_SILENCE_LIMIT_S = 600.0
-_SLOWEST_BYTES_PER_S = 5 << 20
-"""Before release 16 pg_verifybackup prints nothing while it works, so its silence limit grows with the copy."""
+_VERSION_LIMIT_S = 60.0
 _PROGRESS_SINCE = 16
 
 
@@ -23,9 +21,7 @@ def manifest_options(binaries: Binaries) -> list[str]:
     return [] if _has(binaries, "pg_verifybackup") else ["--manifest-checksums=SHA256"]
 
 
-def verify_files(
-    binaries: Binaries, copy: Path, size_bytes: int, progress: Progress, on_line: Callable[[str], None]
-) -> None:
+def verify_files(binaries: Binaries, copy: Path, progress: Progress, on_line: Callable[[str], None]) -> None:
     """Check a base backup that has not been modified yet. Raise PostgresError if it is damaged."""
     if not _has(binaries, "pg_verifybackup"):
         verify_manifest(copy, progress)
@@ -37,10 +33,7 @@ def verify_files(
     if problem := _waldump_problem(binaries):
         argv.append("--no-parse-wal")
         progress.note(f"{problem}: the WAL of the copy is not verified")
-    silent_bytes = 0 if binaries.major >= _PROGRESS_SINCE else size_bytes
-    # No release prints progress while it parses the WAL.
-    silent_bytes += sum(path.stat().st_size for path in (copy / "pg_wal").iterdir())
-    stream([*argv, str(copy)], on_line, silence_limit_s=_SILENCE_LIMIT_S + silent_bytes / _SLOWEST_BYTES_PER_S)
+    stream([*argv, str(copy)], on_line)
 
 
 def _waldump_problem(binaries: Binaries) -> str:
@@ -48,7 +41,7 @@ def _waldump_problem(binaries: Binaries) -> str:
     if not _has(binaries, "pg_waldump"):
         return "pg_waldump is not installed"
     first, second = (
-        run([binaries.tool(tool), "--version"], limit_s=_SILENCE_LIMIT_S).removeprefix(tool)
+        run([binaries.tool(tool), "--version"], limit_s=_VERSION_LIMIT_S).removeprefix(tool)
         for tool in ("pg_verifybackup", "pg_waldump")
     )
     return "" if first == second else "pg_verifybackup and pg_waldump have different versions"

@@ -1,15 +1,19 @@
-"""Run PostgreSQL's tools as child processes: in the C locale, without a terminal, and always with a timeout."""
+"""Run PostgreSQL's tools as child processes: in the C locale, without a terminal, and never without a limit."""
 
 import os
 import re
 import selectors
+import signal
 import subprocess
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import IO
 
 from appliance.postgres.util.environment import configured_variables
 from appliance.postgres.util.errors import LAST_LINES, PostgresError
+from appliance.postgres.util.process_io import descendants
+from appliance.postgres.util.stall import Stall
 
 _LINE_END = re.compile(rb"[\r\n]")
 _ONLY_FOR_THE_SERVER = re.compile("PYTHON.*|PATH|HOME|TZ")
@@ -26,46 +30,68 @@ def environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
 def run(
     argv: Sequence[str],
     *,
-    limit_s: float,
+    limit_s: float | Stall,
     text: str | None = None,
     with_errors: bool = False,
     env: Mapping[str, str] | None = None,
 ) -> str:
     """Run a tool and return its standard output, followed by its standard error if `with_errors` is set.
 
-    Raise PostgresError if it fails or takes longer than `limit_s`.
+    Raise PostgresError if it fails or exceeds its limit. Work that grows with the database needs a `Stall`.
     """
     name = os.path.basename(argv[0])
     try:
-        done = subprocess.run(
-            argv, input=text or "", capture_output=True, text=True, errors="replace",
-            env=env or environment(), timeout=limit_s, check=False,
-        )  # fmt: skip
+        done = capture(argv, (text or "").encode(), limit_s, env)
     except subprocess.TimeoutExpired as error:
-        raise PostgresError(name, None, [f"timed out after {limit_s:g} s"]) from error
+        problem = limit_s.problem if isinstance(limit_s, Stall) else f"timed out after {limit_s:g} s"
+        raise PostgresError(name, None, [problem]) from error
     except OSError as error:
         raise PostgresError(name, None, [f"cannot be started: {error.strerror} ({argv[0]})"]) from error
+    output, errors = (each.decode(errors="replace") for each in (done.stdout, done.stderr))
     if done.returncode != 0:
-        raise PostgresError(name, done.returncode, (done.stdout + done.stderr).splitlines())
-    return done.stdout + done.stderr if with_errors else done.stdout
+        raise PostgresError(name, done.returncode, (output + errors).splitlines())
+    return output + errors if with_errors else output
 
 
-def stream(
-    argv: Sequence[str],
-    on_line: Callable[[str], None],
-    *,
-    silence_limit_s: float,
-    progresses: Callable[[], bool] = lambda: False,
-) -> None:
+def capture(
+    argv: Sequence[str], given: bytes, limit_s: float | Stall, env: Mapping[str, str] | None = None
+) -> subprocess.CompletedProcess[bytes]:
+    """Run a tool to its end. Raises TimeoutExpired. With a `Stall`, the input must fit into a pipe."""
+    env, pipe = env or environment(), subprocess.PIPE
+    if not isinstance(limit_s, Stall):
+        return subprocess.run(argv, input=given, capture_output=True, env=env, timeout=limit_s, check=False)
+    with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, env=env) as process:
+        try:
+            while limit_s.progresses(process.pid):
+                with suppress(subprocess.TimeoutExpired):
+                    output, errors = process.communicate(given, limit_s.poll_s)
+                    return subprocess.CompletedProcess(argv, process.returncode, output, errors)
+                given = b""
+            raise subprocess.TimeoutExpired(argv, limit_s.limit_s)
+        finally:
+            kill(process)
+
+
+def kill(process: subprocess.Popen[bytes]) -> None:
+    """Kill a child that still runs, with its descendants, and wait for it."""
+    if process.poll() is None:
+        for pid in (process.pid, *descendants(process.pid)):
+            with suppress(OSError):
+                os.kill(pid, signal.SIGKILL)
+        process.wait()
+
+
+def stream(argv: Sequence[str], on_line: Callable[[str], None] = lambda _: None, stall: Stall | None = None) -> None:
     """Run a long-running tool and pass each output line to `on_line`. A carriage return also ends a line.
 
-    There is no overall timeout, but the tool is killed if it prints nothing for `silence_limit_s` or `on_line` raises.
-    Each time that `progresses` returns True, the tool may stay silent for that long again.
+    The tool is killed if it stands still, or if `on_line` raises. A line that differs from the last one is progress.
     """
-    name = os.path.basename(argv[0])
+    name, stall = os.path.basename(argv[0]), stall or Stall()
     last = deque[str](maxlen=LAST_LINES)
 
     def forward(line: str) -> None:
+        if not last or line != last[-1]:
+            stall.reset()
         last.append(line)
         on_line(line)
 
@@ -75,25 +101,22 @@ def stream(
     assert process.stdout is not None
     try:
         with process.stdout:
-            if not _forward_lines(process.stdout, forward, silence_limit_s, progresses):
-                raise PostgresError(name, None, [*last, f"killed after {silence_limit_s:g} s without output"])
-        code = process.wait(silence_limit_s)
+            if not _forward_lines(process.stdout, forward, stall, process.pid):
+                raise PostgresError(name, None, [*last, f"killed after {stall.problem}"])
+        code = process.wait(stall.limit_s)
     finally:
-        process.kill()
-        process.wait()
+        kill(process)
     if code != 0:
         raise PostgresError(name, code, tuple(last))
 
 
-def _forward_lines(
-    output: IO[bytes], forward: Callable[[str], None], silence_limit_s: float, progresses: Callable[[], bool]
-) -> bool:
-    """Forward lines until the output ends. Return False if there was no output for `silence_limit_s`."""
+def _forward_lines(output: IO[bytes], forward: Callable[[str], None], stall: Stall, pid: int) -> bool:
+    """Forward lines until the output ends. Return False if the tool stands still."""
     rest = b""
     with selectors.DefaultSelector() as selector:
         selector.register(output, selectors.EVENT_READ)
-        while (ready := selector.select(silence_limit_s)) or progresses():
-            if not ready:
+        while stall.progresses(pid):
+            if not selector.select(stall.poll_s):
                 continue
             read = os.read(output.fileno(), 65536)
             *lines, rest = _LINE_END.split(rest + read)

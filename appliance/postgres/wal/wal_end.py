@@ -13,12 +13,12 @@ from appliance.cluster.values import Position
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import run
 from appliance.postgres.wal.pages import opened
 from appliance.postgres.wal.segments import is_segment, segment_name, timeline_at, waldump_range
 from appliance.postgres.wal.timeline_history import begins_at, read_history, real_histories
 
-_SCAN_LIMIT_S = 3600.0
 _LAST_VALID = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)")
 _NO_RECORD = "could not find a valid record after"
 
@@ -96,7 +96,7 @@ def _verified_end(binaries: Binaries, wal_dir: Path, timeline: int, begin_lsn: i
     # With --end, pg_waldump stops quietly instead of waiting five seconds for the next file.
     span = waldump_range(wal_dir, timeline, begin_lsn, limit_lsn, segment_bytes)
     try:
-        run([binaries.tool("pg_waldump"), "--quiet", *span], limit_s=_SCAN_LIMIT_S)
+        run([binaries.tool("pg_waldump"), "--quiet", *span], limit_s=Stall())
     except PostgresError as error:
         output = " ".join(error.lines)
         if _NO_RECORD in output:

@@ -357,15 +357,6 @@ def test_another_cluster_is_no_source(primary, member):
     assert not inspect(primary.data_dir, primary.binaries).rewind_unfinished
 
 
-def test_an_interrupted_standby_must_be_shut_down_first(pair):
-    primary, standby = pair
-    standby.crash()
-    job = standby.rewind(primary, 1)
-    assert not job.ok
-    assert not job.needs_clone
-    assert "was not shut down" in job.error
-
-
 def test_a_running_directory_is_refused(pair):
     primary, standby = pair
     job = standby.rewind(primary, 1)

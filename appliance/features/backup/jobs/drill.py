@@ -24,12 +24,12 @@ from appliance.features.backup.jobs.user_code import (
 )
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.soundness import damage_in_words, unreplaced
-from appliance.features.backup.stall import POLL_S, Stall
 from appliance.frozen import replace
 from appliance.postgres.client.database import Database
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.stall import Stall, job_processes
 from appliance.postgres.util.subprocesses import stream
 from appliance.words import size, span
 
@@ -113,7 +113,7 @@ def _check(binaries: Binaries, database: Database) -> None:
         ask("ALTER EXTENSION amcheck UPDATE")
     argv = [binaries.tool("pg_amcheck"), "--no-password", f"{database.conninfo} client_encoding={database.encoding}"]
     with with_search_path(database, usual_search_path(database)):
-        stream(argv, lambda _: None, silence_limit_s=POLL_S, progresses=Stall().progresses)
+        stream(argv, stall=Stall(job_processes))
 
 
 def _shows_corruption(error: PostgresError) -> bool:

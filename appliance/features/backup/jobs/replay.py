@@ -5,10 +5,8 @@ Recovery reads exactly the segments of the plan. It reaches its target, or the j
 
 import re
 import shlex
-import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime
@@ -47,6 +45,7 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
 from appliance.postgres.util.log_errors import last_words
+from appliance.postgres.util.temporary_server import abort, is_ready, shut_down, wait_until
 from appliance.postgres.wal.archive_status import segment_start
 from appliance.postgres.wal.timeline_history import (
     TimelineSwitch,
@@ -60,10 +59,7 @@ PRIVATE_PORT, OPEN_PORT = 1, 2
 """They only name the socket files; the servers do not listen on TCP."""
 _LAST_TRANSACTION = re.compile(r"last completed transaction was at log time (\d{4}-[-\d]+ [\d:.]+\+00)")
 _RECOVERY_SIGNAL = "recovery.signal"
-_STALL_LIMIT_S = 3600.0
-_POLL_S = 0.02
 _LOGIN_TRIGGERS_SINCE = 17
-_STATUS_LINE = 7
 _FAILED = "appliance: "
 _PRIVATE = {
     "listen_addresses": "",
@@ -260,19 +256,11 @@ class Replay:
             self._await(process, done)
             include.write_text("".join(f"{line}\n" for line in (*kept, *_lines(options))))
             yield
-            if not self.stays_open:
-                self._shut_down(process)
-        except BaseException:
-            _stop(process)
-            raise
-
-    def _shut_down(self, process: subprocess.Popen[bytes]) -> None:
-        process.send_signal(signal.SIGINT)
-        try:
-            if process.wait(_STALL_LIMIT_S) != 0:
+            if not self.stays_open and not shut_down(process):
                 raise PostgresError(f"the restored copy did not shut down cleanly: {self._reason()}")
-        except subprocess.TimeoutExpired as error:
-            raise PostgresError(f"the restored copy did not shut down within {_STALL_LIMIT_S:g} s") from error
+        except BaseException:
+            abort(process)
+            raise
 
     def _options(self) -> dict[str, str]:
         prepared = needed(read_control(self.binaries, self.copy))["max_prepared_transactions"]
@@ -290,23 +278,22 @@ class Replay:
         }
 
     def _await(self, process: subprocess.Popen[bytes], done: Callable[[], bool]) -> None:
-        start_lsn, last, moved_s = self.plan.backup.start_lsn, "", time.monotonic()
-        end_lsn = self.plan.target.lsn or self.plan.end_lsn
-        self.progress.phase("replaying WAL")
-        while not done():
-            if process.poll() is not None:
-                raise PostgresError(f"recovery did not reach {target_in_words(self.plan.target)}: {self._reason()}")
+        start_lsn, end_lsn, last = self.plan.backup.start_lsn, self.plan.target.lsn or self.plan.end_lsn, ""
+
+        def poll() -> bool:
+            nonlocal last
             name = (read_text(self._file("fetched")) or "").strip()
             if name != last and (lsn := segment_start(name, self.plan.segment_bytes)) is not None:
-                last, moved_s = name, time.monotonic()
+                last = name
                 self.progress.bytes(max(0, lsn - start_lsn), max(1, end_lsn - start_lsn))
-            if time.monotonic() - moved_s > _STALL_LIMIT_S:
-                raise PostgresError(f"recovery has made no progress for {_STALL_LIMIT_S:g} s")
-            time.sleep(_POLL_S)
+            return done()
+
+        self.progress.phase("replaying WAL")
+        if not wait_until(process, poll, "recovery"):
+            raise PostgresError(f"recovery did not reach {target_in_words(self.plan.target)}: {self._reason()}")
 
     def _is_ready(self) -> bool:
-        lines = (read_text(self.copy / "postmaster.pid") or "").split("\n")
-        return len(lines) > _STATUS_LINE and lines[_STATUS_LINE].strip() == "ready"
+        return is_ready(self.copy)
 
     def _reason(self) -> str:
         lines = (read_text(self._file("postgres.log")) or "").splitlines()
@@ -325,13 +312,3 @@ def _target(plan: RestorePlan) -> dict[str, str]:
 
 def _lines(values: Mapping[str, str]) -> list[str]:
     return [f"{name} = {quoted(value)}" for name, value in values.items()]
-
-
-def _stop(process: subprocess.Popen[bytes]) -> None:
-    """Stop a postmaster in immediate mode, which also stops its children and frees its shared memory."""
-    if process.poll() is None:
-        process.send_signal(signal.SIGQUIT)
-        try:
-            process.wait(10)
-        except subprocess.TimeoutExpired:
-            process.kill()

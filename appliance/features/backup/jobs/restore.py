@@ -34,10 +34,8 @@ from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, write_atomically
+from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import run
-
-_SYNC_LIMIT_S = 3600.0
-_ARCHIVE_WAIT_S = 180.0
 
 
 def _recover(
@@ -93,13 +91,14 @@ def create_standby(site: Site, binaries: Binaries, spec: CreateStandby, progress
 def _up_to_slot(site: Site, binaries: Binaries, spec: CreateStandby, progress: Progress) -> RestorePlan:
     """Extend the plan until it reaches the WAL that the primary retains for this member."""
     progress.phase("waiting for the archive")
-    target, until_s = Target(backup=spec.plan.backup.label), time.monotonic() + _ARCHIVE_WAIT_S
+    target, plan = Target(backup=spec.plan.backup.label), spec.plan
+    stall = Stall(measure=lambda: plan.end_lsn)
     while True:
         listed = list_repository(site, binaries, spec.listing, commit_times=False)
         plan = windows.resolve(spec.plan.stanza, target, listed.history, listed.catalog)
         if plan.end_lsn + plan.segment_bytes > spec.slot_lsn:
             return plan
-        if time.monotonic() > until_s:
+        if not stall.progresses():
             raise PostgresError(f"the archive ends at {format_lsn(plan.end_lsn)}, too far behind the primary")
         time.sleep(1)
 
@@ -118,4 +117,4 @@ def create_first(site: Site, binaries: Binaries, spec: CreateFirst, progress: Pr
 
 def _sync(binaries: Binaries, copy: Path, progress: Progress) -> None:
     progress.phase("syncing")
-    run([binaries.tool("initdb"), "--sync-only", "-D", str(copy)], limit_s=_SYNC_LIMIT_S)
+    run([binaries.tool("initdb"), "--sync-only", "-D", str(copy)], limit_s=Stall())

@@ -19,16 +19,19 @@ from appliance.features.backup.recovery.needs import NEEDS, SCHEMA, check_needs,
 from appliance.features.backup.recovery.omissions import large_object_columns, omissions
 from appliance.features.backup.recovery.open_copy import is_unchanged, replay_of
 from appliance.features.backup.recovery.opened import read_opened, stop_lsn
-from appliance.features.backup.recovery.outputs import listed_files, new_output_dir, run_long
+from appliance.features.backup.recovery.outputs import listed_files, new_output_dir
 from appliance.features.backup.recovery.rows import measure, save_views, stored_relations
 from appliance.features.backup.recovery.scope import Scope, chosen_tables, scope_of
 from appliance.features.backup.rules.messages import RESULT
 from appliance.frozen import replace
 from appliance.postgres.client.database import Database
+from appliance.postgres.client.long_statement import backends
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresUnreachable
+from appliance.postgres.util.stall import Stall
+from appliance.postgres.util.subprocesses import stream
 from appliance.words import counted, size
 
 _CAN_DUMP = """
@@ -146,4 +149,5 @@ def _pg_dump(binaries: Binaries, database: Database, file: Path, progress: Progr
     fixed = ("--format=custom", "--compress=1", "--no-sync", "--no-subscriptions", "--strict-names")
     encoding = database.column("SHOW server_encoding")[0]  # not every stored character has an equivalent in UTF-8
     place = (f"--dbname={database.conninfo} client_encoding={encoding}", f"--file={file}")
-    run_long([binaries.tool("pg_dump"), *fixed, "--lock-wait-timeout=60s", *place, *options], written_bytes)
+    stall = Stall(lambda: backends(database.conninfo, "pg_dump"), measure=written_bytes)
+    stream([binaries.tool("pg_dump"), *fixed, "--lock-wait-timeout=60s", *place, *options], stall=stall)

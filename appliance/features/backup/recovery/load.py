@@ -78,7 +78,7 @@ def _create(server: Database, name: str, needs: Needs) -> None:
     options["OWNER"] = source["owner"] in roles and source["owner"]
     given = {key: value for key, value in options.items() if value}
     template = f"CREATE DATABASE %I TEMPLATE template0 CONNECTION LIMIT 0 {' '.join(f'{key} %L' for key in given)}"
-    server.execute(template, name, *given.values(), limit_s=3600.0)
+    server.execute(template, name, *given.values())
     if source["datacl"] is not None:
         server.execute("REVOKE ALL ON DATABASE %I FROM public, %I", name, given.get("OWNER", SUPERUSER))
     for role, privilege, option in (grant for grant in needs.grants if grant[0] in roles):

@@ -1,7 +1,6 @@
 """Name what an extract does not carry."""
 
 from appliance.features.backup.jobs.notes import grouped
-from appliance.features.backup.recovery.rows import TABLE_LIMIT_S
 from appliance.features.backup.recovery.scope import Scope, oid_array
 from appliance.postgres.client.database import Database
 
@@ -57,4 +56,4 @@ def omissions(database: Database, scope: Scope, *, into: bool) -> list[str]:
 def large_object_columns(database: Database, tables: list[str]) -> list[str]:
     refers = "SELECT FROM ONLY {} t JOIN pg_largeobject_metadata l ON l.oid = t.{} LIMIT 1"
     columns = database.ask(_OID_COLUMNS, oid_array(tables))
-    return [".".join(each) for each in columns if database.ask(refers.format(*each), limit_s=TABLE_LIMIT_S)]
+    return [".".join(each) for each in columns if database.ask(refers.format(*each))]

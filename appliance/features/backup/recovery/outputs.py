@@ -2,13 +2,10 @@
 
 import hashlib
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 from appliance.cluster.backup.values import OutputFile
 from appliance.features.backup.jobs.specs import Site
-from appliance.features.backup.stall import POLL_S, Stall
-from appliance.postgres.util.subprocesses import stream
 
 
 def new_output_dir(site: Site, operation: str) -> Path:
@@ -24,8 +21,3 @@ def listed_files(directory: Path) -> tuple[OutputFile, ...]:
         with path.open("rb") as file:
             found.append(OutputFile(path.name, path.stat().st_size, hashlib.file_digest(file, "sha256").hexdigest()))
     return tuple(found)
-
-
-def run_long(argv: list[str], measure: Callable[[], object], on_line: Callable[[str], None] = lambda _: None) -> None:
-    """Run a program for as long as the measure of its progress changes."""
-    stream(argv, on_line, silence_limit_s=POLL_S, progresses=Stall(measure).progresses)

@@ -4,12 +4,12 @@ import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 
-from appliance.features.backup.recovery.outputs import run_long
 from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.subprocesses import run
+from appliance.postgres.util.stall import Stall
+from appliance.postgres.util.subprocesses import run, stream
 
 _ENTRY = re.compile(r"^(\d+); (\d+ \d+) (.*)(?:\n;\tdepends on:(.*))?", re.MULTILINE)
 _PART = re.compile(r"(?:ACL|COMMENT|SECURITY LABEL|ROW SECURITY|SEQUENCE OWNED BY|TABLE ATTACH|INDEX ATTACH) ")
@@ -58,7 +58,7 @@ class Archive:
 
     def entries(self) -> list[Entry]:
         return parse_entries(
-            run([self.binaries.tool("pg_restore"), "--list", "--verbose", str(self.file)], limit_s=600)
+            run([self.binaries.tool("pg_restore"), "--list", "--verbose", str(self.file)], limit_s=Stall())
         )
 
     def restore(self, entries: Iterable[Entry], section: str) -> dict[Entry, str]:
@@ -80,7 +80,7 @@ class Archive:
         options = ("--verbose", "--no-tablespaces", "--no-publications", section, f"--use-list={listing}")
         argv = [self.binaries.tool("pg_restore"), f"--dbname={self.database.conninfo}", *options, str(self.file)]
         try:
-            run_long(argv, self.activity, read)
+            stream(argv, read, Stall(measure=self.activity))
         except PostgresError as error:
             if not (failed and error.lines and "errors ignored on restore" in error.lines[-1]):
                 raise PostgresError(error.command, error.exit_code, error.lines[-2:]) from None

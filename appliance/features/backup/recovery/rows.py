@@ -11,7 +11,6 @@ from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
 
 VIEWS = "views.zip"
-TABLE_LIMIT_S = 86400.0
 _RELATIONS = """
     SELECT c.oid, c.oid::regclass, encode(convert_to(c.oid::regclass::text, 'SQL_ASCII'), 'hex'), relkind,
         coalesce(pg_partition_root(c.oid), c.oid::regclass),
@@ -45,7 +44,7 @@ def stored_relations(database: Database) -> list[Relation]:
 def measure(database: Database, relations: Iterable[Relation]) -> tuple[dict[str, int], dict[str, str]]:
     """Return the row counts by table, and digests by root: a hash partition of an enum gets other rows in a load."""
     rows, counts, sums = dict[str, int](), Counter[str](), Counter[str]()
-    with database.session(TABLE_LIMIT_S) as ask:
+    with database.session() as ask:
         for each in (each for each in relations if each.kind != "S" and is_spellable(each.name + each.columns)):
             # Column by column, because the text of a whole row may exceed the limit of 1 GB.
             row = f"hashint8extended(hash_array_extended(ARRAY[{each.columns}]::int8[], 0), 1)"
@@ -62,7 +61,7 @@ def save_views(database: Database, names: Sequence[str], directory: Path) -> Non
     with ZipFile(directory / VIEWS, "w", ZIP_DEFLATED, compresslevel=1) as archive:
         for number, name in enumerate(names):
             encoding = database.column("SHOW server_encoding")[0]
-            database.execute("COPY (TABLE %s) TO %L (ENCODING %L)", name, str(file), encoding, limit_s=TABLE_LIMIT_S)
+            database.execute("COPY (TABLE %s) TO %L (ENCODING %L)", name, str(file), encoding)
             archive.write(file, str(number))
             file.unlink()
 
@@ -71,7 +70,7 @@ def fill_view(database: Database, name: str, number: int, directory: Path) -> No
     """Only REFRESH may write to a materialized view, so it is a table for the length of one transaction."""
     become = "UPDATE pg_class SET relkind = $2, relispopulated = true WHERE oid = $1::regclass"
     copy = "SELECT format('COPY %s FROM %L (ENCODING %L)', $1::text, $2::text, getdatabaseencoding())"
-    with ZipFile(directory / VIEWS) as archive, database.session(TABLE_LIMIT_S) as ask:
+    with ZipFile(directory / VIEWS) as archive, database.session() as ask:
         ask("BEGIN")
         ask(become, name, "r")
         file = archive.extract(str(number), directory)

@@ -5,7 +5,6 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from appliance.features.backup.recovery.rows import TABLE_LIMIT_S
 from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
 from appliance.postgres.util.errors import PostgresError
@@ -128,7 +127,7 @@ def scope_of(database: Database, tables: Sequence[str]) -> Scope:
     needs, reads = (_graph([*database.ask(sql), *mentions]) for sql in (_NEEDS, _READS))
     filled = {_RELATION + oid for oid in tables}
     queries = database.column(_NAMING_COLUMNS, oid_array(tables))
-    named = {each for sql in queries for each in database.column(sql, limit_s=TABLE_LIMIT_S)}
+    named = {each for sql in queries for each in database.column(sql)}
     while True:
         objects = _reachable(needs, filled | named)
         more = _reachable(reads, filled | {each for each in objects if each.startswith((_FUNCTION, _EXTENSION))})

@@ -13,4 +13,4 @@ def drop_staging(server: Database, operation: str) -> None:
     name = staging_name(operation)
     creating = "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE starts_with(query, $1)"
     server.ask(creating, f"CREATE DATABASE {name} ")
-    server.execute("DROP DATABASE IF EXISTS %I WITH (FORCE)", name, limit_s=500.0)
+    server.execute("DROP DATABASE IF EXISTS %I WITH (FORCE)", name)

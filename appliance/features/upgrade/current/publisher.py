@@ -149,7 +149,7 @@ def _written(binaries: Binaries, data_dir: Path, start_lsn: int, end: Position) 
 
     segment_bytes = read_control(binaries, data_dir).wal_segment_bytes
     span = waldump_range(data_dir / "pg_wal", end.timeline, start_lsn, end.lsn, segment_bytes)
-    stream([binaries.tool("pg_waldump"), *span], check, silence_limit_s=60.0)
+    stream([binaries.tool("pg_waldump"), *span], check)
     return files
 
 

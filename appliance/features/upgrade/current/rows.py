@@ -15,7 +15,6 @@ _EXACT = (
     "datestyle=ISO", "intervalstyle=postgres", "timezone=UTC", "extra_float_digits=3", "bytea_output=hex",
     "lc_monetary=C", "array_nulls=on", "xmloption=content", "quote_all_identifiers=off",
 )  # fmt: skip
-_LIMIT_S = 86400.0
 _SPACE_FACTOR = 4
 """The file, its temporary table, the relation and its WAL."""
 _BATCH = 50
@@ -40,7 +39,7 @@ _FILE = "SELECT format('%L (ENCODING %L)', $1::text, getdatabaseencoding())"
 
 
 def session(server: Server, database: str) -> AbstractContextManager[Ask]:
-    return server.session(database, " ".join(f"-c {each}" for each in _EXACT), _LIMIT_S)
+    return server.session(database, " ".join(f"-c {each}" for each in _EXACT))
 
 
 def read_each(ask: Ask, query: str, relations: Sequence[str]) -> Iterator[tuple[str, ...]]:

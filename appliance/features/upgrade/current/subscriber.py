@@ -2,7 +2,6 @@
 
 import shutil
 import subprocess
-import time
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -27,6 +26,7 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, remove_durably, write_atomically
 from appliance.postgres.util.log_errors import last_words
+from appliance.postgres.util.temporary_server import shut_down, wait_until
 
 _UNTIL_END_OF_INPUT = 'exec 3<&0 </dev/null; (read -r _ <&3; kill -INT $$) & exec "$@" 3<&-'
 _SETTINGS = (
@@ -38,7 +38,6 @@ _EXACT_TEXT = (
     "options='-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c statement_timeout=0"
     " -c lock_timeout=0 -c idle_session_timeout=0'"
 )
-_LIMIT_S = 600.0
 
 
 class Subscriber:
@@ -85,22 +84,21 @@ class Subscriber:
         self._await(lambda: self._server.ask("SELECT 1"), "start")
 
     def _await(self, condition: Callable[[], object], what: str) -> None:
-        until_s = time.monotonic() + _LIMIT_S
-        while self.runs and time.monotonic() < until_s:
+        def done() -> object:
             with suppress(PostgresError):
-                if condition():
-                    return
-            time.sleep(0.02)
-        raise PostgresError(f"PostgreSQL {self._binaries.major} does not {what}: {last_words(self.log)}")
+                return condition()
+            return False
+
+        if self._process is None or not wait_until(self._process, done, f"attempt to {what}"):
+            raise PostgresError(f"PostgreSQL {self._binaries.major} does not {what}: {last_words(self.log)}")
 
     def stop(self) -> None:
         """Also wait for the server of an earlier node process."""
         self._following = None
         if self._process is not None:
-            try:
-                self._process.communicate(timeout=_LIMIT_S)
-            except subprocess.TimeoutExpired:
-                raise PostgresError(f"PostgreSQL {self._binaries.major} does not stop") from None
+            assert self._process.stdin is not None
+            self._process.stdin.close()
+            shut_down(self._process)
             self._process = None
         if (self._data_dir / "postmaster.pid").exists() and processes_in(self._data_dir):
             raise PostgresError(f"PostgreSQL {self._binaries.major} is still stopping")

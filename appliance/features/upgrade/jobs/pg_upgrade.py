@@ -9,15 +9,18 @@ from pathlib import Path
 
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS
+from appliance.postgres.datadir.directory import postmaster_pid
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.process_io import descendants, title
+from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import stream
 
 OWNER_FILE = "owner"
 """In the work directory: the name of the superuser that initdb created, as which pg_upgrade must connect."""
 JOBS = min(8, len(os.sched_getaffinity(0)))
-_SILENCE_LIMIT_S = 86400.0
-"""The Raft leader ends the job at --max-stop."""
+_NO_TIMEOUT_S = 10**7
+"""pg_ctl would give a server 60 s to start or stop, whatever its progress."""
 _ISOLATED = (
     "archive_mode=off", "autovacuum=off", "default_transaction_read_only=off", "external_pid_file=",
     "idle_session_timeout=0", "logging_collector=off", "log_destination=stderr", "ssl=off", "statement_timeout=0",
@@ -64,16 +67,22 @@ def pg_upgrade(spec: UpgradeSpec, old: Path, new: Path, owner: str, progress: Pr
         settings = shlex.join(isolated(private))
         own = f"{settings} -c {shlex.quote(f'data_directory={old}')}"  # whatever postgresql.conf says
         argv = [
-            "env", f"PGOPTIONS={session_options(spec.old.major)}",
+            "env", f"PGOPTIONS={session_options(spec.old.major)}", f"PGCTLTIMEOUT={_NO_TIMEOUT_S}",
             spec.new.tool("pg_upgrade"), "--link", "--no-sync", f"--jobs={JOBS}", f"--username={owner}",
             f"--old-bindir={spec.old.directory}", f"--old-datadir={old}", f"--old-options={own}",
             f"--new-bindir={spec.new.directory}", f"--new-datadir={new}", f"--new-options={settings}",
             f"--socketdir={private}", *options,
         ]  # fmt: skip
         try:
-            stream(argv, lambda line: progress.detail(" ".join(line.split())), silence_limit_s=_SILENCE_LIMIT_S)
+            stream(argv, lambda line: progress.detail(" ".join(line.split())), Stall(lambda: _servers(old, new)))
         except PostgresError as error:
             raise PostgresError(f"pg_upgrade failed: {_cause(error.lines, new)}") from None
+
+
+def _servers(*data_dirs: Path) -> list[int]:
+    """List the processes of pg_upgrade's servers, which pg_ctl detaches. Only they run in binary upgrade mode."""
+    postmasters = filter(None, map(postmaster_pid, data_dirs))
+    return [each for pid in postmasters if " -b " in title(pid) for each in (pid, *descendants(pid))]
 
 
 def _cause(output: Sequence[str], new: Path) -> str:

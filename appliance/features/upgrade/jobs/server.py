@@ -10,12 +10,10 @@ from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.frozen import frozen
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import keywords
+from appliance.postgres.client.long_statement import CONNECT_LIMIT_S, ask_long
 from appliance.postgres.config.settings import SUPERUSER, directory_options
 from appliance.postgres.config.trial_start import run_once
 from appliance.postgres.util.binaries import Binaries, major_of
-
-_LIMIT_S = 900.0
-_START_LIMIT_S = 60.0
 
 
 @frozen
@@ -35,13 +33,11 @@ class Server:
             return ask(sql, *parameters)
 
     @contextmanager
-    def session(
-        self, database: str = "postgres", settings: str = "", limit_s: float = _LIMIT_S
-    ) -> Iterator[Callable[..., list[tuple[str, ...]]]]:
+    def session(self, database: str = "postgres", settings: str = "") -> Iterator[Callable[..., list[tuple[str, ...]]]]:
         """Yield a function of a statement and its parameters."""
-        until_s = time.monotonic() + limit_s
-        with closing(SqlConnection.connect(self.conninfo(database, settings), until_s)) as wire:
-            yield lambda sql, *given: [tuple(value or "" for value in row) for row in wire.ask(sql, given, until_s)]
+        until_s = time.monotonic() + CONNECT_LIMIT_S
+        with closing(SqlConnection.connect_with_reserve(self.conninfo(database, settings), until_s)) as wire:
+            yield lambda sql, *given: [tuple(value or "" for value in row) for row in ask_long(wire, sql, given)]
 
     def column(self, sql: str, database: str = "postgres") -> list[str]:
         return [row[0] for row in self.ask(sql, database)]
@@ -69,6 +65,4 @@ def with_server(
         small = ["-c", "shared_buffers=32MB", "-c", "huge_pages=off"]
         place = ["-h", "", "-k", str(private), "-p", str(spec.settings.port)]
         argv = [binaries.tool("postgres"), *directory_options(data_dir), *isolated(private), *small, *place, *options]
-        run_once(
-            argv, data_dir, _START_LIMIT_S, lambda: use(Server(private, spec.settings.port, binaries.major, owner))
-        )
+        run_once(argv, data_dir, lambda: use(Server(private, spec.settings.port, binaries.major, owner)))

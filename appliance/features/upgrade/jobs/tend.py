@@ -1,23 +1,19 @@
 """Update the statistics, and on request the extensions, while the new version serves clients."""
 
-import time
 from collections.abc import Iterator
-from contextlib import closing
 
 from appliance.features.upgrade.current.contents import listed
 from appliance.features.upgrade.jobs.pg_upgrade import JOBS
 from appliance.features.upgrade.jobs.server import Server, own_server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.features.upgrade.statistics import KEPT_SINCE
-from appliance.postgres.client.connection import SqlConnection
+from appliance.postgres.client.long_statement import backends
 from appliance.postgres.client.primary_session import reason
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
+from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import stream
 
-_SILENCE_LIMIT_S = 86400.0
-"""vacuumdb prints a line for each database."""
-_CONNECT_LIMIT_S = 60.0
 _ONLY_SINCE = 18
 """Before this version, ANALYZE of a partitioned table always includes all levels below it."""
 _PARTITIONED = "SELECT oid::regclass, relispartition FROM pg_class WHERE relkind = 'p' AND relpersistence <> 't'"
@@ -46,7 +42,7 @@ def tend(spec: UpgradeSpec, progress: Progress) -> None:
         argv = [spec.new.tool("vacuumdb"), "--all", f"--jobs={max(1, JOBS // 2)}", *options.split()]
         argv.append(f"--maintenance-db={server.conninfo(settings=settings)}")
         try:
-            stream(argv, progress.detail, silence_limit_s=_SILENCE_LIMIT_S)
+            stream(argv, progress.detail, Stall(lambda: backends(server.conninfo(), "vacuumdb")))
         except PostgresError:  # it stops at the first table that fails
             failed += _run_each(server, _TABLES)
             break
@@ -67,7 +63,7 @@ def update_extensions(server: Server) -> Iterator[str]:
 def _run_each(server: Server, query: str) -> Iterator[str]:
     """Run the statements that the query returns in each database, and yield each failure."""
     for database in server.databases():
-        with server.session(database, limit_s=_SILENCE_LIMIT_S) as ask:
+        with server.session(database) as ask:
             statements = ask(query)
             ask(_USUAL_SETTINGS)
             for (statement,) in statements:
@@ -84,9 +80,8 @@ def analyze_partitioned(server: Server) -> Iterator[str]:
     only = "ONLY" if server.major >= _ONLY_SINCE else ""
     for database in server.databases():
         for table in (name for name, nested in server.ask(_PARTITIONED, database) if only or nested == "f"):
-            until_s = time.monotonic() + _CONNECT_LIMIT_S
-            with closing(SqlConnection.connect(server.conninfo(database), until_s)) as session:
+            with server.session(database) as ask:
                 try:
-                    session.ask(f"ANALYZE {only} {table}", (), until_s + _SILENCE_LIMIT_S)
+                    ask(f"ANALYZE {only} {table}")
                 except PostgresError as error:
                     yield f"{table} in database {database}: {error}"

@@ -2,7 +2,6 @@
 
 import socketserver
 import ssl
-import sys
 import threading
 from dataclasses import replace
 
@@ -12,10 +11,9 @@ from appliance.features.backup.errors import explain, for_second
 from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import PROBE_PREFIX, Repository
 from appliance.features.backup.runtime.server import _self_signed
-from appliance.features.backup.stall import Stall, children_read
 from appliance.ha.leader.backup_members import backup_member
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.subprocesses import run, stream
+from appliance.postgres.util.subprocesses import run
 from tests.unit.features.backup.test_status import advice, shown
 
 
@@ -121,20 +119,6 @@ def test_only_a_standby_with_the_version_of_the_primary_takes_a_backup(others, c
     value = installed(pg1="2.45", **others)
     assert backup_member(value.state, value.reports, value.policy) == chosen
     assert ("backup.version" in advice(value)) is bool(others)
-
-
-def test_a_silent_program_runs_until_it_stops_reading():
-    code = "import time; open('/dev/zero', 'rb').read(64 << 20); print('read', flush=True); time.sleep(99)"
-    before, lines, measured = children_read(), [], []
-    stall = Stall(lambda: measured.append(children_read()) or measured[-1], 0.1)
-    with pytest.raises(PostgresError, match="killed"):
-        stream(
-            [sys.executable, "-c", code],
-            lines.append,
-            silence_limit_s=0.01,
-            progresses=lambda: not lines or stall.progresses(),
-        )
-    assert measured[-1] >= before + 4
 
 
 def test_a_probe_needs_no_internal_command(tmp_path):

@@ -1,0 +1,58 @@
+"""Make a stopped standby consistent before its rewind, without writing WAL (R15).
+
+Replay after a rewind starts at the last common checkpoint, so every earlier change must be on disk. A standby that
+was killed, or stopped early in the recovery that followed, lacks some. Single-user mode cannot replay them: it writes
+a checkpoint record that the source never had, which pg_rewind may take for common history.
+"""
+
+import subprocess
+import tempfile
+from pathlib import Path
+
+from appliance.postgres.config.settings import directory_options, needed, server_environment, write_standby_signal
+from appliance.postgres.datadir.control import ControlData
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError, RewindError
+from appliance.postgres.util.log_errors import last_words
+from appliance.postgres.util.temporary_server import abort, shut_down, wait_until
+
+KEEP_WAL = "wal_keep_size=1000000GB"
+"""pg_rewind reads back to the last checkpoint before the fork, so recovery must remove no WAL."""
+_NO_UPSTREAM = "/dev/null/end-of-wal"
+"""A standby tries to connect only after it has replayed all of its own WAL, and then logs this name."""
+_CONSISTENT = "consistent recovery state reached"
+_SETTINGS = (
+    KEEP_WAL, f"primary_conninfo=host={_NO_UPSTREAM}", "restore_command=", "recovery_target_timeline=current",
+    "hot_standby=off", "listen_addresses=", "ssl=off", "archive_mode=off", "archive_cleanup_command=",
+    "logging_collector=off", "log_destination=stderr", "log_min_messages=log", "lc_messages=C", "external_pid_file=",
+    "recovery_init_sync_method=syncfs", "wal_retrieve_retry_interval=5s", "max_worker_processes=0",
+)  # fmt: skip
+
+
+def finish_recovery(binaries: Binaries, data_dir: Path, control: ControlData) -> None:
+    """Run a standby that accepts no sessions and receives no WAL, and shut it down. A kill at any point is harmless."""
+    write_standby_signal(data_dir)
+    with tempfile.TemporaryDirectory() as private, (log := Path(private, "log")).open("wb") as output:
+        (hba := Path(private, "hba")).write_text("local all all reject\n")
+        settings = [f"{name}={least}" for name, least in needed(control).items()]
+        settings += [*_SETTINGS, f"unix_socket_directories={private}", f"hba_file={hba}"]
+        settings += [] if control.cleanly_shut_down else ["recovery_min_apply_delay=0"]
+        process = subprocess.Popen(
+            [binaries.tool("postgres"), *directory_options(data_dir), *(f"--{each}" for each in settings)],
+            stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=server_environment(),
+        )  # fmt: skip
+
+        def logged(text: str) -> bool:
+            return text.encode() in log.read_bytes()
+
+        def done() -> bool:
+            return logged(_NO_UPSTREAM) or (control.cleanly_shut_down and logged(_CONSISTENT))
+
+        try:
+            if wait_until(process, done, "recovery") and not logged(_CONSISTENT):
+                problem = "this standby lacks the WAL that makes it consistent, so it must be reinitialized"
+                raise RewindError(PostgresError(problem), needs_clone=True)
+            if not (done() and shut_down(process)):
+                raise PostgresError(f"the recovery before the rewind failed: {last_words(log)}")
+        finally:
+            abort(process)
