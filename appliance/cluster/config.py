@@ -62,6 +62,9 @@ class Policy:
     clock_drift: float = 0.01
     primary_start_timeout_s: float = 60.0
     primary_stop_timeout_s: float = 5.0
+    start_timeout_set: bool = False
+    stop_timeout_set: bool = False
+    """A timeout that the operator has set also ends work that progresses."""
     maximum_lag_on_failover_bytes: int = 1 << 20
     synchronous_mode: str = "quorum"
     synchronous_mode_strict: bool = False
@@ -359,6 +362,8 @@ def read_policy(
     if "primary_stop_timeout_s" not in values and policy.synchronous_mode == "off":
         # An immediate shutdown loses the WAL that has not been sent yet.
         policy = replace(policy, primary_stop_timeout_s=_PATIENT_STOP_S)
+    start_set, stop_set = (f"primary_{step}_timeout_s" in values for step in ("start", "stop"))
+    policy = replace(policy, start_timeout_set=start_set, stop_timeout_set=stop_set)
     if "renew_interval_s" not in values:
         derived = min(policy.loop_wait_s, policy.ttl_s / 12, policy.failure_timeout_s / 4, RENEW_LIMIT_S)
         policy = replace(policy, renew_interval_s=derived)

@@ -1,4 +1,4 @@
-"""Shut the whole node down gracefully. Every step has a timeout, and a second SIGINT skips the waiting.
+"""Shut the whole node down gracefully. Every wait ends when progress stops, and a second SIGINT skips the waiting.
 
 First a primary switches over, a synchronous standby leaves the synchronous set, and a Raft leader transfers leadership.
 Then PostgreSQL stops, the lease is released, jobs are killed and the guard exits. No acknowledged commit depends on
@@ -14,12 +14,17 @@ from contextlib import suppress
 from appliance.cluster import synchronous
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Release
-from appliance.cluster.records import Operation
+from appliance.cluster.config import Policy
+from appliance.cluster.records import Operation, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
-from appliance.frozen import frozen
+from appliance.frozen import frozen, replace
 from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
+from appliance.ha.agent.stop import BLOCKED_S, checkpoint_first, is_checkpointed, why_kill
+from appliance.ha.model.actions import Decision, StopMode, StopPostgres
+from appliance.ha.model.activity import is_working
+from appliance.ha.model.observation import Observation
 from appliance.ha.model.requests import Switchover
 from appliance.node.agent.loop import ControlLoop
 from appliance.node.runtime.clock import wall_time
@@ -33,14 +38,14 @@ ASK_LIMIT_S = 3.0
 """timeout for the Raft leader's response; the leader waits up to 2 s for a hung member before it decides"""
 SAY_LIMIT_S = 0.5
 HAND_OVER_LIMIT_S = 30.0
-"""timeout for the switchover, including up to 10 s for the initial checkpoint, during which clients can still write"""
+"""for how long the switchover may stand still"""
 LEAVE_LIMIT_S = 4.0
 TRANSFER_LIMIT_S = 2.0
-LONE_STOP_LIMIT_S = 60.0
-"""stop timeout for a primary without a failover candidate, whose shutdown checkpoint delays no other member"""
 KILL_LIMIT_S = 5.0
 RELEASE_LIMIT_S = 2.0
 _POLL_S = 0.02
+_EXTEND_S = 120
+_REASON = "the node is shutting down"
 
 
 @frozen
@@ -64,24 +69,31 @@ class Shutdown:
     def state(self) -> ClusterState:
         return self.replica.view().state
 
-    def wait(self, limit_s: float, reached: Callable[[], bool]) -> bool:
-        """Run the control loop until `reached` is true. Return False on timeout or if the shutdown is hurried."""
-        until_s = time.monotonic() + limit_s
+    def wait(self, limit_s: float, reached: Callable[[], bool], works: Callable[[], bool] = lambda: False) -> bool:
+        """Run the control loop until `reached` is true. Return False on timeout or if the shutdown is hurried.
+
+        The timeout counts from the last time that `works` was true, and so does systemd's.
+        """
+        since_s = time.monotonic()
         while not reached():
-            if self.hurried() or time.monotonic() > until_s:
+            if self.hurried() or time.monotonic() - since_s > limit_s:
                 return False
             self.go_on()
+            if works():
+                since_s = time.monotonic()
+                notify(f"EXTEND_TIMEOUT_USEC={_EXTEND_S * 10**6}")
         return True
 
 
 def stop_everything(node: Shutdown) -> None:
-    """Stop the node. PostgreSQL gets a fast shutdown, and is killed if that takes too long.
+    """Stop the node. PostgreSQL gets a fast shutdown, under the rule of ha/agent/stop.py.
 
     The lease is not released if PostgreSQL is still running KILL_LIMIT_S after the kill, or if its state is unknown.
     The guard then stops it at its deadline, and the lease expires afterwards (R4).
     """
     node.loop.ending = True
     _switch_over(node)
+    _checkpoint(node)
     node.wait(LEAVE_LIMIT_S, lambda: not _is_synchronous_standby(node) and not node.pooler_paused())
     _transfer_raft_leadership(node)
     if _stop_postgres(node):
@@ -120,7 +132,7 @@ def _switch_over(node: Shutdown) -> None:
     if not known:
         node.events.emit("handover.refused", "warning", code=answer.code, reason=answer.message)
         return
-    node.wait(HAND_OVER_LIMIT_S, lambda: _ended(node, known, sure=answer.outcome != "unknown"))
+    node.wait(HAND_OVER_LIMIT_S, lambda: _ended(node, known, sure=answer.outcome != "unknown"), lambda: _prepares(node))
     operation = _operation(node, known)
     node.events.emit(
         "handover.ended",
@@ -129,6 +141,29 @@ def _switch_over(node: Shutdown) -> None:
         primary=node.state.primary,
         seconds=round(time.monotonic() - began_s, 3),
     )
+
+
+def _prepares(node: Shutdown) -> bool:
+    """Return whether the switchover waits for this server, or for a standby's replay, which the Raft leader limits."""
+    snapshot, operation = node.loop.snapshot, node.state.running_operation()
+    if snapshot is None or operation is None or operation.phase not in {Phase.REQUESTED, Phase.STOPPING}:
+        return False
+    return snapshot.seen.contact_s is not None and snapshot.seen.contact_s < LEAVE_LIMIT_S
+
+
+def _checkpoint(node: Shutdown) -> None:
+    """Write the dirty buffers while PostgreSQL still serves."""
+
+    def is_done() -> bool:
+        seen = node.loop.snapshot.seen if node.loop.snapshot is not None else None
+        return seen is None or (seen.instance is None and not seen.checkpointing) or is_checkpointed(seen, _REASON)
+
+    def works() -> bool:
+        return node.loop.snapshot is not None and is_working(node.loop.snapshot.seen.activity, 1.0)
+
+    node.loop.final_rule = lambda _state, seen, _policy: checkpoint_first(seen, _REASON, _REASON)
+    node.wait(BLOCKED_S, is_done, works)
+    node.loop.final_rule = lambda *_: None
 
 
 def _answer(asked: Future[OperatorAnswer]) -> OperatorAnswer:
@@ -172,23 +207,32 @@ def _transfer_raft_leadership(node: Shutdown) -> None:
 
 def _stop_postgres(node: Shutdown) -> bool:
     """Stop PostgreSQL and return whether it is confirmed down. A guard error or timeout does not confirm that."""
+    cause = ""
+
+    def await_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decision:
+        nonlocal cause
+        # This member will not vote any more, so an election is no reason to kill it.
+        cause = why_kill(state, replace(seen, vote_awaited=False), policy)
+        return Decision(f"{_REASON}: waiting for PostgreSQL to stop", rule=await_stop.__name__)
+
+    def stops() -> bool:
+        return node.loop.snapshot is not None and node.loop.snapshot.seen.stopping_s is not None
+
+    node.loop.final_rule = await_stop
     with suppress(GuardError):
         node.guard.stop_postgres("fast")
-    node.loop.end_consumers_soon()
-    if _ends_within(node, node.loop.stop_limit_s(LONE_STOP_LIMIT_S), hurried=node.hurried):
+        node.loop.note_stop(StopPostgres(StopMode.FAST))
+    if node.wait(KILL_LIMIT_S, lambda: bool(cause) or not node.loop.postgres_runs(), stops) and not cause:
         return True
     with suppress(GuardError):
         node.guard.kill_postgres()
-    return _ends_within(node, KILL_LIMIT_S, hurried=lambda: False)
-
-
-def _ends_within(node: Shutdown, limit_s: float, hurried: Callable[[], bool]) -> bool:
-    until_s = time.monotonic() + limit_s
+        node.loop.note_stop(StopPostgres(StopMode.KILL, cause or "the node had to exit"))
+    until_s = time.monotonic() + KILL_LIMIT_S
     while node.loop.postgres_runs():
-        if time.monotonic() > until_s or hurried():
+        if time.monotonic() > until_s:
             return False
         node.loop.keep_lease()
-        notify("WATCHDOG=1")  # a shutdown checkpoint may take longer than WatchdogSec
+        notify("WATCHDOG=1")
         time.sleep(_POLL_S)
     return True
 
@@ -202,5 +246,6 @@ def _release_lease(node: Shutdown) -> None:
     except OSError:
         return  # the next process could resume the epoch while the release is still in flight
     end = node.loop.clean_end()
-    command = encode_command(Release(held.epoch, node.me, f"{node.me} was shut down", end, wall_time()))
+    reason = f"{node.me} was shut down{'' if end else ' without a shutdown checkpoint'}"
+    command = encode_command(Release(held.epoch, node.me, reason, end, wall_time()))
     node.replica.propose(command, secrets.token_hex(8), RELEASE_LIMIT_S).result()

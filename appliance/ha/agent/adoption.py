@@ -11,9 +11,14 @@ from appliance.cluster.names import slot_name
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position, SyncSet
-from appliance.ha.agent.startup import STANDBY_STOP_S, wait_after_failed_start
+from appliance.ha.agent.startup import wait_after_failed_start
+from appliance.ha.agent.stop import (
+    checkpoint_first,
+    is_checkpointed,
+    why_kill,
+)
 from appliance.ha.election.sync_selection import wanted_next
-from appliance.ha.model.actions import Checkpoint, Decision, Propose, StartPrimary
+from appliance.ha.model.actions import Decision, Propose, StartPrimary
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.adoption_actions import (
     ConvertFiles,
@@ -27,14 +32,10 @@ from appliance.ha.model.adoption_actions import (
 from appliance.ha.model.archiving import ARCHIVE_SLOT
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
-from appliance.ha.model.predicates import behind, holds_lease, may_resume, me, wait_after_failed_checkpoint
+from appliance.ha.model.predicates import behind, holds_lease, may_resume, me
 from appliance.ha.slots.actions import CreateSlots, DropSlots
 
 _CHECKPOINT = "adoption"
-_STOP_LIMIT_S = 600.0
-"""An immediate shutdown of the primary costs a crash recovery and a second attempt, so it is the last resort."""
-_LAST_RECORD_S = 1.0
-_ARCHIVER_S = 30.0
 
 
 def is_foreign(state: ClusterState, name: str, *, converted: bool) -> bool:
@@ -108,10 +109,10 @@ def _primary(state: ClusterState, seen: Observation, adoption: Adoption, own: Ad
     directory = seen.directory
     ours = directory.incarnation != "" and directory.incarnation == me(state, seen).incarnation
     if state.initialised:
-        return _convert(seen, own) or Decision("waiting for the restart under the guard")
+        return _convert(state, seen, own, policy) or Decision("waiting for the restart under the guard")
     stops = adoption.phase is AdoptionPhase.PRIMARY and ours
     if seen.postmaster is not None:
-        return _stop_primary(seen, own, policy) if stops else _watching(seen, _waits_for(adoption))
+        return _stop_primary(state, seen, own, policy) if stops else _watching(seen, _waits_for(adoption))
     if stops and directory.shut_down and directory.was_primary:
         end = Position(directory.timeline, directory.checkpoint_lsn)
         command = AppointAdopted(seen.me.name, directory.incarnation, end, first_synchronous_set(state, policy))
@@ -121,13 +122,9 @@ def _primary(state: ClusterState, seen: Observation, adoption: Adoption, own: Ad
     return _start_as_before(seen)
 
 
-def _stop_primary(seen: Observation, own: AdoptionSeen, policy: Policy) -> Decision:
+def _stop_primary(state: ClusterState, seen: Observation, own: AdoptionSeen, policy: Policy) -> Decision:
     if seen.stopping_s is not None:
-        # After its shutdown checkpoint it only waits for standbys and the archiver, and loses nothing by SIGQUIT.
-        linger_s = _ARCHIVER_S if policy.archives else _LAST_RECORD_S
-        if (seen.shut_down_s or 0.0) > linger_s or seen.stopping_s > _STOP_LIMIT_S:
-            return Decision("the primary has not stopped in time", (StopServer(immediate=True),))
-        return Decision("waiting for the primary to stop")
+        return _await_stop(state, seen, policy)
     if seen.instance is None or not own.standbys_stream:
         return _watching(seen, "waiting until it responds and all standbys stream")
     if (checkpoint := _checkpoint(seen)) is not None:
@@ -137,10 +134,15 @@ def _stop_primary(seen: Observation, own: AdoptionSeen, policy: Policy) -> Decis
 
 def _checkpoint(seen: Observation) -> Decision | None:
     """Shorten the shutdown with a checkpoint, or on a standby with a restartpoint."""
-    if seen.checkpointed_operation == _CHECKPOINT or seen.instance is None:
+    if seen.instance is None or (is_checkpointed(seen, _CHECKPOINT) and seen.failed_checkpoint is None):
         return None
-    waits = seen.checkpointing or wait_after_failed_checkpoint(seen)
-    return Decision("running a checkpoint to shorten the shutdown", () if waits else (Checkpoint(_CHECKPOINT),))
+    return checkpoint_first(seen, _CHECKPOINT, "adoption") or Decision("adoption: waiting for a checkpoint")
+
+
+def _await_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decision:
+    if cause := why_kill(state, seen, policy):
+        return Decision(f"stopping the server immediately because {cause}", (StopServer(immediate=True),))
+    return Decision("waiting for the server to stop")
 
 
 def _standby(state: ClusterState, seen: Observation, adoption: Adoption, own: AdoptionSeen, policy: Policy) -> Decision:
@@ -148,7 +150,7 @@ def _standby(state: ClusterState, seen: Observation, adoption: Adoption, own: Ad
     stage = adoption.stages[seen.me.name]
     primary_stops = adoption.phase is AdoptionPhase.PRIMARY
     due = state.initialised or stage.reaches(Stage.RESTARTING) or (primary_stops and own.primary_stopped)
-    if due and adoption.phase is not AdoptionPhase.UNDONE and (converting := _convert(seen, own)) is not None:
+    if due and adoption.phase is not AdoptionPhase.UNDONE and (converting := _convert(state, seen, own, policy)):
         early = not state.initialised and not primary_stops and seen.stopping_s is None
         return (_checkpoint(seen) if early else None) or converting
     if seen.postmaster is not None:
@@ -162,7 +164,7 @@ def _standby(state: ClusterState, seen: Observation, adoption: Adoption, own: Ad
     return wait_after_failed_start(seen) or Decision("starting the standby under its guard", (StartWithOldUpstream(),))
 
 
-def _convert(seen: Observation, own: AdoptionSeen) -> Decision | None:
+def _convert(state: ClusterState, seen: Observation, own: AdoptionSeen, policy: Policy) -> Decision | None:
     """Stop the server and replace its configuration files. Return None when that is done."""
     if own.converted:
         return None
@@ -170,8 +172,7 @@ def _convert(seen: Observation, own: AdoptionSeen) -> Decision | None:
         return Decision("replacing the configuration files", (ConvertFiles(),))
     if seen.stopping_s is None:
         return Decision("stopping the server for its restart under the guard", (StopServer(),))
-    late = seen.stopping_s > STANDBY_STOP_S
-    return Decision("waiting for the server to stop", (StopServer(immediate=True),) if late else ())
+    return _await_stop(state, seen, policy)
 
 
 def _start_as_before(seen: Observation) -> Decision:

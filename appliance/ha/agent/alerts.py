@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from appliance.cluster.state import ClusterState
 from appliance.ha.agent.adoption import is_foreign
+from appliance.ha.model.activity import STALL_LIMIT_S, Work, progresses
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.predicates import crash_loop, foreign_directory, may_resume, orphaned_wal, owns_directory
 
@@ -25,6 +26,10 @@ def _server(state: ClusterState, seen: Observation) -> Iterator[Alert]:
     if crash_loop(seen) and may_resume(state, seen) is not None:
         message = "PostgreSQL crashed on several primaries in a row; it is now restarted in place, without a failover"
         yield Alert("primary.crash_loop", message, "find the statement or extension that crashes in postgres.log")
+    activity = seen.activity
+    if activity is not None and activity.work is Work.CHECKPOINT and not progresses(activity):
+        message = f"its checkpoint has made no progress for over {STALL_LIMIT_S:g} s"
+        yield Alert("member.checkpoint_stalled", message, "check its disks, and the checkpointer in pg_stat_activity")
 
 
 def _directory(state: ClusterState, seen: Observation) -> Iterator[Alert]:

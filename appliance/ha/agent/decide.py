@@ -39,6 +39,10 @@ from appliance.ha.agent.lost_directory import discard_lost
 from appliance.ha.agent.operations import reload
 from appliance.ha.agent.page_repair import AbandonPages, write_pages
 from appliance.ha.agent.startup import REPLACED_KEPT_S
+from appliance.ha.agent.stop import (
+    finish_stop,
+    stop,
+)
 from appliance.ha.model.abort import abort, abort_handover, running
 from appliance.ha.model.actions import (
     ApplySettings,
@@ -119,7 +123,7 @@ def retire(state: ClusterState, seen: Observation, policy: Policy) -> Decision |
     if seen.me.name not in state.removed:
         return None
     reason = f"{seen.me.name} was removed from the cluster"
-    return Decision(reason) if seen.postmaster is None else startup.stop_for(seen, reason, policy)
+    return Decision(reason) if seen.postmaster is None else stop(state, seen, policy, reason)
 
 
 def announce(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -259,7 +263,7 @@ RULES: tuple[Rule, ...] = (
     startup.start_last,
     startup.start_standby,
     operations.restart,
-    startup.finish_stop,
+    finish_stop,
     storage.end_stuck,
     storage.restart_for_logins,
     votes.restart_detached,

@@ -6,8 +6,13 @@ from appliance.cluster.records import Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import UNENDED, Appointment, LeaseStatus, Position
 from appliance.ha.agent.startup import cannot_be_primary, clean_end
+from appliance.ha.agent.stop import (
+    HANGS,
+    KILLED_WAIT_S,
+    checkpoint_first,
+    stop,
+)
 from appliance.ha.model.actions import (
-    Checkpoint,
     Decision,
     EndStray,
     ForgetIncarnation,
@@ -16,6 +21,7 @@ from appliance.ha.model.actions import (
     StopMode,
     StopPostgres,
 )
+from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import (
     CRASHED,
@@ -28,15 +34,8 @@ from appliance.ha.model.predicates import (
     owns_directory,
     restarts_in_place,
     started_on_request,
-    wait_after_failed_checkpoint,
     was_given,
 )
-
-_TAKEN_WAIT_S = 1.0
-"""A streaming standby receives the last record of a shut-down primary in much less time."""
-_KILLED_WAIT_S = 3.0
-"""A process that is still there this long after SIGKILL is stuck in the kernel."""
-_HANGS = "one of its processes is stuck in the kernel, so the lease is left to expire"
 
 
 def fence_newer_epoch(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -128,11 +127,11 @@ def crashed(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     if restarts_in_place(state, seen) or started_on_request(state, seen):
         return None
     restart_failed = seen.failed_start is not None and seen.failed_start.in_a_row > 1  # the crash counts as the first
-    if crash_loop(seen) and (postmaster is None or seen.answer_age_s <= _KILLED_WAIT_S) and not restart_failed:
+    if crash_loop(seen) and (postmaster is None or seen.answer_age_s <= KILLED_WAIT_S) and not restart_failed:
         return None  # the cause follows the primary role, so another failover would only add a timeline
     cause = seen.failed_start.error if seen.failed_start is not None and seen.failed_start.crashed else ""
     reason = f"{CRASHED} {held.node}{cause and f' ({cause})'}"
-    return let_go(held, reason) if postmaster is None else Decision(f"{reason}: {_HANGS}", (NoteFenced(held.epoch),))
+    return let_go(held, reason) if postmaster is None else Decision(f"{reason}: {HANGS}", (NoteFenced(held.epoch),))
 
 
 def without_watchdog(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -155,8 +154,7 @@ def hand_over(state: ClusterState, seen: Observation, policy: Policy) -> Decisio
     """Run the old primary's part of a switchover: a fast shutdown, then the release of the lease.
 
     A fast shutdown sends the last WAL record to every standby. The lease is kept until PostgreSQL is down, because no
-    other member may accept writes before that (R10). The shutdown does not wait for every standby: a hung WAL receiver
-    would delay it for wal_sender_timeout.
+    other member may accept writes before that (R10).
     """
     operation, held = state.running_operation(), appointed(state, seen)
     if operation is None or held is None or state.lease is not LeaseStatus.HELD:
@@ -164,45 +162,23 @@ def hand_over(state: ClusterState, seen: Observation, policy: Policy) -> Decisio
     if operation.source != held.node or operation.epoch != held.epoch:
         return None
     name = f"{operation.kind} {operation.id}"
-    if operation.phase is Phase.REQUESTED and not seen.checkpointing and is_writable(seen):
-        if seen.checkpointed_operation == operation.id or wait_after_failed_checkpoint(seen):
-            return None
-        again = f"; the last one failed: {seen.failed_checkpoint.error}" if seen.failed_checkpoint else ""
-        return Decision(f"{name}: running a checkpoint to shorten the shutdown{again}", (Checkpoint(operation.id),))
+    if operation.phase is Phase.REQUESTED and is_writable(seen):
+        return checkpoint_first(seen, operation.id, name)
     if operation.phase is not Phase.STOPPING:
         return None
     if seen.postmaster is None:
-        end = clean_end(state, seen)
-        reason = f"{name}: {held.node} stopped " + ("cleanly" if end else "without a shutdown checkpoint")
-        return let_go(held, reason, end)
-    if seen.postmaster.dead or (seen.stopping_s or 0.0) > policy.primary_stop_timeout_s + _KILLED_WAIT_S:
-        # Do not release the lease while a process is left, and do not wait for that process either.
-        actions = (StopPostgres(StopMode.KILL), NoteFenced(held.epoch))
-        return Decision(f"{name}: PostgreSQL on {held.node} was killed, but {_HANGS}", actions)
-    return stop_primary(f"{name} to {operation.target or 'the best standby'}", seen, policy)
+        return release_after_stop(state, seen, held, name)
+    return stop(state, seen, policy, f"{name} to {operation.target or 'the best standby'}")
 
 
-def stop_primary(name: str, seen: Observation, policy: Policy) -> Decision:
-    """Use a fast shutdown, so that every standby gets the last record. Kill the primary after
-    `primary_stop_timeout`."""
-    if seen.stopping_s is None:
-        return Decision(f"{name}: stopping PostgreSQL", (StopPostgres(StopMode.FAST),))
-    if seen.stopping_s > policy.primary_stop_timeout_s:
-        return Decision(
-            f"{name}: PostgreSQL has not stopped after {seen.stopping_s:.0f} s, killing it",
-            (StopPostgres(StopMode.KILL),),
-        )
-    if seen.shut_down_s is not None and seen.shut_down_s > _TAKEN_WAIT_S and not policy.archives:
-        reason = (
-            f"{name}: a standby has not received the last WAL record {seen.shut_down_s:.1f} s after the shutdown,"
-            " stopping PostgreSQL immediately"
-        )
-        return Decision(reason, (StopPostgres(StopMode.IMMEDIATE),))
-    return Decision(f"{name}: waiting for PostgreSQL to stop ({seen.stopping_s:.1f} s)")
+def release_after_stop(state: ClusterState, seen: Observation, held: Appointment, name: str) -> Decision:
+    end, killed = clean_end(state, seen), seen.killed and f"; PostgreSQL was killed because {seen.killed}"
+    how = "cleanly" if end else "without a shutdown checkpoint"
+    return let_go(held, f"{name}: {held.node} stopped {how}{killed}", end)
 
 
 def give_up(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Allow a failover when the primary cannot restart, or not within primary_start_timeout (R11)."""
+    """Allow a failover when the primary cannot restart, or does not respond for primary_start_timeout (R11)."""
     held = may_resume(state, seen)
     if held is None or seen.contact_s is None:
         return None
@@ -210,12 +186,25 @@ def give_up(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     if held.opened and seen.instance is not None and seen.instance.in_recovery:
         return let_go(held, f"{held.node} was the primary of epoch {held.epoch}, but now runs as a standby")
     in_time = seen.answer_age_s <= policy.primary_start_timeout_s or started_on_request(state, seen)
-    if problem is None and (seen.instance is not None or in_time):
+    if problem is None and (seen.instance is not None or in_time or may_go_on(state, seen, policy)):
         return None
     reason = problem or f"PostgreSQL has not responded for {seen.answer_age_s:.0f} s"
     if seen.postmaster is not None:
         return Decision(f"{reason}: stopping PostgreSQL", (StopPostgres(StopMode.IMMEDIATE), NoteFenced(held.epoch)))
     return let_go(held, reason)
+
+
+def may_go_on(state: ClusterState, seen: Observation, policy: Policy) -> bool:
+    """Return whether an elected primary's work may outlast primary_start_timeout.
+
+    A failover replaces a slow recovery only if it loses nothing, or if the operator has set that timeout.
+    """
+    if seen.stopping_s is not None:
+        return True
+    if seen.activity is None or not progresses(seen.activity, policy.primary_start_timeout_s):
+        return False
+    lossless = state.synchronous and seen.activity.work is not Work.SHUTDOWN
+    return not (seen.successors and (lossless or policy.start_timeout_set))
 
 
 def let_go(held: Appointment, reason: str, end: Position | None = None) -> Decision:

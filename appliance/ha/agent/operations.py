@@ -4,32 +4,26 @@ from appliance.cluster.config import Policy
 from appliance.cluster.records import NOTHING, OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
-from appliance.ha.agent.fencing import stop_primary
-from appliance.ha.agent.startup import origin, stop_for
-from appliance.ha.model.actions import Checkpoint, Decision, FeatureAction, NoteNeedsClone
+from appliance.ha.agent.startup import origin
+from appliance.ha.agent.stop import (
+    stop_after_checkpoints,
+)
+from appliance.ha.model.actions import Decision, FeatureAction, NoteNeedsClone
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume
 
 
 def restart(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Stop PostgreSQL for a requested restart. The rules in startup.py start it again.
-
-    A primary runs a checkpoint first, so that clients wait only for the stop and the start.
-    """
+    """Stop PostgreSQL for a requested restart. The rules in startup.py start it again."""
     found = state.turn(seen.me.name, OperationKind.RESTART)
     if found is None or seen.postmaster is None or seen.postmaster.started != found[1].replaces:
         return None
     operation, step = found
     if step.by_switchover or state.election is not None:
         return None
-    reason = f"{operation.kind} {operation.id}"
-    if not is_writable(seen):
-        return stop_for(seen, reason, policy)
-    if may_resume(state, seen) is None or seen.checkpointing:
+    if is_writable(seen) and may_resume(state, seen) is None:
         return None
-    if seen.stopping_s is None and seen.checkpointed_operation != operation.id and seen.failed_checkpoint is None:
-        return Decision(f"{reason}: running a checkpoint to shorten the shutdown", (Checkpoint(operation.id),))
-    return stop_primary(reason, seen, policy)
+    return stop_after_checkpoints(state, seen, policy, f"{operation.kind} {operation.id}", operation.id)
 
 
 def rebuild_on_request(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

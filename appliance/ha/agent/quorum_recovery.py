@@ -7,7 +7,9 @@ journals. These rules do the same for the data directory and notes.json, and for
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
-from appliance.ha.agent.startup import stop_for
+from appliance.ha.agent.stop import (
+    stop,
+)
 from appliance.ha.model.actions import Action, BeginNotes, Decision, MarkDirectory, NoteFenced, StopMode, StopPostgres
 from appliance.ha.model.observation import Notes, Observation
 from appliance.ha.model.predicates import is_writable, may_resume, me, same_cluster, strange
@@ -75,7 +77,7 @@ def refuse_strange(state: ClusterState, seen: Observation, policy: Policy) -> De
 
 def _end(state: ClusterState, seen: Observation, reason: str, policy: Policy) -> Decision:
     if not is_writable(seen):
-        return stop_for(seen, reason, policy)
+        return stop(state, seen, policy, reason)
     held, actions = may_resume(state, seen), list[Action]([StopPostgres(StopMode.IMMEDIATE)])
     if held is not None:
         actions.append(NoteFenced(held.epoch))

@@ -4,17 +4,17 @@ from appliance.cluster.config import Policy
 from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
-from appliance.frozen import replace
-from appliance.ha.agent.fencing import let_go, stop_primary
-from appliance.ha.agent.startup import clean_end, keeps_present, stop_for
+from appliance.ha.agent.fencing import release_after_stop
+from appliance.ha.agent.startup import keeps_present
+from appliance.ha.agent.stop import (
+    stop,
+    stop_after_checkpoints,
+)
 from appliance.ha.model.actions import Decision, NoteNeedsClone
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import appointed, me
 from appliance.ha.model.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
-
-STOP_LIMIT_S = 120.0
-"""The primary archives its last WAL while it shuts down. Without that WAL the restore could not be undone."""
 
 
 def stop_for_restore(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -24,10 +24,10 @@ def stop_for_restore(state: ClusterState, seen: Observation, policy: Policy) -> 
         return None
     name = f"restore {restore.id}"
     if seen.postmaster is not None:
-        return stop_primary(name, seen, replace(policy, primary_stop_timeout_s=STOP_LIMIT_S))
+        return stop_after_checkpoints(state, seen, policy, name, restore.id)
     if state.lease is not LeaseStatus.HELD:
         return Decision(f"{name}: PostgreSQL is stopped")
-    return let_go(held, f"{name}: {held.node} stopped", clean_end(state, seen))
+    return release_after_stop(state, seen, held, name)
 
 
 def install_restored(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -41,7 +41,7 @@ def install_restored(state: ClusterState, seen: Observation, policy: Policy) -> 
         return unmark if seen.notes.needs_clone else None
     reason = "installing the restored data directory"
     if seen.postmaster is not None:
-        return stop_for(seen, reason, policy)
+        return stop(state, seen, policy, reason)
     return Decision(reason, (InstallRestored(held.incarnation),))
 
 
@@ -51,7 +51,7 @@ def stop_superseded(state: ClusterState, seen: Observation, policy: Policy) -> D
         return None
     if not 0 < seen.directory.timeline < state.backups.restored_timeline:
         return None
-    return stop_for(seen, "a restore has replaced these data", policy)
+    return stop(state, seen, policy, "a restore has replaced these data")
 
 
 def yield_directory(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

@@ -3,8 +3,10 @@
 from appliance.cluster.config import Policy
 from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.state import ClusterState
-from appliance.ha.agent.fencing import let_go, stop_primary
-from appliance.ha.agent.startup import clean_end
+from appliance.ha.agent.fencing import release_after_stop
+from appliance.ha.agent.stop import (
+    stop_after_checkpoints,
+)
 from appliance.ha.model.actions import Checkpoint, Decision, NoteNeedsClone, Propose
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import may_resume, wait_after_failed_checkpoint
@@ -19,19 +21,8 @@ def demote(state: ClusterState, seen: Observation, policy: Policy) -> Decision |
         return None
     name = "demotion to a standby cluster"
     if seen.postmaster is None:
-        end = clean_end(state, seen)
-        reason = f"{name}: {held.node} stopped {'cleanly' if end else 'without a shutdown checkpoint'}"
-        return let_go(held, reason, end)
-    purpose = f"demotion in epoch {held.epoch}"
-    if (
-        seen.stopping_s is None
-        and seen.instance
-        and seen.checkpointed_operation != purpose
-        and not seen.failed_checkpoint
-    ):
-        actions = () if seen.checkpointing else (Checkpoint(purpose),)
-        return Decision(f"{name}: running a checkpoint to shorten the shutdown", actions)
-    return stop_primary(name, seen, policy)
+        return release_after_stop(state, seen, held, name)
+    return stop_after_checkpoints(state, seen, policy, name, f"demotion in epoch {held.epoch}")
 
 
 def adopt_history(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

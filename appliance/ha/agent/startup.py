@@ -11,6 +11,9 @@ from appliance.cluster.values import NodeRole, Position
 from appliance.cluster.zones.values import ZoneLoss
 from appliance.ha.agent.damaged_copy import instead_of_clone
 from appliance.ha.agent.site_forks import awaits_explanation, fork_loss
+from appliance.ha.agent.stop import (
+    stop,
+)
 from appliance.ha.agent.upstream import source
 from appliance.ha.model.actions import (
     Action,
@@ -25,8 +28,6 @@ from appliance.ha.model.actions import (
     Rewind,
     StartPrimary,
     StartStandby,
-    StopMode,
-    StopPostgres,
 )
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import JobSeen, Observation
@@ -36,7 +37,6 @@ from appliance.ha.model.predicates import (
     changes_role,
     foreign_directory,
     holds_lease,
-    is_writable,
     may_resume,
     me,
     needs_rebuild,
@@ -53,8 +53,6 @@ from appliance.ha.model.timeline_position import Standing, switch_point
 _RETRY_S = {"clone": 5.0, "rewind": 1.0}
 _SOURCE_AWAY_RETRY_S = 1.0
 """Short, because this is no fault: a primary that is starting responds within a moment."""
-STANDBY_STOP_S = 5.0
-"""A standby's fast shutdown takes a moment. A longer one is stuck on something that an immediate shutdown skips."""
 _START_PAUSE_S = 0.1
 """The delay after a failed start. It doubles with each further failure."""
 _START_PAUSE_LIMIT_S = 5.0
@@ -203,11 +201,11 @@ def rebuild(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
         awaited = {None: "a running primary", seen.me.name: "a host of the source"}.get(state.standby_leader, held.node)
         return _keep_old(state, seen) or Decision(f"{reason}; waiting for {awaited} to copy from")
     if (kept := _must_stay(state, seen)) is not None:
-        return Decision(kept) if seen.postmaster is None else stop_for(seen, kept, policy)
+        return Decision(kept) if seen.postmaster is None else stop(state, seen, policy, kept)
     if not me(state, seen).rebuilding or seen.directory.incarnation:
         return Decision(reason, (ForgetIncarnation(), Propose(Rebuild(seen.me.name))))
     if seen.postmaster is not None:
-        return stop_for(seen, reason, policy)
+        return stop(state, seen, policy, reason)
     if was_given_up(state, seen):
         reason = f"{reason}; the loss of that WAL was accepted, so the old directory is kept"
     elif _rewindable(state, seen, policy) and not promoted_by_hand(state, seen):
@@ -313,29 +311,6 @@ def _rewindable(state: ClusterState, seen: Observation, policy: Policy) -> bool:
     if holds_last_copy(state, seen.me.name):  # a clone keeps the directory (R29)
         return False
     return seen.source.may_rewind and seen.me.name not in state.reclone
-
-
-def standby_stop_s(policy: Policy) -> float:
-    return min(STANDBY_STOP_S, policy.primary_stop_timeout_s)
-
-
-def stop_for(seen: Observation, reason: str, policy: Policy) -> Decision:
-    """Stop a standby with a fast shutdown, then an immediate one after a timeout. No commit depends on its shutdown."""
-    if seen.stopping_s is None:
-        return Decision(f"{reason}: stopping PostgreSQL", (StopPostgres(StopMode.FAST),))
-    if seen.stopping_s > standby_stop_s(policy):
-        return Decision(
-            f"{reason}: PostgreSQL has not stopped after {seen.stopping_s:.0f} s, stopping it immediately",
-            (StopPostgres(StopMode.IMMEDIATE),),
-        )
-    return Decision(f"{reason}: waiting for PostgreSQL to stop ({seen.stopping_s:.1f} s)")
-
-
-def finish_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Complete a standby's shutdown once it has started, even if its reason no longer applies."""
-    if seen.stopping_s is None or seen.postmaster is None or is_writable(seen):
-        return None
-    return stop_for(seen, "shutdown in progress", policy)
 
 
 def start_last(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

@@ -8,8 +8,10 @@ from appliance.cluster.defaults import WAL_KEEP_SIZE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment
 from appliance.frozen import replace
-from appliance.ha.agent.fencing import let_go, stop_primary
-from appliance.ha.agent.startup import stop_for
+from appliance.ha.agent.fencing import let_go
+from appliance.ha.agent.stop import (
+    stop,
+)
 from appliance.ha.model.actions import (
     Action,
     ApplySettings,
@@ -155,7 +157,7 @@ def restart_for_logins(state: ClusterState, seen: Observation, policy: Policy) -
     if seen.postmaster.age_s < 3 * hung_after_s(policy):  # in case the last restart has not helped
         return None
     reason = f"every login fails ({failed.error})"
-    return stop_primary(reason, seen, policy) if is_writable(seen) else stop_for(seen, reason, policy)
+    return stop(state, seen, policy, reason)
 
 
 def refuse_writes(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

@@ -7,9 +7,13 @@ from appliance.cluster.upgrade.generation import last_checkpoint
 from appliance.cluster.upgrade.values import Stage, Stopped, Upgrade
 from appliance.cluster.values import UNENDED, Appointment, NodeRole, Position
 from appliance.frozen import frozen, replace
-from appliance.ha.agent.fencing import let_go, stop_primary
-from appliance.ha.agent.startup import cannot_be_primary, clean_end, restart_in_place, stop_for
-from appliance.ha.model.actions import Decision, FeatureAction, MendRoles, StopMode, StopPostgres
+from appliance.ha.agent.fencing import release_after_stop
+from appliance.ha.agent.startup import cannot_be_primary, restart_in_place
+from appliance.ha.agent.stop import (
+    checkpoint_first,
+    stop,
+)
+from appliance.ha.model.actions import Decision, FeatureAction, MendRoles
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import appointed, may_resume, me
 from appliance.ha.model.upgrade import UpgradeSeen, UpgradeStep
@@ -38,14 +42,14 @@ def change_generation(state: ClusterState, seen: Observation, policy: Policy) ->
         undone = own.record.linked and not own.record.replaced
         superseded = state.generation.major not in {0, own.major} if own.major else seen.postmaster is None
         if undone or superseded:
-            return _stopped_for(Step.DISCARD, seen, policy)
+            return _stopped_for(Step.DISCARD, state, seen, policy)
         own = None
     if upgrade is None or me(state, seen).role is NodeRole.WITNESS:
         return None
     if upgrade.stage.frozen and state.lease in UNENDED and (held := appointed(state, seen)) is not None:
-        return _stop_primary(state, seen, replace(policy, primary_stop_timeout_s=upgrade.plan.max_stop_s), held)
+        return _stop_primary(state, seen, policy, held)
     if upgrade.previous is None:
-        return _before_switch(state, seen, upgrade, own)
+        return _before_switch(state, seen, policy, upgrade, own)
     return _after_switch(state, seen, policy, upgrade, own)
 
 
@@ -57,33 +61,34 @@ def _is_leftover(state: ClusterState, own: UpgradeSeen) -> bool:
 
 def _stop_primary(state: ClusterState, seen: Observation, policy: Policy, held: Appointment) -> Decision:
     if seen.postmaster is not None:
-        return stop_primary("upgrade", seen, policy)
-    return let_go(held, f"upgrade: {held.node} stopped", clean_end(state, seen))
+        return stop(state, seen, policy, "upgrade")
+    return release_after_stop(state, seen, held, "upgrade")
 
 
 def _before_switch(
-    state: ClusterState, seen: Observation, upgrade: Upgrade, own: UpgradeSeen | None
+    state: ClusterState, seen: Observation, policy: Policy, upgrade: Upgrade, own: UpgradeSeen | None
 ) -> Decision | None:
     is_primary, waiting = seen.me.name == upgrade.plan.primary, Decision("upgrade: waiting for the other members")
     if upgrade.stage in {Stage.PREPARE, Stage.STOP}:
         linked = own is not None and own.record.linked  # then this state is not the newest
-        return waiting if linked or (is_primary and upgrade.stage is Stage.STOP) else None
+        if linked or (is_primary and upgrade.stage is Stage.STOP):
+            return waiting
+        prepared = upgrade.stage is Stage.PREPARE and own is not None and Step.PREPARE in own.record.done
+        return checkpoint_first(seen, upgrade.operation, "upgrade") if prepared else None
     if seen.postmaster is not None:
-        return _stop_standby(state, seen)
+        return _stop_standby(state, seen, policy)
     step, due = (Step.CONVERT, Stage.CONVERT) if is_primary else (Step.CARRY, Stage.CARRY)
     if own is None or upgrade.stage is not due or seen.me.name == upgrade.plan.kept or step in own.record.done:
         return waiting
     return Decision(f"upgrade: {own.failure(step)}") if own.failure(step) else _run(step, seen)
 
 
-def _stop_standby(state: ClusterState, seen: Observation) -> Decision:
+def _stop_standby(state: ClusterState, seen: Observation, policy: Policy) -> Decision:
     """Only a clean shutdown after replaying the primary's shutdown checkpoint records that checkpoint."""
     ended, instance = last_checkpoint(state), seen.instance
-    if seen.stopping_s is not None:
-        return Decision("upgrade: waiting for PostgreSQL to stop")
-    if instance is None or ended is None or instance.replayed_lsn <= ended.lsn:
+    if seen.stopping_s is None and (instance is None or ended is None or instance.replayed_lsn <= ended.lsn):
         return Decision("upgrade: waiting to replay the primary's shutdown checkpoint")
-    return Decision("upgrade: stopping PostgreSQL", (StopPostgres(StopMode.FAST),))
+    return stop(state, seen, policy, "upgrade")
 
 
 def _after_switch(
@@ -93,7 +98,7 @@ def _after_switch(
         return Decision(f"kept on PostgreSQL {upgrade.plan.old_major}, and subscribed to the new version")
     if seen.me.name == upgrade.kept:
         if seen.postmaster is not None and not upgrade.plan.primary:  # it has missed the shutdown checkpoint
-            return stop_for(seen, "upgrade", policy)
+            return stop(state, seen, policy, "upgrade")
         return Decision(f"kept stopped on PostgreSQL {upgrade.plan.old_major} for a rollback of the upgrade")
     if upgrade.stage is Stage.ROLLBACK:
         return Decision("upgrade: waiting for the rollback")
@@ -103,7 +108,7 @@ def _after_switch(
         step = Step.INSTALL if own.record.built is not None else Step.SET_ASIDE if gives_up else Step.CARRY
         if step is not Step.INSTALL and (seen.contact_s is None or seen.contact_s > policy.failure_timeout_s):
             return Decision("upgrade: waiting for contact with the other members")
-        return _stopped_for(step, seen, policy)
+        return _stopped_for(step, state, seen, policy)
     held, directory = may_resume(state, seen), seen.directory
     if held is None or held.epoch != upgrade.epoch or not upgrade.gated or seen.postmaster is not None:
         return None
@@ -154,10 +159,10 @@ def _due(state: ClusterState, seen: Observation) -> Step | None:
     )
 
 
-def _stopped_for(step: Step, seen: Observation, policy: Policy) -> Decision:
+def _stopped_for(step: Step, state: ClusterState, seen: Observation, policy: Policy) -> Decision:
     if seen.job is not None and seen.job.running and seen.job.kind != "discard":
         return Decision(f"upgrade: waiting for the {seen.job.kind} to end")
-    return _run(step, seen) if seen.postmaster is None else stop_for(seen, "upgrade", policy)
+    return _run(step, seen) if seen.postmaster is None else stop(state, seen, policy, "upgrade")
 
 
 def _run(step: Step, seen: Observation) -> Decision:

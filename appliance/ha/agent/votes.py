@@ -3,7 +3,11 @@
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position, Vote
+from appliance.ha.agent.stop import (
+    delays_election,
+)
 from appliance.ha.model.actions import Decision, StopMode, StopPostgres
+from appliance.ha.model.activity import is_working
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, needs_rebuild, same_cluster
@@ -62,5 +66,7 @@ def restart_detached(state: ClusterState, seen: Observation, policy: Policy) -> 
         return None
     if state.election is None or min(seen.electing_s, seen.unseen_s) < NO_SQL_S:
         return None
+    if is_working(seen.activity, NO_SQL_S) and not delays_election(seen):
+        return None  # a restart would repeat its recovery
     reason = "PostgreSQL does not respond to SQL during an election: restarting it without an upstream"
     return Decision(reason, (StopPostgres(StopMode.KILL),))

@@ -1,5 +1,6 @@
 """The actions that `decide` can request from the executor. Each is frozen, and safe to repeat or interrupt."""
 
+from dataclasses import field
 from enum import StrEnum
 from typing import ClassVar
 
@@ -18,6 +19,8 @@ class StopMode(StrEnum):
 @frozen
 class StopPostgres:
     mode: StopMode
+    cause: str = field(default="", compare=False)
+    """why a planned shutdown is cut short"""
 
 
 @frozen
@@ -71,6 +74,8 @@ class Checkpoint:
     """Run a checkpoint in the background, and record its purpose when it has finished."""
 
     operation: str = ""
+    repeat: bool = False
+    """record the purpose only when another checkpoint would not be shorter"""
 
 
 @frozen

@@ -9,6 +9,9 @@ from appliance.frozen import frozen
 
 STALL_LIMIT_S = 60.0
 """Work without any progress for this long is taken for hung, where ending it costs a crash recovery or a copy."""
+SHORT_CHECKPOINT_S = 1.0
+SHRINKS_BELOW = 0.8
+"""Checkpoints before a stop are repeated until one is short, or takes this share of the one before it."""
 
 
 class Work(StrEnum):
@@ -33,6 +36,8 @@ class Activity:
     done_bytes: int = 0
     total_bytes: int | None = None
     """an estimate; null: unknown"""
+    busy: bool = False
+    """one of its processes runs or waits for a disk"""
 
     @property
     def left_s(self) -> float | None:
@@ -41,10 +46,24 @@ class Activity:
             return None
         return self.seconds * (self.total_bytes - self.done_bytes) / self.done_bytes
 
+    def __str__(self) -> str:
+        parts = [f"{self.work} running for {self.seconds:.0f} s"]
+        if self.left_s is not None and self.total_bytes:
+            share = f"{100 * self.done_bytes / self.total_bytes:.0f} % of about {self.total_bytes / 2**20:.0f} MiB"
+            parts += [share, f"{self.left_s:.0f} s left" if self.left_s < 120 else f"{self.left_s / 60:.0f} min left"]
+        elif self.done_bytes:
+            parts.append(f"{self.done_bytes / 2**20:.1f} MiB done")
+        return ", ".join([*parts, f"no progress for {self.stalled_s:.0f} s"] if self.stalled_s > 3 else parts)
+
 
 def progresses(activity: Activity | None, limit_s: float = STALL_LIMIT_S) -> bool:
     """Return whether PostgreSQL has work that advanced within `limit_s`."""
     return activity is not None and activity.stalled_s <= limit_s
+
+
+def is_working(activity: Activity | None, blocked_s: float) -> bool:
+    """Return whether it progresses, with the shorter limit `blocked_s` if no process runs or waits for a disk."""
+    return activity is not None and progresses(activity, STALL_LIMIT_S if activity.busy else blocked_s)
 
 
 @frozen

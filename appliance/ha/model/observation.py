@@ -473,13 +473,21 @@ class Observation:
     failed_start: FailedStart | None = None
     """the last start, when it failed"""
     answer_age_s: float = 0.0
-    """since PostgreSQL last answered a poll, since the node process started, or since the cluster was initialized"""
+    """since PostgreSQL last answered or ended a planned stop, the node process started, or the cluster was created"""
     stopping_s: float | None = None
     """since a stop was signalled; None if none is in progress"""
     activity: Activity | None = None
     """None: PostgreSQL has no such work"""
     stop_estimate: StopEstimate | None = None
     """None: nothing has been measured"""
+    killed_s: float | None = None
+    """since the stop in progress became an immediate shutdown or a kill"""
+    killed: str = ""
+    """see `Report.killed`"""
+    end_holders: frozenset[str] = frozenset()
+    """the standbys that have received this stopping primary's shutdown checkpoint"""
+    vote_awaited: bool = False
+    """another member, which seems to have all of this standby's WAL, is ready to win the open election"""
     shut_down_s: float | None = None
     """since the control file showed all WAL as written, while the postmaster only waits for others to receive it"""
     promoting_s: float | None = None
@@ -497,6 +505,8 @@ class Observation:
     checkpointing: bool = False
     checkpointed_operation: str = ""
     """the operation for which the checkpoint before the shutdown has finished"""
+    checkpointed_s: float = 0.0
+    """since the last requested checkpoint ended"""
     failed_checkpoint: FailedCheckpoint | None = None
     """the last one, when it failed"""
     failed_slots: FailedSlots | None = None

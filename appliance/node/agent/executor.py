@@ -4,6 +4,7 @@ The executor never retries, waits or decides. The next iteration decides again, 
 and safe to leave half done. A failure is logged once, until its message changes.
 """
 
+import math
 import secrets
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -78,7 +79,6 @@ from appliance.postgres.datadir.incarnation import Incarnation, forget_incarnati
 from appliance.postgres.util.errors import PostgresError, SettingsError
 from raft import Applied, Outcome, Refused, Replica, ReplicaError
 
-CHECKPOINT_LIMIT_S = 600.0
 CREDENTIALS_LIMIT_S = 2.0
 PROBE_PAUSE_S = 0.25
 REWINDS_BEFORE_CLONE = 3
@@ -159,6 +159,8 @@ class Executor:
         stays = stays or (isinstance(error, GuardError) and error.code == "start_failed")
         if stays and isinstance(action, StartPrimary | StartStandby):
             self._pending_actions.start_refused = str(error)
+        if isinstance(action, Checkpoint):
+            self._pending_actions.checkpoint_failed_s, self._pending_actions.checkpoint_error = boottime_s(), str(error)
 
     def _log_failure(self, failure: str, rule: str) -> None:
         if failure != self._failure:
@@ -175,8 +177,7 @@ class Executor:
                 if mode is StopMode.FAST and (self._before_stop.run(running) is None or not self._drained(state)):
                     return False
                 self._stop(mode)
-                self._local.logical.end_consumers_soon()
-                self._pending_actions.stop_s = self._pending_actions.stop_s or boottime_s()
+                self.note_stop(action)
             case EndStray(pid):
                 self._local.end_stray(pid)
             case StartPrimary(epoch):
@@ -200,9 +201,9 @@ class Executor:
                 if refused:
                     return False
                 self._promote(epoch, timeline, seen, policy)
-            case Checkpoint(operation):
-                self._pending_actions.checkpoint_operation = operation
-                self._pending_actions.checkpointing = self._local.monitor.checkpoint(CHECKPOINT_LIMIT_S)
+            case Checkpoint():
+                if self._local.monitor.checkpoint(math.inf):
+                    self._pending_actions.checkpoint_began(action, boottime_s())
             case Pledge(election):
                 self._notes.write(replace(self._notes.value, pledge=max(election, self._notes.value.pledge)))
             case NoteFenced(epoch):
@@ -280,6 +281,13 @@ class Executor:
     def _log_kept_settings(self, slots: tuple[str, ...]) -> None:
         if slots:
             self._events.emit("settings.kept", "warning", parameters="wal_level = logical", slots=", ".join(slots))
+
+    def note_stop(self, action: StopPostgres) -> None:
+        """Record that PostgreSQL was signalled."""
+        self._local.logical.end_consumers_soon()
+        if action.cause and self._pending_actions.kill_s is None:
+            self._events.emit("postgres.killed", "warning", because=action.cause)
+        self._pending_actions.stopping(action, boottime_s())
 
     def _stop(self, mode: StopMode) -> None:
         """Stop PostgreSQL. For an urgent stop, kill an unresponsive guard: the kernel then signals PostgreSQL (R4)."""

@@ -21,12 +21,12 @@ from appliance.cluster.values import Appointment, Position
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.guard.client import GuardClient
-from appliance.ha.agent.decide import IDLE_RULE_NAMES, decide
+from appliance.ha.agent.decide import IDLE_RULE_NAMES, Rule, decide
 from appliance.ha.agent.promotion import promote
 from appliance.ha.agent.sites import heard_card, is_up
-from appliance.ha.agent.startup import clean_end, standby_stop_s
+from appliance.ha.agent.startup import clean_end
 from appliance.ha.agent.upgrade import change_generation
-from appliance.ha.model.actions import Decision
+from appliance.ha.model.actions import Decision, StopPostgres
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import behind, changes_role
 from appliance.ha.model.reports import CertificateSeen, Report, of_generation
@@ -56,6 +56,8 @@ BUSY_LOOK_S = 0.05
 PROMOTION_LOOK_S = 0.025
 JOB_LOOK_S = 0.25
 """The end of a job wakes the loop, so polls only show its progress."""
+_LONG_WORK_S = 10.0
+"""From then on, PostgreSQL's work is polled like a job: it logs every connection that it rejects."""
 SOON_LOOK_S = 0.01
 SOON_S = 0.1
 """For this long after an action, the loop polls every SOON_LOOK_S.
@@ -160,6 +162,8 @@ class ControlLoop:
         self._removed_by: tuple[str, ...] = ()
         self.ending = False
         """the whole node is shutting down; included in every report"""
+        self.final_rule: Rule = lambda *_: None
+        """in the node's shutdown, it comes before all other rules"""
         self.restarting = False
         """only the node process is stopping; included in its last report"""
 
@@ -191,7 +195,7 @@ class ControlLoop:
         self._failsafe.settle(view.state, seen, policy)
         left_s = self._failsafe.left_s(view.state)
         seen = replace(seen, notes=self._notes.value, promised_left_s=left_s, vouched_by=self._keeper.vouched_by)
-        decision = decide(view.state, seen, policy)
+        decision = self.final_rule(view.state, seen, policy) or decide(view.state, seen, policy)
         self._log_decision(decision)
         made = make_report(view.state, seen, policy, self._observer.answer, decision.because, self._certificate())
         made = replace(made, renew_epoch=None) if decision.halted else made
@@ -280,7 +284,7 @@ class ControlLoop:
             return True
 
     def keep_lease(self) -> None:
-        """Renew the lease during a long iteration or the final stop of PostgreSQL.
+        """Renew the lease during a long iteration.
 
         No other member may start accepting writes before this PostgreSQL is down (R10).
         """
@@ -289,21 +293,16 @@ class ControlLoop:
             self._keeper.hear_leader(policy)
             self._reporter.tell(self._report, policy.renew_interval_s)
 
-    def stop_limit_s(self, alone_s: float) -> float:
-        """Return the timeout for PostgreSQL's final stop: `alone_s` for a primary without a failover candidate."""
-        state = self._replica.view().state
-        policy = self._policies.of(state)
-        if state.primary != self._config.name:
-            return standby_stop_s(policy)
-        alone = self._shown is not None and not self._shown.seen.successors
-        return alone_s if alone else policy.primary_stop_timeout_s
+    @property
+    def snapshot(self) -> NodeSnapshot | None:
+        return self._shown
 
     def wake(self) -> None:
         """Wake the loop. Callable from any thread."""
         self._alarm.ring()
 
-    def end_consumers_soon(self) -> None:
-        self._local.logical.end_consumers_soon()
+    def note_stop(self, action: StopPostgres) -> None:
+        self._executor.note_stop(action)
 
     def end_job(self) -> None:
         """Kill the running job, which must not outlive a node that is shutting down."""
@@ -398,6 +397,8 @@ def _poll_s(seen: Observation, since_action_s: float) -> float:
     if seen.promoting_s is not None:
         return PROMOTION_LOOK_S
     if seen.job is not None and seen.job.running and seen.postmaster is None:
+        return JOB_LOOK_S
+    if seen.instance is None and seen.activity is not None and seen.activity.seconds > _LONG_WORK_S:
         return JOB_LOOK_S
     serves = seen.instance is None or seen.instance.admits
     if seen.stopping_s is not None or (changes_role(seen) and serves):

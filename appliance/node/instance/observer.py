@@ -13,6 +13,7 @@ from appliance.frozen import replace
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits, standby_admits
 from appliance.ha.agent.page_repair import READY_FILE, STAGED_DIRECTORY
+from appliance.ha.agent.stop import with_peers
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
 from appliance.ha.election.cascade import donor, streaming_addresses
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -50,6 +51,7 @@ from appliance.node.instance.convert import (
 from appliance.node.instance.manager import LocalPostgres
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.probe_client import ProbeClient
+from appliance.node.instance.watches.activity import ActivityWatch
 from appliance.node.instance.watches.adoption import AdoptionWatch
 from appliance.node.instance.watches.cascade import CascadeWatch
 from appliance.node.instance.watches.durability import QUIET_S, DurabilityWatch
@@ -61,6 +63,7 @@ from appliance.node.instance.watches.replay import ReplayWatch
 from appliance.node.instance.watches.senders import SenderWatch
 from appliance.node.instance.watches.settings import SettingsWatch
 from appliance.node.instance.watches.starts import StartWatch
+from appliance.node.instance.watches.stop_estimate import StopEstimator
 from appliance.node.instance.watches.upkeep import CrashWatch, XminWatch
 from appliance.node.instance.watches.wal import WalWatch
 from appliance.node.runtime.clock import boottime_s, wall_time
@@ -121,6 +124,7 @@ class Observer:
         self._elected_s = boottime_s()
         """When there was last no open election, or when this process started."""
         self._replay = ReplayWatch()
+        self._activity, self._estimator = ActivityWatch(local.data_dir), StopEstimator(local.data_dir)
         self._faults = LatentFaults(local.monitor, local.log_file, local.data_dir)
         self._heard_s: dict[str, float] = {}
         """By member: the time of its last report, as far as this process knows."""
@@ -170,7 +174,8 @@ class Observer:
         if not adopting and (not self._changing_primary(state, now_s) or instance is None):
             self._faults.look(instance, self._local.credentials, now_s, self._local.configuration.repaired_files)
         refuses = postmaster is not None and self._local.monitor.refusal != ""
-        if instance is not None or not state.initialised or refuses or state.frozen:
+        stopped = postmaster is None and self._pending_actions.stop_s is not None and directory.shut_down
+        if instance is not None or not state.initialised or refuses or state.frozen or stopped:
             # A server that never ran is not unresponsive: the first start gets as much time as any other. Neither is
             # one that accepts connections but rejects the node's.
             self._answered_s = now_s
@@ -253,7 +258,16 @@ class Observer:
             upgrade=upgrade,
             lost=self._local.lost(),
         )
+        seen = self._pending_actions.with_stop(self._with_activity(seen, found.control, now_s), now_s)
+        seen = with_peers(seen, state, reports, self._activity.reached_lsn)
         return seen if adopting else self._as_managed(seen, state, policy, reports, found.control, now_s)
+
+    def _with_activity(self, seen: Observation, control: ControlData | None, now_s: float) -> Observation:
+        segment_bytes = control.wal_segment_bytes if control is not None and not may_hang(seen.storage) else 0
+        activity = self._activity.observe(seen, self._pid, now_s, self._estimator.dirty_bytes, segment_bytes)
+        buffer_bytes = self.answer.buffer_bytes if self.answer is not None else 0
+        estimate = self._estimator.observe(seen.instance, buffer_bytes, activity, now_s)
+        return replace(seen, activity=activity, stop_estimate=estimate)
 
     def _as_managed(
         self,
@@ -517,13 +531,13 @@ class Observer:
             return
         pending_actions.checkpointing = False
         if monitor.checkpoint_error is None:
-            pending_actions.checkpointed_operation = pending_actions.checkpoint_operation
+            pending_actions.checkpoint_ended(now_s)
         else:
-            pending_actions.checkpoint_failed_s = now_s
+            pending_actions.checkpoint_failed_s, pending_actions.checkpoint_error = now_s, monitor.checkpoint_error
 
     def _failed_checkpoint(self, now_s: float) -> FailedCheckpoint | None:
-        error, failed_s = self._local.monitor.checkpoint_error, self._pending_actions.checkpoint_failed_s
-        return FailedCheckpoint(now_s - failed_s, error) if error is not None and failed_s is not None else None
+        error, failed_s = self._pending_actions.checkpoint_error, self._pending_actions.checkpoint_failed_s
+        return FailedCheckpoint(now_s - failed_s, error) if failed_s is not None else None
 
     def _not_promoted(self, now_s: float) -> NotPromoted | None:
         if self._pending_actions.not_promoted is None:

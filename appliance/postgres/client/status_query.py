@@ -67,7 +67,7 @@ SELECT row_to_json(seen) FROM (
     (SELECT count(*) {APPLICATIONS}) AS applications,
     pg_snapshot_xmax(pg_current_snapshot()) AS transactions,
     c.timeline_id AS checkpoint_timeline,
-    c.redo_lsn,
+    c.redo_lsn, pg_size_bytes(current_setting('shared_buffers')) AS buffer_bytes,
     v.min_recovery_end_timeline AS recovery_timeline,
     (SELECT row_to_json(w) FROM (SELECT pid, status, received_tli FROM pg_stat_wal_receiver) AS w) AS receiver,
     (SELECT json_agg(sender) FROM (
@@ -199,6 +199,7 @@ class ServerStatus:
     archive_mode: str = "off"
     synchronized_slots: str = ""
     apply_delay_s: float = 0.0
+    buffer_bytes: int = 0
 
     @property
     def position_lsn(self) -> int:
@@ -256,6 +257,7 @@ def read_answer(answer: str, known: StatusCache, server_version: int) -> tuple[S
         conf_load_time=row["conf_load_time"],
         receiver_pid=(receiver or {}).get("pid") or 0,
         apply_delay_s=float(row.get("apply_delay_s", 0)),
+        buffer_bytes=row.get("buffer_bytes", 0),
         archive_mode=row.get("archive_mode") or "off",
         synchronized_slots=row.get("synchronized_slots") or "",
     )

@@ -1,6 +1,7 @@
 """List WAL segments and find the timeline on which the WAL ends, which PostgreSQL 15 does not report for a standby."""
 
 import re
+from bisect import bisect_left
 from collections import defaultdict
 from pathlib import Path
 
@@ -99,14 +100,28 @@ def end_of_wal(wal_dir: Path, begin_lsn: int, segment_bytes: int) -> int:
 
     The result is rounded up to a whole page. If that segment is missing, return its start.
     """
+    files, number = _by_number(wal_dir, segment_bytes), begin_lsn // segment_bytes
+    while any(_pages(path, (number + 1) * segment_bytes + 1) for path in files[number + 1]):
+        number += 1
+    return max((_end(path) for path in files[number]), default=0) or number * segment_bytes
+
+
+def last_segment(wal_dir: Path, first: int, segment_bytes: int) -> int:
+    """Estimate the number of the last written segment from `first` on. Only a few files are opened."""
+    files = _by_number(wal_dir, segment_bytes)
+
+    def is_unused(number: int) -> bool:
+        return not any(_pages(path, number * segment_bytes + 1) for path in files[number])
+
+    return first + bisect_left(range(first + 1, max(files, default=0) + 1), True, key=is_unused)
+
+
+def _by_number(wal_dir: Path, segment_bytes: int) -> defaultdict[int, list[Path]]:
     files = defaultdict[int, list[Path]](list)
     for path in wal_dir.iterdir():
         if is_segment(path.name):
             files[segment_number(path.name, segment_bytes)].append(path)
-    number = begin_lsn // segment_bytes
-    while any(_pages(path, (number + 1) * segment_bytes + 1) for path in files[number + 1]):
-        number += 1
-    return max((_end(path) for path in files[number]), default=0) or number * segment_bytes
+    return files
 
 
 def _end(path: Path) -> int:

@@ -546,7 +546,7 @@ class Observer:
         pending_actions.checkpointing = False
         if server is None or server is not pending_actions.checkpoint_server:
             return
-        pending_actions.checkpointed_operation = pending_actions.checkpoint_operation
+        pending_actions.checkpoint_ended(self.host.clock())
 
 
 class Loop(ControlLoop):

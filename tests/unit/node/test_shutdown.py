@@ -56,8 +56,8 @@ class Node:
             keep_lease=lambda: self.story.append("renews"),
             end_job=lambda: self.story.append("job ends"),
             clean_end=lambda: Position(2, LSN),
-            stop_limit_s=lambda alone_s: 0.3,
-            end_consumers_soon=lambda: None,
+            snapshot=None,
+            note_stop=lambda action: None,
             wake=lambda: None,
             ending=False,
         )
@@ -197,7 +197,7 @@ def test_r10_the_lease_is_given_back_once_postgresql_is_down_and_renewed_until_t
     node = Node(tmp_path, state())
 
     assert node.end() == ["down", "Release", "job ends"]
-    assert node.story.count("renews") == 3
+    assert node.story.count("round") == 3, "each iteration of the control loop renews the lease"
     assert node.guard.calls == ["fast", "quit"]
     assert node.replica.state.lease is LeaseStatus.RELEASED
     assert node.notes.value == Notes(fenced_epoch=4)

@@ -1,0 +1,140 @@
+"""The one way to stop PostgreSQL outside fencing: checkpoints while it still serves, then a fast shutdown.
+
+A shutdown is cut short only if it stands still, if that brings writes back sooner without loss, or after a timeout that
+the operator has set.
+"""
+
+from collections.abc import Mapping
+
+from appliance.cluster import elections
+from appliance.cluster.config import Policy
+from appliance.cluster.records import OperationKind, Phase
+from appliance.cluster.state import ClusterState
+from appliance.cluster.values import Position
+from appliance.frozen import replace
+from appliance.ha.model.actions import Checkpoint, Decision, NoteFenced, StopMode, StopPostgres
+from appliance.ha.model.activity import STALL_LIMIT_S, Work, progresses
+from appliance.ha.model.observation import Observation
+from appliance.ha.model.predicates import is_writable, may_resume, wait_after_failed_checkpoint
+from appliance.ha.model.reports import FRESH_S, ReportSeen
+
+BLOCKED_S = 5.0
+"""A server whose processes neither run nor wait for a disk for this long waits for something that will not come."""
+KILLED_WAIT_S = 3.0
+"""A process that is still there this long after SIGKILL is stuck in the kernel."""
+HANGS = "one of its processes is stuck in the kernel, so the lease is left to expire"
+_LAST_RECORD_S = 1.0
+"""A streaming standby receives the last record of a shut-down primary in much less time."""
+_CHECKPOINT_AGAIN_S = 10.0
+"""Buffers get dirty again while a stop waits for other members."""
+
+
+def checkpoint_first(seen: Observation, purpose: str, reason: str) -> Decision | None:
+    """Start the next checkpoint or restartpoint before a stop, if one is due. Other rules run meanwhile."""
+    if seen.instance is None or seen.stopping_s is not None or seen.checkpointing or wait_after_failed_checkpoint(seen):
+        return None
+    if seen.checkpointed_operation == purpose and seen.checkpointed_s < _CHECKPOINT_AGAIN_S:
+        return None
+    kind = "restartpoint" if seen.instance.in_recovery else "checkpoint"
+    again = f"; the last one failed: {seen.failed_checkpoint.error}" if seen.failed_checkpoint else ""
+    return Decision(f"{reason}: running a {kind} to shorten the shutdown{again}", (Checkpoint(purpose, repeat=True),))
+
+
+def is_checkpointed(seen: Observation, purpose: str) -> bool:
+    """Return whether further checkpoints would not shorten the shutdown."""
+    if seen.stopping_s is not None or seen.checkpointed_operation == purpose:
+        return True
+    if seen.checkpointing:
+        return seen.activity is not None and not progresses(seen.activity)
+    return wait_after_failed_checkpoint(seen) or seen.unseen_s > BLOCKED_S
+
+
+def stop_after_checkpoints(
+    state: ClusterState, seen: Observation, policy: Policy, reason: str, purpose: str
+) -> Decision | None:
+    if is_checkpointed(seen, purpose):
+        return stop(state, seen, policy, reason)
+    return checkpoint_first(seen, purpose, reason)
+
+
+def stop(state: ClusterState, seen: Observation, policy: Policy, reason: str) -> Decision:
+    """Start or continue a fast shutdown, which sends a primary's last WAL record to its standbys."""
+    held, dead = may_resume(state, seen), seen.postmaster is not None and seen.postmaster.dead
+    if held is not None and (dead or (seen.killed_s or 0.0) > KILLED_WAIT_S) and _can_be_replaced(state, seen):
+        # Do not release the lease while a process is left, and do not wait for that process either.
+        actions = (StopPostgres(StopMode.KILL), NoteFenced(held.epoch))
+        return Decision(f"{reason}: PostgreSQL on {held.node} was killed, but {HANGS}", actions)
+    if seen.stopping_s is None:
+        return Decision(f"{reason}: stopping PostgreSQL", (StopPostgres(StopMode.FAST),))
+    if cause := why_kill(state, seen, policy):
+        return Decision(f"{reason}: killing PostgreSQL because {cause}", (StopPostgres(StopMode.KILL, cause),))
+    return Decision(f"{reason}: waiting for PostgreSQL to stop")
+
+
+def finish_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Complete a shutdown once it has started, even if its reason no longer applies."""
+    # A new node process knows of a restart's shutdown only from PostgreSQL.
+    inherited = seen.activity is not None and seen.activity.work is Work.SHUTDOWN
+    restarts = inherited and state.turn(seen.me.name, OperationKind.RESTART) is not None
+    if seen.postmaster is None or (seen.stopping_s is None and not restarts):
+        return None
+    return stop(state, seen, policy, "shutdown in progress")
+
+
+def why_kill(state: ClusterState, seen: Observation, policy: Policy) -> str:
+    """Return why the shutdown in progress must be cut short, or an empty string."""
+    stopping_s, activity, primary = seen.stopping_s or 0.0, seen.activity, is_writable(seen)
+    stalled_s = stopping_s if activity is None else activity.stalled_s
+    # A restore or an upgrade fails without a clean shutdown and a complete archive.
+    must_be_clean = state.frozen or state.restore_in(Phase.STOPPING) is not None
+    if primary and not must_be_clean and policy.stop_timeout_set and stopping_s > policy.primary_stop_timeout_s:
+        return f"its shutdown took longer than primary_stop_timeout ({policy.primary_stop_timeout_s:g} s)"
+    if not primary and delays_election(seen):
+        return "its shutdown delayed the primary election"
+    if primary and seen.shut_down_s is not None and not (must_be_clean and policy.archives):
+        late = seen.shut_down_s > (BLOCKED_S if policy.archives else _LAST_RECORD_S)
+        if min(stalled_s, seen.shut_down_s) > BLOCKED_S or (late and not must_be_clean and _is_delivered(state, seen)):
+            return "it waited for a standby or the archive after its shutdown checkpoint"
+        return ""
+    harmless = not must_be_clean and (not primary or (state.synchronous and _can_be_replaced(state, seen)))
+    limit_s = BLOCKED_S if harmless and not (activity is not None and activity.busy) else STALL_LIMIT_S
+    if primary and policy.stop_timeout_set:
+        limit_s = max(limit_s, policy.primary_stop_timeout_s)
+    return f"its shutdown made no progress for {limit_s:g} s" if stalled_s > limit_s else ""
+
+
+def delays_election(seen: Observation) -> bool:
+    """Return whether killing this standby brings writes back sooner: it then votes from its WAL files (R6)."""
+    left_s = seen.activity.left_s if seen.activity is not None else None
+    ends_soon = left_s is not None and left_s < BLOCKED_S
+    return seen.vote_awaited and bool(seen.directory.incarnation) and seen.electing_s >= BLOCKED_S and not ends_soon
+
+
+def _can_be_replaced(state: ClusterState, seen: Observation) -> bool:
+    return bool(seen.successors) or state.running_operation() is not None
+
+
+def _is_delivered(state: ClusterState, seen: Observation) -> bool:
+    """Return whether the next primary has the shutdown checkpoint."""
+    if (operation := state.running_operation()) is not None and operation.target:
+        return operation.target in seen.end_holders
+    if not state.initialised or (operation is None and state.turn(seen.me.name, OperationKind.RESTART) is not None):
+        return True  # an adoption or a restart starts this server again
+    return state.standby is None and bool(seen.end_holders & seen.successors)
+
+
+def with_peers(
+    seen: Observation, state: ClusterState, reports: Mapping[str, ReportSeen], reached_lsn: int
+) -> Observation:
+    """Add what the other members report. This member's WAL reaches at least `reached_lsn`."""
+    directory = seen.directory
+    if seen.shut_down_s is not None and state.election is None:
+        standbys = (s.report for s in reports.values() if s.report.in_recovery)
+        holders = (r.node for r in standbys if r.timeline == directory.timeline and r.lsn > directory.checkpoint_lsn)
+        return replace(seen, end_holders=frozenset(holders))
+    if state.election is None or seen.instance is not None:
+        return seen
+    ready = (s.report.vote for s in reports.values() if s.age_s <= FRESH_S and not s.report.not_promotable)
+    votes = (vote for vote in ready if vote is not None and vote.election == state.election.number)
+    ahead = (vote.node for vote in votes if vote.position >= Position(directory.timeline, reached_lsn))
+    return replace(seen, vote_awaited=any(elections.excluded(state, node) is None for node in ahead))

@@ -1,0 +1,143 @@
+"""Follow PostgreSQL's long work through its processes: checkpoints, shutdowns, recovery and replay."""
+
+import re
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from appliance.ha.model.activity import Activity, Work
+from appliance.ha.model.observation import InstanceSeen, Observation
+from appliance.postgres.util.process_io import ProcessIo, children, descendants, process_io, title
+from appliance.postgres.wal.segments import last_segment, segment_number
+
+_SAMPLE_S = 0.5
+"""Shorter work is not observed, so an ordinary failover reads nothing here."""
+_GAP_S = 5.0
+"""A longer time between samples, as in a host's suspension, does not count as a stall."""
+_OLDEST = 48
+"""The auxiliary processes start before the backends."""
+_KIND = re.compile(r": (startup|checkpointer|archiver|logger|walsender)(?: |$)")
+_SEGMENT = re.compile(r": startup +(?:recovering|waiting for) ([0-9A-F]{24})")
+
+
+@dataclass
+class _Run:
+    work: Work
+    pid: int
+    began_s: float
+    sampled_s: float
+    total_bytes: int | None
+    done_bytes: int = 0
+    stalled_s: float = 0.0
+    observed: bool = False
+    lsn: int | None = None
+    processes: dict[int, ProcessIo] = field(default_factory=dict)
+    first: set[int] = field(default_factory=set)
+    """those left of the first sample; a rejected connection attempt exits too"""
+
+
+class ActivityWatch:
+    """Used by the control loop only."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
+        self._run: _Run | None = None
+        self.reached_lsn = 0
+        """The running server's WAL reaches at least this far."""
+
+    def _work(self, seen: Observation) -> Work | None:
+        """An earlier node process or an operator may have begun a shutdown."""
+        instance = seen.instance
+        if seen.postmaster is None:
+            return None
+        if seen.stopping_s is not None or (instance is None and self._is_stopping()):
+            return Work.SHUTDOWN
+        if seen.checkpointing and not (instance is not None and instance.detached and not instance.replay_waits):
+            return Work.CHECKPOINT
+        if instance is None:
+            return Work.RECOVERY
+        return Work.REPLAY if instance.in_recovery and not instance.replay_waits else None
+
+    def _is_stopping(self) -> bool:
+        try:
+            return (self._data_dir / "postmaster.pid").read_bytes().split()[-1:] == [b"stopping"]
+        except OSError:
+            return False
+
+    def observe(
+        self, seen: Observation, pid: int, now_s: float, dirty_bytes: int | None, segment_bytes: int
+    ) -> Activity | None:
+        """Without `segment_bytes`, no WAL file is read."""
+        run, work, instance = self._run, self._work(seen), seen.instance
+        self.reached_lsn = instance.lsn if instance is not None else self.reached_lsn if pid else 0
+        if work is None:
+            self._run = None
+            return None
+        replayed = run is not None and work is Work.REPLAY and _replay(run, instance)
+        if run is None or (run.work, run.pid) != (work, pid) or replayed:
+            total_bytes = dirty_bytes if work in {Work.CHECKPOINT, Work.SHUTDOWN} else None
+            run = self._run = _Run(work, pid, now_s, now_s, total_bytes)
+            if work is Work.REPLAY and instance is not None:
+                run.lsn, run.total_bytes = instance.replayed_lsn, instance.lsn - instance.replayed_lsn or None
+        if now_s - run.sampled_s >= _SAMPLE_S:
+            titles = _workers(work, pid, shut_down=seen.shut_down_s is not None)
+            advanced = _sample(run, titles) | (work is Work.RECOVERY and self._recovers(run, titles, segment_bytes))
+            run.stalled_s = 0.0 if advanced else run.stalled_s + min(_GAP_S, now_s - run.sampled_s)
+            run.sampled_s, run.observed = now_s, run.observed or bool(titles)
+        if work in {Work.RECOVERY, Work.REPLAY} and not run.observed:
+            return None
+        busy = any(each.state in "RD" for each in run.processes.values())
+        seconds = round(now_s - run.began_s, 1)
+        return Activity(work, seconds, round(run.stalled_s, 1), run.done_bytes, run.total_bytes, busy)
+
+    def _recovers(self, run: _Run, titles: dict[int, str], segment_bytes: int) -> bool:
+        """Follow the segment that the startup process names in its title."""
+        named = next(filter(None, map(_SEGMENT.search, titles.values())), None)
+        if named is None or not segment_bytes:
+            return False
+        number = segment_number(named[1], segment_bytes)
+        lsn = number * segment_bytes
+        if run.lsn is None or lsn < run.lsn:  # recovery reads the checkpoint first, then goes back to its redo point
+            run.lsn, run.done_bytes = lsn, 0
+            with suppress(OSError):
+                last = last_segment(self._data_dir / "pg_wal", number, segment_bytes)
+                run.total_bytes = (last + 1 - number) * segment_bytes
+                self.reached_lsn = max(self.reached_lsn, last * segment_bytes)
+        before, run.done_bytes = run.done_bytes, max(run.done_bytes, lsn - run.lsn)
+        return run.done_bytes > before
+
+
+def _replay(run: _Run, instance: InstanceSeen | None) -> bool:
+    """Follow the replay position, and return whether it has passed the WAL that was there at the start."""
+    if run.work is not Work.REPLAY or instance is None or run.lsn is None:
+        return False
+    if instance.replayed_lsn - run.lsn > run.done_bytes:
+        run.done_bytes, run.stalled_s = instance.replayed_lsn - run.lsn, 0.0
+    return instance.streaming and run.done_bytes >= (run.total_bytes or 1)
+
+
+def _workers(work: Work, postmaster: int, *, shut_down: bool) -> dict[int, str]:
+    """Return the titles of the processes that this work waits for. Others must not hide that it hangs."""
+    titles = {pid: title(pid) for pid in children(postmaster)[:_OLDEST]}
+    kinds = {pid: found[1] if (found := _KIND.search(text)) else "" for pid, text in titles.items()}
+    if work is Work.SHUTDOWN:
+        wanted = {"", "startup", "checkpointer", *(("archiver", "walsender") if shut_down else ())}
+    elif work is Work.CHECKPOINT:
+        wanted = {"checkpointer"}
+    else:  # recovery ends with a checkpoint
+        wanted = {"startup", "checkpointer"} if work is Work.RECOVERY and "startup" in kinds.values() else {"startup"}
+    chosen = {pid: titles[pid] for pid, kind in kinds.items() if kind in wanted}
+    return chosen | {child: "" for pid in chosen if kinds[pid] for child in descendants(pid)}
+
+
+def _sample(run: _Run, titles: dict[int, str]) -> bool:
+    """Return whether one of the processes has advanced, or has exited in a shutdown."""
+    before = run.processes
+    run.processes = {pid: found for pid in titles if (found := process_io(pid)) is not None}
+    lasting = {pid: found for pid, found in run.processes.items() if pid in before}
+    if run.work in {Work.CHECKPOINT, Work.SHUTDOWN}:
+        writers = (pid for pid in lasting if ": checkpointer" in titles[pid])
+        run.done_bytes += sum(lasting[pid].written_bytes - before[pid].written_bytes for pid in writers)
+    exited = run.work is Work.SHUTDOWN and bool(run.first - run.processes.keys())
+    run.first = (run.first & run.processes.keys()) if before else set(run.processes)
+    return exited or any(found.advanced_since(before[pid]) for pid, found in lasting.items())
