@@ -83,7 +83,7 @@
           changed_when: true
 
     - name: Restart the servers under their guards
-      ansible.builtin.command: "{{ _appliance_command }} adopt --yes --timeout={{ appliance_timeout }}s {{ accepts }}"
+      ansible.builtin.command: "{{ _appliance_command }} adopt --yes {{ _appliance_timeout | join }} {{ accepts }}"
       when: first and appliance_adopt_step == 'adopt' and found.view.system_identifier == ''
       changed_when: true
 

@@ -32,7 +32,7 @@
     - name: Apply pending restarts if allowed, or if the cluster was just created
       pg_appliance.cluster.operation:
         node_file: "{{ _appliance_file }}"
-        argv: "{{ ['restart', '--pending', '--reason=ansible', '--timeout=' ~ appliance_timeout ~ 's'] + rolling }}"
+        argv: "{{ ['restart', '--pending', '--reason=ansible'] + _appliance_timeout + rolling }}"
       vars:
         # The only data node cannot switch over, so it restarts in place.
         rolling: >-

@@ -18,7 +18,7 @@
     - name: Run a rolling restart, with a switchover if needed
       pg_appliance.cluster.operation:
         node_file: "{{ _appliance_file }}"
-        argv: "{{ ['restart', '--rolling', '--reason=ansible', '--timeout=' ~ appliance_timeout ~ 's'] + members }}"
+        argv: "{{ ['restart', '--rolling', '--reason=ansible'] + _appliance_timeout + members }}"
       vars:
         members: >-
           {{ node_status.view.members | selectattr('port') | map(attribute='name')

@@ -27,7 +27,8 @@
       pg_appliance.cluster.status:
         node_file: "{{ _appliance_file }}"
         wait_for: "{{ 'whole' if appliance_guard | bool else 'members' }}"
-        timeout: "{{ appliance_timeout }}"
+        timeout: "{{ appliance_timeout | int or 3600 }}"
+        since_progress: "{{ appliance_timeout | int == 0 }}"
       when: not node_process.running and not ansible_check_mode
 
 - name: Restart outdated node processes

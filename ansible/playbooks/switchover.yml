@@ -21,7 +21,7 @@
     - name: Switch over
       pg_appliance.cluster.operation:
         node_file: "{{ _appliance_file }}"
-        argv: "{{ ['switchover', '--reason=ansible', '--timeout=' ~ appliance_timeout ~ 's'] + target }}"
+        argv: "{{ ['switchover', '--reason=ansible'] + _appliance_timeout + target }}"
       vars:
         target: "{{ ['--to', appliance_to] if appliance_to else [] }}"
       when:

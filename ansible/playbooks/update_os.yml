@@ -25,7 +25,7 @@
     - name: Start maintenance (a primary switches over)
       pg_appliance.cluster.operation:
         node_file: "{{ _appliance_file }}"
-        argv: [maintenance, "on", "{{ inventory_hostname }}", --reason=OS update, "--timeout={{ appliance_timeout }}s"]
+        argv: "{{ ['maintenance', 'on', inventory_hostname, '--reason=OS update'] + _appliance_timeout }}"
       when: _appliance_data
 
     - name: Update the packages with apt
@@ -54,21 +54,22 @@
 
     - name: Reboot
       ansible.builtin.reboot:
-        reboot_timeout: "{{ [appliance_timeout | int, 900] | max }}"
+        reboot_timeout: "{{ [appliance_timeout | int or 3600, 900] | max }}"
       when: replaced.stdout != ''
 
     # Only a new server shows how the updated host sorts.
     - name: Restart PostgreSQL
       pg_appliance.cluster.operation:
         node_file: "{{ _appliance_file }}"
-        argv: [restart, "{{ inventory_hostname }}", --reason=OS update, "--timeout={{ appliance_timeout }}s"]
+        argv: "{{ ['restart', inventory_hostname, '--reason=OS update'] + _appliance_timeout }}"
       when: _appliance_data and replaced.stdout == ''
 
     - name: Wait until the member is back
       pg_appliance.cluster.status:
         node_file: "{{ _appliance_file }}"
         wait_for: whole
-        timeout: "{{ appliance_timeout }}"
+        timeout: "{{ appliance_timeout | int or 3600 }}"
+        since_progress: "{{ appliance_timeout | int == 0 }}"
 
     - name: End maintenance
       pg_appliance.cluster.operation:
@@ -82,5 +83,6 @@
         wait_for: whole
         fit: true
         synchronous: "{{ node_status.view.sync.members | length }}"
-        timeout: "{{ appliance_timeout }}"
+        timeout: "{{ appliance_timeout | int or 3600 }}"
+        since_progress: "{{ appliance_timeout | int == 0 }}"
       when: _appliance_data

@@ -30,7 +30,7 @@
     - name: Wait for the operation of an interrupted run
       ansible.builtin.command: >-
         {{ _appliance_command }} operations wait {{ found.view.upgrade.operation | quote }}
-        --timeout={{ appliance_timeout }}s
+        {{ _appliance_timeout | join or '--timeout=7d' }}
       changed_when: false
       when:
         - appliance_upgrade_step != 'rollback'
@@ -91,7 +91,7 @@
     - name: Run appliance upgrade postgres
       pg_appliance.cluster.operation:
         node_file: "{{ _appliance_file }}"
-        argv: "{{ ['upgrade', 'postgres', '--reason=ansible', '--timeout=' ~ appliance_timeout ~ 's'] + arguments }}"
+        argv: "{{ ['upgrade', 'postgres', '--reason=ansible'] + _appliance_timeout + arguments }}"
       vars:
         arguments: "{{ steps[step] | flatten | select | list }}"
       check_mode: "{{ ansible_check_mode or appliance_upgrade_step == 'check' }}"

@@ -12,6 +12,7 @@ from typing import Annotated, Any, TypeVar
 
 import typer
 
+from appliance.cli.client.deadline import StallLimit
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, say
 from appliance.frozen import frozen
@@ -48,6 +49,10 @@ WaitForMember = Annotated[
     ),
 ]
 Timeout = Annotated[str, typer.Option(metavar="DURATION", help="Stop waiting after this time, such as 30s or 2min.")]
+MaxStop = Annotated[
+    str | None,
+    typer.Option(metavar="DURATION", help="Refuse if writes are expected to stop for longer, or if that is unknown."),
+]
 Interval = Annotated[str, typer.Option(metavar="DURATION", help="Refresh at this interval.")]
 Reason = Annotated[str, typer.Option(metavar="TEXT", help="Record this reason in the event history.")]
 At = Annotated[
@@ -85,6 +90,19 @@ class RunOptions:
     """Do not list the changed settings."""
 
 
+def stall_timeout(default: str) -> object:
+    text = f"Stop waiting after this time, such as 30s or 2min. Default: after {default} without progress."
+    return Annotated[str | None, typer.Option(metavar="DURATION", help=text)]
+
+
+def timeout_of(given: str | None, default: str) -> float:
+    return StallLimit(seconds("--timeout", default)) if given is None else seconds("--timeout", given)
+
+
+def max_stop_field(given: str | None) -> dict[str, float]:
+    return {} if given is None else {"max_stop_s": seconds("--max-stop", given, at_least_s=1.0)}
+
+
 def run_options(
     timeout: str = "", *, wait: object = None, asks: bool = True
 ) -> Callable[[Callable[..., int]], Callable[..., int]]:
@@ -96,14 +114,14 @@ def run_options(
         ("yes", Yes, False),
         ("dry_run", DryRun, False),
         ("wait", wait, True),
-        ("timeout", timeout and Timeout, timeout),
+        ("timeout", timeout and stall_timeout(timeout), None),
         ("output", Output, Format.TABLE),
     )
 
     def decorate(function: Callable[..., int]) -> Callable[..., int]:
         @wraps(function)
         def command(*, yes: bool, dry_run: bool, output: Format, wait: bool = True, **own: Any) -> int:
-            timeout_s = seconds("--timeout", own.pop("timeout")) if timeout else 0.0
+            timeout_s = timeout_of(own.pop("timeout"), timeout) if timeout else 0.0
             return function(RunOptions(yes or not asks, dry_run, wait, timeout_s, output), **own)
 
         _, *parameters = signature(function).parameters.values()

@@ -194,6 +194,8 @@ class ClusterView:
     """the state format; only versions that support it can take part"""
     operation: Operation | None
     """the operation in progress"""
+    progressing: bool
+    """a member or a linked cluster advances in work such as a checkpoint, a recovery or a copy"""
     last_change: HistoryEntry | None
     pause: Rest | None
     """set while automatic failover and restarts are paused"""
@@ -256,6 +258,7 @@ def cluster_view(
         can_lose=spare,
         problems=found,
         notices=advice,
+        progressing=bool(published.progress.progressing(now_s)),
         system_identifier=state.system_identifier,
         primary=state.primary,
         epoch=held.epoch if held is not None else 0,

@@ -19,6 +19,7 @@ from appliance.ha.model.checks import Check
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.replicas import ReplicaRole
 from appliance.ha.model.reports import Report, ReportSeen
+from appliance.ha.model.waiting import ProgressClock
 from appliance.status.raft import RaftView
 
 
@@ -165,6 +166,7 @@ class NodeSnapshot:
     """age of the last confirmed renewal or report round trip to the Raft leader, as of `taken_s`"""
     meter: Meter = field(default_factory=Meter)
     recent: Recent = field(default_factory=Recent)
+    progress: ProgressClock = field(default_factory=ProgressClock)
 
 
 @frozen

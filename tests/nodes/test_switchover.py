@@ -79,6 +79,7 @@ def test_a_switchover_ends_though_something_of_the_old_primary_outlives_sigkill(
                 with disk.frozen():
                     done = cluster["n2"].command("switchover", "--yes")
                     assert done.returncode == 0, done
+                    assert "was killed because" in done.stdout
                     new = cluster.primary()
                     ledger.wait_for_writes(10, [new])
                     (noted,) = old.logged("action.done", action="NoteFenced", rule="hand_over")

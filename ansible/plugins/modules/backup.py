@@ -17,9 +17,9 @@ options:
     type: bool
     default: false
   timeout:
-    description: Seconds to wait for the restart, and for the first backup.
+    description: Seconds to wait for the restart, and for the first backup. 0 waits for as long as they run.
     type: int
-    default: 3600
+    default: 0
 """
 
 import time
@@ -73,6 +73,10 @@ def restart(module, view, options):
     cli.change(module, "restart", "--pending", *(["--rolling"] if can_switch else []), *options)
 
 
+def run_options(limit_s):
+    return ("--reason=ansible", *([f"--timeout={limit_s}s"] if limit_s else []))
+
+
 def prepare_standby_site(module, view):
     """Restart for archive_mode now, so that the site needs no restart after it has taken over. Return if changed."""
     changed = not view.get("backup") or needs_restart(view)
@@ -81,13 +85,13 @@ def prepare_standby_site(module, view):
             enable(module)
             cli.change(module, "reload", "--reason=ansible")
         if needs_restart(view := status(module)):
-            restart(module, view, ("--reason=ansible", f"--timeout={module.params['timeout']}s"))
+            restart(module, view, run_options(module.params["timeout"]))
     return enable_second(module, view) or changed
 
 
 def first_backup(module, limit_s, *, second=False):
     """Restart PostgreSQL if needed. Repeat a failed backup once, so that its error is current."""
-    options = ("--reason=ansible", f"--timeout={limit_s}s")
+    options = run_options(limit_s)
     restarted, began_s = False, time.monotonic()
     active_s = began_s
     while True:
@@ -103,7 +107,7 @@ def first_backup(module, limit_s, *, second=False):
         elif backup.get("last_backup") and not backup["last_backup"]["ok"]:
             cli.change(module, "backup", "now", *(["--repo", "2"] if second else []), *options)
             active_s = time.monotonic()
-        if time.monotonic() > min(began_s + limit_s, active_s + IDLE_LIMIT_S):
+        if time.monotonic() > min(began_s + (limit_s or float("inf")), active_s + IDLE_LIMIT_S):
             problems = "; ".join(f"{problem['message']} ({problem['hint']})" for problem in view["problems"])
             where = " in the second repository" if second else ""
             module.fail_json(msg=f"there is no backup{where} yet: {problems or view['summary']}")
@@ -111,7 +115,7 @@ def first_backup(module, limit_s, *, second=False):
 
 
 def main():
-    options = {"second": {"type": "bool", "default": False}, "timeout": {"type": "int", "default": 3600}}
+    options = {"second": {"type": "bool", "default": False}, "timeout": {"type": "int", "default": 0}}
     module = AnsibleModule({**cli.OPTIONS, **options}, supports_check_mode=True)
     view = status(module)
     if view.get("standby") and view.get("site"):

@@ -36,6 +36,10 @@ options:
     description: Seconds to wait. The task then fails and reports what is missing.
     type: int
     default: 30
+  since_progress:
+    description: Count O(timeout) from the last progress of a copy, a recovery or similar work.
+    type: bool
+    default: false
 """
 
 import time
@@ -123,6 +127,7 @@ def main():
         "fit": {"type": "bool", "default": False},
         "synchronous": {"type": "int", "default": 0},
         "timeout": {"type": "int", "default": 30},
+        "since_progress": {"type": "bool", "default": False},
     }
     module = AnsibleModule({**cli.OPTIONS, **options}, supports_check_mode=True)
     wait_for, until_s = module.params["wait_for"], time.monotonic() + module.params["timeout"]
@@ -132,6 +137,8 @@ def main():
         reasons += _missing_for_service(module, view) if view else ()
         if wait_for == "nothing" or not reasons:
             break
+        if module.params["since_progress"] and view and view.get("progressing"):
+            until_s = time.monotonic() + module.params["timeout"]
         if time.monotonic() > until_s:
             module.fail_json(msg=f"the cluster is not ready: {'; '.join(reasons)}")
         time.sleep(0.5)

@@ -125,6 +125,15 @@ class Dispatcher:
         """Return the operation once it has ended or the timeout expires, or None if this node does not know it."""
         return await self._until(lambda: self._ended(operation), limit_s) or find(self.gateway.published(), operation)
 
+    async def follow_progress(self, operation: str, limit_s: float) -> Operation | None:
+        """Like `follow`, but the timeout counts from the members' last progress."""
+        left_s = limit_s
+        while (found := await self.follow(operation, left_s)) is not None and not found.phase.ended:
+            idle_s = self.gateway.published().progress.idle_s(self.gateway.now_s())
+            if (left_s := limit_s - min(idle_s.values(), default=limit_s)) <= 0:
+                break
+        return found
+
     async def seen(self, operation: str, limit_s: float) -> Operation | None:
         """Wait until this node has applied the start of an operation that the Raft leader has accepted."""
         return await self._until(lambda: find(self.gateway.published(), operation), limit_s)

@@ -117,7 +117,7 @@ async def _move(caller: Caller, leader: str, candidate: str, due_unix_s: float |
         raise _not_accepted(kind, reply)
     if due_unix_s is not None:
         return Text(202, "Switchover scheduled")
-    ended = await caller.dispatcher.follow(operation, RESULT_LIMIT_S)
+    ended = await caller.dispatcher.follow_progress(operation, RESULT_LIMIT_S)
     if ended is None or not ended.phase.ended:
         return Text(503, f"{kind.capitalize()} status unknown")
     if ended.phase is not Phase.DONE:
@@ -153,7 +153,7 @@ async def _restart(caller: Caller, body: Body) -> Text:
         raise _Refused(503, f"restart is not possible: {reply.message}")
     if due_unix_s is not None:
         return Text(202, "Restart scheduled")
-    ended = await caller.dispatcher.follow(operation, RESTART_LIMIT_S)
+    ended = await caller.dispatcher.follow_progress(operation, RESTART_LIMIT_S)
     done = ended is not None and ended.phase is Phase.DONE
     return Text(200, "restarted successfully") if done else Text(503, f"restart failed: {ended and ended.message}")
 

@@ -25,7 +25,14 @@ router = Router(prefix="/api/v1", dependencies=[TOKEN])
 async def switchover(asked: Submitted, body: SwitchoverBody = SwitchoverBody()) -> JSONResponse:
     """Switch over to another member without data loss, now or at the time given in `at`."""
     request = requests.Switchover(
-        body.to, body.source, _due(asked, body.at), body.allow_slot_loss, body.zone, body.no_hold, body.allow_unfit
+        body.to,
+        body.source,
+        _due(asked, body.at),
+        body.allow_slot_loss,
+        body.zone,
+        body.no_hold,
+        body.allow_unfit,
+        body.max_stop_s,
     )
     return await begin_operation(asked, request, body.reason)
 
@@ -45,7 +52,7 @@ async def failover(asked: Submitted, body: FailoverBody) -> JSONResponse:
 async def restart(asked: Submitted, body: RestartBody = RestartBody()) -> JSONResponse:
     """Restart PostgreSQL on one member at a time. Each must be running again before the next one stops."""
     whose = RestartWish(body.members, body.role, body.pending, body.below_version, body.rolling, body.timeout_s)
-    return await begin_operation(asked, requests.Restart(whose, _due(asked, body.at)), body.reason)
+    return await begin_operation(asked, requests.Restart(whose, _due(asked, body.at), body.max_stop_s), body.reason)
 
 
 @router.post("/reinits", status_code=202, response_model=None, responses=BEGUN)

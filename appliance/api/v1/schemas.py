@@ -95,6 +95,11 @@ class BootstrapBody(ReasonBody):
     standby_of: Annotated[Name, Field(description="Copy this linked site instead of running initdb.")] = ""
 
 
+_MaxStop = Annotated[
+    float, Field(strict=True, ge=0, le=86400, description="Refuse a longer or unknown write stop. 0 means no limit.")
+]
+
+
 class SwitchoverBody(ReasonBody):
     to: Annotated[Name, Field(description="The new primary. Empty selects the best candidate.")] = ""
     source: _From = ""
@@ -103,6 +108,7 @@ class SwitchoverBody(ReasonBody):
     allow_unfit: Annotated[bool, Field(description="Accept that the member in `to` has a fault.")] = False
     no_hold: Annotated[bool, Field(description="In a Citus worker: the coordinator holds no statements.")] = False
     zone: Annotated[Name, Field(description="Instead of `to`: promote the best candidate in this zone.")] = ""
+    max_stop_s: _MaxStop = 0.0
 
 
 class RestartBody(ReasonBody):
@@ -118,8 +124,9 @@ class RestartBody(ReasonBody):
     ] = 0
     rolling: Annotated[bool, Field(description="Switch over instead of restarting the primary in place.")] = False
     timeout_s: Annotated[
-        float, Field(ge=0, le=86400, description="The timeout per member. 0 uses `primary_start_timeout`.")
+        float, Field(ge=0, le=86400, description="The timeout per member. 0 waits while the member progresses.")
     ] = 0.0
+    max_stop_s: _MaxStop = 0.0
     at: _At = None
 
 

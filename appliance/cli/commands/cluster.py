@@ -14,6 +14,7 @@ from appliance.cli.options import (
     DryRun,
     For,
     Interval,
+    MaxStop,
     Output,
     Reason,
     RunOptions,
@@ -21,11 +22,13 @@ from appliance.cli.options import (
     Wait,
     WaitForMember,
     Yes,
+    max_stop_field,
     moment,
     named,
     one_of,
     run_options,
     seconds,
+    timeout_of,
 )
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
@@ -70,7 +73,8 @@ def bootstrap(
     timeout: Annotated[
         str | None,
         typer.Option(
-            metavar="DURATION", help="Stop waiting after this time. Default: 120s, or 24h for a copy or a restore."
+            metavar="DURATION",
+            help="Stop waiting after this time. Default: after 120s without progress, or 24h for a copy or a restore.",
         ),
     ] = None,
     output: Output = Format.TABLE,
@@ -98,8 +102,7 @@ def bootstrap(
         }
     elif any((to, to_lsn, to_name, latest, timeline, backup, allow_damage, with_config)):
         raise CommandError(Code.USAGE, "a restore target needs --from-backup STANZA")
-    limit = timeout if timeout is not None else "24h" if body else "120s"
-    return bootstrap(seconds("--timeout", limit), wait, output, dry_run, body)
+    return bootstrap(timeout_of(timeout, "24h" if body else "120s"), wait, output, dry_run, body)
 
 
 def join(
@@ -207,6 +210,7 @@ def switchover(
     ] = False,
     at: At = "",
     reason: Reason = "",
+    max_stop: MaxStop = None,
 ) -> int:
     """Move the primary role to a standby without data loss.
 
@@ -218,9 +222,10 @@ def switchover(
         raise CommandError(Code.USAGE, "--zone needs a zone name; see `appliance zones`")
     body = {"to": named("--to", to), "from": named("--from", source), "reason": reason, "at": moment("--at", at)}
     newer = targets.accepted(allow_slot_loss=allow_slot_loss, zone=zone, no_hold=no_hold, allow_unfit=allow_unfit)
+    newer = {**newer, **max_stop_field(max_stop)}
     target = to or (f"the best candidate in zone {zone}" if zone else "the best candidate")
     when = f"At {body['at']}, stop" if body["at"] else "Stop"
-    question = f"{when} writes for about a second and make {target} the primary?"
+    question = f"{when} writes and make {target} the primary?"
     return carry_out(ChangeRequest("switchover", "/api/v1/switchovers", body | newer, question), manner)
 
 
@@ -252,6 +257,7 @@ def restart(
     ] = False,
     at: At = "",
     reason: Reason = "",
+    max_stop: MaxStop = None,
 ) -> int:
     """Restart PostgreSQL on members, one at a time.
 
@@ -265,7 +271,7 @@ def restart(
 
     names = without_cluster([named("MEMBER", name) for name in members or ()])
     chosen = Selection(names, all_members or bool(members and not names), role, pending, below_version, any_one)
-    return restart(chosen, rolling, reason, moment("--at", at), manner)
+    return restart(chosen, rolling, reason, moment("--at", at), manner, **max_stop_field(max_stop))
 
 
 @run_options("24h", wait=Wait)

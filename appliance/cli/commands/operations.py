@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import Output, RunOptions, Timeout, run_options, seconds
+from appliance.cli.options import Output, RunOptions, run_options, timeout_of
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Track or cancel operations, such as switchovers.", no_args_is_help=True)
@@ -39,7 +39,10 @@ def wait(
     operation: Annotated[
         str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance operations list`.")
     ],
-    timeout: Timeout = "60s",
+    timeout: Annotated[
+        str | None,
+        typer.Option(metavar="DURATION", help="Stop waiting after this time. Default: after 60s without progress."),
+    ] = None,
     output: Output = Format.TABLE,
 ) -> int:
     """Wait for an operation to finish.
@@ -50,7 +53,7 @@ def wait(
     from appliance.cli.handlers import history
     from appliance.cli.handlers.operation import wait
 
-    return wait(history.operation_id(operation), seconds("--timeout", timeout), output)
+    return wait(history.operation_id(operation), timeout_of(timeout, "60s"), output)
 
 
 @app.command()

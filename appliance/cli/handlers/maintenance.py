@@ -2,10 +2,12 @@
 
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 from appliance.cli.client.api import Client, Document, connect
+from appliance.cli.client.deadline import Deadline
 from appliance.cli.handlers.config import as_typed
-from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, submit
+from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, show_work, submit
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, emit
@@ -87,17 +89,16 @@ def _path(member: str, what: str) -> str:
     return f"/api/v1/members/{member}/{what}"
 
 
-@waiting("waiting until the member can be stopped")
 def _may_stop(client: Client, member: str, timeout_s: float) -> bool:
-    until_s = time.monotonic() + timeout_s
-    while time.monotonic() < until_s:
-        try:
-            members = client.cluster()["members"]
-        except CommandError:
-            members = []
-        if any(m["name"] == member and m["may_stop"] for m in members):
-            return True
-        time.sleep(LOOK_S)
+    deadline = Deadline(timeout_s)
+    with waiting("waiting until the member can be stopped") as bar:
+        while not deadline.passed:
+            with suppress(CommandError):
+                deadline.observe(view := client.cluster())
+                show_work(bar, view)
+                if any(m["name"] == member and m["may_stop"] for m in view["members"]):
+                    return True
+            time.sleep(LOOK_S)
     return False
 
 

@@ -19,6 +19,7 @@ from appliance.cli.client.api import (
     leader_of,
     unknown,
 )
+from appliance.cli.client.deadline import Deadline, StallLimit
 from appliance.cli.client.http import Answer
 from appliance.cli.handlers.check_table import check_lines, refused
 from appliance.cli.options import RunOptions
@@ -29,6 +30,9 @@ from appliance.frozen import frozen
 from appliance.words import escaped
 
 LOOK_S = 0.1
+_STATUS_EVERY_S = 1.0
+_PRINT_EVERY_S = 10.0
+"""Without a terminal, lines replace the progress bar."""
 _NO_WRITES = {"primary.opening", "primary.silent", "primary.not_writable", "primary.gated", "sync.blocked"}
 
 
@@ -79,20 +83,21 @@ def conclude(client: Client, answer: Answer, operation: str, manner: RunOptions)
 
 def completed(client: Client, operation: str, timeout_s: float) -> Document:
     """Follow an operation until its promise is true. Fail with exit code 1 if it fails or is cancelled."""
-    deadline_s = time.monotonic() + timeout_s
+    deadline = Deadline(timeout_s)
     ended = _succeeded(follow(client, operation, timeout_s))
     if ended["kind"] == "switchover":
-        _await_writes(client, operation, deadline_s)
+        _await_writes(client, operation, deadline)
     return ended
 
 
-def _await_writes(client: Client, operation: str, deadline_s: float) -> None:
+def _await_writes(client: Client, operation: str, deadline: Deadline) -> None:
     """A switchover is done at the promotion. Commits also need the connection gate and the synchronous standbys."""
     while not (view := _fetch(client, "cluster")).get("standby"):
         if not (reason := _why_no_writes(view)):
             say(sys.stderr, f"  {view['primary']} accepts writes; the old primary rejoins in the background")
             return
-        if time.monotonic() > deadline_s:
+        deadline.observe(view, "promoted")
+        if deadline.passed:
             raise unknown(operation, f"the new primary was promoted, but writes have not resumed: {reason}")
         time.sleep(LOOK_S)
 
@@ -187,8 +192,8 @@ def typed(prompt: str) -> str:
 
 def follow(client: Client, operation: str, timeout_s: float) -> dict[str, Any]:
     """Print an operation's phases to stderr until it finishes, then return it."""
-    deadline_s = time.monotonic() + timeout_s
-    shown = 0
+    deadline = Deadline(timeout_s)
+    shown, read_s, printed_s = 0, time.monotonic(), time.monotonic()
     try:
         with waiting(operation) as bar:
             while True:
@@ -198,29 +203,50 @@ def follow(client: Client, operation: str, timeout_s: float) -> dict[str, Any]:
                 shown = max(shown, len(marks))
                 if document.get("phase") in {"done", "failed", "cancelled"}:
                     return document
-                if time.monotonic() > deadline_s:
-                    raise unknown(operation, f"the operation did not finish within {timeout_s:g} s")
-                if document and sys.stderr.isatty():
-                    _show_progress(bar, client, document)
+                if document and (sys.stderr.isatty() or time.monotonic() - read_s > _STATUS_EVERY_S):
+                    view, read_s = _fetch(client, "cluster"), time.monotonic()
+                    member = _show_progress(bar, view, document)
+                    deadline.observe(view, (shown, (member.get("copying") or {}).get("done_bytes")) if view else None)
+                    if _works(member) and not sys.stderr.isatty() and read_s - printed_s > _PRINT_EVERY_S:
+                        say(sys.stderr, escaped(f"  {bar.words}"))
+                        printed_s = read_s
+                if deadline.passed:
+                    since = " of its last progress" if isinstance(timeout_s, StallLimit) else ""
+                    raise unknown(operation, f"the operation did not finish within {timeout_s:g} s{since}")
                 time.sleep(LOOK_S)
     except KeyboardInterrupt:
         message = f"stopped waiting, but the operation continues; see `appliance operations show {operation}`"
         raise CommandError(Code.INTERRUPTED, message) from None
 
 
-def _show_progress(bar: Bar, client: Client, operation: Document) -> None:
-    """Update the bar from the bytes copied by a base backup, or else from the number of finished steps."""
-    steps = operation["steps"]
-    to_come = [step["member"] for step in steps if not step["done"]]
+def _show_progress(bar: Bar, view: Document, operation: Document) -> Document:
+    """Update the bar from the work of the member that the operation waits for, and return that member."""
+    steps, members = operation["steps"], [each for each in view.get("members", []) if each["doing"]]
+    names = [step["member"] for step in steps if not step["done"]][:1]
     if task := operation.get("task"):
-        to_come = [name for name in (task["member"] or _fetch(client, "cluster").get("primary"),) if name]
-    member = _fetch(client, f"members/{to_come[0]}") if to_come else {}
-    if operation["kind"] in {"upgrade", "verify", "repair"}:
-        members = (each for each in _fetch(client, "cluster").get("members", []) if each["doing"])
-        member = max(members, key=lambda each: (bool(each["progress"]), each["role"] == "primary"), default={})
+        names = [(operation["phase"] != "stopping" and task["member"]) or view.get("primary")]
+    if names:
+        members = [each for each in members if each["name"] in names]
+    elif operation["kind"] not in {"upgrade", "verify", "repair"}:
+        members = [each for each in members if each.get("activity")]
+    member: Document = max(members, key=lambda each: (_works(each), each["role"] == "primary"), default={})
     bar.words = f"{member['name']}: {member['doing']}" if member else f"{operation['kind']}: {operation['phase']}"
     done = sum(step["done"] for step in steps) / len(steps) if len(steps) > 1 else None
+    if (activity := member.get("activity")) and activity["total_bytes"]:
+        done = min(1.0, activity["done_bytes"] / activity["total_bytes"])
     _advance(bar, member.get("copying"), done)
+    return member
+
+
+def _works(member: Document) -> bool:
+    return bool(member.get("progress") or member.get("activity"))
+
+
+def show_work(bar: Bar, view: Document) -> None:
+    """Update the bar of a command that follows no operation."""
+    show_copying(bar, view)
+    if working := [member for member in view.get("members", []) if _works(member)]:
+        bar.words = "; ".join(f"{member['name']}: {member['doing']}" for member in working)
 
 
 def show_copying(bar: Bar, view: Document) -> None:
@@ -321,9 +347,9 @@ def wait_for_primary(client: Client, timeout_s: float, operation: str, bar: Bar)
 
     Return the cluster status, or None on timeout. Raise CommandError if this bootstrap has failed.
     """
-    deadline_s = time.monotonic() + timeout_s
+    deadline = Deadline(timeout_s)
     shown = ""
-    while time.monotonic() < deadline_s:
+    while not deadline.passed:
         try:
             view = client.cluster()
         except CommandError:
@@ -331,6 +357,7 @@ def wait_for_primary(client: Client, timeout_s: float, operation: str, bar: Bar)
         if view and not [p for p in view["problems"] if p["severity"] == "critical"] and leader_of(view):
             return view
         expect_bootstrap(view, operation)
+        deadline.observe(view)
         show_copying(bar, view)
         doing = "; ".join(f"{m['name']}: {m['doing']}" for m in view.get("members", []) if m["doing"])
         if doing and doing != shown:

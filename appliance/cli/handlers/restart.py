@@ -64,7 +64,7 @@ def _one_of(chosen: Selection, *, now: bool) -> Selection:
     return replace(chosen, members=[secrets.choice(found)], all_members=False)
 
 
-def restart(chosen: Selection, rolling: bool, reason: str, at: str | None, manner: RunOptions) -> int:
+def restart(chosen: Selection, rolling: bool, reason: str, at: str | None, manner: RunOptions, **newer: float) -> int:
     if not (chosen.members or chosen.all_members or chosen.pending or chosen.role or chosen.any_one):
         raise CommandError(Code.USAGE, "no members selected; name them, or use --all, --pending or --role")
     if chosen.members and chosen.all_members:
@@ -79,6 +79,7 @@ def restart(chosen: Selection, rolling: bool, reason: str, at: str | None, manne
         "rolling": rolling,
         "at": at,
         "reason": reason,
+        **newer,
     }
     question = "Restart PostgreSQL on the selected members, one at a time?"
     return carry_out(ChangeRequest("restart", "/api/v1/restarts", body, question), manner)

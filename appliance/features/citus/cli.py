@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from appliance.cli.client.api import Client, Document, connect, expect_features
+from appliance.cli.client.deadline import Deadline
 from appliance.cli.handlers.operation import ChangeRequest, request
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
@@ -89,7 +90,7 @@ def _follow(
     if not manner.wait:
         _show(first["citus"], manner.output, "accepted; see `appliance citus status`")
         return None
-    view, shown, until_s = first, list[str](), time.monotonic() + manner.timeout_s
+    view, shown, deadline = first, list[str](), Deadline(manner.timeout_s)
     try:
         with waiting("moving shards") as bar:
             while not is_over(view["citus"]):
@@ -99,7 +100,8 @@ def _follow(
                 lines = [job_line(job) for job in jobs]
                 lines += [each["message"] for each in view["problems"] if each["code"].startswith("citus.")]
                 say(sys.stderr, *(f"  {escaped(line)}" for line in lines if line not in shown))
-                if time.monotonic() > until_s:
+                deadline.observe(view, sum(job["done"] for job in jobs))
+                if deadline.passed:
                     raise CommandError(Code.UNKNOWN, f"not finished within {manner.timeout_s:g} s, but {_CONTINUES}")
                 shown = lines
                 time.sleep(_POLL_S)

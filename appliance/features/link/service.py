@@ -23,6 +23,7 @@ from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check
 from appliance.ha.model.link_messages import JOINT, Answer, Watch
 from appliance.ha.model.requests import Request
+from appliance.ha.model.waiting import ProgressClock
 from appliance.node.features.service import Job, LinkConnection, Node, Runtime, Service
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, PROPOSE_LIMIT_S
 from appliance.node.runtime.clock import boottime_s, wall_s, wall_time
@@ -59,11 +60,12 @@ class LinkService(Service):
         self._changes, self._joints = Changes(), Joints(node, runtime)
         self._news: object = None
         self._cards: tuple[ClusterState | None, dict[str, Card]] = (None, {})
+        self._progress = ProgressClock()
         self._up: set[str] = set()
         self._logged_s = -_LOG_EVERY_S
 
     def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
-        state = snapshot.state
+        state, self._progress = snapshot.state, snapshot.progress
         links = {link.id: link for link in state.links.values() if link.card is not None}
         if not (links or self.watchers) or self._own is None:
             return
@@ -148,7 +150,8 @@ class LinkService(Service):
         if view.state.format < JOINT_SINCE_FORMAT:
             return answer
         standing = view.state.joint.standing if view.state.joint and link.id in view.state.joint.links else None
-        return replace(answer, capabilities=(*answer.capabilities, JOINT), joint=standing)
+        working = bool(self._progress.progressing(boottime_s()) - {link.id})
+        return replace(answer, capabilities=(*answer.capabilities, JOINT), joint=standing, working=working)
 
     def _use(self, link: Link, accept: Accept) -> Answer | Declined:
         """Check the secret here first, so that a stranger adds nothing to the log."""

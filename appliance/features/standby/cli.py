@@ -6,7 +6,8 @@ from contextlib import suppress
 from urllib.parse import urlencode
 
 from appliance.cli.client.api import Document, connect, expect_features
-from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, request, show_copying
+from appliance.cli.client.deadline import Deadline
+from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, request, show_work
 from appliance.cli.handlers.standby_lines import source_words
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
@@ -145,16 +146,17 @@ def _change(
 
 def wait_until(what: str, is_done: Callable[[Document], bool], manner: RunOptions) -> Document:
     """On timeout, fail with exit code 5. The cluster keeps trying."""
-    client, until_s, problems = connect(), time.monotonic() + manner.timeout_s, []
+    client, deadline, problems = connect(), Deadline(manner.timeout_s), []
     with waiting(f"waiting for {what}") as bar:
         while True:
             with suppress(CommandError):
                 view = client.cluster()
-                show_copying(bar, view)
+                deadline.observe(view)
+                show_work(bar, view)
                 if view["quorum"] and is_done(view):
                     return view
                 problems = [problem["message"] for problem in view["problems"]]
-            if time.monotonic() > until_s:
+            if deadline.passed:
                 message = f"{what} has not finished after {manner.timeout_s:g} s; see `appliance status`"
                 raise CommandError(Code.UNKNOWN, message, problems)
             time.sleep(LOOK_S)

@@ -4,7 +4,8 @@ import time
 from contextlib import suppress
 
 from appliance.cli.client.api import Document, connect, expect_features
-from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, submit
+from appliance.cli.client.deadline import Deadline
+from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, show_work, submit
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit
@@ -40,10 +41,12 @@ def take_out(zone: str, reason: str, manner: RunOptions) -> int:
     view = submit(ChangeRequest("zones out", _path(zone, "out"), {"reason": reason}, question), manner)
     if view is None:
         return Code.DONE
-    client, until_s = connect(), time.monotonic() + manner.timeout_s
-    with waiting(f"waiting until zone {zone} can be stopped"):
+    client, deadline = connect(), Deadline(manner.timeout_s)
+    with waiting(f"waiting until zone {zone} can be stopped") as bar:
         while needed := _still_needed(view, zone):
-            if time.monotonic() > until_s:
+            deadline.observe(view)
+            show_work(bar, view)
+            if deadline.passed:
                 message = f"zone {zone} is out, but the cluster still needs {', '.join(needed)}; see `appliance status`"
                 raise CommandError(Code.UNKNOWN, message)
             time.sleep(LOOK_S)

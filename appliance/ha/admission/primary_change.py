@@ -9,9 +9,10 @@ from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import acceptance_checks, stopped_check, switchover_winner
 from appliance.ha.election.eligibility import confirmed_check, failover_checks, switchover_checks
 from appliance.ha.model import conflicts, requests
-from appliance.ha.model.checks import Check
+from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.conflicts import Conflicts
 from appliance.ha.model.situation import Situation
+from appliance.ha.model.write_stop import estimate_of, stop_check
 
 _Known = RequestContext | Situation
 
@@ -20,7 +21,14 @@ def check_switchover(request: requests.Switchover, context: RequestContext) -> t
     if context.state.standby_leader is not None:
         return standby_leader.checks(request, context)
     checks = requested_checks(request, context)
+    if request.due_unix_s is None and refusal(checks) is None:
+        checks += (write_stop_check(request, context, checks),)
     return checks if request.to or request.zone else (*checks, *_expected_target(context, checks))
+
+
+def write_stop_check(request: requests.Switchover, context: _Known, checks: tuple[Check, ...]) -> Check:
+    estimate = estimate_of(context.reports.get(context.state.primary or ""))
+    return stop_check(estimate, request.max_stop_s, (context.reports[name].report for name in _ready(checks)))
 
 
 def requested_checks(request: requests.Switchover, context: _Known) -> tuple[Check, ...]:

@@ -22,6 +22,7 @@ from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import Conflicts, Outcome
 from appliance.ha.model.observation import Pending
 from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config
+from appliance.ha.model.write_stop import estimate_of, stop_check
 
 _NOT_LESS_THAN_PRIMARY = frozenset(
     {
@@ -235,7 +236,11 @@ def cancel_checks(state: ClusterState, name: str) -> tuple[Check, ...]:
 def check_restart(request: requests.Restart, context: RequestContext) -> tuple[Check, ...]:
     if request.due_unix_s is not None:
         return schedule_checks(context.state, request.whose)
-    return restart_checks(context.state, context.reports, request.whose)
+    state, reports = context.state, context.reports
+    checks = restart_checks(state, reports, request.whose)
+    if state.primary is None or state.primary not in chosen(state, reports, request.whose):
+        return checks
+    return (*checks, stop_check(estimate_of(reports.get(state.primary)), request.max_stop_s))
 
 
 def restart_command(request: requests.Restart, context: RequestContext) -> StartOperation:

@@ -74,6 +74,7 @@ class Needs:
 ADMIN = Needs(Right.ADMIN)
 BACKUPS, BACKUPS_3 = Needs(format=2, code="backup.format"), Needs(format=3, code="backup.format")
 LINKS, ZONES = Needs(format=2, code="link.format"), Needs(format=2, code="zone.format")
+MAX_STOP = Needs(format=4).only("--max-stop", lambda request: request.max_stop_s)
 ALLOW_DAMAGE = BACKUPS_3.only("--allow-damage", lambda request: request.allow_damage)
 
 

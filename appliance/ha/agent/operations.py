@@ -6,11 +6,13 @@ from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
 from appliance.ha.agent.startup import origin
 from appliance.ha.agent.stop import (
+    is_checkpointed,
     stop_after_checkpoints,
 )
-from appliance.ha.model.actions import Decision, FeatureAction, NoteNeedsClone
+from appliance.ha.model.actions import Decision, FeatureAction, NoteNeedsClone, Propose
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume
+from appliance.ha.model.write_stop import refuse_restart
 
 
 def restart(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -23,6 +25,10 @@ def restart(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
         return None
     if is_writable(seen) and may_resume(state, seen) is None:
         return None
+    if is_writable(seen) and seen.stopping_s is None and is_checkpointed(seen, operation.id):
+        estimate = seen.stop_estimate if seen.checkpointed_operation == operation.id else None
+        if (refusal := refuse_restart(operation, estimate)) is not None:
+            return Decision(refusal.detail, (Propose(refusal),))
     return stop_after_checkpoints(state, seen, policy, f"{operation.kind} {operation.id}", operation.id)
 
 

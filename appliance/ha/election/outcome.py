@@ -9,6 +9,7 @@ from appliance.cluster.values import Appointment, Position, Vote
 
 _SWITCHOVER, _FAILOVER, _REELECTION = "Planned switchover from", "Failover from", "Re-election of"
 _PROMOTION = "Promotion of the standby cluster to"
+NO_DATA_LOST, NO_COMMIT_LOST = "no data lost", "no acknowledged commit lost"
 _HEADLINES = (_SWITCHOVER, _FAILOVER, _REELECTION, _PROMOTION)
 
 
@@ -51,9 +52,9 @@ def _loss(state: ClusterState, held: Appointment, winner: Vote, votes: tuple[Vot
     if held.timeline == state.backups.restored_timeline:
         return "it continues with the restored data"
     if held.ended is not None and winner.position >= held.ended:
-        return "no data lost"
+        return NO_DATA_LOST
     if state.synchronous:
-        return "no acknowledged commit lost"
+        return NO_COMMIT_LOST
     return f"replication was asynchronous: {at_risk}{_known_gap(state, winner, votes)}"
 
 

@@ -20,6 +20,7 @@ from appliance.ha.election.ranking import (
     why_no_winner,
 )
 from appliance.ha.election.sync_selection import wanted_next
+from appliance.ha.leader.unclean_stop import with_kill
 from appliance.ha.model.predicates import free_timeline
 from appliance.ha.model.situation import Plan, Situation, in_vain, reported_position, silence_s
 
@@ -158,7 +159,7 @@ def appoint(now: Situation) -> Plan | None:
     if needless and not _accepts_loss(state):
         followers |= missing - {previous}  # their votes are not awaited, but the first commits must wait for them
     wanted = wanted_next(state, now.policy, choice.node, (name for name in followers if not ends(now, name)))
-    timeline, reason = free_timeline(state, now.reports), f"{summary}{notes}"
+    timeline, reason = free_timeline(state, now.reports), with_kill(now, choice, f"{summary}{notes}")
     command = Appoint(election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
     return Plan(f"{summary}; election {election.number}: {outcome.tally(state, choice, votes)}{notes}", (command,))
 

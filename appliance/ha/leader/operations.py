@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 from appliance.cluster.commands import RemoveMember, SetPause, SetTags
 from appliance.features.registry import FEATURES
 from appliance.ha.admission import api_tokens, bootstrap, config, maintenance, members, primary_change, restart
-from appliance.ha.admission.spec import ADMIN, ALLOW_DAMAGE, BACKUPS, BACKUPS_3, LINKS, ZONES, OperationSpec
+from appliance.ha.admission.spec import ADMIN, ALLOW_DAMAGE, BACKUPS, BACKUPS_3, LINKS, MAX_STOP, ZONES, OperationSpec
 from appliance.ha.leader import rolling
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import refusal
@@ -32,7 +32,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         primary_change.switchover_command,
         refused_by=refusal,
         conflicts=primary_change.conflicts_of,
-        needs=(ZONES.only("--zone", lambda request: request.zone),),
+        needs=(ZONES.only("--zone", lambda request: request.zone), MAX_STOP),
         constraints={
             "a scheduled switchover cannot use --allow-slot-loss or --allow-unfit": lambda request: (
                 request.due_unix_s and (request.allow_slot_loss or request.allow_unfit)
@@ -54,6 +54,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         restart.restart_command,
         rolling.RESTART.advance,
         conflicts=restart.restart_conflicts,
+        needs=(MAX_STOP,),
     ),
     OperationSpec(
         requests.Reinit,

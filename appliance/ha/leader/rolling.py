@@ -6,17 +6,19 @@ repeated, whichever process is killed in between.
 
 from collections.abc import Callable, Iterable
 
-from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginStep, EndStep, StartOperation
+from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginStep, Command, EndStep, StartOperation
 from appliance.cluster.records import NOTHING, Operation, OperationKind, Phase, Step
 from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
+from appliance.ha.admission.idempotency import with_request
 from appliance.ha.admission.primary_change import target_of
 from appliance.ha.admission.restart import chosen, lowered, order, restart_checks, rolls, undecided
 from appliance.ha.election.cascade import donor
 from appliance.ha.election.eligibility import describe, switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.switchover import begin_due
+from appliance.ha.leader.unclean_stop import kill_warning, step_warnings
 from appliance.ha.model.checks import first_failed, refusal
 from appliance.ha.model.damage import NEEDS_SPACE
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -24,6 +26,7 @@ from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_conf
 from appliance.ha.model.requests import Switchover
 from appliance.ha.model.situation import Plan, Situation, fresh
 from appliance.ha.model.waiting import standstill_s
+from appliance.ha.model.write_stop import max_stop_of
 
 HAND_OVER_WAIT_S = 30.0
 """A standby that was restarted a moment ago may have to catch up before it can take over."""
@@ -240,7 +243,10 @@ def _watch(rollout: Rollout, now: Situation, operation: Operation, step: Step) -
     seen = fresh(now, step.member)
     if seen is not None and rollout.current(seen.report) not in {"", step.replaces} and _back(now, seen.report):
         waited_s = now.leader.waits_s.get(operation.id, 0.0)
-        command = EndStep(operation.id, step.member, now.wall_time, f"{step.member} is back after {waited_s:.1f} s")
+        stopped = operation.kind is OperationKind.RESTART and step.replaces != NOTHING
+        warning = kill_warning(step.member, seen.report.killed) if stopped else ""
+        detail = f"{step.member} is back after {waited_s:.1f} s{warning}"
+        command = EndStep(operation.id, step.member, now.wall_time, detail)
         return Plan(f"{operation.kind} {operation.id}: {step.member} is back", (command,))
     if seen is not None and (failure := rollout.failure(now, seen.report)):
         return _end(now, operation, Phase.FAILED, failure)
@@ -282,7 +288,7 @@ def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | Non
     held = now.state.appointment
     if held is None or held.node != step.member:
         return None  # it is no longer the primary, and comes back as a standby anyway
-    command = StartOperation(
+    command: Command = StartOperation(
         id=name,
         kind=OperationKind.SWITCHOVER,
         requester=operation.requester,
@@ -291,9 +297,11 @@ def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | Non
         epoch=held.epoch,
         at=now.wall_time,
     )
+    if max_stop_s := max_stop_of(operation):
+        command = with_request(now.state, command, name, Switchover(max_stop_s=max_stop_s))
     return Plan(f"{operation.kind} {operation.id}: switching over from {step.member}", (command,))
 
 
 def _end(now: Situation, operation: Operation, phase: Phase, detail: str) -> Plan:
-    command = AdvanceOperation(operation.id, phase, now.wall_time, detail)
+    command = AdvanceOperation(operation.id, phase, now.wall_time, detail + step_warnings(operation))
     return Plan(f"{operation.kind} {operation.id}: {detail}", (command,))

@@ -1,16 +1,21 @@
 """The phases of a switchover or manual failover. Each step depends on the current state, not on earlier steps."""
 
+from collections.abc import Mapping
+
 from appliance.cluster import elections
 from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginScheduledTo, Requested
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
 from appliance.frozen import replace
-from appliance.ha.admission.primary_change import requested_checks, target_of
+from appliance.ha.admission.primary_change import requested_checks, target_of, write_stop_check
 from appliance.ha.election.eligibility import describe, failover_checks
 from appliance.ha.election.ranking import choose, counted_votes, why_no_winner
 from appliance.ha.leader.citus_hold import after_hold, needs_hold
+from appliance.ha.leader.unclean_stop import result_of_move
 from appliance.ha.model.checks import Check, refusal
+from appliance.ha.model.lag import replay_left_s
+from appliance.ha.model.reports import Report, ReportSeen
 from appliance.ha.model.requests import Switchover, request_of
 from appliance.ha.model.situation import Plan, Situation, fresh
 from appliance.ha.model.waiting import standstill_s
@@ -19,6 +24,7 @@ CHECKPOINT_WAIT_S = 10.0
 """Before the stop: how long to wait while neither the checkpoints nor a candidate's replay progress."""
 ELECTING_LIMIT_S = 30.0
 """A switchover or failover fails if no member is elected within this time, or within two ttl if that is longer."""
+_REPLAYED_S = 0.5
 _TRANSIENT = frozenset({"candidate.lagging", "candidate.replay", "candidate.slots"})
 
 
@@ -66,10 +72,11 @@ def _after_appointment(now: Situation, operation: Operation) -> tuple[Phase, str
     held = now.state.appointment
     assert held is not None
     if held.opened:
+        summary = f"{held.node} is primary on timeline {held.timeline}"
         if operation.target == held.node or (not operation.target and held.node != operation.source):
-            return (Phase.DONE, f"{held.node} is primary on timeline {held.timeline}")
+            return result_of_move(now.state, operation, summary)
         wanted = operation.target or "another member"
-        return (Phase.FAILED, f"{held.node} is primary on timeline {held.timeline}, not {wanted}")
+        return (Phase.FAILED, result_of_move(now.state, operation, f"{summary}, not {wanted}")[1])
     if operation.phase in {Phase.REQUESTED, Phase.STOPPING, Phase.ELECTING}:
         return (Phase.PROMOTING, f"{held.node} was elected as primary of epoch {held.epoch}")
     # If the winner is lost before it accepts writes, the next election may still choose the operation's target.
@@ -81,29 +88,45 @@ def _may_stop(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
     if not operation.source:
         return None
     source = fresh(now, operation.source)
-    stalled_s = standstill_s(now, now.leader.phase_s, (operation.source, *candidates(now.state, operation.target)))
+    stalled_s = standstill_s(now, now.leader.phase_s, awaited_members(now.state, operation))
     if source is None:
         # In a failover the primary may be down, and its lease then expires. A switchover needs it running.
         waits = operation.kind is OperationKind.FAILOVER or stalled_s <= CHECKPOINT_WAIT_S
         return None if waits else (Phase.FAILED, f"{operation.source} is not reporting")
-    failed = refusal(_checks_again(now, operation))
+    failed = refusal(checks := _checks_again(now, operation))
     if failed is not None:
         # One late report must not waste minutes of checkpoints.
         may_pass = failed.code in _TRANSIENT or now.leader.phase_s > CHECKPOINT_WAIT_S
         catches_up = may_pass and stalled_s <= CHECKPOINT_WAIT_S
         return None if catches_up else (Phase.FAILED, f"{failed.code}: {describe(failed)}")
-    if needs_hold(now.state, now.policy, operation):  # the primary asks for it after its checkpoint
-        return after_hold(operation, now.policy, source.report, stalled_s - CHECKPOINT_WAIT_S)
-    if source.report.checkpointed_operation == operation.id:
-        return (Phase.STOPPING, "checkpoint complete")
-    if stalled_s > CHECKPOINT_WAIT_S:
-        return (Phase.STOPPING, f"no checkpoint completed within {now.leader.phase_s:.0f} s; shutdown may take longer")
-    return None
+    checkpointed = source.report.checkpointed_operation == operation.id
+    if needs_hold(now.state, now.policy, operation):  # the primary asks for it once `is_prepared` holds
+        step = after_hold(operation, now.policy, source.report, stalled_s - CHECKPOINT_WAIT_S)
+    elif stalled_s > CHECKPOINT_WAIT_S or is_prepared(now.state, operation, source.report, now.reports):
+        late = f"no checkpoint completed within {now.leader.phase_s:.0f} s; shutdown may take longer"
+        step = (Phase.STOPPING, "checkpoint complete" if checkpointed else late)
+    else:
+        return None
+    if step is None or step[0] is Phase.FAILED or operation.kind is OperationKind.FAILOVER:
+        return step
+    request = _request(now, operation)
+    if request.max_stop_s and not checkpointed:
+        return (Phase.FAILED, "operation.stop: no checkpoint has completed, so writes may stop longer than --max-stop")
+    stop = write_stop_check(request, now, checks)
+    return step if stop.ok else (Phase.FAILED, f"{stop.code}: {stop.detail}")
 
 
-def candidates(state: ClusterState, target: str) -> list[str]:
-    others = (name for name in state.members if name != state.primary)
-    return [target] if target else [name for name in others if elections.excluded(state, name) is None]
+def awaited_members(state: ClusterState, operation: Operation) -> tuple[str, ...]:
+    """Return the primary, and then the members that may replace it."""
+    others = (name for name in state.members if name != operation.source and elections.excluded(state, name) is None)
+    return (operation.source, operation.target) if operation.target else (operation.source, *others)
+
+
+def is_prepared(state: ClusterState, operation: Operation, primary: Report, reports: Mapping[str, ReportSeen]) -> bool:
+    """Return whether the primary's checkpoints have ended, and a candidate has next to nothing left to replay."""
+    candidates = (reports[name].report for name in awaited_members(state, operation)[1:] if name in reports)
+    replay_s = min((replay_left_s(report) for report in candidates if report.streaming), default=0.0)
+    return primary.checkpointed_operation == operation.id and replay_s <= _REPLAYED_S
 
 
 def _checks_again(now: Situation, operation: Operation) -> tuple[Check, ...]:

@@ -29,6 +29,7 @@ from appliance.ha.model.situation import Plan, Situation, fresh, silence_s
 from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen
 from appliance.ha.model.upgrade import UpgradeStep as Step
 from appliance.ha.model.waiting import standstill_s
+from appliance.ha.model.write_stop import estimate_of
 
 _PREPARE_LIMIT_S = 900.0
 _STRAGGLER_S = 5.0
@@ -59,6 +60,14 @@ def stopped_directory(reports: Mapping[str, ReportSeen], name: str) -> Stopped |
 def kept_lag_bytes(state: ClusterState, reports: Mapping[str, ReportSeen]) -> int | None:
     seen = reports.get(state.primary or "")
     return seen.report.upgrade.kept_lag_bytes if seen and seen.age_s <= FRESH_S and seen.report.upgrade else None
+
+
+def shutdowns_s(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tuple[float, list[str]]:
+    """Return the time in which the primary and then the standbys stop, and the members without an estimate."""
+    estimates = {member.name: estimate_of(reports.get(member.name)) for member in data_members(state)}
+    known_s = {name: estimate.shutdown_s for name, estimate in estimates.items() if estimate is not None}
+    unmeasured = sorted(estimates.keys() - known_s.keys())
+    return known_s.pop(state.primary or "", 0.0) + max(known_s.values(), default=0.0), unmeasured
 
 
 def rollback_obstacle(state: ClusterState, reports: Mapping[str, ReportSeen], upgrade: Upgrade) -> str:
@@ -98,9 +107,22 @@ def _prepare(now: Situation, upgrade: Upgrade) -> Plan | None:
     if problem := _problem(now, upgrade, names, Step.PREPARE):
         return _fail(upgrade, problem)
     if all(fresh(now, name) and Step.PREPARE in _own(now, upgrade, name).record.done for name in names):
-        return _advance(now, upgrade, "stopping PostgreSQL on all members")
+        return _begin_stop(now, upgrade)
     late = _stalled_s(now, upgrade) > _PREPARE_LIMIT_S
     return _fail(upgrade, f"not every member was ready after {_PREPARE_LIMIT_S:g} s") if late else None
+
+
+def _begin_stop(now: Situation, upgrade: Upgrade) -> Plan | None:
+    """Wait for the members' checkpoints. Releases before 0.4.0 run theirs in the step, and report no config_version."""
+    reports = (now.reports[member.name].report for member in data_members(now.state))
+    due = (each for each in reports if each.config_version is not None)
+    checkpointed = all(each.checkpointed_operation == upgrade.operation for each in due)
+    if not checkpointed and _stalled_s(now, upgrade) <= _BETWEEN_STEPS_S:
+        return None
+    plan, (stops_s, _) = upgrade.plan, shutdowns_s(now.state, now.reports)
+    if plan.primary and plan.awaits_statistics and stops_s > plan.max_stop_s:
+        return _fail(upgrade, f"upgrade.stop: the shutdowns alone take about {stops_s:.0f} s; raise --max-stop")
+    return _advance(now, upgrade, "stopping PostgreSQL on all members")
 
 
 def _stop(now: Situation, upgrade: Upgrade) -> Plan | None:

@@ -49,4 +49,4 @@ class Answer:
     capabilities: tuple[str, ...] = ()
     joint: Standing | None = None
     working: bool = False
-    """the joint operation progresses in this cluster, or in one that it leads"""
+    """slow work progresses in this cluster, or behind one of its other links"""

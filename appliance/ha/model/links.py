@@ -99,6 +99,10 @@ class Progress:
     """None before state format 3"""
     outdated: bool = False
     """its primary or standby leader has reported no position, and may be far beyond `position`"""
+    replay_bytes_per_s: int = 0
+    """of the standby leader; 0: unknown"""
+    slow_replay: str = ""
+    """its backlog, if that would delay a switchover"""
 
     @property
     def furthest(self) -> Position | None:

@@ -10,7 +10,7 @@ from operator import attrgetter
 from appliance.cluster.config import RENEW_LIMIT_S
 from appliance.cluster.records import Standstill
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import Vote
+from appliance.cluster.values import Position, Vote
 from appliance.frozen import frozen
 from appliance.ha.model.activity import Activity, StopEstimate
 from appliance.ha.model.adoption import AdoptionSeen
@@ -245,6 +245,8 @@ class Report:
     stop_estimate: StopEstimate | None = None
     killed: str = ""
     """why the node cut the last planned shutdown of its PostgreSQL short; kept until the next shutdown begins"""
+    killed_after: Position | None = None
+    """the shutdown checkpoint, if it was written before that"""
 
     @property
     def replay_backlog_bytes(self) -> int:

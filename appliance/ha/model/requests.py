@@ -71,6 +71,8 @@ class Switchover:
     """instead of `to`: the best candidate in this zone"""
     no_hold: bool = False
     allow_unfit: bool = False
+    max_stop_s: float = 0.0
+    """refuse if writes are expected to stop for longer; 0: no limit"""
     kind: Literal["switchover"] = "switchover"
 
 
@@ -91,6 +93,8 @@ class Failover:
 class Restart:
     whose: RestartWish
     due_unix_s: float | None = None
+    max_stop_s: float = 0.0
+    """as in a switchover"""
     kind: Literal["restart"] = "restart"
 
 

@@ -10,9 +10,12 @@ from dataclasses import field
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
 from appliance.ha.model.activity import Work, progresses
+from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
 from appliance.ha.model.situation import Situation
 
+RECENT_S = 3.0
+"""Progress of this age is still current, because reports arrive at intervals."""
 _STARTS: Mapping[str, int] = {Work.CHECKPOINT: 20, Work.REPLAY: 20}
 _OTHER_STARTS = 4
 """How often one kind of work may start during one wait, and still count."""
@@ -38,9 +41,9 @@ class ProgressClock:
     """the time of the last progress, by member or link"""
 
     def after(
-        self, state: ClusterState, reports: Mapping[str, ReportSeen], now_s: float, links: Iterable[str] = ()
+        self, state: ClusterState, reports: Mapping[str, ReportSeen], now_s: float, linked: Linked = UNLINKED
     ) -> "ProgressClock":
-        """Take in the current reports. `links` lead to the clusters that report progress."""
+        links = (link for link, seen in linked.links.items() if seen.working and seen.up)
         wait = (state.epoch, state.lease, tuple((each.id, len(each.marks)) for each in state.under_way))
         tracks = dict(self.tracks) if wait == self.wait else {}
         advanced_s, source = {**self.advanced_s, **dict.fromkeys(links, now_s)}, reports.get(state.leader or "")
@@ -55,6 +58,9 @@ class ProgressClock:
     def idle_s(self, now_s: float) -> Mapping[str, float]:
         return {name: now_s - at_s for name, at_s in self.advanced_s.items()}
 
+    def progressing(self, now_s: float) -> frozenset[str]:
+        return frozenset(name for name, at_s in self.advanced_s.items() if now_s - at_s <= RECENT_S)
+
 
 def _work(state: ClusterState, report: Report) -> str:
     """Name the member's work that has an end. A job that stands still is ended by its own node."""
@@ -62,6 +68,8 @@ def _work(state: ClusterState, report: Report) -> str:
         return f"upgrade {report.upgrade.step}"
     if report.activity is None:
         return "job" if report.progress and not report.running else ""
+    if report.activity.work is Work.CHECKPOINT and any(o.id == report.checkpointed_operation for o in state.under_way):
+        return ""  # repeated for as long as the stop waits for another member
     follows = (report.streaming or report.restoring) and report.node != state.primary
     return "" if report.activity.work is Work.REPLAY and follows else report.activity.work
 

@@ -379,7 +379,7 @@ class ControlLoop:
         self._log_removed(status.removed_by)
         answer = self._observer.answer
         done = Round(taken_s, wall_s(), view, policy, seen, answer, report, decision, coordinating)
-        shown = published(self._config, done, self._heard(view.state, taken_s), status)
+        shown = published(self._config, done, self._heard(view.state, taken_s), status, self._shown)
         writable_s = writable_age_s(view.state, policy, shown.reports)
         self._meter = counted(self._meter, began_s, taken_s, writable_s=writable_s)
         self._coordinator.saw_writes(writable_s)

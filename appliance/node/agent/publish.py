@@ -10,6 +10,7 @@ from appliance.frozen import frozen, replace
 from appliance.ha.model.actions import Decision
 from appliance.ha.model.observation import LeaseSeen, Observation
 from appliance.ha.model.reports import Report, ReportSeen
+from appliance.ha.model.waiting import ProgressClock
 from appliance.node.agent.report import replay_timestamp, walsenders
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.status.snapshot import NodeSnapshot, RaftSeen, ReplicaSeen
@@ -46,7 +47,9 @@ class Heard:
     """why the last request failed; empty if it succeeded"""
 
 
-def published(config: NodeConfig, done: Round, heard: Heard, status: ReplicaStatus) -> NodeSnapshot:
+def published(
+    config: NodeConfig, done: Round, heard: Heard, status: ReplicaStatus, last: NodeSnapshot | None = None
+) -> NodeSnapshot:
     view, answer = done.view, done.answer
     peers = [p for p in status.peers if p.name != config.name]
     reports = _reports(heard, config.name, done.report)
@@ -71,6 +74,9 @@ def published(config: NodeConfig, done: Round, heard: Heard, status: ReplicaStat
         replay_timestamp=replay_timestamp(answer),
         replay_paused=answer is not None and answer.replay_paused,
         last_renewal_s=None if heard.contact_s is None else done.taken_s - heard.contact_s,
+        progress=(last.progress if last else ProgressClock()).after(
+            view.state, reports, done.taken_s, done.seen.linked
+        ),
     )
 
 

@@ -6,7 +6,7 @@ from appliance import __version__
 from appliance.cluster.config import Policy
 from appliance.cluster.member_validation import announcement_refused
 from appliance.cluster.state import FORMAT, ClusterState
-from appliance.cluster.values import NodeRole
+from appliance.cluster.values import NodeRole, Position
 from appliance.frozen import replace
 from appliance.ha.agent.alerts import alerts
 from appliance.ha.agent.connection_gate import why_closed
@@ -78,6 +78,9 @@ def make_report(
         activity=seen.activity,
         stop_estimate=seen.stop_estimate,
         killed=seen.killed,
+        killed_after=Position(directory.timeline, directory.checkpoint_lsn)
+        if ours and seen.killed and directory.shut_down
+        else None,
         vote=vote,
         renew_epoch=wants_lease(state, seen),
         checkpointed_operation=seen.checkpointed_operation,

@@ -353,8 +353,7 @@ class Coordinator:
         confirmed_s = self._ledger.confirmed_s(view.term, epoch)
         in_vain, vain_s, vain_because = self._no_winner
         reports, held, linked = of_generation(state, self.reports()), state.appointment, self.linked(state)
-        working = (link for link, seen in linked.links.items() if seen.working and seen.up)
-        self._progress = self._progress.after(state, reports, now_s, working)
+        self._progress = self._progress.after(state, reports, now_s, linked)
         leader = LeaderSeen(
             leading_s=now_s - since_s,
             confirmed_s=None if confirmed_s is None else now_s - confirmed_s,

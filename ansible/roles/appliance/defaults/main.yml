@@ -99,7 +99,7 @@ appliance_upgrade_allow_data_loss: false
 # Options for a single run
 appliance_guard: true
 appliance_guard_timeout: 30
-appliance_timeout: 3600
+appliance_timeout: 0
 appliance_to: ""
 appliance_remove: ""
 appliance_authority: keep

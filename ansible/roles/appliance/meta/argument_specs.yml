@@ -304,9 +304,9 @@ argument_specs:
         type: int
         default: 30
       appliance_timeout:
-        description: Seconds to wait for a base backup, the first backup, a restart, a switchover or an upgrade.
+        description: Seconds to wait for a copy, a backup or an operation. 0 waits for as long as it progresses.
         type: int
-        default: 3600
+        default: 0
       appliance_adopt_from:
         description: For adopt.yml, what manages the running servers.
         type: str

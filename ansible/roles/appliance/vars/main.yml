@@ -49,6 +49,7 @@ _appliance_linked_addresses: >-
   {%- endfor -%}
   {{ found }}
 _appliance_program: /opt/pg-appliance/current/bin/appliance
+_appliance_timeout: "{{ ['--timeout=' ~ appliance_timeout ~ 's'] if appliance_timeout | int > 0 else [] }}"
 _appliance_command: "{{ _appliance_program }} --config {{ _appliance_file }}"
 _appliance_data: "{{ appliance_role != 'witness' }}"
 _appliance_debian: "{{ ansible_facts.os_family == 'Debian' }}"

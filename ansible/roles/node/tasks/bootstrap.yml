@@ -22,7 +22,7 @@
 - name: Initialize the first primary, or copy the source of a standby cluster
   pg_appliance.cluster.operation:
     node_file: "{{ _appliance_file }}"
-    argv: "{{ ['bootstrap', '--timeout=' ~ appliance_timeout ~ 's'] + node_source }}"
+    argv: "{{ ['bootstrap'] + _appliance_timeout + node_source }}"
   vars:
     node_source: "{{ ['--standby-of', appliance_standby_of] if appliance_standby_of else [] }}"
   register: node_bootstrap

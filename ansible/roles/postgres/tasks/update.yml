@@ -24,5 +24,5 @@
 - name: Restart PostgreSQL (a primary switches over first)
   pg_appliance.cluster.operation:
     node_file: "{{ _appliance_file }}"
-    argv: [restart, "{{ inventory_hostname }}", --rolling, --reason=minor update, "--timeout={{ appliance_timeout }}s"]
+    argv: "{{ ['restart', inventory_hostname, '--rolling', '--reason=minor update'] + _appliance_timeout }}"
   when: postgres_program.stdout.endswith('(deleted)')

@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from appliance.cli.client.api import Client, Document, connect
+from appliance.cli.client.deadline import Deadline
 from appliance.cli.client.http import Answer
 from appliance.cli.handlers.check_table import check_lines, refused
 from appliance.cli.handlers.operation import LOOK_S, confirm, expect_terminal
@@ -117,10 +118,10 @@ def _show_plan(answer: Answer, output: Format) -> int:
 
 def _follow(client: Client, timeout_s: float) -> Document:
     """Print each member's activity until the primary accepts writes under its guard."""
-    until_s, shown = time.monotonic() + timeout_s, dict[str, str]()
-    while time.monotonic() < until_s:
+    deadline, shown = Deadline(timeout_s), dict[str, str]()
+    while not deadline.passed:
         with suppress(CommandError):
-            view = client.cluster()
+            deadline.observe(view := client.cluster())
             phase = view["adoption"]["phase"] if view["adoption"] else "adopted" if view["primary"] else ""
             if phase == "adopted" and not [p for p in view["problems"] if p["severity"] in {"critical", "stale"}]:
                 return view

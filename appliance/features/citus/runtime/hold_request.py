@@ -1,4 +1,4 @@
-"""On a worker's primary: ask the coordinator to hold statements, once the switchover's checkpoint has ended."""
+"""On a worker's primary: ask the coordinator to hold statements, once the switchover's checkpoints and replay end."""
 
 import time
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from appliance.features.link.client import Watcher
 from appliance.features.link.messages import AskHold, LinkError
 from appliance.features.link.service import LinkService
 from appliance.ha.leader.citus_hold import needs_hold
-from appliance.ha.leader.switchover import CHECKPOINT_WAIT_S
+from appliance.ha.leader.switchover import CHECKPOINT_WAIT_S, awaited_members, is_prepared
 from appliance.ha.model.citus import HoldSeen
 from appliance.node.features.service import IsCurrent, Job, Runtime
 from appliance.node.leader.coordinator import Watch
@@ -38,9 +38,11 @@ class HoldRequest:
             return
         if operation.source != shown.node or not needs_hold(state, shown.policy, operation):
             return
-        is_late = self._age.age_s(operation.id, shown.taken_s) > CHECKPOINT_WAIT_S
+        age_s, idle_s = self._age.age_s(operation.id, shown.taken_s), shown.progress.idle_s(shown.taken_s)
+        stalled_s = min(age_s, *(idle_s.get(name, age_s) for name in awaited_members(state, operation)))
+        due = stalled_s > CHECKPOINT_WAIT_S or is_prepared(state, operation, shown.report, shown.reports)
         watcher, view = self._links.watchers.get(linked_groups(state)[COORDINATOR].id), self._cluster.view()
-        if watcher is not None and (is_late or shown.report.checkpointed_operation == operation.id):
+        if watcher is not None and due:
             self._asked, card = operation.id, card_of(view.state, view.index, watcher.link)
             request = AskHold(card, policy.hold == "all", policy.cooldown_s, policy.hold_timeout_s)
             runtime.run_once(

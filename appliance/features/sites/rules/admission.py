@@ -26,6 +26,7 @@ from appliance.ha.leader.sites.progress import best_position, lacking_bytes, pro
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import Conflicts
+from appliance.ha.model.lag import CATCH_UP_LIMIT_S
 from appliance.ha.model.reports import REPLAY_LIMIT_BYTES
 from appliance.ha.slots.sites import not_ready, other_site
 
@@ -84,8 +85,10 @@ def _peer_checks(request: SiteSwitchover, context: RequestContext, site: Site) -
     if peer is not None and not objection:
         lag = lacking_bytes(state, progress_of(state, context.reports).position, peer.position)
         detail = f"{site.peer} has {'an unknown amount' if lag is None else f'{lag} bytes'} of WAL to replay"
-        ok = lag is not None and lag <= REPLAY_LIMIT_BYTES
-        yield Check("site.lagging", "", ok, detail if ok else f"{detail}; wait until it is below {REPLAY_LIMIT_BYTES}")
+        limit_bytes = max(REPLAY_LIMIT_BYTES, CATCH_UP_LIMIT_S * peer.replay_bytes_per_s)
+        ok = lag is not None and lag <= limit_bytes and not peer.slow_replay
+        detail = f"{site.peer} {peer.slow_replay}" if peer.slow_replay else detail
+        yield Check("site.lagging", "", ok, detail if ok else f"{detail}; wait until it has caught up")
         if peer.fault:
             remedy = " (accepted)" if request.allow_unfit else "; correct that, or use --allow-unfit"
             yield Check("site.unfit", "", request.allow_unfit, f"{site.peer} has no fit member: {peer.fault}{remedy}")

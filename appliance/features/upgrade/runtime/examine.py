@@ -15,7 +15,7 @@ from appliance.features.upgrade.rules.messages import (
 )
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
-from appliance.ha.leader.upgrade import data_members
+from appliance.ha.leader.upgrade import data_members, shutdowns_s
 from appliance.ha.model.checks import Check, first_failed
 from appliance.ha.model.requests import Request
 from appliance.node.runtime.cluster_access import ClusterAccess, Unanswered
@@ -59,10 +59,13 @@ def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> t
     if context.policy.backup.enabled:
         detail = "backups continue in a new stanza, which has no recovery window until its first backup has ended"
         checks += (Check("upgrade.archive", "", True, detail),)
-    expected_s = math.ceil(_AROUND_S + _AROUND_FACTOR * rehearsed.seconds)
+    stops_s, unmeasured = shutdowns_s(context.state, context.reports)
+    expected_s = math.ceil(_AROUND_S + stops_s + _AROUND_FACTOR * rehearsed.seconds)
     limit_s = float(wish.max_stop_s or max(_LEAST_LIMIT_S, _LIMIT_FACTOR * expected_s))
     fits = expected_s <= limit_s
     limit = f"the upgrade is given up after {limit_s:g} s" if fits else f"raise --max-stop, which is {limit_s:g} s"
+    limit += "" if wish.max_stop_s else ", unless it progresses"
+    limit += f"; the shutdown of {', '.join(unmeasured)} takes an unknown time on top" if unmeasured else ""
     stop = Check("upgrade.stop", "", fits, f"reads and writes stop for about {expected_s} s; {limit}")
     return replace(wish, derived_stop_s=limit_s, version=version, subscribes=answers[plan.primary].subscribes), (
         *checks,

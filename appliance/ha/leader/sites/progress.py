@@ -11,6 +11,7 @@ from appliance.cluster.values import Position
 from appliance.frozen import replace
 from appliance.ha.election.eligibility import leader_candidates
 from appliance.ha.election.fitness import faults
+from appliance.ha.model.lag import describe_replay, replays_slowly
 from appliance.ha.model.links import Progress
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
@@ -52,7 +53,14 @@ def _of_leader(state: ClusterState, fresh: Mapping[str, ReportSeen]) -> Progress
         objection = "does not accept writes yet" if leader.gate or state.primary is None else ""
         return Progress(Position(leader.timeline, leader.lsn), oldest_lsn, objection, None, leader.passwords_at)
     confirms = leader.site.confirms if leader.site is not None and follows(state) and state.pause is None else None
-    return Progress(Position(leader.timeline, leader.replayed_lsn), oldest_lsn, _unfit(state, fresh, leader), confirms)
+    return Progress(
+        Position(leader.timeline, leader.replayed_lsn),
+        oldest_lsn,
+        _unfit(state, fresh, leader),
+        confirms,
+        replay_bytes_per_s=leader.lag.replay.bytes_per_s if leader.lag is not None else 0,
+        slow_replay=describe_replay(leader) if replays_slowly(leader) else "",
+    )
 
 
 def _unfit(state: ClusterState, fresh: Mapping[str, ReportSeen], leader: Report) -> str:

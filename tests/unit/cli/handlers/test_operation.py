@@ -91,7 +91,9 @@ def test_a_promotion_without_writes_is_no_success(appliance, walking, config, mo
     fetch = change._fetch
     monkeypatch.setattr(change, "_fetch", lambda client, what: fetch(client, what) | differs)
     await_writes = change._await_writes
-    monkeypatch.setattr(change, "_await_writes", lambda client, operation, _: await_writes(client, operation, 0))
+    monkeypatch.setattr(
+        change, "_await_writes", lambda client, operation, _: await_writes(client, operation, change.Deadline(0))
+    )
     found = appliance("switchover", "--yes", "--config", config)
     assert (found.code, found.out, reason in found.err) == (5, "", True)
 

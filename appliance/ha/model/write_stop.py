@@ -1,0 +1,45 @@
+"""Estimate how long a switchover or restart stops writes, and compare that with the operator's --max-stop."""
+
+import math
+from collections.abc import Iterable
+
+from appliance.cluster.commands import AdvanceOperation
+from appliance.cluster.records import Operation, Phase
+from appliance.ha.model.activity import StopEstimate
+from appliance.ha.model.checks import Check
+from appliance.ha.model.lag import replay_left_s
+from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
+from appliance.ha.model.requests import Restart, request_of
+
+_FIXED_S = 1.0
+"""The part that does not grow with the database: the election and promotion, or the start."""
+
+
+def estimate_of(seen: ReportSeen | None) -> StopEstimate | None:
+    return seen.report.stop_estimate if seen is not None and seen.age_s <= FRESH_S else None
+
+
+def stop_check(estimate: StopEstimate | None, max_stop_s: float, candidates: Iterable[Report] = ()) -> Check:
+    """Assume that the slowest candidate is promoted. Without a limit, the check only informs."""
+    replay_s = max(map(replay_left_s, candidates), default=0.0)
+    if estimate is None or math.isinf(replay_s):
+        why = "the primary has no measured write rate" if estimate is None else "replay is not advancing"
+        remedy = "; omit --max-stop to accept that" if max_stop_s else ""
+        return Check("operation.stop", "", not max_stop_s, f"the length of the write stop is unknown: {why}{remedy}")
+    stop_s = round(_FIXED_S + estimate.shutdown_s + replay_s, 1)
+    fits = not max_stop_s or stop_s <= max_stop_s
+    parts = f"shutdown {estimate.shutdown_s:.1f} s, replay {replay_s:.1f} s"
+    before = f", after {estimate.checkpoints_s:.0f} s of checkpoints" if estimate.checkpoints_s >= 1 else ""
+    remedy = "" if fits else f"; reduce the write load, or raise --max-stop, which is {max_stop_s:g} s"
+    return Check("operation.stop", "", fits, f"writes stop for about {stop_s:g} s ({parts}){before}{remedy}")
+
+
+def max_stop_of(restart: Operation) -> float:
+    request = request_of(restart, Restart)
+    return request.max_stop_s if request is not None else 0.0
+
+
+def refuse_restart(restart: Operation, estimate: StopEstimate | None) -> AdvanceOperation | None:
+    """Return the command with which a primary refuses its restart in place, once its checkpoints have ended."""
+    check = stop_check(estimate, max_stop_of(restart))
+    return None if check.ok else AdvanceOperation(restart.id, Phase.FAILED, "", f"{check.code}: {check.detail}")
