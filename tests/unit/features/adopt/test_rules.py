@@ -69,7 +69,7 @@ def test_a_stopped_primary_is_not_started_beside_another():
 
 
 def test_the_primary_stops_after_a_checkpoint_and_only_while_all_standbys_stream():
-    assert actions(stopping(), foreign(primary)) == (Checkpoint("adoption"),)
+    assert actions(stopping(), foreign(primary)) == (Checkpoint("adoption", repeat=True),)
     checkpointed = foreign(primary, checkpointed_operation="adoption")
     assert actions(stopping(), checkpointed) == (StopServer(),)
     assert actions(stopping(), replace(checkpointed, adoption=AdoptionSeen(saved=True))) == ()

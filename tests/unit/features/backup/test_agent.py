@@ -7,7 +7,8 @@ import pytest
 from appliance.cluster.commands import Appoint, OpenElection, Promoted, Rebuild, Release
 from appliance.cluster.values import ASYNCHRONOUS, Position, Vote
 from appliance.ha.agent.decide import decide
-from appliance.ha.agent.restore import STOP_LIMIT_S, is_given_up
+from appliance.ha.agent.restore import is_given_up
+from appliance.ha.model.activity import STALL_LIMIT_S
 from appliance.ha.agent.storage import remove_wal
 from appliance.ha.model.actions import (
     Checkpoint,
@@ -54,11 +55,12 @@ def test_the_cluster_serves_while_a_restore_is_staged():
 
 
 def test_the_primary_gets_time_to_archive_and_releases_its_lease_only_when_it_is_down():
-    assert actions(stopping(), primary()) == STOP
-    assert actions(stopping(), primary(stopping_s=STOP_LIMIT_S)) == ()
-    assert actions(stopping(), primary(stopping_s=STOP_LIMIT_S + 1)) == (StopPostgres(StopMode.KILL),)
+    assert actions(stopping(), primary()) == (Checkpoint("r1", repeat=True),)
+    assert actions(stopping(), primary(checkpointed_operation="r1")) == STOP
+    assert actions(stopping(), primary(stopping_s=STALL_LIMIT_S)) == ()
+    assert actions(stopping(), primary(stopping_s=STALL_LIMIT_S + 1)) == (StopPostgres(StopMode.KILL),)
     for clean, end in ((True, Position(2, LSN - 100)), (False, None)):
-        release = Release(4, "pg1", "restore r1: pg1 stopped", end)
+        release = Release(4, "pg1", f"restore r1: pg1 stopped {'cleanly' if clean else 'without a shutdown checkpoint'}", end)
         assert actions(stopping(), stopped(primary(), shut_down=clean)) == (NoteFenced(4), Propose(release))
     assert actions(backups.stopped(), stopped(primary(), shut_down=True)) == ()
 

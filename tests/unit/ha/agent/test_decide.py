@@ -188,13 +188,13 @@ CASES = {
         stopped(primary(notes=Notes(4, 4, fenced_epoch=4))),
         [NoteFenced(4), Propose(Release(4, "pg1", "pg1 stopped being primary in epoch 4"))],
     ),
-    "stop_for_restore": (backups.stopping(), primary(), [StopPostgres(StopMode.FAST)]),
+    "stop_for_restore": (backups.stopping(), primary(checkpointed_operation="r1"), [StopPostgres(StopMode.FAST)]),
     "change_generation": (
         upgrades.in_stage(Stage.CONVERT),
         standby(instance=instance(replayed_lsn=LSN + 120)),
         [StopPostgres(StopMode.FAST)],
     ),
-    "demote": (standbys.demoting(), primary(), [Checkpoint("demotion in epoch 4")]),
+    "demote": (standbys.demoting(), primary(), [Checkpoint("demotion in epoch 4", repeat=True)]),
     "crashed": (
         synchronous(),
         stopped(primary()),
@@ -278,10 +278,10 @@ CASES = {
     "start_standby": (state(), stopped(standby()), [StartStandby("pg1")]),
     "restart": (
         turn(OperationKind.RESTART),
-        standby("pg3", postmaster=PostmasterSeen(100.0, "old")),
+        standby("pg3", postmaster=PostmasterSeen(100.0, "old"), checkpointed_operation="r1"),
         [StopPostgres(StopMode.FAST)],
     ),
-    "finish_stop": (state(), standby(stopping_s=9.0), [StopPostgres(StopMode.IMMEDIATE)]),
+    "finish_stop": (state(), standby(stopping_s=9.0), [StopPostgres(StopMode.KILL)]),
     "end_stuck": (vacant(), voter("pg2", storage=STUCK), [StopPostgres(StopMode.KILL)]),
     "restart_for_logins": (
         state(),
@@ -549,9 +549,9 @@ def test_r4_a_fenced_node_comes_back_as_a_standby_without_a_source():
 
 
 def test_a_switchover_does_not_wait_for_a_standby_that_takes_the_last_record_of_nobody():
-    waiting = primary(stopping_s=1.3, shut_down_s=1.1)
+    waiting = primary(stopping_s=1.3, shut_down_s=1.1, end_holders=frozenset({"pg2"}))
 
-    assert actions(MOVING, waiting) == [IMMEDIATE]
+    assert actions(MOVING, waiting) == [StopPostgres(StopMode.KILL)]
     assert actions(MOVING, replace(waiting, shut_down_s=0.9)) == []
     archiving = replace(POLICY, parameters={"archive_mode": "on"})
     assert decide(MOVING, waiting, archiving).actions == ()
@@ -563,8 +563,8 @@ def test_a_switchover_checkpoints_stops_fast_and_gives_the_lease_back_when_postg
     down = stopped(primary(), shut_down=True, checkpoint_lsn=LSN)
     crashed = stopped(primary(), shut_down=False)
 
-    assert actions(requested, primary()) == [Checkpoint("op1")]
-    assert Checkpoint("op1") not in actions(requested, primary(checkpointing=True))
+    assert actions(requested, primary()) == [Checkpoint("op1", repeat=True)]
+    assert Checkpoint("op1", repeat=True) not in actions(requested, primary(checkpointing=True))
     assert actions(requested, checkpointed) == []
     assert actions(MOVING, checkpointed) == [StopPostgres(StopMode.FAST)]
     assert actions(MOVING, primary(stopping_s=3.0)) == []
@@ -577,7 +577,7 @@ def test_a_switchover_checkpoints_stops_fast_and_gives_the_lease_back_when_postg
 @pytest.mark.parametrize(
     "hangs",
     [
-        {"stopping_s": POLICY.primary_stop_timeout_s + 3.1},
+        {"stopping_s": 63.1, "killed_s": 3.1},
         {"stopping_s": 1.0, "postmaster": PostmasterSeen(100.0, dead=True)},
         {"postmaster": PostmasterSeen(100.0, dead=True)},
     ],
@@ -618,7 +618,7 @@ def test_a_checkpoint_that_failed_is_made_again_after_a_pause_and_its_error_name
     later = replace(failed, failed_checkpoint=FailedCheckpoint(1.0, "terminating connection"))
 
     assert actions(requested, failed) == []
-    assert actions(requested, later) == [Checkpoint("op1")]
+    assert actions(requested, later) == [Checkpoint("op1", repeat=True)]
     assert "the last one failed: terminating connection" in decide(requested, later, POLICY).because
     opened = replace(NEW_PRIMARY, failed_checkpoint=failed.failed_checkpoint)
     assert actions(OPENED, opened) == []
@@ -741,7 +741,7 @@ def test_a_removed_member_ends_its_postgresql_and_begins_nothing_more():
     for seen in (down, replace(down, directory=DirectorySeen(DirectoryKind.MISSING)), replace(down, contact_s=None)):
         decision = decide(REMOVED, seen, POLICY)
         assert (decision.actions, decision.because) == ((), "pg2 was removed from the cluster")
-    assert actions(REMOVED, standby(stopping_s=POLICY.primary_stop_timeout_s + 1)) == [IMMEDIATE]
+    assert actions(REMOVED, standby(stopping_s=POLICY.primary_stop_timeout_s + 1)) == [StopPostgres(StopMode.KILL)]
     assert actions(REMOVED, standby(stopping_s=1.0)) == []
 
 
@@ -867,7 +867,7 @@ def test_r13_a_rebuild_forgets_the_incarnation_says_so_stops_and_copies():
     running = standby("pg1", notes=Notes(5, 5), directory=directory(incarnation=""))
     assert actions(begun, running) == [StopPostgres(StopMode.FAST)]
     assert actions(begun, replace(running, stopping_s=5.0)) == []
-    assert actions(begun, replace(running, stopping_s=5.1)) == [IMMEDIATE], "a stop that hangs would wait for ever"
+    assert actions(begun, replace(running, stopping_s=5.1)) == [StopPostgres(StopMode.KILL)], "a stop that hangs would wait for ever"
     assert actions(begun, forgotten) == [Rewind("pg2", 3)]
     assert actions(begun, replace(forgotten, notes=Notes(5, 5, needs_clone=True))) == [Clone("pg2")]
     assert actions(begun, replace(forgotten, directory=directory(kind=DirectoryKind.EMPTY, incarnation=""))) == [
@@ -1128,7 +1128,7 @@ def test_a_stop_of_a_standby_that_was_begun_comes_to_its_end_whatever_it_was_for
 
     assert decide(state(), stopping, POLICY).rule == "finish_stop"
     assert actions(state(), stopping) == []
-    assert actions(state(), replace(stopping, stopping_s=6.0, instance=None)) == [StopPostgres(StopMode.IMMEDIATE)]
+    assert actions(state(), replace(stopping, stopping_s=6.0, instance=None)) == [StopPostgres(StopMode.KILL)]
 
 
 def test_a_standby_that_answers_nobody_is_told_of_another_primary():

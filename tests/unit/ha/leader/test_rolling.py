@@ -166,7 +166,7 @@ def test_the_only_synchronous_standby_stops_all_the_same():
 
 def test_a_primary_makes_a_checkpoint_before_it_is_stopped_in_its_turn():
     present, old = turn(OperationKind.RESTART, "pg1"), PostmasterSeen(9.0, "old")
-    assert decide(present, primary(postmaster=old), POLICY).actions == (Checkpoint("r1"),)
+    assert decide(present, primary(postmaster=old), POLICY).actions == (Checkpoint("r1", repeat=True),)
     assert decide(present, primary(postmaster=old, checkpointing=True), POLICY).actions == ()
     ready = primary(postmaster=old, checkpointed_operation="r1")
     assert decide(present, ready, POLICY).actions == (StopPostgres(StopMode.FAST),)

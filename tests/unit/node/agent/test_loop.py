@@ -123,15 +123,6 @@ def test_what_was_just_done_is_looked_at_soon_and_often_for_a_moment(node):
     assert node.loop.step() == BUSY_LOOK_S, "the same stop again is nothing new"
 
 
-@pytest.mark.parametrize(("node_is", "successors", "limit_s"), [("pg2", {}, 5), ("pg1", {"pg3"}, 60), ("pg1", {}, 99)])
-def test_a_stop_may_take_long_only_where_somebody_could_lose_by_it(node, node_is, successors, limit_s):
-    """Of a standby in asynchronous mode, of a primary there with one that could take over, and of one without."""
-    node.consensus.state = state(appointment=replace(state().appointment, node="pg1" if node_is == "pg1" else "pg2"))
-    node.seen = replace(primary(), successors=frozenset(successors))
-    node.loop.step()
-    assert node.loop.stop_limit_s(99) == limit_s
-
-
 def test_r3_postgresql_that_stops_for_good_keeps_its_lease_by_the_same_rule(node):
     node.loop.step()
     asked_s = node.clock.now_s
