@@ -23,6 +23,8 @@ def stop_for_restore(state: ClusterState, seen: Observation, policy: Policy) -> 
     if restore is None or held is None:
         return None
     name = f"restore {restore.id}"
+    if seen.postmaster is not None and state.pause is not None:
+        return stop(state, seen, policy, name)  # the pause postpones it, so a checkpoint would be wasted
     if seen.postmaster is not None:
         return stop_after_checkpoints(state, seen, policy, name, restore.id)
     if state.lease is not LeaseStatus.HELD:

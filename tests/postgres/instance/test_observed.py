@@ -15,6 +15,7 @@ from appliance.cluster.values import Appointment, LeaseStatus, Member, NodeRole,
 from appliance.config.model import NodeConfig
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
+from appliance.ha.model.actions import Checkpoint
 from appliance.ha.model.observation import Notes, PlaceSeen, StorageSeen
 from appliance.ha.model.source import NO_SOURCE
 from appliance.ha.model.storage import Room
@@ -98,8 +99,8 @@ def observed(primary, probe=None):
 
     def checkpoint(operation):
         """As the executor begins one."""
-        pending_actions.checkpoint_operation = operation
-        pending_actions.checkpointing = primary.monitor.checkpoint(20)
+        assert primary.monitor.checkpoint(20)
+        pending_actions.checkpoint_began(Checkpoint(operation), boottime_s())
 
     return SimpleNamespace(look=look, checkpoint=checkpoint, pending_actions=pending_actions)
 

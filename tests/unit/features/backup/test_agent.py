@@ -8,7 +8,6 @@ from appliance.cluster.commands import Appoint, OpenElection, Promoted, Rebuild,
 from appliance.cluster.values import ASYNCHRONOUS, Position, Vote
 from appliance.ha.agent.decide import decide
 from appliance.ha.agent.restore import is_given_up
-from appliance.ha.model.activity import STALL_LIMIT_S
 from appliance.ha.agent.storage import remove_wal
 from appliance.ha.model.actions import (
     Checkpoint,
@@ -22,6 +21,7 @@ from appliance.ha.model.actions import (
     StopMode,
     StopPostgres,
 )
+from appliance.ha.model.activity import STALL_LIMIT_S
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.observation import FailedCheckpoint, Notes, PlaceSeen, StorageSeen
 from appliance.ha.model.restore_actions import InstallRestored
@@ -60,7 +60,9 @@ def test_the_primary_gets_time_to_archive_and_releases_its_lease_only_when_it_is
     assert actions(stopping(), primary(stopping_s=STALL_LIMIT_S)) == ()
     assert actions(stopping(), primary(stopping_s=STALL_LIMIT_S + 1)) == (StopPostgres(StopMode.KILL),)
     for clean, end in ((True, Position(2, LSN - 100)), (False, None)):
-        release = Release(4, "pg1", f"restore r1: pg1 stopped {'cleanly' if clean else 'without a shutdown checkpoint'}", end)
+        release = Release(
+            4, "pg1", f"restore r1: pg1 stopped {'cleanly' if clean else 'without a shutdown checkpoint'}", end
+        )
         assert actions(stopping(), stopped(primary(), shut_down=clean)) == (NoteFenced(4), Propose(release))
     assert actions(backups.stopped(), stopped(primary(), shut_down=True)) == ()
 

@@ -568,7 +568,7 @@ def test_a_switchover_checkpoints_stops_fast_and_gives_the_lease_back_when_postg
     assert actions(requested, checkpointed) == []
     assert actions(MOVING, checkpointed) == [StopPostgres(StopMode.FAST)]
     assert actions(MOVING, primary(stopping_s=3.0)) == []
-    assert actions(MOVING, primary(stopping_s=POLICY.primary_stop_timeout_s + 1)) == [StopPostgres(StopMode.KILL)]
+    assert actions(MOVING, primary(stopping_s=61.0)) == [StopPostgres(StopMode.KILL)]
     assert [type(a) for a in actions(MOVING, down)] == [NoteFenced, Propose]
     assert actions(MOVING, down)[1].command.position == Position(2, LSN)
     assert actions(MOVING, crashed)[1].command.position is None
@@ -867,7 +867,9 @@ def test_r13_a_rebuild_forgets_the_incarnation_says_so_stops_and_copies():
     running = standby("pg1", notes=Notes(5, 5), directory=directory(incarnation=""))
     assert actions(begun, running) == [StopPostgres(StopMode.FAST)]
     assert actions(begun, replace(running, stopping_s=5.0)) == []
-    assert actions(begun, replace(running, stopping_s=5.1)) == [StopPostgres(StopMode.KILL)], "a stop that hangs would wait for ever"
+    assert actions(begun, replace(running, stopping_s=5.1)) == [StopPostgres(StopMode.KILL)], (
+        "a stop that hangs would wait for ever"
+    )
     assert actions(begun, forgotten) == [Rewind("pg2", 3)]
     assert actions(begun, replace(forgotten, notes=Notes(5, 5, needs_clone=True))) == [Clone("pg2")]
     assert actions(begun, replace(forgotten, directory=directory(kind=DirectoryKind.EMPTY, incarnation=""))) == [

@@ -94,7 +94,9 @@ def test_a_long_crash_recovery(present, successors, stalled_s, timeout_set, ends
     assert actions == ((StopPostgres(StopMode.IMMEDIATE), NoteFenced(4)) if ends else ())
 
 
-@pytest.mark.parametrize(("lsn", "promotable", "killed"), [(LSN, True, True), (LSN - 1, True, False), (LSN, False, False)])
+@pytest.mark.parametrize(
+    ("lsn", "promotable", "killed"), [(LSN, True, True), (LSN - 1, True, False), (LSN, False, False)]
+)
 def test_a_recovering_standby_is_restarted_for_its_vote_only_if_another_member_can_win(lsn, promotable, killed):
     seen = replace(voter(electing_s=9.0, unseen_s=99.0, activity=Activity(Work.RECOVERY, 99.0)), instance=None)
     other = report("pg3", vote=Vote(5, "pg3", "inc-pg3", Position(2, lsn)), not_promotable="" if promotable else "no")

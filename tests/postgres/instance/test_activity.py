@@ -1,0 +1,77 @@
+"""The observer follows slow work of a real PostgreSQL without SQL, and notices when it stands still."""
+
+import signal
+import time
+
+import pytest
+
+from appliance.ha.model.activity import Work
+from tests.harness.slow_postgres import HANG, Delay, SlowPostgres
+from tests.postgres.instance import conftest
+from tests.postgres.instance.test_observed import observed
+
+
+@pytest.fixture
+def slow(primary, monkeypatch):
+    slow, environment = SlowPostgres(primary.root), conftest.server_environment()
+    monkeypatch.setattr(conftest, "server_environment", lambda: {**environment, **slow.environment})
+    primary.stop()
+    primary.start()
+    yield slow
+    slow.reset()
+
+
+def until(node, claim):
+    until_s = time.monotonic() + 60
+    while not ((activity := node.look().activity) and claim(activity)):
+        assert time.monotonic() < until_s, activity
+        time.sleep(0.1)
+    return activity
+
+
+def test_a_shutdown_that_this_process_has_not_begun_progresses_and_then_hangs(primary, slow):
+    node = observed(primary)
+    assert node.look().activity is None
+    slow.set(Delay.SHUTDOWN, 600)
+    primary.process.send_signal(signal.SIGINT)
+    assert until(node, lambda activity: activity.done_bytes and not activity.stalled_s).work is Work.SHUTDOWN
+    slow.set(Delay.SHUTDOWN, HANG)
+    until(node, lambda activity: activity.stalled_s > 1 and not activity.busy)
+
+
+@pytest.mark.slow
+def test_a_checkpoint_gives_the_rate_for_the_estimate_of_a_stop(primary, slow):
+    node = observed(primary)
+    primary.monitor.execute("CREATE TABLE t AS SELECT generate_series(1, 100000)", limit_s=60)
+    node.look()
+    slow.set(Delay.PAGE_WRITE, 0.05)
+    node.checkpoint("op")
+    activity = until(node, lambda activity: activity.seconds > 3 and activity.left_s)
+    assert activity.work is Work.CHECKPOINT
+    assert 3 << 20 < activity.total_bytes < 12 << 20
+    assert node.look().stop_estimate.checkpoints_s > 443 * 0.05
+
+
+@pytest.mark.slow
+def test_crash_recovery_progresses_through_files_and_segments(primary, slow):
+    primary.monitor.execute("CREATE TABLE t AS SELECT repeat('x', 1000) FROM generate_series(1, 60000)", limit_s=60)
+    primary.crash()
+    slow.set(Delay.FILE_SYNC, 0.1)
+    slow.set(Delay.PAGE_READ, 0.001)
+    primary.start(wait=False)
+    node = observed(primary)
+    assert until(node, lambda activity: activity.seconds > 2 and not activity.stalled_s).work is Work.RECOVERY
+    slow.set(Delay.FILE_SYNC, 0)
+    assert until(node, lambda activity: activity.done_bytes).total_bytes >= 48 << 20
+    slow.set(Delay.PAGE_READ, HANG)
+    until(node, lambda activity: activity.stalled_s > 2)
+
+
+@pytest.mark.slow
+def test_a_standby_that_only_retries_for_wal_makes_no_progress(primary):
+    primary.stop()
+    with (primary.data_dir / "postgresql.auto.conf").open("a") as file:
+        file.write("wal_retrieve_retry_interval = 200ms\n")
+    primary.start(standby=True)
+    primary.monitor.look = lambda limit_s: None
+    assert until(observed(primary), lambda activity: activity.stalled_s > 5).work is Work.RECOVERY
