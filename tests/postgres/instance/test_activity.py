@@ -42,7 +42,7 @@ def test_a_shutdown_that_this_process_has_not_begun_progresses_and_then_hangs(pr
 @pytest.mark.slow
 def test_a_checkpoint_gives_the_rate_for_the_estimate_of_a_stop(primary, slow):
     node = observed(primary)
-    primary.monitor.execute("CREATE TABLE t AS SELECT generate_series(1, 100000)", limit_s=60)
+    primary.monitor.execute("CREATE TABLE public.t AS SELECT generate_series(1, 100000)", limit_s=60)
     node.look()
     slow.set(Delay.PAGE_WRITE, 0.05)
     node.checkpoint("op")
@@ -54,7 +54,7 @@ def test_a_checkpoint_gives_the_rate_for_the_estimate_of_a_stop(primary, slow):
 
 @pytest.mark.slow
 def test_crash_recovery_progresses_through_files_and_segments(primary, slow):
-    primary.monitor.execute("CREATE TABLE t AS SELECT repeat('x', 1000) FROM generate_series(1, 60000)", limit_s=60)
+    primary.monitor.execute("CREATE TABLE public.t AS SELECT repeat('x', 1000) FROM generate_series(1, 60000)", limit_s=60)
     primary.crash()
     slow.set(Delay.FILE_SYNC, 0.1)
     slow.set(Delay.PAGE_READ, 0.001)
