@@ -1,16 +1,21 @@
 """Check that the disks have space for a restore."""
 
+import re
 import shutil
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 from appliance.cluster.backup.values import RestorePlan
+from appliance.cluster.config_parsers import ConfigError, size_bytes
 from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import Contents
 from appliance.ha.model.storage import floor_bytes
+from appliance.postgres.config.include import INCLUDE_FILE
 from appliance.postgres.datadir.layout import entries_below
 from appliance.postgres.datadir.swap import location_of
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text
 from appliance.words import size
 
 _REPLAY_BYTES = 1 << 30
@@ -25,7 +30,7 @@ def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: boo
     places = {oid: _existing(location_of(path)) for oid, path in contents.tablespaces.items()}
     places[""] = _existing(data_dir.parent)
     needs = [(places[oid], count) for oid, count in contents.sizes.items()]
-    wal_bytes = min(plan.end_lsn - plan.backup.start_lsn + 2 * plan.segment_bytes, _REPLAY_BYTES)
+    wal_bytes = min(plan.end_lsn - plan.backup.start_lsn + 2 * plan.segment_bytes, replay_bytes(data_dir))
     needs.append((_existing(Path(site.wal_dir)) if site.wal_dir else places[""], wal_bytes))
     needed, disks = Counter[int](), dict[int, Path]()
     for place, count in needs:
@@ -42,6 +47,14 @@ def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: boo
         if needed[device] > free_bytes:
             raise PostgresError(f"the restore needs {shown[-1]}; free some space")
     return f"the restore needs {'; '.join(shown)}"
+
+
+def replay_bytes(data_dir: Path) -> int:
+    """Return the member's configured max_wal_size, which the copy has too unless it was changed since the backup."""
+    with suppress(OSError, ConfigError):
+        if found := re.search(r"^max_wal_size = '(.*)'$", read_text(data_dir / INCLUDE_FILE) or "", re.MULTILINE):
+            return size_bytes("", f"{found[1]}MB" if found[1].isdecimal() else found[1])
+    return _REPLAY_BYTES
 
 
 def available_bytes(place: Path) -> int:

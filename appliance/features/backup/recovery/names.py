@@ -1,13 +1,14 @@
 """Names for the numbers in the WAL. No I/O.
 
 A dropped table is in no catalog. But the first change to a page after a checkpoint logs the whole page, so the WAL has
-its row of pg_class. Rows are recognized by their fixed layout, which `wal_compression` hides.
+its row of pg_class. Rows are recognized by their fixed layout, which pglz and zstd in `wal_compression` hide.
 """
 
 import re
 import struct
 from collections import OrderedDict
 
+from appliance.features.backup.recovery.page_images import expanded
 from appliance.frozen import frozen
 
 RELATIONS, DATABASES = 1259, 1262
@@ -46,6 +47,7 @@ class Names:
         """the newest ones of pg_database and pg_namespace, by database"""
 
     def learn(self, database: int, catalog: int, record: bytes) -> None:
+        record = expanded(record)
         if catalog != RELATIONS:
             self._records[database, record[: 1 << 14]] = None
             if len(self._records) > _KEPT // 50:
