@@ -80,7 +80,7 @@ from appliance.cluster.commands import (
     StartUnheld,
     UseToken,
 )
-from appliance.cluster.config import needing_format_2, needing_format_3, read_policy, stored_policy
+from appliance.cluster.config import needing_format_2, needing_format_3, needing_format_4, read_policy, stored_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.declared import steps as declared
 from appliance.cluster.declared.commands import DeclareDrops, EndDrops
@@ -583,6 +583,8 @@ def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None
         return f"config.invalid: {key}: needs state format 2; start and upgrade every member first"
     if state.format < 3 and (key := needing_format_3(document)) is not None:
         return f"config.invalid: {key}: this value needs state format 3; upgrade every member first"
+    if state.format < 4 and (key := needing_format_4(document)) is not None:
+        return f"config.invalid: {key}: needs state format 4; upgrade every member first"
     try:
         policy = read_policy(document)
     except ConfigError as error:

@@ -43,6 +43,7 @@ PARAMETER_SECTIONS = (
     "parameters_standby",
     "parameters_replica",
     "parameters_standby_leader",
+    "parameters_tuned",
 )
 _PATIENT_STOP_S = 60.0
 WAITS_FOR_THE_DISK = frozenset({"on", "true", "yes", "1", "remote_apply"})
@@ -109,6 +110,8 @@ class Policy:
     parameters_standby_leader: Mapping[str, str] = field(default_factory=dict)
     pg_hba_standby_leader: tuple[str, ...] = ()
     pg_ident_standby_leader: tuple[str, ...] = ()
+    parameters_tuned: Mapping[str, str] = field(default_factory=dict)
+    """derived from the hosts; `parameters` includes those that the operator has not set"""
     roles: Mapping[str, Role] = field(default_factory=dict)
     databases: Mapping[str, Database] = field(default_factory=dict)
 
@@ -212,6 +215,7 @@ _SINCE_FORMAT_2: Mapping[str, tuple[str, read.Reader]] = {
 }
 _POSTGRESQL: Mapping[str, tuple[str, read.Reader]] = {
     "parameters": ("parameters", read.parameters),
+    "parameters_tuned": ("parameters_tuned", read.parameters),
     "parameters_primary": ("parameters_primary", read.parameters),
     "parameters_standby": ("parameters_standby", read.parameters),
     "parameters_replica": ("parameters_standby", read.parameters),
@@ -318,6 +322,11 @@ def needing_format_3(document: Mapping[str, object]) -> str | None:
     return "integrity" if "integrity" in document else None
 
 
+def needing_format_4(document: Mapping[str, object]) -> str | None:
+    """Return the first setting that a replica of format 3 would refuse."""
+    return next((key for key, _ in _settings(document) if key == "postgresql.parameters_tuned"), None)
+
+
 def _slots(document: Mapping[str, object]) -> Mapping[str, object]:
     named = document.get("slots")
     return named if isinstance(named, Mapping) else {}
@@ -354,7 +363,7 @@ def read_policy(
     for section, kind in _PLAIN_SECTIONS.items():
         own, values = read.split_section(values, section)
         values |= {section: kind(**own)} if own else {}  # an empty zone_failover or site_failover accepts no loss
-    policy = replace(Policy(), **values)  # type: ignore[arg-type]  # typed by the readers
+    policy = _with_tuned(replace(Policy(), **values))  # type: ignore[arg-type]  # typed by the readers
     other = "primary" if follows or policy.source is not None else "standby"
     policy = replace(policy, slots=tuple(name for name in policy.slots if _cluster_type(document, name) != other))
     if "fencing" not in values and (policy.synchronous_mode == "off" or policy.citus is not None):
@@ -374,6 +383,12 @@ def read_policy(
     if problems := [*_contradictory_modes(policy), *places, *_second_archiver(policy), *times, *declared]:
         raise ConfigError(*problems)
     return replace(policy, parameters=policy.with_citus(policy.parameters)) if policy.citus else policy
+
+
+def _with_tuned(policy: Policy) -> Policy:
+    overridden = {name.lower() for name in policy.parameters}
+    tuned = {name: value for name, value in policy.parameters_tuned.items() if name.lower() not in overridden}
+    return replace(policy, parameters={**tuned, **policy.parameters}) if tuned else policy
 
 
 def permanent_slots(document: Mapping[str, object]) -> tuple[str, ...]:

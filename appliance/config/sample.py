@@ -51,6 +51,7 @@ members:                           # Raft address of each member, the same on ev
 #   socket_dir:                    # default: <state_dir>/run
 #   parameters:                    # only parameters that differ on this host
 #     effective_cache_size: 12GB
+#   memory_mb: 0                   # memory for which PostgreSQL is tuned; 0: an equal share of the host's
 #   environment: {}                # variables for PostgreSQL and the commands below, like {AWS_PROFILE: wal}
 #   client_ca:                     # CAs of client certificates; default: tls.ca
 #   basebackup: {}                 # options of pg_basebackup on this host, like {max-rate: 100M}
@@ -100,6 +101,8 @@ members:                           # Raft address of each member, the same on ev
 #     database: app
 #   restore:                       # command that restores a backup instead of initdb; receives the target directory
 #   post_bootstrap:                # command that receives a connection string; a failure aborts the bootstrap
+#   tune: false                    # true: derive PostgreSQL's settings from the hosts, like `appliance config tune`
+#   instances: 1                   # PostgreSQL servers that will share this host, if not all are installed yet
 
 # tags:
 #   nofailover: false              # true: promoted only on request, or if no other member has every commit

@@ -90,6 +90,7 @@ class PostgresqlSection(Section):
     bin_dirs: Mapping[int, AbsolutePath] = Field({}, description="paths by major version, like {17: /opt/pg17/bin}")
     socket_dir: AbsolutePath = Field(description="an absolute path")
     parameters: Mapping[str, str] = Field({}, description="PostgreSQL parameters that are local to this node")
+    memory_mb: int = Field(0, ge=0, strict=True, description="a number of megabytes, like 8192")
     environment: Mapping[str, str] = Field({}, repr=False, description="variable names, each with a text")
     client_ca: AbsolutePath | None = Field(None, description="the absolute path of the CAs of client certificates")
     basebackup: Basebackup = Field((), description="options of pg_basebackup, like {max-rate: 100M}")
@@ -192,6 +193,8 @@ class BootstrapSection(Section):
     application: ApplicationSection | None = Field(None, description="a section with user, database")
     restore: Program | None = Field(None, description="a command line that starts with an absolute path")
     post_bootstrap: Program | None = Field(None, description="a command line that starts with an absolute path")
+    tune: StrictBool = Field(default=False, description="true or false")
+    instances: int = Field(1, ge=1, strict=True, description="a number of PostgreSQL servers, like 2")
 
 
 class WebhooksSection(Section):

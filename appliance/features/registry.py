@@ -8,6 +8,7 @@ from appliance.features.declaration import Feature, Reference
 NAMES = (
     "slots",
     "reload",
+    "tune",  # before "backup", which tests the configuration of a bootstrap
     "backup",
     "adopt",
     "upgrade",

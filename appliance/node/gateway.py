@@ -299,7 +299,7 @@ class NodeGateway:
         config, node = self._config, request.wish.node or self._config.name
         document, problem = config.bootstrap.config, self._bootstrap_problem()
         wish = replace(request.wish, node=node, cluster=config.cluster, document=document, objection=problem)
-        return replace(request, wish=wish)
+        return replace(request, wish=replace(wish, tune=config.bootstrap.tune))
 
     def _bootstrap_problem(self) -> str:
         """Return why the local PostgreSQL rejects the initial configuration, which could not be changed later."""

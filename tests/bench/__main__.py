@@ -22,6 +22,7 @@ root and $APPLIANCE_TEST_CITUS. `first-renewal` and `first-status` measure a res
 `dirty` compares a switchover with PostgreSQL's tools and Patroni, with `--dirty-megabytes` of dirty buffers on slow
 disks; it needs root, four times that much memory and eight times that much disk space. `admission` requests 20
 switchovers at full write speed. `release` compares failover times and idle cost with the last release.
+`tune` compares pgbench with and without `config tune`; each run takes about two minutes.
 """
 
 import argparse
@@ -65,6 +66,7 @@ from tests.bench.routes import routes
 from tests.bench.sites import sites, sites_load
 from tests.bench.slots import slots
 from tests.bench.start import STARTS
+from tests.bench.tune import tune
 from tests.bench.upgrade import upgrade
 from tests.bench.zones import zones, zones_load
 from tests.harness.cluster import Cluster
@@ -88,6 +90,7 @@ ON_REQUEST = (
     "slots",
     "routes",
     "prewarm",
+    "tune",
     "growth",
     "upgrade",
     "zones",
@@ -154,6 +157,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         slots,
         routes,
         prewarm,
+        tune,
         growth,
         upgrade,
         zones,

@@ -480,8 +480,44 @@ def test_a_citus_member_has_its_own_group_as_raft_peers_and_admits_the_others(tm
 
     node = yaml.safe_load((tmp_path / "node").read_text())
     assert list(node["members"]) == ["w1", "w2"]
+    assert node["bootstrap"]["tune"] is True
     assert node["bootstrap"]["config"]["citus"] == {"group": 1, "databases": ["a", "b"]}
     assert re.findall(r"{ (.*) } ip saddr c1 ", (tmp_path / "rules").read_text()) == ["7400, 5432, 8008"]
+
+
+@pytest.mark.slow
+def test_a_rerun_keeps_node_yml_of_a_tuned_and_of_an_older_cluster(tmp_path):
+    older = {"bootstrap": {"config": {"postgresql": {"parameters": {"shared_buffers": "1GB"}}}}}
+    present = {"new": "", "again": f"{{{{ lookup('file', '{tmp_path}/new') }}}}", "older": yaml.safe_dump(older)}
+    variables = {"node_adopted": {}, "_appliance_bin_dir": "/usr/bin", "appliance_postgres_memory_mb": 512}
+    variables["appliance_config"] = {"postgresql": {"parameters": {"max_connections": 300, "my.key": "secret"}}}
+    play = {
+        "hosts": "n1",
+        "gather_facts": False,
+        "vars_files": [str(ANSIBLE / f"roles/appliance/{part}/main.yml") for part in ("defaults", "vars")],
+        "tasks": [
+            {
+                "template": {"src": str(ANSIBLE / "roles/node/templates/node.yml.j2"), "dest": str(tmp_path / name)},
+                "vars": {
+                    **variables,
+                    "common_host": {"has_data": bool(text), "has_watchdog": False, "node_file": text},
+                },
+            }
+            for name, text in present.items()
+        ],
+    }
+    (tmp_path / "play.yml").write_text(yaml.safe_dump([play]))
+    (tmp_path / "hosts").write_text(
+        f"[nodes]\nn1 ansible_connection=local ansible_python_interpreter={sys.executable}\n"
+    )
+    run(tmp_path, tmp_path, "ansible-playbook -i hosts play.yml")
+
+    new, again, kept = (yaml.safe_load((tmp_path / name).read_text()) for name in present)
+    assert again == new
+    assert (new["postgresql"]["memory_mb"], new["bootstrap"]["tune"], new["bootstrap"]["instances"]) == (512, True, 1)
+    assert new["bootstrap"]["config"] == {"postgresql": {"parameters": {"max_connections": 300}}}
+    assert kept["bootstrap"] == {**older["bootstrap"], "application": new["bootstrap"]["application"]}
+    assert "memory_mb" not in kept["postgresql"]
 
 
 @pytest.fixture

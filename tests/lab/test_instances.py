@@ -91,7 +91,9 @@ def test_named_clusters_are_added_beside_it_and_on_an_empty_host(own_lab):
         with pytest.raises(TimeoutError):
             lab.network.at(CLIENT, lambda port=port: socket.create_connection((first.address, port), 0.5))
     memory_mb = int(second.run("getconf _PHYS_PAGES")) * int(second.run("getconf PAGE_SIZE")) >> 20
-    assert f"shared_buffers: {memory_mb // 2 // 4}MB" in second.run("cat /etc/appliance@wiki/node.yml")
+    tuned = second.run("appliance --instance wiki config get postgresql.parameters_tuned.shared_buffers").strip()
+    assert 0 < int(tuned[:-2]) * {"MB": 1, "GB": 1024}[tuned[-2:]] <= memory_mb // 2 // 4
+    assert "instances: 2" in second.run("cat /etc/appliance@wiki/node.yml")
     first.run("logrotate --force /etc/logrotate.d/appliance@crm; test -s /var/lib/appliance@crm/postgres.log.1")
 
 

@@ -41,6 +41,8 @@ def test_the_generated_directories_start_a_cluster_with_tls_on_every_port(tmp_pa
             assert (f"is valid: node {name}" in installed.stdout, installed.stderr) == (True, "")
             shutil.rmtree(out / name)
             cluster.nodes[name] = Node(file.parent, Place(host, raft, http, postgres), yaml.safe_load(file.read_text()))
+        cluster["n1"].config["postgresql"]["memory_mb"] = 512
+        cluster["n2"].config["postgresql"]["memory_mb"] = 256
 
         cluster.start()
         cluster.wait_until(lambda: len(cluster["n1"].view()["members"]) == 3, START_LIMIT_S, "all nodes are up")
@@ -60,4 +62,6 @@ def test_the_generated_directories_start_a_cluster_with_tls_on_every_port(tmp_pa
             assert ssl.get_server_certificate((HOSTS[member["name"]], raft), ca_certs=ca)
         with psycopg.connect(cluster.dsn(cluster.data()), sslmode="verify-full", sslrootcert=ca) as connection:
             assert connection.execute("SELECT pg_is_in_recovery()").fetchall() == [(False,)]
+            assert connection.execute("SHOW shared_buffers").fetchall() == [("32MB",)]
+        assert "nothing to change" in cluster["n1"].command("config", "tune", "--yes").stdout
         assert cluster["n2"].command("certs", "renew").returncode == 0

@@ -169,8 +169,6 @@ def main():
     module.exit_json(
         changed=False,
         time=time.time(),
-        cores=os.cpu_count(),
-        memory_mb=os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") >> 20,
         packages=packages(module),
         services=services(file),
         neighbors=neighbors(file),

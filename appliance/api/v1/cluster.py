@@ -78,7 +78,7 @@ async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> 
         detail = f"the bootstrap failed on {failed.node}: {failed.reason}"
         raise ProblemError(problem(409, "bootstrap.failed", detail, hint="no data was kept; fix the cause and retry"))
     headers = {"location": "/api/v1/cluster"}
-    notes = (check.detail for check in reply.checks if check.code in {"restore.last_commit", "restore.config"})
+    notes = (c.detail for c in reply.checks if c.code in {"restore.last_commit", "restore.config", "tune.hosts"})
     message = "; ".join(notes) or reply.message
     return answer(Bootstrapping(asked.id, done, message), 200 if done else 202, headers)
 

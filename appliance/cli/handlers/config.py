@@ -59,6 +59,8 @@ def get(key: str, output: Format, *, defaults: bool = False) -> int:
     document = _get()["document"]
     value = _find(_with_defaults(document) if defaults else document, key)
     if value is None:
+        value = _find(document, key.replace("postgresql.parameters.", "postgresql.parameters_tuned.", 1))
+    if value is None:
         default = None if defaults else _find(_with_defaults(document), key)
         applies = "" if default is None else f": {as_typed(default)} (--defaults prints it)"
         if key.startswith("postgresql.parameters."):

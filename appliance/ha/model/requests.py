@@ -12,6 +12,7 @@ from appliance.cluster.records import AcceptedLoss, ApiToken, Operation, Restart
 from appliance.cluster.values import Scalar
 from appliance.frozen import frozen
 
+TUNE_WAIT_S = 10.0
 REPOSITORY_WAIT_S = 180.0
 """Listing a large repository in an object store takes many requests."""
 
@@ -51,7 +52,14 @@ class Bootstrap:
     allow_damage: bool = False
     with_config: bool = False
     """apply `document` as a patch to the cluster configuration that is stored with the backup"""
+    tune: bool = False
+    """add settings that are derived from the hosts to `document`"""
     kind: Literal["bootstrap"] = "bootstrap"
+
+    @property
+    def tests_s(self) -> float:
+        """The API waits for this before it knows `tune`, which comes from node.yml."""
+        return TUNE_WAIT_S
 
     @property
     def reads_repository(self) -> bool:

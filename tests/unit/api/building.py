@@ -249,6 +249,11 @@ class Node:
         answered.set_result(Logs(tuple(line for line in self.lines if line.at > after), ("pg3",)))
         return answered
 
+    def fetch(self, member, question, limit_s):
+        answered = Future()
+        answered.set_result(b'{"host": {"memory_mb": 4096, "cores": 2, "wal_disk_mb": 9000, "wal_room_mb": 8000}}')
+        return answered
+
     def host(self):
         return (HostCheck("host.swappiness", ok=True, detail="vm.swappiness is 10", remedy="sysctl vm.swappiness=10"),)
 

@@ -85,6 +85,7 @@ SINCE_FORMAT_3 = [
     "backup close",
     "backup extract --latest --database A --into B",
     "citus acknowledge-restore",
+    "config tune",
 ]
 CHANGES += SINCE_FORMAT_2 + SINCE_FORMAT_3
 ON_THE_HOST = {"passwords rotate", "adopt release", "adopt undo", "adopt finish"}

@@ -135,8 +135,8 @@ argument_specs:
         default: []
       appliance_postgres_memory_mb:
         description: >-
-          Memory in MB from which the initial PostgreSQL parameters are derived. 0 uses the total memory of the first
-          primary's host, divided by the number of its clusters with PostgreSQL.
+          Memory in MB from which the initial PostgreSQL parameters are derived. 0 uses the host's memory, divided by
+          the number of its clusters with PostgreSQL. The smallest data member decides.
         type: int
         default: 0
       appliance_vip:

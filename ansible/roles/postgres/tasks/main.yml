@@ -36,20 +36,3 @@
     mode: "0644"
   notify: Load sysctl.d
   throttle: "{{ _appliance_throttle }}"
-
-# https://www.postgresql.org/docs/current/runtime-config-resource.html
-- name: Derive the initial PostgreSQL parameters from memory and CPU count
-  ansible.builtin.set_fact:
-    postgres_parameters:
-      shared_buffers: "{{ postgres_mb | int // 4 }}MB"
-      effective_cache_size: "{{ postgres_mb | int * 3 // 4 }}MB"
-      maintenance_work_mem: "{{ [postgres_mb | int // 16, 2047] | min }}MB"
-      work_mem: "{{ [postgres_mb | int // 1024, 4] | max }}MB"
-      max_worker_processes: "{{ [common_host.cores, 8] | max }}"
-      max_parallel_workers: "{{ common_host.cores }}"
-      max_parallel_workers_per_gather: "{{ [common_host.cores // 2, 4] | min }}"
-  vars:
-    postgres_mb: "{{ appliance_postgres_memory_mb | int or common_host.memory_mb // postgres_servers | int }}"
-    postgres_servers: >-
-      {{ inventory_hostname | pg_appliance.cluster.servers(groups, hostvars, _appliance_neighbors)
-         if common_host.neighbors or _appliance_throttle | int else 1 }}

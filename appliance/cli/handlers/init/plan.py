@@ -158,7 +158,7 @@ def _node(member: _Member, members: Sequence[_Member], shared: Sequence[str], op
     }
     if not witness:
         settings["postgresql"] = {"listen": join_address(listen if member.loopback else "*", options.postgres_port)}
-        settings["bootstrap"] = {"application": {"user": _APPLICATION, "database": _APPLICATION}}
+        settings["bootstrap"] = {"application": {"user": _APPLICATION, "database": _APPLICATION}, "tune": True}
     try:
         config = NodeConfig.read(settings)
     except ConfigProblem as problem:

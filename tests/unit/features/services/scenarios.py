@@ -32,6 +32,8 @@ from appliance.features.sites import service as site_service
 from appliance.features.slots.rules.copies import LocalSlot
 from appliance.features.slots.runtime import sql
 from appliance.features.standby import demotion
+from appliance.features.tune import service as tune
+from appliance.features.tune.rules.proposal import read_survey
 from appliance.features.upgrade.runtime.host import Host
 from appliance.frozen import replace
 from appliance.ha.model.archiving import Archived
@@ -407,5 +409,22 @@ class Integrity(Scenario):
         return self.state.integrity.last_verify is not None
 
 
+class Tune(Scenario):
+    """Describe this member's host."""
+
+    feature, host = "tune", None
+
+    def set_up(self):
+        self.patch(tune, "has_lz4", lambda _: True)
+        self.patch(tune.server, "survey", lambda _, host, *__: self.act("survey", tune.Survey(host)))
+
+    def tick(self):
+        with suppress(KeyError):  # the operator tries again
+            self.host = self.host or read_survey(self.scheduler.answer("pg2", tune.AskHost())).host
+
+    def is_done(self):
+        return self.host is not None
+
+
 WITH_JOBS = (Integrity, Prewarm, Declared, Backup, Slots, Link, Sites, Citus)
-ALL = (*WITH_JOBS, Upgrade, Adopt, Standby)
+ALL = (*WITH_JOBS, Upgrade, Adopt, Standby, Tune)

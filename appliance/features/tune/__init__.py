@@ -1,0 +1,1 @@
+"""PostgreSQL settings that fit the hosts. See README.md."""

@@ -1,0 +1,48 @@
+"""Show the proposed settings, and apply them as an ordinary change of the configuration."""
+
+import sys
+from http import HTTPStatus
+from urllib.parse import urlencode
+
+from appliance.cli.client.api import connect
+from appliance.cli.handlers.check_table import refused
+from appliance.cli.handlers.operation import ChangeRequest, request
+from appliance.cli.options import RunOptions
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import Format, Table, emit, say
+
+_WHAT = "config tune"
+
+
+def tune(reason: str, manner: RunOptions) -> int:
+    client = connect()
+    answer = client.get("/api/v1/config/tuning?consistency=linearizable")
+    if answer.status == HTTPStatus.NOT_FOUND:
+        raise CommandError(Code.REFUSED, f"{_WHAT} needs release 0.4.0 on every member; upgrade them first")
+    if not answer.ok:
+        raise refused(_WHAT, answer)
+    tuning, version = answer.body, answer.body["version"]
+    if tuning["problem"]:
+        hint = "nothing was changed; start, upgrade or remove those members, and try again"
+        raise CommandError(Code.REFUSED, f"{_WHAT}: {tuning['problem']} (tune.unknown)", [hint])
+    rows = [
+        [s["name"], s["current"] or "-", s["tuned"], f"KEPT as set in {s['kept']}" if s["kept"] else s["reason"]]
+        for s in tuning["settings"]
+    ]
+    table, result = Table(["SETTING", "NOW", "TUNED", "REASON"], rows), [f"nothing to change in version {version}"]
+    if manner.output is Format.TABLE and (manner.dry_run or not manner.quiet):
+        say(sys.stdout, *table.lines())
+    elif not (manner.yes or manner.dry_run):
+        say(sys.stderr, *table.lines())
+    path = f"/api/v1/config?{urlencode({'reason': reason or _WHAT})}"
+    change = ChangeRequest(_WHAT, path, tuning["patch"], "Apply the tuned values?", f'"{version}"', "PATCH")
+    if tuning["patch"] and manner.dry_run:
+        if not (tried := change.send(client, dry_run=True)).ok:
+            raise refused(_WHAT, tried)
+        tests = (check["detail"] for check in tried.body["checks"] if check["code"] == "config.parameters")
+        result = [*dict.fromkeys(tests), tried.text("message")]
+    elif tuning["patch"]:
+        request(client, change, manner)
+        result = [f"✓ version {version + 1} is in effect; `appliance restart --pending` applies what needs a restart"]
+    emit(tuning, table, manner.output, text=result)
+    return Code.DONE

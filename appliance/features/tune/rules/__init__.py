@@ -1,0 +1,1 @@
+"""The formulas, and their comparison with a cluster. No I/O."""
