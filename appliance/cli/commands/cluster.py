@@ -433,7 +433,12 @@ def history(
     return handler.history(output, limit)
 
 
-def doctor(command: typer.Context, all_contexts: AllContexts = False, output: Output = Format.TABLE) -> int:
+def doctor(
+    command: typer.Context,
+    everything: Annotated[bool, typer.Option("--all", help="Also list one cluster's passed checks.")] = False,
+    all_contexts: AllContexts = False,
+    output: Output = Format.TABLE,
+) -> int:
     """Check the cluster and its hosts, and suggest fixes.
 
     Reports current problems, and latent faults that would matter during a failure. Returns exit code 10 if the cluster
@@ -445,7 +450,7 @@ def doctor(command: typer.Context, all_contexts: AllContexts = False, output: Ou
         from appliance.features.fleet import cli as fleet
 
         return fleet.doctor(command, output)
-    return doctor(output)
+    return doctor(output, everything=everything)
 
 
 def events(

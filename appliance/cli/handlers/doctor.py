@@ -13,16 +13,18 @@ from appliance.words import counted
 
 Found = Mapping[str, Any]
 _SIGNS = {"ok": ("✓", "good"), "advice": ("·", "dim"), "degraded": ("!", "warn"), "critical": ("✗", "bad")}
+_ORDER = {"degraded": 1, "advice": 2, "ok": 3}
 
 
-def doctor(output: Format) -> int:
+def doctor(output: Format, *, everything: bool = False) -> int:
     """Print all findings. Return exit code 10 if the worst is degraded, or exit code 11 if it is critical."""
     client = connect()
     view = client.cluster()
     with waiting("checking every host"):
-        found = [*cluster_findings(view), *_hosts(client, view)]
+        found = [*cluster_findings(view), *_hosts(client, view), *_tuning(client)]
     rows = [[f["member"] or "-", f["code"], f["severity"], f["detail"], f["remedy"]] for f in found]
-    emit(found, Table(["MEMBER", "CODE", "SEVERITY", "FOUND", "REMEDY"], rows), output, text=finding_lines(found))
+    text = finding_lines(found, everything=everything)
+    emit(found, Table(["MEMBER", "CODE", "SEVERITY", "FOUND", "REMEDY"], rows), output, text=text)
     worst = {f["severity"] for f in found}
     if worst & {"critical", "stale"}:
         return Code.CRITICAL
@@ -89,6 +91,18 @@ def _hosts(client: Client, view: Found) -> Iterator[Found]:
         yield from host_findings(member["name"], host["checks"])
 
 
+def _tuning(client: Client) -> Iterator[Found]:
+    try:
+        tuning = client.read("/api/v1/config/tuning")
+    except CommandError as error:
+        tuning = {"problem": str(error), "advice": ()}
+    if tuning["problem"]:
+        detail = f"the settings were not compared with the hosts: {tuning['problem']}"
+        yield _finding("", "tune.unknown", "advice", detail, "check again when every member is up and upgraded")
+    for each in tuning["advice"]:
+        yield _finding(each["member"], each["code"], "advice", each["detail"], each["remedy"])
+
+
 def unasked(member: str, error: CommandError, if_denied: str) -> Found:
     remedy = if_denied if error.code is Code.NOT_ALLOWED else "check the network connection to this host"
     return _finding(member, "host.unasked", "degraded", f"could not be checked: {error}", remedy)
@@ -113,12 +127,25 @@ def _finding(member: str, code: str, severity: str, detail: str, remedy: str) ->
     return {"member": member, "code": code, "severity": severity, "detail": detail, "remedy": remedy}
 
 
-def finding_lines(found: Sequence[Found]) -> list[str]:
+def finding_lines(found: Sequence[Found], *, everything: bool = False) -> list[str]:
+    """List problems, then advice, and count the rest. Findings with one code and remedy form one entry."""
+    entries: dict[tuple[str, str, str], dict[str, list[str]]] = {}
+    for finding in sorted(found, key=lambda each: _ORDER.get(each["severity"], 0)):
+        details = entries.setdefault((finding["severity"], finding["code"], finding["remedy"]), {})
+        details.setdefault(finding["detail"].removeprefix(f"{finding['member']}: "), []).append(finding["member"])
     lines = []
-    for finding in found:
-        sign, colour = _SIGNS.get(finding["severity"], _SIGNS["critical"])
-        lines.append(f"{painted(sign, colour)} {described(finding)}")
-        if finding["severity"] != "ok":
-            lines.append(f"    {finding['remedy']}")
-    wrong = sum(map(is_problem, found))
-    return [*lines, f"{wrong} problem{'' if wrong == 1 else 's'}"]
+    for (severity, _, remedy), details in entries.items():
+        if severity == "ok" and not everything:
+            continue
+        sign = painted(*_SIGNS.get(severity, _SIGNS["critical"]))
+        for number, (detail, members) in enumerate(details.items()):
+            names = ", ".join(filter(None, dict.fromkeys(members)))
+            lines.append(f"{' ' if number else sign} {described({'member': names, 'detail': detail})}")
+        if severity != "ok" and remedy:
+            lines.append(f"    {remedy}")
+    advice = sum(severity == "advice" for severity, _, _ in entries)
+    passed = sum(finding["severity"] == "ok" for finding in found)
+    totals = [counted(sum(map(is_problem, found)), "problem")]
+    totals += [counted(advice, "suggestion")] if advice else []
+    totals += [f"{counted(passed, 'check')} passed{'' if everything else ' (--all lists them)'}"] if passed else []
+    return [*lines, ", ".join(totals)]

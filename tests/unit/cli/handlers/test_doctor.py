@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from appliance.cli.handlers.doctor import cluster_findings, described
+from appliance.cli.handlers.doctor import cluster_findings, described, finding_lines
 from appliance.features.slots.status import slot_checks
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import TAKEN_S, published
@@ -35,3 +35,17 @@ def test_a_weak_topology_is_only_advice(count, mode, k, codes):
     view["members"] = [{"kind": "data", "version": "", "server_version": 0, "drift": []}] * count
     view["raft"] = {"members": {f"pg{n}": {"role": "voter"} for n in range(count)}}
     assert [(each["code"], each["severity"]) for each in cluster_findings(view)] == [(code, "advice") for code in codes]
+
+
+def test_problems_come_first_and_each_entry_appears_once():
+    rows = [(name, "host.time", "ok", "in time", "run chrony") for name in ("pg1", "pg2")]
+    rows += [(name, "host.watchdog", "advice", "no watchdog", "add one") for name in ("pg1", "pg2")]
+    rows += [(f"pg{n}", "disk", "degraded", f"pg{n}: {n}% free", "free space") for n in (1, 2)]
+    rows += [("", "primary.none", "critical", "no primary", "wait")]
+    found = [dict(zip(("member", "code", "severity", "detail", "remedy"), row, strict=True)) for row in rows]
+
+    assert finding_lines(found) == [
+        *("✗ no primary", "    wait", "! pg1: 1% free", "  pg2: 2% free", "    free space"),
+        *("· pg1, pg2: no watchdog", "    add one", "3 problems, 1 suggestion, 2 checks passed (--all lists them)"),
+    ]
+    assert finding_lines(found, everything=True)[-2] == "✓ pg1, pg2: in time"

@@ -160,4 +160,4 @@ def test_doctor_reports_a_host_that_answers_with_an_error(appliance, url, monkey
     found = appliance("doctor", "--api", url)
 
     assert found.code == 10
-    assert "pg2: could not be checked: no API" in found.out
+    assert "pg1, pg2, pg3: could not be checked: no API" in found.out

@@ -92,7 +92,7 @@ def test_hostile_text_stays_in_its_row(fleet, appliance, rows):
     text = "a\x1b[2J\nb\t|\u202e[/bold]" + "x" * 5000
     problem = {"member": text, "code": text, "severity": text, "message": text + "\ud800", "hint": text}
     fleet.add(text, fleet.answering({**fleet.view(), "primary": text, "problems": [problem]}))
-    for line, count in (("status", 4), ("status -o tsv", 2), ("status -o name", 1), ("check", 3), ("doctor", 15)):
+    for line, count in (("status", 4), ("status -o tsv", 2), ("status -o name", 1), ("check", 3), ("doctor", 12)):
         out = appliance(*line.split(), ALL).out
         assert (len(out.splitlines()), {*out} & {"\x1b", "\u202e"}) == (count, set()), line
     assert appliance("check", ALL).out.count("|") == 1
