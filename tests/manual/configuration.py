@@ -100,7 +100,13 @@ class Key:
 def node_keys() -> list[Key]:
     """List the keys of node.yml, without the sections that only hold other keys."""
     minimal = {"name": "n", "cluster": "c", "members": {"n": "host:1"}, "state_dir": STATE_DIR}
-    return list(_model_keys(NodeConfig, NodeConfig.read(minimal), ""))
+    keys = _model_keys(NodeConfig, NodeConfig.read(minimal), "")
+    return list(dict.fromkeys(replace(key, name=described_as(key.name)) for key in keys))
+
+
+def described_as(key: str) -> str:
+    """Return the key whose row describes this one: both repositories have the same keys."""
+    return key.replace("backup.second.", "backup.")
 
 
 def _model_keys(model: type[BaseModel], loaded: BaseModel | None, prefix: str) -> Iterator[Key]:
@@ -212,7 +218,8 @@ PATRONI_KEYS = {
 def with_patroni_keys(page: str, tables: Mapping[str, Mapping[str, str]]) -> str:
     """Rewrite the table of Patroni's keys. Keys with the same text share a row."""
     rows = ""
-    for result, table in tables.items():
+    for result, texts in tables.items():
+        table = {key: text.replace(f"set {key} in ", "set it in ") for key, text in texts.items()}
         for text in dict.fromkeys(table[key] for key in sorted(table)):
             keys = ", ".join(f"`{key}`" for key in sorted(table) if table[key] == text)
             rows += f"| {keys} | {result} | {text} |\n"

@@ -380,7 +380,7 @@ def test_reference_page_describes_every_key(page, keys):
     described = reference.descriptions((reference.REFERENCE / page).read_text())
     sections = {key.rpartition(".")[0] for key in keys}
 
-    assert [key for key in keys if key not in sections and not described.get(key)] == []
+    assert [key for key in keys if key not in sections and not described.get(reference.described_as(key))] == []
 
 
 def test_reference_update_follows_the_code_and_keeps_descriptions():
