@@ -35,6 +35,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -45,6 +46,7 @@ from tests.bench.backup.failover import failover
 from tests.bench.backup.recovery import recovery
 from tests.bench.backup.speed import against_release, speed
 from tests.bench.backup.window import window
+from tests.bench.bounds import bounded
 from tests.bench.citus import citus
 from tests.bench.citus_points import citus_points
 from tests.bench.compare import compare, release
@@ -138,7 +140,8 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
     if "host-lost-500ms" in wanted and options.mode != "off":
         with Cluster(settings=settings | SHORTEST, config=config) as cluster:
             cluster.up()
-            yield from repeated(cluster, lambda: host_lost(cluster), runs, HOST_LOST_FAST)
+            (result,) = repeated(cluster, lambda: host_lost(cluster), runs, HOST_LOST_FAST)
+            yield replace(result, name="host-lost-500ms")
     yield from scale(runs) if "scale" in wanted else ()
     yield from databases() if "databases" in wanted else ()
     yield from recovery(options.runs, options.megabytes) if "recovery" in wanted else ()
@@ -221,7 +224,9 @@ def limits() -> int:
 def _chosen(options: argparse.Namespace) -> Iterator[Result]:
     if options.against:
         return patroni.against_patroni(options.only or patroni.NAMES, options.runs)
-    return compare(options.compare, options.only, options.runs) if options.compare else measure(options)
+    if options.compare:
+        return compare(options.compare, options.only, options.runs)
+    return map(bounded, measure(options)) if options.mode == "quorum" else measure(options)
 
 
 def main() -> int:
