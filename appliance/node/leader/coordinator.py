@@ -395,13 +395,15 @@ class Coordinator:
     def _away_s(self, view: View[ClusterState], now_s: float) -> Mapping[str, float]:
         """Return how long each standby has been disconnected or stalled.
 
-        The time restarts with every term and epoch, because a new primary's standbys still have to connect.
+        The time restarts with every term, promotion, stop and recovery, because the standbys have to connect again.
         """
         held = view.state.appointment
         if held is None or held.node not in self._received:
             return {}
-        stands = standing(view.state.members.keys() - {held.node}, self._received[held.node][1])
-        keys = {name: (view.term, held.epoch, name, lsn) for name, lsn in stands.items()}
+        report = self._received[held.node][1]
+        serves = held.opened and (report.in_recovery is not None or report.activity is None)
+        stands = standing(view.state.members.keys() - {held.node}, report)
+        keys = {name: (view.term, held.epoch, serves, name, lsn) for name, lsn in stands.items()}
         self._away = {key: self._away.get(key, now_s) for key in keys.values()}
         return {name: now_s - self._away[key] for name, key in keys.items()}
 
