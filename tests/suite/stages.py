@@ -105,7 +105,7 @@ AREAS = {
     "raft": ("unit/raft", "raft", "simulation/raft", "netns/test_replicas.py", "nodes/test_raft_leadership.py"),
     "ha": (
         *("unit/ha", "unit/features", "unit/cluster", "unit/chaos"),
-        *("simulation/cluster", "simulation/features", "model", "nodes", "netns", "compatibility"),
+        *("simulation/cluster", "simulation/features", "simulation/slow", "model", "nodes", "netns", "compatibility"),
     ),
     "node": (
         *("unit/node", "unit/guard", "unit/config", "unit/input", "unit/features"),

@@ -4,13 +4,16 @@ from tests.simulation.cluster import profiles
 from tests.simulation.cluster.world import World, lines
 from tests.simulation.features import world as features
 from tests.simulation.raft.runner import Failure, Tally, profile_of
+from tests.simulation.slow import world as slow
 
-PROFILES = (*profiles.PROFILES, features.PROFILE.name)
+PROFILES = (*profiles.PROFILES, features.PROFILE.name, *slow.PROFILES)
 
 
 def _world(seed, profile, **options):
     if profile == features.PROFILE.name:
         return features.World(seed, **options)
+    if profile in slow.PROFILES:
+        return slow.World(seed, profile, **options)
     return World(seed, profile_of(seed, profile, profiles.PROFILES), **options)
 
 

@@ -1,0 +1,148 @@
+"""A simulated node around a slow PostgreSQL. The real watches read its processes, and the real shutdown ends it."""
+
+from contextlib import contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from appliance.frozen import replace
+from appliance.ha.agent.stop import with_peers
+from appliance.node import shutdown
+from appliance.node.agent import loop
+from appliance.node.instance.watches import activity, lag
+from tests.simulation.cluster import node as core
+from tests.simulation.features import node as features
+from tests.simulation.features.remote import done
+from tests.simulation.features.requests import Waiting
+from tests.simulation.slow.server import BYTES_PER_S, PROCESSES, TICK_S, Server
+
+
+@contextmanager
+def lent(world):
+    """Replace /proc, in which a process's name serves as its pid, and the shutdown's clock."""
+
+    def children(_):
+        server = world.clock.host.server
+        replays = server.standby and not server.stopping
+        return [name for name in PROCESSES if name != "startup" or replays or name in server.tasks]
+
+    with (
+        patch.multiple(core, Server=Server, Job=Job),
+        # Long work would cost twenty iterations a second on every node.
+        patch.multiple(loop, postmaster_pid=lambda _: None, BUSY_LOOK_S=0.5, PROMOTION_LOOK_S=0.5, JOB_LOOK_S=0.5),
+        patch.object(features, "SERVICES_S", 2.0),
+        patch.object(lag, "replay_blocker", lambda _: ""),
+        patch.multiple(
+            activity,
+            children=children,
+            descendants=lambda _: [],
+            title=lambda name: f"postgres: {name} ",
+            process_io=lambda name: world.clock.host.server.process_io(name),
+        ),
+        patch.multiple(
+            shutdown,
+            time=SimpleNamespace(monotonic=lambda: world.now_s, sleep=world.wait),
+            secrets=SimpleNamespace(token_hex=lambda _: world.operator.next_id),
+            wall_time=lambda: "",
+            notify=lambda _: None,
+        ),
+    ):
+        yield
+
+
+class Job(core.Job):
+    """A rewind waits for the source's checkpoint, runs crash recovery, and only then changes the directory."""
+
+    def __init__(self, world, host, kind, source, timeline=0):
+        directory, size, torn = host.directory, host.size, host.directory.torn
+        if kind == "clone":
+            world.checks.copies(host)
+        super().__init__(world, host, kind, source, timeline)
+        directory.torn, self._done_s = torn, 0.0
+        self._recovery_s = size.recovery_s if kind == "rewind" and not directory.shut_down else 0.0
+        self._total_s = self._recovery_s + (size.rewind_s if kind == "rewind" else size.clone_s)
+
+    def _end(self):
+        if self.kind == "initialise" or not self.running:
+            super()._end()
+            return
+        source, directory = self.world.hosts[self.source].server, self.host.directory
+        if source is None or not source.answers or not self.world.reach(self.host.name, self.source):
+            self.failed, self.needs_clone, self.source_away = True, directory.torn, not directory.torn
+        elif source.directory.control_timeline < self.timeline or self.host.disk_stands_until_s > self.world.now_s:
+            self._later(TICK_S)
+            return
+        elif self._done_s < self._total_s:
+            self._done_s += TICK_S
+            directory.torn |= self.kind == "rewind" and self._done_s > self._recovery_s
+            self.world.checks.worked_s = self.world.now_s
+            self._later(TICK_S)
+            return
+        super()._end()
+
+    def _copy(self, incarnation):
+        if self._done_s:
+            self.world.checks.remedy(self.host, self.kind)
+        if not self.failed:
+            source = self.world.hosts[self.source].server
+            self.host.directory.copy_from(source.directory, source.sendable, incarnation)
+
+    def seen(self):
+        done_bytes, total_bytes = int(self._done_s * BYTES_PER_S), int(self._total_s * BYTES_PER_S)
+        return replace(super().seen(), done_bytes=done_bytes, total_bytes=total_bytes)
+
+
+class Observer(features.Observer):
+    def __init__(self, *parts):
+        super().__init__(*parts)
+        self._activity, self._lag, self._shut_down_s = activity.ActivityWatch(Path()), lag.LagWatch(None), None
+        self._activity._is_stopping = lambda: self.host.server.stopping
+
+    def look(self, *arguments, **options):
+        if self.host.server is None and self._pending_actions.stop_s is not None and self.host.directory.shut_down:
+            self._answered_s = self.host.clock()
+        return super().look(*arguments, **options)
+
+    def _replay_still_s(self, state, server, instance):
+        if server is not None and server.standby and "startup" in server.hung:
+            return server.tasks["startup"].stalled_s
+        return super()._replay_still_s(state, server, instance)
+
+    def _with_features(self, seen, state, policy, reports):
+        seen, server, now_s = super()._with_features(seen, state, policy, reports), self.host.server, self.host.clock()
+        ended = seen.stopping_s is not None and seen.directory.shut_down
+        self._shut_down_s = (self._shut_down_s or now_s) if ended else None
+        seen = replace(seen, shut_down_s=now_s - self._shut_down_s if ended else None)
+        pid, dirty_bytes = (server.pid, int(server.dirty_s * BYTES_PER_S)) if server else (0, None)
+        if server is not None and server.promoting and server.standby and seen.instance is not None:
+            seen = replace(seen, instance=replace(seen.instance, replay_waits=False))
+        answer = SimpleNamespace(postmaster_start_time=pid, apply_delay_s=0.0, replay_paused=False)
+        seen = replace(
+            seen,
+            activity=self._activity.observe(seen, pid, now_s, dirty_bytes, 0),
+            lag=self._lag.observe(state, seen, answer, reports, now_s),
+        )
+        return with_peers(self._pending_actions.with_stop(seen, now_s), state, reports, self.host.directory.wal.end_lsn)
+
+
+class Node(features.Node):
+    make_observer = Observer
+
+    def shut_down(self, world):
+        """Run the node's graceful shutdown, as before a reboot."""
+
+        def go_on():
+            world.wait(TICK_S)
+            world.clock.host = self.host
+            self.loop._shown = self.loop.present(self.host.clock()).published
+
+        def ask(request, _limit_s):
+            answer = world.operator.ask(request.wish)
+            go_on()
+            return done(answer)
+
+        replica, notes = Waiting(world, self.replica), core.NotesOnDisk(self.host, self._mortal)
+        replica.transfer, self._guard.quit = self.replica.transfer, lambda: None
+        parts = (self.host.name, self.loop, replica, self._guard, notes, SimpleNamespace(emit=self._emit), ask, go_on)
+        go_on()
+        shutdown.stop_everything(shutdown.Shutdown(*parts, pooler_paused=lambda: False, hurried=lambda: False))
