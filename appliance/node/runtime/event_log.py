@@ -62,6 +62,7 @@ CATALOGUE = frozenset(
         "pgbouncer.paused",
         "postgres.crashed",
         "postgres.exited",
+        "postgres.killed",
         "prewarm.failed",
         "prewarm.loaded",
         "primary.fenced",
