@@ -10,13 +10,13 @@ from appliance.cluster.declared.policy import absent_paths
 from appliance.cluster.declared.values import GENERATED, NO_PASSWORD, Database, Drop, ObjectPath
 from appliance.features.declared import catalog, rules
 from appliance.features.declared.rules import Step
+from appliance.postgres.client.long_statement import ask_long
 from appliance.postgres.client.primary_session import PrimarySession, reason
 from appliance.postgres.config.scram import shows, verifier
 from appliance.postgres.util.errors import PostgresError
 
 EVERYTHING = "roles and databases"
 """The key of a failure that ends the round."""
-_STATEMENT_LIMIT_S = 300.0
 _OPTIONS = ("lock_timeout=2s",)
 """Applications queue behind a statement that waits for a lock."""
 
@@ -171,7 +171,7 @@ class Round:
             raise OutdatedError
         try:
             with catalog.path_for_triggers(session):
-                session.ask(step.sql, limit_s=_STATEMENT_LIMIT_S)
+                ask_long(session.wire, step.sql)
         except PostgresError as error:
             if session.wire.closed:
                 raise PostgresError(f"cannot {step.action} ({step.key}): {reason(error)}") from error

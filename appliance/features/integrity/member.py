@@ -29,7 +29,6 @@ from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.files import read_text
 
 MODULE = "appliance.features.integrity.task"
-CHECKPOINT_LIMIT_S = 900.0
 _QUERY_LIMIT_S = 10.0
 _SPARE_BYTES = 1 << 30
 _POSITION = """
@@ -113,7 +112,7 @@ class Member:
         server = self._server(question.of_copy)
         try:
             if question.checkpoint:
-                server.ask("CHECKPOINT", limit_s=CHECKPOINT_LIMIT_S)
+                server.ask("CHECKPOINT")
         except PostgresError as error:  # a missing file makes it fail; the earlier horizon is still true
             if isinstance(error, PostgresUnreachable):
                 raise

@@ -1,5 +1,6 @@
 """The leader's access to the cluster during one run of a verify or a repair."""
 
+import math
 import secrets
 import time
 from collections.abc import Iterable
@@ -11,7 +12,6 @@ from appliance.cluster.integrity.commands import NoteDamage
 from appliance.cluster.integrity.values import MemberDamage
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
-from appliance.features.integrity.member import CHECKPOINT_LIMIT_S
 from appliance.features.integrity.messages import AskPosition, PageAnswer, Question, SealPages
 from appliance.features.integrity.rules import RepairPages
 from appliance.ha.model.observation import JobSeen
@@ -26,7 +26,8 @@ from appliance.status.snapshot import OperatorRequest
 PATIENCE_S = 30.0
 """for a member whose node process or PostgreSQL restarts"""
 _ASK_LIMIT_S = 200.0
-_OPERATION_LIMIT_S = 86400.0
+_SEAL_LIMIT_S = 1100.0
+"""A repair stages a limited number of pages."""
 
 
 class OutdatedError(Exception):
@@ -91,11 +92,12 @@ class Session:
         self, members: Iterable[str], question: Question, patience_s: float = PATIENCE_S
     ) -> dict[str, PageAnswer]:
         """Ask again while a member or its PostgreSQL does not respond, for at most `patience_s`."""
-        slow = isinstance(question, SealPages) or (isinstance(question, AskPosition) and question.checkpoint)
+        limit_s = _SEAL_LIMIT_S if isinstance(question, SealPages) else _ASK_LIMIT_S
+        limit_s = math.inf if isinstance(question, AskPosition) and question.checkpoint else limit_s
         left, answers, until_s = list(members), dict[str, PageAnswer](), time.monotonic() + patience_s
         while left and (not answers or time.monotonic() < until_s):
             self.pause(0.5 * bool(answers))
-            found = self.cluster.ask_each(dict.fromkeys(left, question), _ASK_LIMIT_S + CHECKPOINT_LIMIT_S * slow)
+            found = self.cluster.ask_each(dict.fromkeys(left, question), limit_s)
             answers |= {
                 name: PageAnswer(each.reason) if isinstance(each, Unanswered) else each for name, each in found.items()
             }
@@ -149,5 +151,5 @@ class Session:
                 if found.phase is not Phase.DONE:
                     raise PostgresError(f"its {found.kind} {found.phase}: {found.message}")
                 return
-            if time.monotonic() - began_s > (_OPERATION_LIMIT_S if found else PATIENCE_S):
+            if found is None and time.monotonic() - began_s > PATIENCE_S:  # the Raft leader ends one that stands still
                 raise PostgresError(f"operation {operation} has not ended")

@@ -1,7 +1,6 @@
 """Decide which of the nominated pages are damaged, by two readings with a checkpoint between them (R29)."""
 
 import itertools
-import time
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
@@ -21,7 +20,9 @@ from appliance.features.integrity.messages import AskPosition, AskRelations, Ins
 from appliance.features.integrity.pages import Page
 from appliance.features.integrity.session import PATIENCE_S, Session
 from appliance.frozen import frozen, replace
+from appliance.ha.model.activity import STALL_LIMIT_S
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.stall import Stall
 
 Place = tuple[str, int]
 """The path of a fork, and a block."""
@@ -29,7 +30,6 @@ Found = dict[str, dict[str, dict[int, str]]]
 """The kind of damage by member, path and block."""
 Reading = dict[str, dict[int, tuple[compare.Verdict, int]]]
 """By path and block."""
-CATCH_UP_S = 120.0
 _BATCH_PAGES = 128
 _MOST_PAGES = 300_000
 
@@ -66,13 +66,19 @@ def wal_end(session: Session, members: Collection[str]) -> int:
 
 def catch_up(session: Session, members: Collection[str], lsn: int, patience_s: float = PATIENCE_S) -> dict[str, str]:
     """Wait until the members have replayed that far. Return why some have not."""
-    left, problems, until_s = set(members), dict[str, str](), time.monotonic() + CATCH_UP_S
-    while left and time.monotonic() < until_s:
+    left, problems, replayed = set(members), dict[str, str](), dict[str, int]()
+    stalls = {name: Stall(measure=partial(replayed.get, name), limit_s=STALL_LIMIT_S) for name in members}
+    while left:
         answers = session.try_each(left, AskPosition(), patience_s)
         problems |= {name: each.problem for name, each in answers.items() if each.problem}
+        replayed |= {name: each.position.lsn for name, each in answers.items() if each.position is not None}
         left = {name for name, each in answers.items() if each.position is not None and each.position.lsn < lsn}
+        problems |= {
+            name: f"its replay has made {stalls[name].problem}" for name in left if not stalls[name].progresses()
+        }
+        left -= problems.keys()
         session.pause(0.1 * bool(left))
-    return problems | dict.fromkeys(left, f"it has not caught up within {CATCH_UP_S:g} s")
+    return problems
 
 
 def barrier(session: Session, before: Barrier | None = None) -> Barrier:

@@ -100,7 +100,7 @@ def load(
 ) -> int:
     """Load the blocks in the list of `source`, at most as many as fit into shared_buffers. Return their number."""
     room, loaded = int(_ask(monitor, monitor.database, _BUFFERS)[0][0] or 0), 0
-    with closing(SqlConnection.connect(source, time.monotonic() + LIMIT_S)) as remote:
+    with closing(SqlConnection.connect_with_reserve(source, time.monotonic() + LIMIT_S)) as remote:
         for piece in _pieces(remote):
             for database in (each for each in wanted if f"\n{each.oid}," in f"\n{piece}"):
                 if loaded >= room or not may_continue():

@@ -1,17 +1,21 @@
 """The part of the Raft replica that a feature may use. Every call has a timeout, and none is for the control loop."""
 
+import math
 import secrets
 from collections.abc import Mapping
+from concurrent.futures import wait
 from typing import Any
 
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
-from appliance.node.runtime.rpc import MessageError, decode, encode
+from appliance.node.runtime.rpc import AskIndex, MessageError, decode, encode
 from raft import Applied, Outcome, Refused, Replica, ReplicaError, View
 
 __all__ = ["Applied", "ClusterAccess", "Refused", "ReplicaError", "Unanswered"]
+_PING_S = 60.0
+_LONGEST_S = 30 * 86400.0
 
 
 @frozen
@@ -40,11 +44,17 @@ class ClusterAccess:
         return self.ask_each({member: question}, limit_s)[member]
 
     def ask_each(self, questions: Mapping[str, object], limit_s: float) -> dict[str, Any]:
-        """Ask several members at once. Return the answer of each, or `Unanswered`."""
+        """Ask several members at once. Return the answer of each, or `Unanswered`.
+
+        An infinite limit is for work that the member ends if it stands still. It lasts while the member responds.
+        """
+        pings, limit_s = limit_s == math.inf, min(limit_s, _LONGEST_S)
         asked = {name: self._replica.request(name, encode(question), limit_s) for name, question in questions.items()}
         answers = {}
         for name, future in asked.items():
             try:
+                while pings and wait([future], _PING_S).not_done:
+                    self._replica.request(name, encode(AskIndex()), _PING_S).result()
                 answers[name] = decode(future.result())
             except (ReplicaError, MessageError) as error:
                 answers[name] = Unanswered(str(error))

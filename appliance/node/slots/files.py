@@ -65,7 +65,7 @@ class SlotFetch:
     def _run(self, sources: Sequence[Source]) -> None:
         for source in sources:
             try:
-                with closing(SqlConnection.connect(source.conninfo, time.monotonic() + _LIMIT_S)) as wire:
+                with closing(SqlConnection.connect_with_reserve(source.conninfo, time.monotonic() + _LIMIT_S)) as wire:
                     for kept in source.slots:
                         self._try(_Remote(wire, lambda: self._abandoned), kept, source.timeline)
             except PostgresError as error:

@@ -15,7 +15,9 @@ _AWAITS_CHECKPOINT = re.compile(r"CHECKPOINT|(CREATE|ALTER|DROP) (DATABASE|TABLE
 _SESSIONS = "SELECT pid, application_name FROM pg_stat_activity"
 
 
-def ask_long(wire: SqlConnection, sql: str, parameters: Sequence[str | None] = ()) -> list[Row]:
+def ask_long(
+    wire: SqlConnection, sql: str, parameters: Sequence[str | None] = (), stall_s: float | None = None
+) -> list[Row]:
     """Run a statement. If it stands still, close the connection and raise PostgresUnreachable."""
 
     def processes() -> list[int]:
@@ -23,7 +25,7 @@ def ask_long(wire: SqlConnection, sql: str, parameters: Sequence[str | None] = (
         names = [f"parallel worker for PID {pid}", *["checkpointer"] * bool(_AWAITS_CHECKPOINT.match(sql))]
         return [pid, *server_processes(_parent(pid), *names)]
 
-    return wire.ask(sql, parameters, Stall(processes))
+    return wire.ask(sql, parameters, Stall(processes, limit_s=stall_s))
 
 
 def backends(conninfo: str, *programs: str) -> list[int]:

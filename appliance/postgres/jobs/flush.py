@@ -22,12 +22,13 @@ def flush(binaries: Binaries, data_dir: Path) -> None:
     else:
         places = file_systems(data_dir)
         devices = [os.stat(place).st_dev for place in places]
-        stall = Stall(measure=lambda: list(map(_completed_writes, devices)), limit_s=_STALL_LIMIT_S)
+        stall = Stall(measure=lambda: completed_writes(devices), limit_s=_STALL_LIMIT_S)
         run(["sync", "--file-system", "--", *places], limit_s=stall)
 
 
-def _completed_writes(device: int) -> list[str]:
-    return (read_text(Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")) or "").split()[4:5]
+def completed_writes(devices: list[int]) -> list[str]:
+    files = (Path(f"/sys/dev/block/{os.major(each)}:{os.minor(each)}/stat") for each in devices)
+    return [count for file in files for count in (read_text(file) or "").split()[4:5]]
 
 
 def file_systems(data_dir: Path) -> list[str]:

@@ -19,6 +19,7 @@ from appliance.frozen import frozen
 from appliance.postgres.jobs.progress import ByteCount, ProgressRecord, note_file, read_told
 from appliance.postgres.jobs.specs import Spec, encode, kind_of
 from appliance.postgres.util.files import write_atomically
+from appliance.postgres.util.process_io import children
 from appliance.postgres.util.subprocesses import environment
 
 SPEC_FILE = "spec.json"
@@ -105,6 +106,11 @@ class Job:
             with suppress(subprocess.TimeoutExpired):
                 self._process.wait(_KILL_LIMIT_S)
         self._release()
+
+    def processes(self) -> list[int]:
+        """List the job's processes. A server that pg_ctl has detached is found by its environment."""
+        mark = f"{_MARK}={self._directory}".encode()
+        return [each for pid in _processes() if _is_marked(pid, mark) for each in (pid, *children(pid))]
 
     def owns(self, pid: int) -> bool:
         """Return whether a process belongs to this running job, or has ended since the caller saw it."""

@@ -48,6 +48,7 @@ class Stall:
         if (elapsed_s := time.monotonic() - self._polled_s) >= self.poll_s:
             self._polled_s += elapsed_s
             pids = {*self._processes(), *((pid, *descendants(pid)) if pid else ())}
+            pids = {each for each in pids if not title(each).partition(" ")[0].endswith("pg_ctl")}  # it polls a file
             before, self._counters = self._counters, {each: io for each in pids if (io := process_io(each))}
             last, self._value = self._value, self._measure()
             moved = any(io.advanced_since(before[each]) for each, io in self._counters.items() if each in before)

@@ -60,16 +60,21 @@ def capture(
     env, pipe = env or environment(), subprocess.PIPE
     if not isinstance(limit_s, Stall):
         return subprocess.run(argv, input=given, capture_output=True, env=env, timeout=limit_s, check=False)
-    with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, env=env) as process:
+    return finish(subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, env=env), limit_s, given)
+
+
+def finish(process: subprocess.Popen[bytes], stall: Stall, given: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    """Collect a child's output. Kill it and raise TimeoutExpired if it stands still."""
+    with process:
         try:
-            while limit_s.progresses(process.pid):
+            while stall.progresses(process.pid):
                 with suppress(subprocess.TimeoutExpired):
-                    output, errors = process.communicate(given, limit_s.poll_s)
-                    return subprocess.CompletedProcess(argv, process.returncode, output, errors)
+                    output, errors = process.communicate(given, stall.poll_s)
+                    return subprocess.CompletedProcess(process.args, process.returncode, output, errors)
                 given = b""
-            raise subprocess.TimeoutExpired(argv, limit_s.limit_s)
+            raise subprocess.TimeoutExpired(process.args, stall.limit_s)
         finally:
-            kill(process)
+            process.kill()  # not its descendants: pg_ctl may have started a server that must stay
 
 
 def kill(process: subprocess.Popen[bytes]) -> None:

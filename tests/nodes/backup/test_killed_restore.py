@@ -1,5 +1,6 @@
 """Whatever is killed during a restore, all members end with the old data, or all with the restored data (R19)."""
 
+import os
 import signal
 import time
 
@@ -88,7 +89,24 @@ def test_r19_all_members_end_with_the_same_data(backed_up, role, fault, phase):
     backed_up.wait_until(lambda: {"done", "failed"} & set(phases(primary, operation)), 200, "it has ended")
     backed_up.wait_whole(backups.LIMIT_S)
     expect_everywhere(backed_up, restored if "electing" in phases(primary, operation) else present)
+    if "failed" in phases(primary, operation) and member.data_dir.with_suffix(".restored").exists():
+        run(primary, "restore", "--latest", "--member", member.name, "--yes")  # it takes the finished copy
     backed_up.wait_until(lambda: not list(backed_up.directory.glob("n*/data.restored*")), 30, "no copy is left")
+
+
+def test_r19_a_finished_copy_survives_a_failed_stop_and_is_reused(backed_up):
+    primary = backed_up.primary()
+    operation, member, _, present = begin(backed_up)
+    with frozen(*(pid for pid, line in primary.everything().items() if f"{primary.name}: checkpointer" in line)):
+        await_phase(primary, operation, "stopping")
+        kill_postgres(primary)
+    backed_up.wait_until(lambda: "failed" in phases(primary, operation), 200, "it has failed")
+    backed_up.wait_whole(backups.LIMIT_S)
+    with (member.data_dir.with_suffix(".restored") / "base/1/1255").open() as kept:
+        run(primary, "restore", "--latest", "--member", member.name, "--yes")
+        assert os.path.samestat(os.fstat(kept.fileno()), (member.data_dir / "base/1/1255").stat())
+    backed_up.wait_whole(backups.LIMIT_S)
+    expect_everywhere(backed_up, present)
 
 
 def test_r19_a_cancelled_restore_costs_nothing(backed_up):

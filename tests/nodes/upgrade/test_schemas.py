@@ -115,3 +115,13 @@ def test_an_old_extension_and_an_index_that_needs_the_search_path_are_upgraded(c
     hint = await_finding(cluster, primary, "upgrade.unfinished")["hint"]
     assert "are lost" in words(cluster.run(*hint.split("`")[-2].split()[3:]))
     cluster.run("--rollback", "--allow-data-loss")
+
+
+def test_a_schema_that_exceeds_the_lock_table_is_upgraded():
+    small = {"max_locks_per_transaction": "32", "max_connections": "25", "max_wal_senders": "6"}
+    settings = {**PATIENT, "synchronous_mode": "off", "postgresql": {"parameters": small}}
+    with UpgradeCluster(15, 17, 1, settings=settings) as cluster:
+        create = "EXECUTE format('CREATE TABLE public.t%s ()', n); COMMIT"
+        cluster.up().primary().order(f"DO $$BEGIN FOR n IN 1..4000 LOOP {create}; END LOOP; END$$")
+        cluster.upgrade()
+        assert cluster.primary().order("SELECT count(*) FROM pg_tables WHERE schemaname = 'public'") == [(4000,)]

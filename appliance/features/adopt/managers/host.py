@@ -16,7 +16,10 @@ from typing import Self, TypeVar
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cluster.json_values import from_json
 from appliance.guard.linux import look_at
+from appliance.postgres.datadir.directory import processes_in
 from appliance.postgres.util.files import sync_directory, write_atomically
+from appliance.postgres.util.stall import Stall
+from appliance.postgres.util.subprocesses import finish
 
 T = TypeVar("T")
 RETIRED = ".before-appliance"
@@ -153,26 +156,35 @@ def systemctl(*words: str, check: bool = True) -> str:
 
 
 def run(
-    argv: Sequence[str], *, owner: Path | None = None, check: bool = True, variables: Mapping[str, str] | None = None
+    argv: Sequence[str],
+    *,
+    owner: Path | None = None,
+    check: bool = True,
+    variables: Mapping[str, str] | None = None,
+    server: Path | None = None,
 ) -> str:
-    """Run a program, as the user that owns `owner` if given. Fail with exit code 1 and its last words."""
+    """Run a program, as the user that owns `owner` if given. Fail with exit code 1 and its last words.
+
+    A program that starts or stops the `server` in that directory runs while the server makes progress.
+    """
     user = pwd.getpwuid(owner.stat().st_uid) if owner is not None and os.geteuid() == 0 else None
     kept = {name: value for name, value in os.environ.items() if not re.match("PG(?!_)|APPLIANCE_", name)}
     kept |= {} if user is None else {"HOME": user.pw_dir, "USER": user.pw_name, "LOGNAME": user.pw_name}
     try:
-        done = subprocess.run(
-            argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", cwd="/", check=False,
-            timeout=_COMMAND_LIMIT_S, start_new_session=True,
+        process = subprocess.Popen(
+            argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, cwd="/",
+            start_new_session=True,
             env={**kept, **(variables or {})},
             user=user and user.pw_uid, group=user and user.pw_gid,
             extra_groups=user and os.getgrouplist(user.pw_name, user.pw_gid),
         )  # fmt: skip
+        done = finish(process, Stall(lambda: processes_in(server) if server else (), limit_s=_COMMAND_LIMIT_S))
     except subprocess.TimeoutExpired:
-        raise CommandError(Code.FAILED, f"`{' '.join(argv)}` timed out after {_COMMAND_LIMIT_S:g} s") from None
+        raise CommandError(Code.FAILED, f"`{' '.join(argv)}` made no progress for {_COMMAND_LIMIT_S:g} s") from None
     if check and done.returncode:
-        lines = (done.stdout + done.stderr).splitlines()[-8:]
+        lines = (done.stdout + done.stderr).decode(errors="replace").splitlines()[-8:]
         raise CommandError(Code.FAILED, f"`{' '.join(argv)}` failed with exit code {done.returncode}", lines)
-    return done.stdout.strip()
+    return done.stdout.decode(errors="replace").strip()
 
 
 @contextmanager

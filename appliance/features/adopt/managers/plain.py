@@ -24,6 +24,8 @@ from appliance.postgres.util.files import write_atomically
 
 DEBIAN = Path(os.environ.get("PG_CLUSTER_CONF_ROOT") or "/etc/postgresql")
 _DISABLED = "# pg-appliance manages this server. `appliance adopt undo` restores this file.\ndisabled\n"
+_NO_TIMEOUT_S = "10000000"
+"""For pg_ctl, which is ended if the server stands still."""
 
 
 @frozen
@@ -119,22 +121,22 @@ class Plain:
         pid = postmaster_pid(self.data_dir)
         parent = None if pid is None else psutil.Process(pid).parent()
         if parent is not None and any("appliance.guard" in word for word in parent.cmdline()):
-            stop = [binaries.tool("pg_ctl"), "stop", "-D", str(self.data_dir), "-m", "fast", "-t", "170"]
-            host.run(stop, owner=self.data_dir)
+            stop = [binaries.tool("pg_ctl"), "stop", "-D", str(self.data_dir), "-m", "fast", "-t", _NO_TIMEOUT_S]
+            host.run(stop, owner=self.data_dir, server=self.data_dir)
 
     def start(self, record: Record, originals: Originals, binaries: Binaries) -> None:
         debian = Path(record.start_conf).parent
         if record.server_unit:
-            host.systemctl("restart", record.server_unit)
+            host.run(["systemctl", "restart", record.server_unit], server=self.data_dir)
         elif record.start_conf and debian.parent.parent == DEBIAN:
-            host.run(["pg_ctlcluster", debian.parent.name, debian.name, "start"])
+            host.run(["pg_ctlcluster", debian.parent.name, debian.name, "start"], server=self.data_dir)
         else:
             with host.as_owner(self.data_dir):
                 saved = originals.directory / OPTIONS
                 text = (saved if saved.exists() else self.data_dir / OPTIONS).read_text()
             log, options = self.data_dir / "postgres.log", shlex.join(command_line(text, self.data_dir)[1:])
-            start = [binaries.tool("pg_ctl"), "start", "-D", str(self.data_dir), "-l", str(log), "-t", "170"]
-            host.run([*start, "-o", options], owner=self.data_dir, variables=self.variables)
+            start = [binaries.tool("pg_ctl"), "start", "-D", str(self.data_dir), "-l", str(log), "-t", _NO_TIMEOUT_S]
+            host.run([*start, "-o", options], owner=self.data_dir, variables=self.variables, server=self.data_dir)
             say(sys.stderr, f"  started PostgreSQL with pg_ctl; its output goes to {log}")
         host.wait_for(lambda: postmaster_pid(self.data_dir), "PostgreSQL to start")
 

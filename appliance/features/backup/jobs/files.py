@@ -48,7 +48,8 @@ def restore_files(
     progress.phase("reading the manifest")
     contents = repository.contents(plan.backup.label, database)
     discard_attempt(destination)
-    check_space(site, plan, contents, delta=delta)
+    kept = destination == site.restored_dir and destination.exists()
+    check_space(site, plan, contents, delta=delta, reuses_copy=kept)
     source = Source(data_dir, contents.tablespaces, False, ())
     where = placement.plan(
         data_dir, host_files.predecessor(data_dir), source, Path(site.wal_dir) if site.wal_dir else None
@@ -56,7 +57,10 @@ def restore_files(
     copy = begin_copy(destination, where.written.values())
     spaces = {oid: where.written[placement.tablespace_link(oid)] for oid in contents.tablespaces}
     copy.mkdir(mode=0o700)
-    delta = delta and _reuse(data_dir, copy, spaces, binaries.major)
+    if delta := delta and (data_dir / "PG_VERSION").exists():
+        host_files.save(data_dir, binaries.major)
+    if delta := delta or kept:
+        _reuse(destination if kept else data_dir, copy, spaces, binaries.major)
     progress.phase("restoring files")
     repository.restore(plan.backup.label, copy, spaces, progress.bytes, delta=delta, excluded=contents.excluded)
     if (wal_dir := where.written.get("pg_wal")) is not None:
@@ -70,14 +74,11 @@ def restore_files(
     return Replay(site, binaries, plan, copy, contents, progress)
 
 
-def _reuse(data_dir: Path, copy: Path, spaces: Mapping[str, Path], major: int) -> bool:
+def _reuse(data_dir: Path, copy: Path, spaces: Mapping[str, Path], major: int) -> None:
     """Move the relation files of a directory that was given up into the copy, and remove the rest.
 
     The directory is renamed first, so that nothing can start what is left of it.
     """
-    if not (data_dir / "PG_VERSION").exists():
-        return False
-    host_files.save(data_dir, major)
     old = discarded(data_dir)
     remove_discarded(data_dir)
     data_dir.rename(old)
@@ -91,4 +92,3 @@ def _reuse(data_dir: Path, copy: Path, spaces: Mapping[str, Path], major: int) -
                 space.mkdir(mode=0o700, parents=True, exist_ok=True)
                 shutil.move(entry.resolve(), space / entry.name)
     remove_discarded(data_dir)
-    return True

@@ -58,7 +58,10 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
         return Result(str(error), "restore.member", plan=plan)
     try:
         return Result(
-            check_space(site, plan, contents, delta=spec.delta), plan=plan, reached=reached, stored_config=note
+            check_space(site, plan, contents, delta=spec.delta, reuses_copy=spec.database is None),
+            plan=plan,
+            reached=reached,
+            stored_config=note,
         )
     except PostgresError as error:
         return Result(str(error), "restore.space", plan=plan)

@@ -22,6 +22,7 @@ from appliance.features.backup.jobs.specs import (
     Stage,
 )
 from appliance.features.backup.recovery.open_copy import take_open_copy
+from appliance.features.backup.recovery.opened import read_opened
 from appliance.frozen import replace
 from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.control import read_control
@@ -57,7 +58,8 @@ def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Re
     noted = json.loads(read_text(place / STAGED_FILE) or "{}")
     if noted.get("operation") == spec.operation:
         return Result(staged=from_json(Staged, noted["staged"]), reached=noted.get("reached", ""))
-    remove_copy(place)
+    if not noted or spec.delta or read_opened(site):  # otherwise the files of an earlier restore are reused
+        remove_copy(place)
     copy, fork, reached = take_open_copy(site, binaries, spec, progress) or _recover(
         site, binaries, spec, place, progress
     )

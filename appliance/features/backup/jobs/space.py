@@ -24,7 +24,7 @@ _SPARE_FLOORS = 1.5
 """A restore leaves the running server enough space to accept writes."""
 
 
-def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: bool) -> str:
+def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: bool, reuses_copy: bool = False) -> str:
     """Describe the space that a restore needs. Raise PostgresError if a disk has too little."""
     data_dir = Path(site.data_dir).resolve()
     places = {oid: _existing(location_of(path)) for oid, path in contents.tablespaces.items()}
@@ -37,8 +37,8 @@ def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: boo
         device = place.stat().st_dev
         needed[device] += count
         disks.setdefault(device, place)
-    if delta and data_dir.is_dir():
-        for top in (data_dir, *(link.resolve() for link in data_dir.glob("pg_tblspc/*"))):
+    for reused in filter(Path.is_dir, [data_dir] * delta + [site.restored_dir] * reuses_copy):
+        for top in (reused, *(link.resolve() for link in reused.glob("pg_tblspc/*"))):
             needed[top.stat().st_dev] -= _size_bytes(top)
     shown = []
     for device, place in disks.items():

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
+from appliance.postgres.client.long_statement import backends
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.stall import Stall
@@ -80,7 +81,7 @@ class Archive:
         options = ("--verbose", "--no-tablespaces", "--no-publications", section, f"--use-list={listing}")
         argv = [self.binaries.tool("pg_restore"), f"--dbname={self.database.conninfo}", *options, str(self.file)]
         try:
-            stream(argv, read, Stall(measure=self.activity))
+            stream(argv, read, Stall(lambda: backends(self.database.conninfo, "pg_restore"), measure=self.activity))
         except PostgresError as error:
             if not (failed and error.lines and "errors ignored on restore" in error.lines[-1]):
                 raise PostgresError(error.command, error.exit_code, error.lines[-2:]) from None

@@ -1,5 +1,6 @@
 """Run this member's part of a backup, a drill or a restore as a job beside the control loop, and report the result."""
 
+import time
 from dataclasses import dataclass
 from functools import partial
 
@@ -10,7 +11,7 @@ from appliance.cluster.records import RECOVERY_TASKS, Operation, OperationKind, 
 from appliance.features.backup.errors import for_second
 from appliance.features.backup.host import prepare
 from appliance.features.backup.jobs import specs
-from appliance.features.backup.jobs.space import spare_bytes
+from appliance.features.backup.jobs.space import available_bytes, spare_bytes
 from appliance.features.backup.recovery import keeper
 from appliance.features.backup.rules.messages import ServeBackup
 from appliance.features.backup.runtime.archive import is_primary
@@ -22,6 +23,7 @@ from appliance.ha.leader.backup_members import archiving_primary
 from appliance.ha.model.observation import JobSeen
 from appliance.node.runtime.clock import boottime_s, wall_s
 from appliance.node.runtime.local_state import new_incarnation
+from appliance.postgres.datadir.layout import storage_links
 from appliance.postgres.jobs.runner import Job
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import NodeSnapshot
@@ -29,6 +31,7 @@ from appliance.status.snapshot import NodeSnapshot
 _JOB = "task"
 _SERVER_LIMIT_S = 8.0
 _TRANSFER_LIMIT_S = 86400.0
+_COPY_KEPT_S = 3600.0
 _GRACE_S = 3.0
 """A backup fails when its primary stops. If that shows within this time, the next primary takes it again."""
 
@@ -84,7 +87,7 @@ class TaskRunner:
         if idle and operation is not None and _may_start(shown, operation):
             self._leftovers |= operation.kind is not OperationKind.BACKUP
             self._run = run = self._start(shown, operation, key)
-        elif idle and operation is None and self._leftovers and _may_clean(shown):
+        elif idle and operation is None and self._leftovers and _may_clean(shown) and not self._keeps_copy(shown):
             self._run = run = self._clean_up(key)
         self.progress = None
         if run is not None:
@@ -108,6 +111,16 @@ class TaskRunner:
         except (PostgresError, OSError) as error:
             self._fail(run, str(error), 0.0)
         return run
+
+    def _keeps_copy(self, shown: NodeSnapshot) -> bool:
+        """Return whether a restore has failed after its copy was finished. The next restore reuses the files."""
+        place, restores = self._context.site.restored_dir, OperationKind.RESTORE
+        last = next((each for each in reversed(shown.state.operations) if each.kind is restores), None)
+        if last is None or last.task is None or last.task.delta or not place.exists():
+            return False
+        recent = abs(time.time() - place.stat().st_ctime) < _COPY_KEPT_S
+        has_space = all(map(available_bytes, (place, *storage_links(place))))
+        return (last.phase, last.target) == (Phase.FAILED, shown.node) and recent and has_space
 
     def _clean_up(self, key: tuple[object, ...]) -> _Run | None:
         site = self._context.site

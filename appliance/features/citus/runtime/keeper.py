@@ -19,6 +19,7 @@ from appliance.ha.model.citus import CitusReport
 from appliance.node.instance.citus_access import TRUST, Access
 from appliance.node.leader.coordinator import Watch
 from appliance.node.runtime.clock import boottime_s
+from appliance.postgres.client.long_statement import ask_long
 from appliance.postgres.util.errors import PostgresError
 
 _EVERY_S = 1.0
@@ -117,7 +118,7 @@ class Keeper(Duty):
             session.ask("SET citus.enable_ddl_propagation = off")
             name = sql.Identifier(database).as_string()
             if not session.ask("SELECT FROM pg_database WHERE datname = $1", database):
-                session.ask(f"CREATE DATABASE {name}", limit_s=_CREATE_LIMIT_S)
+                ask_long(session.wire, f"CREATE DATABASE {name}")
             # Shards must be able to leave a worker whose nearly full disk has made it read-only.
             session.ask(f"ALTER ROLE CURRENT_USER IN DATABASE {name} SET default_transaction_read_only = off")
         if not self.sessions[database].ask(_VERSION):

@@ -20,12 +20,14 @@ from appliance.node.slots.promotion import (
     END_READER,
     WORKER,
 )
-from appliance.postgres.client.connection import SqlConnection
+from appliance.postgres.client.connection import SqlConnection, lacks_connection
+from appliance.postgres.client.long_statement import ask_long
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.client.session import open_session
 from appliance.postgres.util.errors import PostgresError
 
 WORK_LIMIT_S = 3600.0
+"""Without progress. A new slot waits for the transactions that are running."""
 """Creating a slot waits for every running transaction, and an advance may decode much WAL."""
 _START = re.compile(r'\s*START_REPLICATION\s+SLOT\s+"?(\w+)"?\s+LOGICAL\s+([0-9A-F]+/[0-9A-F]+)', re.IGNORECASE)
 _POLL = f"""
@@ -125,7 +127,7 @@ class Session:
         self._wire = wire
 
     def _ask(self, sql: str, *parameters: str) -> str | None:
-        rows = self._wire.ask(sql, parameters, time.monotonic() + WORK_LIMIT_S)
+        rows = ask_long(self._wire, sql, parameters, WORK_LIMIT_S)
         return rows[0][0] if rows else None
 
     def create(self, name: str, spec: SlotSpec) -> None:
@@ -161,5 +163,11 @@ def session(monitor: Monitor, database: str) -> Iterator[Session]:
     # Each advance would log two lines. The report has the errors.
     options = ("statement_timeout=0", "lock_timeout=0", "log_min_messages=fatal")
     conninfo = monitor.conninfo(*options, dbname=database, application_name=WORKER)
-    with closing(open_session(conninfo, time.monotonic() + CONNECT_LIMIT_S)) as wire:
+    try:
+        wire = open_session(conninfo, time.monotonic() + CONNECT_LIMIT_S)
+    except PostgresError as error:
+        if not lacks_connection(error):
+            raise
+        wire = open_session(f"{conninfo} replication=database", time.monotonic() + CONNECT_LIMIT_S, plain=True)
+    with closing(wire):
         yield Session(wire)

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from appliance.cluster.config import read_policy
+from appliance.features.backup.jobs.space import available_bytes
 from appliance.features.upgrade.current.checks import keep_current_checks
 from appliance.features.upgrade.current.contents import listed
 from appliance.features.upgrade.current.sql import UNLOGGED
@@ -102,11 +103,11 @@ def _any_file(space: Path) -> list[Path]:
 
 
 def _space(spec: UpgradeSpec, server: Server) -> _Found:
-    """The rehearsal holds the catalogs twice, and their WAL."""
+    """The rehearsal holds the catalogs twice, and their WAL. It leaves the running server its minimum free space."""
     catalog_bytes = sum(int(row[0]) for row in server.everywhere(_CATALOG_BYTES))
     needed = 4 * catalog_bytes + 4 * read_control(spec.old, spec.data_dir).wal_segment_bytes + _SPARE_BYTES
-    free, place = min((shutil.disk_usage(p).free, p) for p in (spec.data_dir, (spec.data_dir / "pg_wal").resolve()))
-    detail = f"{size(needed)} of disk space are needed, and {size(free)} are free"
+    free, place = min((available_bytes(p), p) for p in (spec.data_dir, (spec.data_dir / "pg_wal").resolve()))
+    detail = f"{size(needed)} of disk space are needed, and {size(free)} are available"
     yield "upgrade.space", free >= needed, detail if free >= needed else f"{detail} in {place}; free some space"
 
 

@@ -6,7 +6,7 @@ from functools import partial
 from appliance.cluster.upgrade.values import Built, Bundle
 from appliance.features.upgrade.jobs import bundle
 from appliance.features.upgrade.jobs.carry import verify_stopped
-from appliance.features.upgrade.jobs.pg_upgrade import OWNER_FILE, pg_upgrade
+from appliance.features.upgrade.jobs.pg_upgrade import LOCK_SLOTS_FILE, OWNER_FILE, pg_upgrade
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.postgres.datadir.control import ControlState, read_control
 from appliance.postgres.datadir.incarnation import write_incarnation
@@ -14,12 +14,14 @@ from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.upgrade_directory import WorkDirectory
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text
 from appliance.postgres.util.parallel import in_parallel
 
 
 def convert(spec: UpgradeSpec, progress: Progress) -> Built:
     work, source = WorkDirectory(spec.data_dir), verify_stopped(spec, ControlState.SHUT_DOWN)
-    pg_upgrade(spec, work.data_dir, work.new, (work.root / OWNER_FILE).read_text(), progress)
+    slots = int(read_text(work.root / LOCK_SLOTS_FILE) or 0)
+    pg_upgrade(spec, work.data_dir, work.new, (work.root / OWNER_FILE).read_text(), progress, lock_slots=slots)
     control = read_control(spec.new, work.new)
     if (control.state, control.timeline) != (ControlState.SHUT_DOWN, 1):
         raise PostgresError(f"pg_upgrade left the new directory {control.state} on timeline {control.timeline}")

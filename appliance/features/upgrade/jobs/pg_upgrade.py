@@ -18,6 +18,8 @@ from appliance.postgres.util.subprocesses import stream
 
 OWNER_FILE = "owner"
 """In the work directory: the name of the superuser that initdb created, as which pg_upgrade must connect."""
+LOCK_SLOTS_FILE = "lock_slots"
+_WORKER_SLOTS_SINCE = 18
 JOBS = min(8, len(os.sched_getaffinity(0)))
 _NO_TIMEOUT_S = 10**7
 """pg_ctl would give a server 60 s to start or stop, whatever its progress."""
@@ -58,7 +60,9 @@ def isolated(private: Path) -> list[str]:
     return [part for setting in (*_ISOLATED, f"hba_file={private / 'hba'}") for part in ("-c", setting)]
 
 
-def pg_upgrade(spec: UpgradeSpec, old: Path, new: Path, owner: str, progress: Progress, *options: str) -> None:
+def pg_upgrade(
+    spec: UpgradeSpec, old: Path, new: Path, owner: str, progress: Progress, *options: str, lock_slots: int = 0
+) -> None:
     """Raise PostgresError with the cause from its reports. The new directory is not synced.
 
     It runs in the private directory, because it leaves a script there that would delete the data directory.
@@ -66,6 +70,8 @@ def pg_upgrade(spec: UpgradeSpec, old: Path, new: Path, owner: str, progress: Pr
     with private_directory(spec) as private, chdir(private):
         settings = shlex.join(isolated(private))
         own = f"{settings} -c {shlex.quote(f'data_directory={old}')}"  # whatever postgresql.conf says
+        own += _larger_lock_table(spec.old.major, lock_slots)
+        settings += _larger_lock_table(spec.new.major, lock_slots)
         argv = [
             "env", f"PGOPTIONS={session_options(spec.old.major)}", f"PGCTLTIMEOUT={_NO_TIMEOUT_S}",
             spec.new.tool("pg_upgrade"), "--link", "--no-sync", f"--jobs={JOBS}", f"--username={owner}",
@@ -77,6 +83,12 @@ def pg_upgrade(spec: UpgradeSpec, old: Path, new: Path, owner: str, progress: Pr
             stream(argv, lambda line: progress.detail(" ".join(line.split())), Stall(lambda: _servers(old, new)))
         except PostgresError as error:
             raise PostgresError(f"pg_upgrade failed: {_cause(error.lines, new)}") from None
+
+
+def _larger_lock_table(major: int, slots: int) -> str:
+    """Add slots for autovacuum, which is off. The other factors of the table's size would bind the standbys."""
+    name = "autovacuum_worker_slots" if major >= _WORKER_SLOTS_SINCE else "autovacuum_max_workers"
+    return f" -c {name}={slots}" if slots else ""
 
 
 def _servers(*data_dirs: Path) -> list[int]:

@@ -1,11 +1,11 @@
-"""Prepare a member while it still serves: run initdb on the primary, and a checkpoint that shortens the shutdown."""
+"""Prepare a member while it still serves: run initdb on the primary."""
 
 import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from appliance.features.upgrade.jobs.pg_upgrade import OWNER_FILE
-from appliance.features.upgrade.jobs.server import Server, own_server
+from appliance.features.upgrade.jobs.pg_upgrade import LOCK_SLOTS_FILE, OWNER_FILE
+from appliance.features.upgrade.jobs.server import Server, needed_slots, own_server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE
 from appliance.postgres.config.settings import effective, parameter_lines
@@ -34,9 +34,8 @@ def prepare(spec: UpgradeSpec, progress: Progress) -> None:
         progress.phase("initdb")
         create_like(spec, server, spec.new, work.new, work.begin_new(spec.new.major, spec.wal_dir))
         (work.root / OWNER_FILE).write_text(server.owner())
+        (work.root / LOCK_SLOTS_FILE).write_text(str(needed_slots(server)))
         flush(spec.new, work.new)
-    progress.phase("checkpoint")
-    server.ask("CHECKPOINT")
 
 
 def create_like(

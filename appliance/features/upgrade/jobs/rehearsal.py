@@ -12,14 +12,18 @@ from appliance.features.upgrade.jobs.checks import scratch
 from appliance.features.upgrade.jobs.expressions import failing_expressions
 from appliance.features.upgrade.jobs.pg_upgrade import pg_upgrade
 from appliance.features.upgrade.jobs.prepare import create_like
-from appliance.features.upgrade.jobs.server import Server, own_server, with_server
+from appliance.features.upgrade.jobs.server import Server, needed_slots, own_server, with_server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.features.upgrade.jobs.tend import update_extensions
-from appliance.features.upgrade.rules.messages import REHEARSAL_LIMIT_S, UpgradeChecked
+from appliance.features.upgrade.rules.messages import UpgradeChecked
+from appliance.frozen import replace
 from appliance.ha.model.checks import Check
+from appliance.postgres.client.dump_relay import without_locks
+from appliance.postgres.client.long_statement import backends
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.stall import Stall, job_processes
 from appliance.postgres.util.subprocesses import run
 
 _RESULT = Path("rehearsed")
@@ -49,7 +53,7 @@ def rehearse(spec: UpgradeSpec, progress: Progress) -> UpgradeChecked:
             create_like(spec, server, spec.new, new)
             began_s = time.monotonic()
             try:
-                pg_upgrade(spec, old, new, server.owner(), progress)
+                pg_upgrade(spec, old, new, server.owner(), progress, lock_slots=needed_slots(server))
             except PostgresError:  # it stops at the first object, and does not name the database
                 shutil.rmtree(new)
                 if failed := _try_restore(spec, server, directory):
@@ -83,9 +87,18 @@ def _remembered_s(key: str) -> float | None:
 
 
 def _dump(binaries: Binaries, server: Server, file: Path, *options: str) -> Path:
-    argv = [binaries.tool("pg_dumpall"), *_DUMP, *options, "-d", server.conninfo(), "-f", str(file)]
-    run(argv, limit_s=REHEARSAL_LIMIT_S)
-    return file
+    def dump(source: Server) -> Path:
+        argv = [binaries.tool("pg_dumpall"), *_DUMP, *options, "-d", source.conninfo(), "-f", str(file)]
+        run(argv, limit_s=Stall(lambda: backends(server.conninfo(), "pg_dump", "pg_dumpall")))
+        return file
+
+    if not needed_slots(server):
+        return dump(server)
+    with without_locks(server.socket_dir, server.port) as relay:
+        source = replace(server, socket_dir=relay)
+        with suppress(PostgresError):  # an object may have been dropped meanwhile
+            return dump(source)
+        return dump(source)
 
 
 def _load(
@@ -98,7 +111,7 @@ def _load(
         # PostGIS refuses to be installed while pgaudit logs.
         place = copy.conninfo(settings="-c session_replication_role=replica -c pgaudit.log=none")
         argv = [binaries.tool("psql"), "-Xq", "--echo-errors", "-o", "/dev/null", "-d", place, "-f", str(dump)]
-        output.append(run(argv, limit_s=REHEARSAL_LIMIT_S, with_errors=True))
+        output.append(run(argv, limit_s=Stall(job_processes), with_errors=True))
 
     create_like(spec, server, binaries, data_dir)
     with_server(spec, binaries, data_dir, owner, load, *options)

@@ -15,6 +15,11 @@ from appliance.postgres.config.settings import SUPERUSER, directory_options
 from appliance.postgres.config.trial_start import run_once
 from appliance.postgres.util.binaries import Binaries, major_of
 
+_RELATIONS = "SELECT count(*) FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f')"
+_LIMITS = "SELECT current_setting('max_locks_per_transaction'), current_setting('max_connections')"
+_SHARE = 0.1
+"""A dump may take this part of a lock table that serves applications."""
+
 
 @frozen
 class Server:
@@ -66,3 +71,10 @@ def with_server(
         place = ["-h", "", "-k", str(private), "-p", str(spec.settings.port)]
         argv = [binaries.tool("postgres"), *directory_options(data_dir), *isolated(private), *small, *place, *options]
         run_once(argv, data_dir, lambda: use(Server(private, spec.settings.port, binaries.major, owner)))
+
+
+def needed_slots(server: Server) -> int:
+    """Return how many processes' shares of the lock table the dumps of all databases need; 0 if that is little."""
+    locks, connections = map(int, server.ask(_LIMITS)[0])
+    slots = sum(int(count) for (count,) in server.everywhere(_RELATIONS)) // locks + 1
+    return slots if slots > _SHARE * connections else 0

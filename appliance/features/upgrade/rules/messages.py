@@ -1,5 +1,6 @@
 """The messages between nodes for an upgrade."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import field
 
@@ -10,9 +11,8 @@ from appliance.ha.model.checks import Check
 TRIAL_LIMIT_S = 30.0
 DIGESTS_FORMAT = 4
 """From this state format on, every member knows CheckRollback, CopyToKept and the marks of schema changes."""
-CHECK_LIMIT_S = 300.0
-REHEARSAL_LIMIT_S = 3600.0
-EXAMINE_LIMIT_S = CHECK_LIMIT_S + REHEARSAL_LIMIT_S + 30.0
+EXAMINE_LIMIT_S = 7 * 86400.0
+"""Only the connection of a request has this timeout. The members end checks that stand still."""
 
 
 @frozen
@@ -23,7 +23,7 @@ class CheckUpgrade:
 
     @property
     def limit_s(self) -> float:
-        return REHEARSAL_LIMIT_S if self.rehearse else CHECK_LIMIT_S
+        return math.inf
 
 
 @frozen

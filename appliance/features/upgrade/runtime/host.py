@@ -4,7 +4,6 @@ import json
 import select
 import shutil
 import threading
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
@@ -18,15 +17,23 @@ from appliance.features.backup.repository import Repository
 from appliance.features.upgrade.jobs.spec import CHECK, MODULE, REHEARSE, RESULT_FILE, UpgradeSpec
 from appliance.features.upgrade.rules.messages import CheckUpgrade, UpgradeChecked
 from appliance.frozen import replace
+from appliance.ha.model.activity import STALL_LIMIT_S
 from appliance.ha.model.checks import Check
+from appliance.ha.model.upgrade import UpgradeStep
 from appliance.node.diagnostics.config_validator import trial_settings
 from appliance.postgres.config.settings import version_defaults
+from appliance.postgres.datadir.layout import storage_links
+from appliance.postgres.jobs.flush import completed_writes
 from appliance.postgres.jobs.runner import Job
 from appliance.postgres.jobs.upgrade_directory import scratch_directory
 from appliance.postgres.util.binaries import Binaries, find_major
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.process_io import descendants, title
+from appliance.postgres.util.stall import Stall
 
 _POLL_S = 0.1
+_CHECK_STALL_S = 3600.0
+"""The statements and programs of a check end themselves sooner. This covers the job's own process."""
 
 
 class Host:
@@ -60,9 +67,12 @@ class Host:
         directory = self.config.state_dir / "upgrade" / ("check" if spec.step in {CHECK, REHEARSE} else "step")
         job = Job.launch(spec.step, MODULE, spec.encode(), directory)
         try:
+            stall = _stall(spec, job)
             while (seen := job.look()).running:
                 if not continues(seen.phase):
                     raise PostgresError(f"stopped after {seen.seconds:.0f} s")
+                if stall is not None and not stall.progresses():
+                    raise PostgresError(f"{stall.problem} in phase {seen.phase!r}")
                 select.select([descriptor] if (descriptor := job.fileno()) else [], [], [], _POLL_S)
             if not seen.ok:
                 raise PostgresError(seen.error or "no reason was given")
@@ -73,7 +83,7 @@ class Host:
         return json.loads((directory / RESULT_FILE).read_bytes())
 
     def check(self, question: CheckUpgrade) -> UpgradeChecked:
-        code, plan, until_s = "upgrade.programs", question.plan, time.monotonic() + question.limit_s
+        code, plan = "upgrade.programs", question.plan
         if not self._checking.acquire(blocking=False):
             return self._failed("upgrade.running", "the checks of another request are still running; try again later")
         try:
@@ -83,7 +93,7 @@ class Host:
                 Repository(site_of(self.config, new, policy)).check_version(new.major)
             code, step = ("upgrade.rehearsal", REHEARSE) if question.rehearse else ("upgrade.check", CHECK)
             spec = replace(self.spec(step, plan), keep_current=question.keep_current)
-            result = self.run(spec, lambda _: time.monotonic() < until_s)
+            result = self.run(spec, lambda _: True)
         except (PostgresError, OSError) as error:
             shutil.rmtree(scratch_directory(self.config.postgresql.data_dir), ignore_errors=True)
             return self._failed(code, str(error))
@@ -94,3 +104,18 @@ class Host:
 
     def _failed(self, code: str, detail: str) -> UpgradeChecked:
         return UpgradeChecked((Check(code, self.config.name, False, detail),))
+
+
+def _stall(spec: UpgradeSpec, job: Job) -> Stall | None:
+    """Give up sooner on the steps for which clients wait."""
+    if spec.step in {CHECK, REHEARSE}:
+        return Stall(job.processes, limit_s=_CHECK_STALL_S)
+    if spec.step not in {UpgradeStep.CONVERT, UpgradeStep.CARRY}:
+        return None
+    devices = [place.stat().st_dev for place in (spec.data_dir, *storage_links(spec.data_dir))]
+
+    def measure() -> object:
+        syncs = any("sync --file-system" in title(pid) for pid in descendants(job.pid))
+        return job.look().phase, syncs and completed_writes(devices)
+
+    return Stall(job.processes, measure=measure, limit_s=STALL_LIMIT_S)
