@@ -37,6 +37,13 @@ def span(seconds: float) -> str:
     return f"{seconds:.{int(seconds < 10)}f} s"
 
 
+def lag_times(receive_s: float | None, replay_s: float | None) -> str:
+    """Format what follows a lag in bytes, as in `36 MB (4.0 s), replay 70 s`. Less than a second is left out."""
+    receive = f" ({span(receive_s)})" if receive_s and receive_s >= 1 else ""
+    replay = f", replay {span(replay_s)}" if replay_s and replay_s >= (receive_s or 0) + 1 else ""
+    return receive + replay
+
+
 def utc(unix_s: float) -> str:
     """Format a time as `2026-12-26 13:05:00+00`, which `--to` accepts. Fractions of a second are dropped."""
     return time.strftime("%Y-%m-%d %H:%M:%S+00", time.gmtime(unix_s))

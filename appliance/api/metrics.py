@@ -147,13 +147,15 @@ def _storage(page: Page, published: NodeSnapshot) -> None:
     found |= {"tablespace": storage.other} if storage is not None and storage.other is not None else {}
     free = {name: place.free_bytes for name, place in found.items() if place.free_bytes is not None}
     size = {name: place.total_bytes for name, place in found.items() if place.total_bytes is not None}
-    stalled = {name: place.stalled_s for name, place in found.items()}
+    stalled = {name: place.stalled_s + place.queued_s for name, place in found.items()}
     page.gauges("appliance_storage_free_bytes", "Disk space available to PostgreSQL's user.", "directory", free)
     page.gauges("appliance_storage_size_bytes", "Size of the file system.", "directory", size)
     help_text = "Time for which probe writes have hung or failed, 0 if the last one succeeded."
     page.gauges("appliance_storage_stalled_seconds", help_text, "directory", stalled)
     help_text = "Time for which the postmaster has not accepted a probe connection, 0 if it accepts connections."
     page.gauge("appliance_postmaster_stalled_seconds", help_text, storage.door_stalled_s if storage else None)
+    waited_s = published.seen.unarchived.waited_s if published.seen.unarchived is not None else None
+    page.gauge("appliance_archive_lag_seconds", "Age of the oldest WAL segment that is not archived.", waited_s)
     refused = instance is not None and instance.refuses_writes
     page.gauge("appliance_writes_refused", "1 if new writes are refused because disk space is low.", refused)
 
@@ -174,6 +176,13 @@ def _cluster(page: Page, present: CurrentStatus) -> None:
     page.gauges(
         "appliance_member_lag_bytes", "Replication lag behind the primary's highest known position.", "member", lags
     )
+    measured = {m.name: lag for m in members if (lag := present.lag(m.name)) is not None}
+    receive = {name: lag.receive_s for name, lag in measured.items() if lag.receive_s is not None}
+    replay = {name: lag.replay_s for name, lag in measured.items() if lag.replay_s is not None}
+    delays = {name: lag.delay_s for name, lag in measured.items()}
+    page.gauges("appliance_member_lag_seconds", "Age of the oldest WAL that is not received.", "member", receive)
+    page.gauges("appliance_member_replay_lag_seconds", "Age of the oldest WAL that is not replayed.", "member", replay)
+    page.gauges("appliance_member_apply_delay_seconds", "The intended delay of replay.", "member", delays)
 
 
 def _agreed(page: Page, state: ClusterState) -> None:

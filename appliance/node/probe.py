@@ -21,6 +21,9 @@ from typing import Any
 
 EVERY_S = 1.0
 NEW_FILES_EVERY_S = 4.0
+LOW_SPACE_EVERY_S = 0.2
+LOW_SPACE_BYTES = 4 << 30
+SPACE = "space"
 FILE_NAME = "appliance_probe"
 FILE_BYTES = 4096
 SSL_REQUEST = struct.pack("!ii", 8, 80877103)
@@ -93,6 +96,7 @@ def try_new_files(data_dir: str, _: str) -> Result:
             path = os.readlink(directory) if os.path.islink(directory) else directory
             say("other", {"thread": threading.get_native_id(), "path": path})
             if (device := os.stat(directory).st_dev) not in devices:
+                say("other", {"thread": threading.get_native_id(), "device": device})
                 devices.add(device)
                 _create_file(directory, sync=directory not in own)
                 found += [{**room(directory), "path": path}] if directory not in own else []
@@ -172,6 +176,22 @@ def watch(place: str, data_dir: str, address: str) -> None:
         os._exit(0)
 
 
+def watch_space(place: str, data_dir: str, _: str) -> None:
+    """Report the free space apart from the writes, which wait longest just when the disk fills fastest."""
+    last: Result = {}
+    while True:
+        found: Result = {}
+        for name, directory in (("data", data_dir), ("wal", os.path.join(data_dir, "pg_wal"))):
+            try:
+                found[name] = {**room(directory), "device": os.stat(directory).st_dev}
+            except OSError:  # the write reports it
+                continue
+        say(place, found)
+        low_bytes = LOW_SPACE_BYTES if found != last else LOW_SPACE_BYTES // 4
+        last = found
+        time.sleep(LOW_SPACE_EVERY_S if any(each["free"] < low_bytes for each in found.values()) else EVERY_S)
+
+
 def main() -> None:
     _, data_dir, address, parent, *places = sys.argv
     # Exit with the node process, however it ends. It may already have exited before this call.
@@ -179,7 +199,7 @@ def main() -> None:
     if os.getppid() != int(parent):
         return
     for place in places or ("data", "wal", "door"):  # a node process of 0.2.0 knows only these
-        threading.Thread(target=watch, args=(place, data_dir, address)).start()
+        threading.Thread(target=watch_space if place == SPACE else watch, args=(place, data_dir, address)).start()
 
 
 if __name__ == "__main__":

@@ -15,15 +15,19 @@ from appliance.ha.admission.restart import switchover_refusals
 from appliance.ha.agent.connection_gate import HOLDS_CLIENTS
 from appliance.ha.election import clock_drift
 from appliance.ha.model import storage
-from appliance.ha.model.reports import NOT_ARCHIVED_BYTES, REPLAY_LIMIT_BYTES, Report
+from appliance.ha.model.activity import Work, progresses
+from appliance.ha.model.reports import Report
 from appliance.status import durability
 from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
 from appliance.status.health import health_findings
+from appliance.status.lag import archive_lag, receive_lag, replay_lag
 from appliance.status.snapshot import Finding
+from appliance.words import span
 
 _REMOVED = "removed, or not added yet"
 """Part of the refusal that a Raft peer sends to a node that is not a member (raft/net/handshake.py)."""
+_LET_IT_FINISH = "wait for it to finish; killing or restarting PostgreSQL would only take longer"
 _BACK = "the other nodes do not recognize {0} as a member; to add it again, run `appliance members add {0}` on a member"
 
 
@@ -65,6 +69,7 @@ def _all(present: CurrentStatus, features: FeatureCalls) -> Iterator[Finding]:
         _primary if instead is None else lambda _: iter(instead),
         _standbys,
         _storage,
+        archive_lag,
         _raft,
         _certificates,
         _watchdogs,
@@ -167,6 +172,9 @@ def _open_primary(present: CurrentStatus, name: str) -> Iterator[Finding]:
     elif _runs_unmanaged(seen.report):
         message = f"PostgreSQL on primary {name} is not managed by the appliance, so its health checks fail"
         yield Finding("primary.not_writable", "critical", name, message, seen.report.doing)
+    elif work := _long_work(seen.report):
+        message = f"primary {name} does not accept writes: PostgreSQL is {work}"
+        yield Finding("primary.not_writable", "critical", name, message, _LET_IT_FINISH)
     elif name == present.me:
         yield from _own_primary(present)
     elif seen.report.gate:
@@ -174,6 +182,18 @@ def _open_primary(present: CurrentStatus, name: str) -> Iterator[Finding]:
     elif not seen.report.running or seen.report.in_recovery is not False:
         message = f"primary {name} does not accept writes: PostgreSQL is {seen.report.status}"
         yield Finding("primary.not_writable", "critical", name, message, seen.report.doing or "check the node's log")
+
+
+def _long_work(report: Report) -> str:
+    """Describe a recovery or a shutdown that progresses; empty if there is none."""
+    activity = report.activity
+    if activity is None or activity.work not in {Work.RECOVERY, Work.SHUTDOWN} or not progresses(activity):
+        return ""
+    if activity.stalled_s >= activity.seconds:
+        return ""
+    left = "" if activity.left_s is None else f", about {span(activity.left_s)} left"
+    work = "recovering" if activity.work is Work.RECOVERY else "shutting down"
+    return f"{work} (for {span(activity.seconds)}, last progress {span(activity.stalled_s)} ago{left})"
 
 
 def _runs_unmanaged(report: Report) -> bool:
@@ -288,6 +308,9 @@ def _stalled(present: CurrentStatus, name: str, report: Report) -> Iterator[Find
     limit_s = storage.hung_after_s(present.policy)
     why = storage.why_stalled(report.storage, present.policy.failure_timeout_s)
     if why is None:
+        if busy := storage.why_stalled(storage.with_queueing(report.storage), limit_s):
+            hint = f"commits may be slow; lower vm.dirty_bytes on {name}, write less, or use a faster disk"
+            yield Finding("storage.saturated", "degraded", name, f"{name}: {busy}, but the disk completes others", hint)
         return
     over = storage.stalled_s(report.storage) > limit_s
     primary = name == present.state.primary
@@ -313,11 +336,11 @@ def _disk_space(present: CurrentStatus, name: str, report: Report) -> Iterator[F
     primary = name == present.state.primary
     message = f"{name}: {storage.least_room(report.storage)}"
     slots = "".join(f"; slot {slot} retains {kept >> 20} MiB of WAL" for slot, kept in sorted(report.slot_wal.items()))
-    if level == storage.NO_ROOM:
+    if level == storage.NO_ROOM or (report.refuses_writes and not hung):
         other = ", or switch over to a member with more free space" if primary else ""
         hint = f"free disk space on {name}{other}{slots}; writes resume automatically once there is enough space"
         yield Finding("storage.full", "critical" if primary else "degraded", name, message, hint)
-    elif level == storage.LITTLE_ROOM:
+    elif not hung and any(storage.is_filling(place) for _, place in storage.places(report.storage)):
         yield Finding(
             "storage.filling", "degraded", name, message, f"free disk space on {name}, or enlarge the disk{slots}"
         )
@@ -330,9 +353,6 @@ def _why_silent(present: CurrentStatus, name: str) -> str:
 
 
 def _postgres(present: CurrentStatus, name: str, report: Report) -> Iterator[Finding]:
-    limit = present.policy.maximum_lag_on_failover_bytes
-    flushed_lsn = present.flushed_lsn(report)
-    behind = present.primary_lsn - flushed_lsn if flushed_lsn else 0  # a starting server has no known position
     doing = report.progress or report.doing or "check the node's log"
     if _runs_unmanaged(report):
         return
@@ -352,30 +372,15 @@ def _postgres(present: CurrentStatus, name: str, report: Report) -> Iterator[Fin
         yield Finding(
             "member.no_archive", "degraded", name, f"{name} is tagged nostream, but no WAL archive is configured", hint
         )
-    elif report.restoring:
-        if behind > limit + NOT_ARCHIVED_BYTES:
-            hint = (
-                f"check the primary's log for archive_command errors, and the log of {name} for restore_command errors"
-            )
-            yield Finding(
-                "member.lagging",
-                "degraded",
-                name,
-                f"{name} is restoring from the archive and is {behind} bytes behind the primary",
-                hint,
-            )
-    elif present.state.leader not in {None, name} and not report.streaming:
+    elif work := _long_work(report):
+        yield Finding("member.not_streaming", "degraded", name, f"PostgreSQL on {name} is {work}", _LET_IT_FINISH)
+    elif present.state.leader not in {None, name} and not (report.streaming or report.restoring):
         upstream = "the primary" if present.state.primary else "the standby leader"
         yield Finding("member.not_streaming", "degraded", name, f"{name} is not streaming from {upstream}", doing)
-    elif behind > limit:
-        message = f"replication lag of {name} is {behind} bytes, above maximum_lag_on_failover ({limit})"
-        yield Finding(
-            "member.lagging",
-            "degraded",
-            name,
-            message,
-            "wait for it to catch up; until then it cannot be a switchover target",
-        )
+    elif lagging := receive_lag(present, name, report):
+        yield lagging
+    elif report.restoring:
+        yield from replay_lag(present, name, report)
     else:
         yield from _failover_readiness(present, name, report)
 
@@ -389,12 +394,8 @@ def _failover_readiness(present: CurrentStatus, name: str, report: Report) -> It
             f"{name} is not a reliable standby: {report.unfit}",
             f"correct that on {name}",
         )
-    elif report.replay_backlog_bytes > REPLAY_LIMIT_BYTES and not present.state.members[name].tags.get("apply_delay"):
-        message = (
-            f"{name} has {report.replay_backlog_bytes >> 20} MiB of WAL to replay, which would delay its promotion"
-        )
-        hint = "check the standby for long-running queries, paused replay (pg_wal_replay_resume) or a slow disk"
-        yield Finding("member.replay_lag", "degraded", name, message, hint)
+    else:
+        yield from replay_lag(present, name, report)
 
 
 def _raft(present: CurrentStatus) -> Iterator[Finding]:

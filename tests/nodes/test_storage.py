@@ -2,7 +2,10 @@
 
 import os
 import signal
+import subprocess
 import time
+from contextlib import contextmanager, suppress
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -17,6 +20,7 @@ TAKE_OVER_S = HUNG_S + TTL_S + 6
 """Suspicion and election come after that; a node that leads Raft on the same host is replaced first."""
 DISK_MIB = 700
 FLOOR_MIB = 64
+BLKIO = Path("/sys/fs/cgroup/blkio")
 LITTLE_WAL = {"max_wal_size": "64MB", "min_wal_size": "32MB", "wal_keep_size": "16MB"}
 """So that it is the slots that keep it."""
 
@@ -202,6 +206,101 @@ def test_a_primary_whose_postmaster_is_stopped_is_replaced():
         (fence,) = (line for line in old.logged("action.done", action="StopPostgres", rule="give_up_stalled"))
         assert "has not accepted a connection" in fence["because"]
         expect_same_everywhere(cluster)
+
+
+ENDLESS = "INSERT INTO ballast SELECT repeat('x', 1000) FROM (SELECT generate_series(1, 1e9::int)) AS n"
+
+
+@pytest.mark.timeout(300)
+def test_one_insert_is_ended_before_it_fills_every_disk():
+    cluster, disks = Cluster(on_disk=True), []
+    for node in cluster:
+        disks.append(Disk(node.directory / "disk", DISK_MIB))
+        node.data_dir = disks[-1].place / "data"
+        node.config["postgresql"]["data_dir"] = str(node.data_dir)
+    with cluster:
+        primary = cluster.up().primary()
+        postmaster = primary.postmaster
+        primary.sql("CREATE TABLE ballast (t text)")
+        with primary.superuser() as filler, primary.superuser() as reader:
+            reader.execute("BEGIN; SELECT 1")
+            filler.execute("SET statement_timeout = 0")
+            pid = filler.info.backend_pid
+            with pytest.raises(psycopg.errors.AdminShutdown):
+                filler.execute(ENDLESS)
+            reader.execute("COMMIT")
+            print("FREE", [d.free_mib for d in disks])
+            reader.execute("SET statement_timeout = 0")
+            reader.execute("BEGIN READ WRITE; DROP TABLE ballast; COMMIT")
+        cluster.wait_until(lambda: primary.sql("CREATE TABLE IF NOT EXISTS later ()") == [], 60, "writes resume")
+        for node in cluster:
+            cluster.wait_until(lambda node=node: node.sql("TABLE later") == [], 60, "every member has the write")
+        assert f"pid {pid} " in primary.logged("sessions.terminated")[0]["sessions"]
+        assert primary.postmaster == postmaster
+
+
+@pytest.mark.timeout(180)
+def test_the_only_copy_recovers_from_a_full_disk_with_its_reserve():
+    cluster = Cluster(1, on_disk=True)
+    node = cluster["n1"]
+    disk = Disk(node.directory / "disk", DISK_MIB)
+    node.data_dir = disk.place / "data"
+    node.config["postgresql"]["data_dir"] = str(node.data_dir)
+    with cluster:
+        cluster.up()
+        node.sql("CREATE TABLE ballast AS SELECT 1")
+        with node.superuser() as session:
+            disk.fill()
+            with pytest.raises(psycopg.OperationalError):
+                session.execute("SELECT pg_logical_emit_message(true, 'tests', repeat('x', 64 << 20))")
+        drop = "BEGIN READ WRITE; DROP TABLE IF EXISTS ballast; COMMIT"
+        cluster.wait_until(lambda: node.logged("postgres.crashed"), 30, "the WAL has found no space")
+        cluster.wait_until(lambda: node.sql(drop) is not None, 60, "space can be freed")
+
+
+@contextmanager
+def _throttled(disk, pids, bytes_per_s):
+    group, device = BLKIO / f"appliance-test-{os.getpid()}", disk.place.stat().st_dev
+
+    def limit(rate):
+        (group / "blkio.throttle.write_bps_device").write_text(f"{os.major(device)}:{os.minor(device)} {rate}")
+
+    def move(some, target):
+        for pid in some:
+            with suppress(ProcessLookupError):
+                (target / "cgroup.procs").write_text(str(pid))
+
+    group.mkdir()
+    try:
+        limit(bytes_per_s)
+        move(pids, group)
+        yield limit
+    finally:
+        limit(0)
+        while left := (group / "cgroup.procs").read_text().split():
+            move(left, BLKIO)
+        group.rmdir()
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.skipif(not BLKIO.is_dir(), reason="needs the blkio controller of cgroup v1")
+def test_a_disk_that_a_checkpoint_saturates_costs_no_failover_until_it_stops():
+    cluster, disk = on_disks(settings={"postgresql": {"parameters": {"checkpoint_flush_after": "0"}}})
+    with cluster:
+        old = cluster.up().primary()
+        postmaster = old.postmaster
+        with old.superuser() as session:
+            session.execute("SET statement_timeout = 0")
+            session.execute("CREATE TABLE ballast AS SELECT repeat('x', 1000) FROM generate_series(1, 100000)")
+            probes = subprocess.check_output(["pgrep", "-f", f"probe.py {old.data_dir}"], text=True).split()
+            with _throttled(disk, [*old.postgres_processes(), *probes], 2 << 20) as limit:
+                session.pgconn.send_query(b"CHECKPOINT")
+                cluster.wait_until(lambda: "storage.saturated" in problems(old), 45, "the probe waits for long", 0.5)
+                time.sleep(3)
+                assert (old.postmaster, old.logged("action.done", rule="give_up_stalled")) == (postmaster, [])
+                limit(1024)
+                cluster.wait_until(lambda: another_primary(cluster, old), TAKE_OVER_S, "another is open")
+            session.close()
 
 
 def _fill_slowly(node):

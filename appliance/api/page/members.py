@@ -8,7 +8,7 @@ from appliance.frozen import frozen, replace
 from appliance.ha.model.reports import Report
 from appliance.status.cluster import MemberView
 from appliance.status.current import CurrentStatus
-from appliance.words import size, span
+from appliance.words import lag_times, size, span
 
 
 @frozen
@@ -94,7 +94,7 @@ def _shown(
         flowing=flowing,
         lag=""
         if not source
-        else size(member.lag_bytes)
+        else size(member.lag_bytes) + lag_times(member.lag_s, member.replay_lag_s)
         if flowing
         else "unknown"
         if report and report.streaming

@@ -8,6 +8,7 @@ import re
 from collections.abc import Mapping
 
 from appliance.cluster.config_parsers import ConfigError, size_bytes
+from appliance.ha.model.lag import KEEPS_UP_S
 from appliance.ha.model.reports import ready_slots
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
@@ -133,6 +134,9 @@ def _ready(present: CurrentStatus, query: Mapping[str, str]) -> bool:
         return False
     limit = _lag_limit(query)
     if limit is None:
+        lag = present.lag(present.me)
+        if lag is not None and lag.replay_s is not None and lag.replay_s <= KEEPS_UP_S:
+            return True
         limit = present.policy.maximum_lag_on_failover_bytes
     return _lag_bytes(present, query.get("mode", "apply")) <= limit
 

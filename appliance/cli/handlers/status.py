@@ -11,7 +11,7 @@ from appliance.cli.handlers.standby_lines import standby_lines
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, redraw, rendered, say
 from appliance.features.registry import FEATURES
-from appliance.words import size
+from appliance.words import lag_times, size
 
 MARKS: Mapping[str, tuple[str, str]] = {
     "healthy": ("✓", "good"),
@@ -123,6 +123,8 @@ def members_lines(view: Document) -> list[str]:
     """Format the member table for a terminal, with the primary marked."""
     table = members_table(view)
     rows = [[*row[:2], "● " * (row[2] == "primary") + row[2], *row[3:]] for row in table.rows]
+    for row, member in zip(rows, view["members"], strict=True):  # scripts read the plain table
+        row[table.header.index("LAG")] += lag_times(member.get("lag_s"), member.get("replay_lag_s"))
     return Table(table.header, rows).lines()
 
 

@@ -17,6 +17,7 @@ from appliance.ha.model.actions import (
     ApplySettings,
     Checkpoint,
     Decision,
+    EndFillers,
     FeatureAction,
     Follow,
     ForgetIncarnation,
@@ -33,6 +34,7 @@ from appliance.ha.model.actions import (
     StopMode,
     StopPostgres,
 )
+from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume, wait_after_failed_checkpoint
 from appliance.ha.model.storage import (
@@ -47,8 +49,11 @@ from appliance.ha.model.storage import (
     may_hang,
     room,
     why_stalled,
+    with_queueing,
 )
 
+_USELESS_RESTART_S = 3600.0
+"""The pause after a start that has not made logins work."""
 _RELEASED_BYTES = 64 * MIB
 """One checkpoint is run for each such amount of released WAL."""
 
@@ -80,8 +85,18 @@ def put_off(decision: Decision, seen: Observation) -> Decision:
     begun = tuple(takewhile(lambda action: not _needs_disk(action), decision.actions))
     if begun == decision.actions:
         return decision
-    reason = why_stalled(seen.storage, WRITE_PATIENCE_S)
+    reason = why_stalled(with_queueing(seen.storage), WRITE_PATIENCE_S)
     return replace(decision, because=f"{decision.because} (postponed because {reason})", actions=begun)
+
+
+def end_fillers(decision: Decision, seen: Observation) -> Decision:
+    """Extend a decision to end the transactions that are about to fill the disk, whichever rule has made it.
+
+    Refusing writes stops only new transactions. A running one would go on to fill the standbys' disks as well.
+    """
+    if seen.fillers is None or any(isinstance(action, StopPostgres) for action in decision.actions):
+        return decision
+    return replace(decision, actions=(EndFillers(seen.fillers.pids, seen.fillers.all_writers), *decision.actions))
 
 
 def give_up_stalled(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -94,6 +109,9 @@ def give_up_stalled(state: ClusterState, seen: Observation, policy: Policy) -> D
     held = may_resume(state, seen)
     if held is None or seen.postmaster is None:
         return None
+    stopping = seen.activity is not None and seen.activity.work is Work.SHUTDOWN and seen.activity.done_bytes > 0
+    if stopping and progresses(seen.activity, hung_after_s(policy)):
+        return None
     reason = _why_give_up(held, seen, policy, hung_after_s(policy))
     return None if reason is None else Decision(reason, (StopPostgres(StopMode.KILL), NoteFenced(held.epoch)))
 
@@ -104,6 +122,7 @@ def pass_on(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     held, instance = may_resume(state, seen), seen.instance
     if held is None or held.opened or instance is None or not instance.in_recovery or seen.promoting_s is not None:
         return None
+    seen = replace(seen, storage=with_queueing(seen.storage))  # a busy disk postpones the promotion too
     reason = _why_give_up(held, seen, policy, policy.failure_timeout_s) if hangs(seen, policy) else None
     return None if reason is None else let_go(held, reason)
 
@@ -154,7 +173,7 @@ def restart_for_logins(state: ClusterState, seen: Observation, policy: Policy) -
     failed = seen.storage.logins if seen.storage is not None else None
     if seen.postmaster is None or failed is None or not failed.needs_restart or failed.seconds <= hung_after_s(policy):
         return None
-    if seen.postmaster.age_s < 3 * hung_after_s(policy):  # in case the last restart has not helped
+    if seen.postmaster.age_s < (_USELESS_RESTART_S if failed.never_worked else 3 * hung_after_s(policy)):
         return None
     reason = f"every login fails ({failed.error})"
     return stop(state, seen, policy, reason)

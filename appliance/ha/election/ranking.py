@@ -10,10 +10,12 @@ from appliance.cluster.zones.members import members_in, primary_zone
 from appliance.ha.election import clock_drift
 from appliance.ha.election.eligibility import voters
 from appliance.ha.election.fitness import faults
+from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replay_left_s
 from appliance.ha.model.reports import ready_slots
 from appliance.ha.model.situation import Situation
 from appliance.ha.model.storage import NO_ROOM, lack, level, steps
 
+_ENDLESS_S = 1e6
 TARGET_WAIT_S = 5.0
 """How long a switchover's election waits for its target before any member may win."""
 
@@ -55,12 +57,26 @@ def _passed_over(now: Situation, node: str) -> bool:
     """
     if not now.state.synchronous:
         return _steps(now, node) < 0
-    return _room(now, node) == NO_ROOM or _replay_pending(now, node) or bool(faults(now.reports.get(node)))
+    return _room(now, node) == NO_ROOM or _replays_longer(now, node) or bool(faults(now.reports.get(node)))
 
 
 def _replay_pending(now: Situation, node: str) -> bool:
     seen = now.reports.get(node)
     return seen is not None and seen.report.replay_pending
+
+
+def _replay_steps(now: Situation, node: str) -> int:
+    """Rate the wait for a member's replay: 0 for none, 1 for a short one, and one more for each doubling."""
+    if not _replay_pending(now, node):
+        return 0
+    report = now.reports[node].report
+    left_s = min(replay_left_s(report), _ENDLESS_S) if report.in_recovery else _ENDLESS_S
+    return 1 + int(left_s / CATCH_UP_LIMIT_S).bit_length()
+
+
+def _replays_longer(now: Situation, node: str) -> bool:
+    others = (name for name, seen in now.reports.items() if seen.report.vote is not None and _may_win(now, name))
+    return _replay_pending(now, node) and any(_replay_steps(now, name) < _replay_steps(now, node) for name in others)
 
 
 def _room(now: Situation, node: str) -> int:
@@ -196,7 +212,7 @@ def rank(now: Situation, vote: Vote) -> tuple[int, ...]:
         _room(now, vote.node) != NO_ROOM,
         -len(faults(now.reports.get(vote.node))),
         _steps(now, vote.node),
-        not _replay_pending(now, vote.node),
+        -_replay_steps(now, vote.node),
         len(ready_slots(now.state, now.reports.get(vote.node))),
         not _clock_drifts(now, vote.node),
         not member.leaving,

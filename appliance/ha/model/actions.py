@@ -52,6 +52,14 @@ class Follow:
 
 
 @frozen
+class EndFillers:
+    """Terminate the sessions that fill the disk."""
+
+    pids: tuple[int, ...]
+    all_writers: bool
+
+
+@frozen
 class EndApplications:
     """Terminate the client sessions that connected before the gate closed (R5a)."""
 
@@ -260,6 +268,7 @@ Action = (
     | StartStandby
     | Follow
     | EndApplications
+    | EndFillers
     | FreeReplay
     | Promote
     | Checkpoint

@@ -249,6 +249,8 @@ class Lag:
     """it has replayed every complete record that it has received"""
     delay_s: float = 0.0
     """its recovery_min_apply_delay"""
+    delaying: bool = False
+    """replay waits for that delay"""
     blocker: str = ""
     """the session or the pause that replay waits for"""
 
@@ -350,7 +352,7 @@ class PlaceSeen:
     """The probe's result for a directory that PostgreSQL writes to."""
 
     stalled_s: float = 0.0
-    """since the start of the oldest write that has not succeeded; 0: the last write succeeded, or none is tried"""
+    """for how long a write has waited while the disk made no progress; 0: the last one succeeded, or none is tried"""
     error: str = ""
     """the error of the last finished write"""
     free_bytes: int | None = None
@@ -361,6 +363,21 @@ class PlaceSeen:
     path: str = ""
     exhausted: bool = False
     """a new file found no space, inode or quota"""
+    queued_s: float = 0.0
+    """for how long that write had waited before, behind others that the disk completed"""
+    burst_bytes_per_s: int = 0
+    """how fast free space has fallen in the last seconds"""
+    fill_bytes_per_s: int = 0
+    """how fast it has fallen throughout the last minute"""
+
+
+@frozen
+class Fillers:
+    """The processes that have just used up some of the last free disk space."""
+
+    pids: tuple[int, ...]
+    all_writers: bool = False
+    """ending such processes has not helped, and WAL still grows"""
 
 
 @frozen
@@ -370,6 +387,8 @@ class FailedLogins:
     error: str
     needs_restart: bool = False
     """the server has lost shared memory, for example to systemd's RemoveIPC"""
+    never_worked: bool = False
+    """no login to this postmaster is known to have succeeded"""
 
 
 @frozen
@@ -594,4 +613,6 @@ class Observation:
     source: SourceSeen = NO_SOURCE
     linked: Linked = UNLINKED
     lag: Lag | None = None
+    unarchived: Backlog | None = None
+    fillers: Fillers | None = None
     health: Health | None = None

@@ -23,6 +23,7 @@ from appliance.ha.model.links import SiteReport
 from appliance.ha.model.logical_slots import LogicalReport
 from appliance.ha.model.observation import (
     Alert,
+    Backlog,
     Drift,
     Durability,
     Lag,
@@ -54,6 +55,7 @@ _MOVING = {
     "stop_estimate",
     "storage",
     "lag",
+    "unarchived",
     "slot_wal",
     "slots",
     "silent_s",
@@ -238,6 +240,8 @@ class Report:
     """the configuration that its PostgreSQL has loaded, and that `pending` refers to; 0: unknown; None: not reported"""
     new_slots: frozenset[str] = frozenset()
     """its logical slots that are to be kept, but are not in the log yet"""
+    unarchived: Backlog | None = None
+    """of a primary: the complete segments that wait for the archiver"""
     lag: Lag | None = None
     """None: it is not a standby that answers SQL, or its release is older than 0.4.0"""
     activity: Activity | None = None

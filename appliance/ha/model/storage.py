@@ -6,6 +6,7 @@ write. So a separate process probes the disk and hangs in the node's place (node
 A "floor" is the minimum free space (`floor_bytes`). The other thresholds are multiples of it.
 """
 
+import math
 from collections.abc import Mapping
 
 from appliance.cluster import elections, synchronous
@@ -24,6 +25,13 @@ _WARN_FLOORS = 5
 YIELD_FLOORS = 3
 """Below this, WAL retained for offline members is released, so that a checkpoint can finish before writes are
 refused."""
+_WARN_SHARE = 0.05
+_WARN_S = 900.0
+_YIELD_S = 300.0
+"""WAL is also released this long before the disk is full, because the checkpoint that removes it may take minutes."""
+_USEFUL_S = 60.0
+_REACTION_S = 2.0
+"""Time enough to notice a loss of space, and to end its cause."""
 _LIFT_FLOORS = 1.5
 _STEPS = 4
 _SLOT_WAL_SHARE = 4
@@ -87,7 +95,15 @@ def hangs(seen: Observation, policy: Policy) -> bool:
 
 def may_hang(storage: StorageSeen | None) -> bool:
     """Return whether an access to the disk might block for a long time now."""
-    return disk_stalled_s(storage) > WRITE_PATIENCE_S
+    return disk_stalled_s(with_queueing(storage)) > WRITE_PATIENCE_S
+
+
+def with_queueing(storage: StorageSeen | None) -> StorageSeen | None:
+    """Count the wait for a disk that is only busy as a stall too."""
+    for name in ("data", "wal", "other"):
+        if storage is not None and (place := getattr(storage, name)) is not None and place.queued_s:
+            storage = replace(storage, **{name: replace(place, stalled_s=place.stalled_s + place.queued_s, queued_s=0)})
+    return storage
 
 
 def why_stalled(storage: StorageSeen | None, longer_than_s: float) -> str | None:
@@ -137,7 +153,26 @@ def _floors(place: PlaceSeen) -> float | None:
 
 
 def is_filling(place: PlaceSeen) -> bool:
-    return (floors := _floors(place)) is not None and floors < _WARN_FLOORS
+    """Return whether the free space deserves a warning, by its amount, its share or the time that it will last."""
+    if (floors := _floors(place)) is None:
+        return False
+    small = (place.free_bytes or 0) < _WARN_SHARE * (place.total_bytes or 0)
+    return floors < _WARN_FLOORS or small or full_in_s(place) < _WARN_S
+
+
+def full_in_s(place: PlaceSeen) -> float:
+    return (
+        place.free_bytes / place.fill_bytes_per_s
+        if place.fill_bytes_per_s and place.free_bytes is not None
+        else math.inf
+    )
+
+
+def runs_out(place: PlaceSeen, margin: float = 1) -> bool:
+    """Return whether half of the minimum would be used up before the node could react again."""
+    if place.free_bytes is None or not place.total_bytes:
+        return False
+    return place.free_bytes < margin * (floor_bytes(place.total_bytes) / 2 + _REACTION_S * place.burst_bytes_per_s)
 
 
 def level(storage: StorageSeen | None, policy: Policy) -> int:
@@ -175,7 +210,7 @@ def room(storage: StorageSeen | None, before: Room) -> Room:
     """
     refuses = before.refuses_writes
     if _known_floors(storage):
-        refuses = lacks_room(storage, before=refuses)
+        refuses = lacks_room(storage, before=refuses) or any(runs_out(place) for _, place in places(storage))
     wal = wal_floors(storage)
     limited = before.slot_wal_mb is not None
     if wal is None:
@@ -185,8 +220,11 @@ def room(storage: StorageSeen | None, before: Room) -> Room:
 
 
 def wal_floors(storage: StorageSeen | None) -> float | None:
-    """Return the free space of the WAL disk, in floors."""
-    return next((_floors(place) for _, place in places(storage)[-1:]), None)
+    """Return the free space of the WAL disk, in floors. It counts for less if it will be used up soon."""
+    for _, place in places(storage)[-1:]:
+        if (floors := _floors(place)) is not None:
+            return min(floors, YIELD_FLOORS * full_in_s(place) / _YIELD_S)
+    return None
 
 
 def slot_share_bytes(storage: StorageSeen | None) -> int:
@@ -218,11 +256,15 @@ def is_able(member: Member, seen: ReportSeen | None, policy: Policy) -> bool:
 
 
 def hoards(storage: StorageSeen | None, slot_wal: Mapping[str, int]) -> Mapping[str, int]:
-    """Return the slots that retain a significant part of the WAL disk: at least one floor."""
-    total_bytes = next((place.total_bytes for _, place in places(storage)[-1:]), None)
-    if not total_bytes:
+    """Return the slots that retain a significant part of the WAL disk: at least one floor.
+
+    Until space is short, that must also be a minute of the disk's growth. Giving up less would not help.
+    """
+    place = (storage.wal or storage.data) if storage is not None else None
+    if place is None or not place.total_bytes:
         return {}
-    return {name: kept for name, kept in slot_wal.items() if kept >= floor_bytes(total_bytes)}
+    useful_bytes = _USEFUL_S * place.fill_bytes_per_s if (_floors(place) or 0) >= YIELD_FLOORS else 0
+    return {name: kept for name, kept in slot_wal.items() if kept >= max(floor_bytes(place.total_bytes), useful_bytes)}
 
 
 def least_room(storage: StorageSeen | None) -> str:
@@ -230,7 +272,7 @@ def least_room(storage: StorageSeen | None) -> str:
     known = [(floors, name, place) for name, place in places(storage) if (floors := _floors(place)) is not None]
     if not known:
         return "free disk space is unknown"
-    _, name, place = min(known, key=lambda found: found[0])
+    _, name, place = min(known, key=lambda found: (not is_filling(found[2]), found[0]))
     minimum = f"{_FLOOR_INODES} inodes" if _lacks_inodes(place) else f"{floor_bytes(place.total_bytes or 0) // MIB} MiB"
     return f"{free_room(name, place)} (writes are refused below {minimum})"
 
@@ -238,7 +280,10 @@ def least_room(storage: StorageSeen | None) -> str:
 def free_room(name: str, place: PlaceSeen) -> str:
     if _lacks_inodes(place):
         return f"{name} has {place.free_inodes} free inodes"
-    return f"{name} has {(place.free_bytes or 0) // MIB} of {(place.total_bytes or 0) // MIB} MiB free"
+    soon = (
+        f", enough for {math.ceil(full_in_s(place) / 60)} min at the current rate" if full_in_s(place) < _WARN_S else ""
+    )
+    return f"{name} has {(place.free_bytes or 0) // MIB} of {(place.total_bytes or 0) // MIB} MiB free{soon}"
 
 
 def _lacks_inodes(place: PlaceSeen) -> bool:

@@ -33,6 +33,7 @@ from appliance.ha.model.actions import (
     Disarm,
     DiscardReplaced,
     EndApplications,
+    EndFillers,
     EndReceiver,
     EndSenders,
     EndStray,
@@ -74,6 +75,7 @@ from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.hooks import NO_HOOK, Hook
 from appliance.node.runtime.local_state import NotesFile, new_incarnation
 from appliance.node.runtime.rpc import AskCredentials, CredentialsAnswer, MessageError, decode, encode
+from appliance.postgres.client.fillers import end_fillers
 from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.datadir.incarnation import Incarnation, forget_incarnation, write_incarnation
 from appliance.postgres.util.errors import PostgresError, SettingsError
@@ -191,6 +193,10 @@ class Executor:
                 self._follow(source, state, policy)
             case EndApplications():
                 self._local.monitor.end_applications()
+            case EndFillers(pids, all_writers):
+                if ended := end_fillers(self._local.monitor, pids, all_writers=all_writers):
+                    self._events.emit("sessions.terminated", "error", sessions="; ".join(ended))
+                return bool(ended)
             case FreeReplay():
                 return self._local.monitor.free_replay()
             case Promote(epoch, timeline):

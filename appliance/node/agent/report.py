@@ -118,6 +118,7 @@ def make_report(
         not_promotable=not_promotable(seen) or unconfirmed(state, seen, policy) if vote is not None else "",
         unfit=seen.unfit,
         health=seen.health,
+        unarchived=seen.unarchived,
         lag=seen.lag if ours else None,
         reverted=directory.reverted,
         unstreamed_s=instance.silent_s

@@ -35,6 +35,7 @@ class Logins:
         self._monitor, self._clock = monitor, clock
         self._refusal: tuple[str, dict[str, str]] = ("", {})
         self._failed_s: dict[str, float] = {}
+        self._worked = False
         self.failed: FailedLogins | None = None
         """Set while no login succeeds, for a reason that lies in this host and not in one database."""
 
@@ -52,7 +53,7 @@ class Logins:
             if self._refusal[0] != str(error) or not self._refusal[1]:
                 self._refusal = (str(error), _error_fields(login))
             raise self._count(database, self._refusal[1]) or error from None
-        self._failed_s, self.failed = {}, None
+        self._failed_s, self.failed, self._worked = {}, None, True
         with closing(wire):
             yield lambda sql, *parameters: json.loads(wire.ask(sql, parameters, until_s)[0][0] or "null")
 
@@ -64,7 +65,8 @@ class Logins:
         if shared_memory or error.sqlstate.startswith(HOST_ERRORS):
             self._failed_s.setdefault(database, now_s)
             if shared_memory or len(self._failed_s) > 1:
-                self.failed = FailedLogins(round(now_s - min(self._failed_s.values()), 1), str(error), shared_memory)
+                seconds = round(now_s - min(self._failed_s.values()), 1)
+                self.failed = FailedLogins(seconds, str(error), shared_memory, never_worked=not self._worked)
         elif error.sqlstate == TOO_MANY_CONNECTIONS:
             self._failed_s, self.failed = {}, None
         return error

@@ -35,6 +35,7 @@ from appliance.node.instance.archive_settings import archive_parameters
 from appliance.node.instance.citus_access import Access
 from appliance.node.instance.configuration import Configuration
 from appliance.node.instance.sessions import end_clients
+from appliance.node.instance.wal_reserve import keep_wal_reserve, release_wal_reserve
 from appliance.node.runtime.clock import boottime_s, wall_s
 from appliance.node.runtime.local_state import new_incarnation
 from appliance.node.slots.watch import LogicalWatch
@@ -180,6 +181,7 @@ class LocalPostgres:
 
         An empty data directory gets none, because a cluster has yet to be created there.
         """
+        keep_wal_reserve(self.data_dir, storage)
         now_s = boottime_s()
         if now_s - self._reserved_s < _RESERVE_AGAIN_S or is_full(storage) or may_hang(storage):
             return
@@ -423,6 +425,7 @@ class LocalPostgres:
 
         Return the slots for which wal_level stays logical, as `start_standby` does.
         """
+        release_wal_reserve(self.data_dir)
         remove_durably(self.data_dir / STANDBY_SIGNAL)
         self._prepare_start(state, policy)
         self.start(self.settings(state, policy, ""), deadline, None)
@@ -430,6 +433,7 @@ class LocalPostgres:
 
     def start_standby(self, state: ClusterState, policy: Policy, upstream: str) -> tuple[str, ...]:
         """Start as a standby. Remove placeholders of unused timelines first: they would block its startup (R14)."""
+        release_wal_reserve(self.data_dir)
         write_standby_signal(self.data_dir)
         remove_placeholders_above_real(self.data_dir / "pg_wal")
         self._prepare_start(state, policy)
@@ -511,11 +515,13 @@ class LocalPostgres:
     def promote(self, own: int, assigned: int, deadline: Deadline) -> None:
         """Arm the guard (R4), write placeholders so that PostgreSQL picks the assigned timeline (R14), and promote."""
         self._guard.set_deadline(deadline)
+        release_wal_reserve(self.data_dir)
         place_placeholders(self.data_dir / "pg_wal", own, assigned)
         self.monitor.promote()
 
     def promote_without_sql(self, own: int, assigned: int, deadline: Deadline) -> None:
         self._guard.set_deadline(deadline)
+        release_wal_reserve(self.data_dir)
         place_placeholders(self.data_dir / "pg_wal", own, assigned)
         # What `pg_ctl promote` does; it is not among the programs that a node requires.
         (self.data_dir / PROMOTE_SIGNAL).touch(mode=0o600)

@@ -56,6 +56,7 @@ from appliance.node.instance.watches.adoption import AdoptionWatch
 from appliance.node.instance.watches.cascade import CascadeWatch
 from appliance.node.instance.watches.durability import QUIET_S, DurabilityWatch
 from appliance.node.instance.watches.executable import is_replaced, outdated_alerts
+from appliance.node.instance.watches.fillers import FillerWatch
 from appliance.node.instance.watches.lag import LagWatch
 from appliance.node.instance.watches.latent_faults import LatentFaults
 from appliance.node.instance.watches.readiness import ReadinessWatch
@@ -135,7 +136,7 @@ class Observer:
         self._senders, self._crashes, self._xmin = SenderWatch(), CrashWatch(), XminWatch()
         self._readiness = ReadinessWatch(local.binaries, local.data_dir, pre_promote)
         self._durability = DurabilityWatch(local.monitor)
-        self._lag = LagWatch(local.monitor)
+        self._lag, self._fillers = LagWatch(local.monitor), FillerWatch()
         self._adoption = AdoptionWatch(local.config, local.monitor)
         self._archive, self._archive_mode = local.archive_keeper(), "off"
         self.upgrade: Callable[[ClusterState], UpgradeSeen | None] = lambda _: None
@@ -194,6 +195,8 @@ class Observer:
             self._pending_actions.promote_s = None
         patience_s = max(policy.failure_timeout_s, ROUND_LIMIT_S)
         foreign = adopting or (directory.stray_pid and not directory.incarnation)  # the probe would write a file
+        if self._probe is not None and self.answer is not None:
+            self._probe.flushed_lsn = self.answer.flushed_lsn or self.answer.received_lsn or 0
         storage = self._probe.look(patience_s) if self._probe is not None and not foreign else None
         if storage is not None and not directory.stray_pid:
             # A postmaster is stalled at most as long as it has run. After a crash, the probe still finds its PID file.
@@ -295,8 +298,15 @@ class Observer:
             self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))
         sources = (self._settings, self._faults, self._archive, self._readiness, self._local.source, self.health)
         alerts = (*(alert for each in sources if each for alert in each.alerts), *outdated_alerts(seen.postmaster))
-        lag = self._lag.observe(state, seen, self.answer, reports, now_s)
-        return replace(seen, lag=lag, alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)))
+        return replace(
+            seen,
+            lag=self._lag.observe(state, seen, self.answer, reports, now_s),
+            unarchived=self._lag.unarchived(seen, segment_bytes, now_s),
+            fillers=self._fillers.observe(
+                seen.storage, self._pid, (self.answer.flushed_lsn or 0) if self.answer else 0
+            ),
+            alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)),
+        )
 
     def _changing_primary(self, state: ClusterState, now_s: float) -> bool:
         """Return whether an election has just advanced. Clients are then waiting, and diagnostics can wait instead."""

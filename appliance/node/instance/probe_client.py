@@ -15,6 +15,7 @@ from typing import Any
 
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
 from appliance.node import probe
+from appliance.node.instance.watches.disk import FillRate, QueuedWrite
 from appliance.node.runtime.clock import boottime_s
 
 SILENT_LIMIT_S = 10.0
@@ -36,8 +37,20 @@ class _Place:
     thread: int = 0
     path: str = ""
     result: dict[str, Any] = field(default_factory=dict)
+    device: int = 0
+    queued: QueuedWrite | None = None
+    burst: FillRate = field(default_factory=lambda: FillRate(0.35, periods=5, needed=2))
+    fill: FillRate = field(default_factory=lambda: FillRate(20.0, periods=3, needed=3))
+
+    def hear_space(self, space: dict[str, Any], at_s: float) -> None:
+        self.device = space["device"]
+        self.burst.add(space["free"], at_s)
+        self.fill.add(space["free"], at_s)
+        if "free" in self.result or self.result.get("exhausted"):
+            self.result |= space
 
     def hear(self, message: dict[str, Any]) -> None:
+        self.device = message.get("device", 0 if "path" in message else self.device)
         self.path = message.get("path", self.path)
         if "thread" in message:
             self.began_s, self.thread = message["at"], message["thread"]
@@ -53,13 +66,15 @@ class ProbeClient:
     """Used by the control loop only."""
 
     def __init__(self, data_dir: Path, socket_file: Path) -> None:
-        self._arguments = [str(data_dir), str(socket_file), str(os.getpid()), *probe.TRIES]
+        self._arguments = [str(data_dir), str(socket_file), str(os.getpid()), *probe.TRIES, probe.SPACE]
         self._process: subprocess.Popen[bytes] | None = None
         self._left_behind: subprocess.Popen[bytes] | None = None
         self._places = {place: _Place() for place in probe.TRIES}
         self._unread = b""
         self._heard_s = self._started_s = self._looked_s = 0.0
         self._start_error = ""
+        self.flushed_lsn = self._flushed_before = 0
+        """Set by the observer: the end of the WAL that PostgreSQL has synced."""
 
     def look(self, patience_s: float) -> StorageSeen | None:
         """Return the current storage state, or None if nothing is known yet.
@@ -74,14 +89,35 @@ class ProbeClient:
             self._heard_s = now_s
         self._looked_s = now_s
         self._supervise(now_s)
+        self._follow_queues(now_s)
         data, wal, door = (self._seen(self._places[name], now_s) for name in ("data", "wal", "door"))
         unwatched = self._why_unwatched(now_s)
         if not unwatched and not any(place.result or place.began_s for place in self._places.values()):
             return None
-        known_wal = wal.total_bytes is not None or wal.error or wal.stalled_s
+        known_wal = wal.total_bytes is not None or wal.error or wal.stalled_s or wal.queued_s
         other = self._seen(self._places["other"], now_s)
-        known_other = other.total_bytes is not None or other.exhausted or other.stalled_s
+        known_other = other.total_bytes is not None or other.exhausted or other.stalled_s or other.queued_s
         return StorageSeen(data, wal if known_wal else None, door.stalled_s, unwatched, other if known_other else None)
+
+    def _follow_queues(self, now_s: float) -> None:
+        """Look for writes that complete while the probe waits: on the block device, or in PostgreSQL's WAL."""
+        data, wal, other, door = (self._places[name] for name in ("data", "wal", "other", "door"))
+        for place in self._places.values():
+            since_s = place.failing_since_s
+            if since_s is None or place.result.get("broken"):
+                place.queued = None
+            elif place.queued is None or place.queued.since_s != since_s:
+                place.queued = QueuedWrite(since_s)
+        flushed, self._flushed_before = 0 < self._flushed_before < self.flushed_lsn, self.flushed_lsn
+        syncing = {p.device for p in (data, wal) if p.queued and now_s - p.queued.since_s > probe.EVERY_S}
+        for place in (data, wal, other):
+            if place.queued is not None:
+                place.queued.observe(place.device, now_s)
+                if flushed and place.device == wal.device and place.device in syncing:
+                    place.queued.progress_s = now_s
+        # The postmaster writes its PID file and its log.
+        if door.queued and data.queued and data.queued.progress_s > max(data.queued.since_s, door.queued.progress_s):
+            door.queued.progress_s = data.queued.progress_s
 
     def _why_unwatched(self, now_s: float) -> str:
         """Return why the probe is not working, or an empty string. A hung attempt is a result, not a probe failure."""
@@ -107,9 +143,13 @@ class ProbeClient:
         self._process = self._left_behind = None
 
     def _seen(self, place: _Place, now_s: float) -> PlaceSeen:
-        message = place.result
+        message, waited_s = place.result, self._stalled_s(place, now_s)
+        stalled_s = min(waited_s, max(0.0, now_s - place.queued.progress_s)) if place.queued else waited_s
         return PlaceSeen(
-            stalled_s=round(self._stalled_s(place, now_s), 1),
+            stalled_s=round(stalled_s, 1),
+            queued_s=round(waited_s - stalled_s, 1),
+            burst_bytes_per_s=place.burst.bytes_per_s,
+            fill_bytes_per_s=place.fill.bytes_per_s,
             error=message.get("error", ""),
             free_bytes=message.get("free"),
             total_bytes=message.get("total"),
@@ -143,7 +183,10 @@ class ProbeClient:
                 self._heard_s = now_s
                 *lines, self._unread = (self._unread + chunk).split(b"\n")
                 for message in map(json.loads, lines):
-                    self._places[message["place"]].hear(message)
+                    if message["place"] != probe.SPACE:
+                        self._places[message["place"]].hear(message)
+                    for name in message.keys() & {"data", "wal"}:
+                        self._places[name].hear_space(message[name], message["at"])
 
     def _supervise(self, now_s: float) -> None:
         """Keep one probe running. At most one more may hang in the kernel."""

@@ -64,6 +64,7 @@ CATALOGUE = frozenset(
         "postgres.exited",
         "postgres.killed",
         "prewarm.failed",
+        "sessions.terminated",
         "prewarm.loaded",
         "primary.fenced",
         "proposal.refused",

@@ -200,6 +200,7 @@ class ServerStatus:
     synchronized_slots: str = ""
     apply_delay_s: float = 0.0
     buffer_bytes: int = 0
+    replay_delayed: bool = False
 
     @property
     def position_lsn(self) -> int:
@@ -256,6 +257,7 @@ def read_answer(answer: str, known: StatusCache, server_version: int) -> tuple[S
         redo_lsn=parse_lsn(row["redo_lsn"]),
         conf_load_time=row["conf_load_time"],
         receiver_pid=(receiver or {}).get("pid") or 0,
+        replay_delayed=row["replay_waits_for"] == "RecoveryApplyDelay",
         apply_delay_s=float(row.get("apply_delay_s", 0)),
         buffer_bytes=row.get("buffer_bytes", 0),
         archive_mode=row.get("archive_mode") or "off",

@@ -20,7 +20,16 @@ _OF_PATRONI = (
     "postgresql.base.conf",
     *(f"{name}.backup" for name in ("postgresql.base.conf", MAIN_FILE, "pg_hba.conf", "pg_ident.conf")),
 )
-_OURS = (*BASELINES, COPY, INCARNATION_FILE, RESERVE_NAME, "appliance_probe", INCLUDE_FILE, REPLICATION_FILE)
+_OURS = (
+    *BASELINES,
+    COPY,
+    INCARNATION_FILE,
+    RESERVE_NAME,
+    f"pg_wal/{RESERVE_NAME}",
+    "appliance_probe",
+    INCLUDE_FILE,
+    REPLICATION_FILE,
+)
 _HEAD = "# The settings of this server are in the cluster configuration; see `appliance config show`.\n"
 
 

@@ -25,7 +25,7 @@ _SPACE = "appliance"
 _OWN_NAME = re.compile(r".+-[0-9a-f]{8}")
 _WAL = re.compile(
     r"[0-9A-F]{24}(\..+)?|[0-9A-F]{8}\.history(\..+)?|xlogtemp\.\d+|RECOVERY(XLOG|HISTORY)|archive_status|summaries"
-    r"|appliance_probe"
+    r"|appliance_probe|pgsql_tmp\.appliance\.reserve"
 )
 """The entries of a WAL directory, including those that a crash may leave."""
 

@@ -47,6 +47,11 @@ def process_io(pid: int) -> ProcessIo | None:
     return ProcessIo(int(counters[1]), int(counters[3]), status[1], int(status[2]), _read(pid, "wchan"), _files(pid))
 
 
+def written_bytes(pid: int) -> int:
+    """Read only this counter, which is cheap enough for thousands of processes; 0 if the process is gone."""
+    return int(counters[3]) if (counters := _read(pid, "io").split()) else 0
+
+
 def children(pid: int) -> list[int]:
     """List a process's children, the oldest first."""
     with suppress(OSError):

@@ -53,7 +53,8 @@ def test_the_object_is_json_with_stable_names():
         "links", "site", "standby", "citus", "declared", "integrity",
     }  # fmt: skip
     assert set(view["members"][0]) == {
-        "name", "role", "state", "host", "port", "api_url", "timeline", "lsn", "lag_bytes", "replay_lag_bytes", "lag_s", "replay_lag_s", "replay_left_s", "replay_blocker", "activity",
+        "lag_s", "replay_lag_s", "replay_left_s", "replay_blocker", "activity",
+        "name", "role", "state", "host", "port", "api_url", "timeline", "lsn", "lag_bytes", "replay_lag_bytes",
         "reported_age_s", "tags", "doing", "progress", "pending_restart", "config_loaded", "rebuilding",
         "version", "certificate",
         "watchdog", "raft", "kind", "maintenance", "may_stop", "server_version", "upstream", "drift", "copying",

@@ -30,6 +30,7 @@ from appliance.ha.leader import upgrade as leader
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check, first_failed
 from appliance.ha.model.conflicts import Conflicts, Outcome
+from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replay_left_s
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, REPLAY_LIMIT_BYTES
 from appliance.words import size
@@ -198,7 +199,7 @@ def _member_check(context: RequestContext, member: Member) -> Check:
         problem = f"is not ready: {report.doing}"
     elif upgrade is not None:
         problem = ""
-    elif report.replay_backlog_bytes > REPLAY_LIMIT_BYTES and leader.stops_in_time(member):
+    elif replay_left_s(report) > CATCH_UP_LIMIT_S and leader.stops_in_time(member):
         problem = f"has {report.replay_backlog_bytes >> 20} MiB of WAL to replay; wait until it has caught up"
     else:
         alerts = (f"{a.message}; {a.hint}" for a in report.alerts if a.critical or a.code == "archive.failing")

@@ -78,6 +78,7 @@ class LagWatch:
         self._history: object = None
         self._server: object = None
         self._receive, self._replay = BacklogMeter(), BacklogMeter()
+        self._archive = BacklogMeter()
         self._blocker = (-math.inf, "")
 
     def observe(
@@ -89,7 +90,7 @@ class LagWatch:
         now_s: float,
     ) -> Lag | None:
         if (history := (state.generation.number, state.epoch, state.leader)) != self._history:
-            self._history, self._receive = history, BacklogMeter()
+            self._history, self._receive, self._archive = history, BacklogMeter(), BacklogMeter()
         if state.leader == seen.me.name:
             self._receive.extend(seen.source.lsn, now_s)
         elif (leader := reports.get(state.leader or "")) is not None:
@@ -115,8 +116,17 @@ class LagWatch:
             replay_s=None if stale_s is None else max(stale_s, replay.waited_s),
             replayed_all=replayed_all,
             delay_s=answer.apply_delay_s,
+            delaying=answer.replay_delayed,
             blocker=PAUSED if answer.replay_paused else self._find_blocker(now_s) if stuck else "",
         )
+
+    def unarchived(self, seen: Observation, segment_bytes: int, now_s: float) -> Backlog | None:
+        instance = seen.instance
+        if instance is None or instance.in_recovery or seen.archived is None or not segment_bytes:
+            return None
+        self._archive.extend(instance.lsn - instance.lsn % segment_bytes, now_s)
+        self._archive.forget(seen.archived.lsn)
+        return self._archive.advance(seen.archived.lsn, now_s)
 
     def _find_blocker(self, now_s: float) -> str:
         if now_s - self._blocker[0] >= _BLOCKER_EVERY_S:
