@@ -76,12 +76,27 @@ groups:
           summary: "{{ $labels.scope }}: the primary has no synchronous standby"
           description: "Acknowledged commits may be on one disk only. Silence this alert if synchronous_mode is off."
       - alert: ApplianceStandbyLags
-        expr: appliance_member_lag_bytes > 128 * 1024 * 1024
+        expr: appliance_member_lag_bytes > 128 * 1024 * 1024 unless appliance_member_lag_seconds < 10
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }}: replication lag is {{ $value | humanize1024 }}B"
           description: "Check for a slow disk or network, or a query that blocks WAL replay."
+      - alert: ApplianceStandbyReceivesLate
+        expr: appliance_member_lag_seconds > 30
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }}: WAL from {{ $value }} s ago has not arrived"
+          description: "Check its disk and the network. Silence this alert for a member that is tagged nostream."
+      - alert: ApplianceStandbyReplaysLate
+        expr: appliance_member_replay_lag_seconds - appliance_member_apply_delay_seconds > 60
+          unless appliance_member_lag_seconds > 30
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }}: replay is {{ $value }} s late"
+          description: "Its reads are outdated. `appliance status` names a session that blocks replay."
       - alert: ApplianceManyFailovers
         expr: changes(appliance_epoch[1h]) > 3
         labels: {severity: warning}
@@ -96,6 +111,13 @@ groups:
         annotations:
           summary: "{{ $labels.name }}: less than 10% of the {{ $labels.directory }} disk is free"
           description: "Writes are refused before the disk is full. `appliance status` shows which slots retain WAL."
+      - alert: ApplianceDiskFullSoon
+        expr: predict_linear(appliance_storage_free_bytes[30m], 4 * 3600) < 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.name }}: the {{ $labels.directory }} disk will be full within four hours at this rate"
+          description: "Look for a bulk load, a slow archive, or slots that retain WAL."
       - alert: ApplianceDiskStalls
         expr: appliance_storage_stalled_seconds > 2
         labels: {severity: critical}
@@ -340,6 +362,7 @@ groups:
           description: "A backup starts automatically and opens a new recovery window. Run `appliance backup check`."
       - alert: ApplianceArchiveLags
         expr: max by (scope) (appliance_archive_lag_bytes) > 128 * 1024 * 1024
+          unless max by (scope) (appliance_archive_lag_seconds) < 60
         for: 10m
         labels: {severity: warning}
         annotations:

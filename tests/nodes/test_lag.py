@@ -6,6 +6,7 @@ import pytest
 
 from tests.harness.cluster import Cluster
 from tests.harness.findings import await_finding
+from tests.harness.operating import do
 from tests.harness.slow_postgres import Delay, SlowPostgres
 
 pytestmark = pytest.mark.timeout(300)
@@ -17,13 +18,14 @@ def member(node, name):
 
 def test_a_reader_that_blocks_replay_is_named_and_a_delayed_standby_is_no_fault():
     with Cluster(settings={"postgresql": {"parameters": {"max_standby_streaming_delay": "-1"}}}) as cluster:
-        cluster["n3"].config["tags"] = {"apply_delay": "1h", "nofailover": True}
         primary, standby = cluster.up().primary(), cluster["n2"]
-        primary.sql("CREATE TABLE orders (n int)")
-        cluster.wait_until(lambda: standby.sql("TABLE orders") == [], 20, "the table is replayed")
+        do(primary, "members", "tag", "n3", "nofailover=true", "apply_delay=1h")
+        cluster.wait_until(lambda: cluster["n3"].sql("SHOW recovery_min_apply_delay") == [("1h",)], 20, "n3 is delayed")
+        primary.order("CREATE TABLE orders (n int)")
+        cluster.wait_until(lambda: standby.order("TABLE orders") == [], 20, "the table is replayed")
         with standby.superuser() as reader:
             reader.execute("BEGIN; TABLE orders")
-            primary.sql("ALTER TABLE orders ADD note text")
+            primary.order("ALTER TABLE orders ADD note text")
             assert (
                 f"a lock of pid {reader.info.backend_pid} "
                 in await_finding(cluster, primary, "member.replay_lag")["message"]
@@ -36,10 +38,10 @@ def test_a_reader_that_blocks_replay_is_named_and_a_delayed_standby_is_no_fault(
 
 
 def test_a_target_whose_replay_would_take_minutes_is_refused():
-    with Cluster(settings={"postgresql": {"parameters": {"shared_buffers": "1MB"}}}) as cluster:
+    with Cluster() as cluster:
         slow = SlowPostgres.of(cluster["n2"])
         primary = cluster.up().primary()
-        slow.set(Delay.PAGE_WRITE, 0.02)
+        slow.set(Delay.PAGE_READ, 0.02)
         with primary.superuser() as session:
             session.execute("CREATE TABLE big AS SELECT repeat('x', 1000) FROM generate_series(1, 30000)")
         cluster.wait_until(lambda: (member(primary, "n2")["replay_left_s"] or 0) > 30, 20, "the rate is known")
@@ -56,13 +58,10 @@ def test_switchovers_are_admitted_at_full_write_speed():
             writer.execute("SET statement_timeout = 0")
             writer.pgconn.send_query(load)
             time.sleep(2)
-            t0 = time.time()
-            results = [primary.command("switchover", "--to", "n2", "--dry-run") for _ in range(20)]
-            print(
-                "RATE",
-                time.time() - t0,
-                member(primary, "n1")["lsn"],
-                sum("receives the rem" in r.stdout for r in results),
-            )
+            answers = []
+            for _ in range(20):
+                time.sleep(0.3)
+                answers.append(primary.post("switchovers", {"to": "n2"}, dry_run="true"))
+            primary.order(f"SELECT pg_terminate_backend({writer.info.backend_pid})")
             writer.close()
-        assert [result.stdout + result.stderr for result in results if result.returncode] == []
+        assert [answer.body for answer in answers if answer.status != 200] == []

@@ -221,7 +221,7 @@ def test_one_insert_is_ended_before_it_fills_every_disk():
     with cluster:
         primary = cluster.up().primary()
         postmaster = primary.postmaster
-        primary.sql("CREATE TABLE ballast (t text)")
+        primary.order("CREATE TABLE ballast (t text)")
         with primary.superuser() as filler, primary.superuser() as reader:
             reader.execute("BEGIN; SELECT 1")
             filler.execute("SET statement_timeout = 0")
@@ -229,7 +229,6 @@ def test_one_insert_is_ended_before_it_fills_every_disk():
             with pytest.raises(psycopg.errors.AdminShutdown):
                 filler.execute(ENDLESS)
             reader.execute("COMMIT")
-            print("FREE", [d.free_mib for d in disks])
             reader.execute("SET statement_timeout = 0")
             reader.execute("BEGIN READ WRITE; DROP TABLE ballast; COMMIT")
         cluster.wait_until(lambda: primary.sql("CREATE TABLE IF NOT EXISTS later ()") == [], 60, "writes resume")

@@ -31,6 +31,11 @@ def receive_left_s(report: Report, behind_bytes: int) -> float:
     return _needed_s(behind_bytes, report.lag.receive.bytes_per_s if report.lag is not None else 0)
 
 
+def catch_up_bytes(bytes_per_s: int) -> float:
+    """Return the largest backlog that a planned change accepts at this rate; 0 means that it is unknown."""
+    return max(_SMALL_BYTES, CATCH_UP_LIMIT_S * bytes_per_s) if bytes_per_s else REPLAY_LIMIT_BYTES
+
+
 def _needed_s(left_bytes: int, bytes_per_s: int) -> float:
     return left_bytes / bytes_per_s if bytes_per_s else math.inf if left_bytes else 0.0
 

@@ -72,6 +72,8 @@ class UpgradeSeen:
     """the poolers are paused for a lossless rollback"""
     kept_lag_bytes: int | None = None
     """only in the primary's reports: how far a current kept member is behind; None while it is not connected"""
+    kept_bytes_per_s: int = 0
+    """the rate at which that member applies WAL; 0: unknown"""
 
     @property
     def converts(self) -> bool:

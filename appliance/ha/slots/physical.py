@@ -227,10 +227,12 @@ def release_wal(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     if state.site is not None and (much := kept.get(SITE_SLOT, 0)) and (short or much > share):
         reason = f"{least_room(seen.storage)}; releasing {much // MIB} MiB of WAL retained for site {state.site.peer}"
         return Decision(reason, (DropSlots((SITE_SLOT, *(instance.idle_slots & {FEEDBACK_SLOT}))), Checkpoint()))
-    if short and instance.doomed_slots:
+    # A standby can make a restartpoint only after it has replayed another checkpoint.
+    purpose = f"invalidating slots at {instance.replayed_lsn // _STEP_BYTES}" if instance.in_recovery else ""
+    if short and instance.doomed_slots and not (purpose and seen.checkpointed_operation == purpose):
         doomed = ", ".join(sorted(instance.doomed_slots))
         return Decision(
             f"{least_room(seen.storage)}; running a checkpoint to remove the excess WAL retained by {doomed}",
-            (Checkpoint(),),
+            (Checkpoint(purpose),),
         )
     return None

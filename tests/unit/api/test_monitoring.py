@@ -13,6 +13,7 @@ from appliance.cluster.backup.values import Attempt, Backup, Backups, Catalog, W
 from appliance.cluster.config import Policy
 from appliance.cluster.sites.values import SiteFailover
 from appliance.ha.model.archiving import Archived
+from appliance.ha.model.observation import Backlog
 from appliance.ha.model.reports import ReportSeen
 from tests.unit.api.building import LSN, published, report
 from tests.unit.api.citus import sharded
@@ -42,6 +43,7 @@ def with_backups():
         state=replace(seen.state, backups=backups),
         policy=Policy(backup=BackupPolicy(enabled=True)),
         report=own,
+        seen=replace(seen.seen, unarchived=Backlog()),
         reports={**seen.reports, "pg1": ReportSeen(own, 0.3)},
     )
 

@@ -11,6 +11,7 @@ from appliance.cluster.values import Position
 from appliance.features.upgrade.current import sql
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.jobs.user_code import Ask, muted
+from appliance.node.instance.watches.lag import BacklogMeter
 from appliance.postgres.config import subscriptions
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.util.binaries import Binaries
@@ -80,11 +81,18 @@ class Lag:
 
     def __init__(self) -> None:
         self._last: dict[str, tuple[str, int, int]] = {}
+        self._backlog = BacklogMeter()
+        self.bytes_per_s = 0
 
     def measure_bytes(self, server: Server) -> int | None:
         """Return None unless each slot has confirmed all WAL of the last call, or has advanced on one connection."""
         slots = {name: (pid, parse_lsn(at), parse_lsn(end)) for name, pid, at, end in server.ask(sql.SLOTS)}
         last, self._last = slots | self._last, slots
+        if slots:
+            (_, least_lsn, end_lsn), now_s = min(slots.values(), key=lambda slot: slot[1]), time.monotonic()
+            self._backlog.extend(end_lsn, now_s)
+            self._backlog.forget(least_lsn)
+            self.bytes_per_s = self._backlog.advance(least_lsn, now_s).bytes_per_s
         for name, (pid, confirmed_lsn, _) in slots.items():
             last_pid, last_lsn, last_end_lsn = last[name]
             if not pid or not (confirmed_lsn >= last_end_lsn or (pid == last_pid and confirmed_lsn > last_lsn)):

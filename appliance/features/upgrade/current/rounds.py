@@ -52,6 +52,10 @@ class Rounds:
     def lag_bytes(self) -> int | None:
         return self._lag[1] if boottime_s() - self._lag[0] < _PATIENCE_S else None
 
+    @property
+    def bytes_per_s(self) -> int:
+        return self._meter.bytes_per_s
+
     def run(self, is_current: IsCurrent) -> float:
         state = self._node.cluster.view().state
         try:

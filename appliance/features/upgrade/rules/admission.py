@@ -30,9 +30,9 @@ from appliance.ha.leader import upgrade as leader
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check, first_failed
 from appliance.ha.model.conflicts import Conflicts, Outcome
-from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replay_left_s
+from appliance.ha.model.lag import CATCH_UP_LIMIT_S, catch_up_bytes, replay_left_s
 from appliance.ha.model.predicates import primary_report
-from appliance.ha.model.reports import FRESH_S, REPLAY_LIMIT_BYTES
+from appliance.ha.model.reports import FRESH_S
 from appliance.words import size
 
 _LOGICAL = {"postgresql": {"parameters": {"wal_level": "logical"}}}
@@ -255,7 +255,9 @@ def _rollback_checks(request: UpgradeRequest, context: RequestContext) -> Iterat
         upgrade.diverged and not request.allow_data_loss,
         leader.kept_lag_bytes(state, context.reports),
     )
-    if lossless and (lag_bytes is None or lag_bytes > REPLAY_LIMIT_BYTES):
+    primary = context.reports.get(state.primary or "")
+    bytes_per_s = primary.report.upgrade.kept_bytes_per_s if primary and primary.report.upgrade else 0
+    if lossless and (lag_bytes is None or lag_bytes > catch_up_bytes(bytes_per_s)):
         behind = (
             "is not applying changes (see kept.log in its state directory)"
             if lag_bytes is None

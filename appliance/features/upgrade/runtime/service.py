@@ -64,7 +64,11 @@ class UpgradeService(Service):
 
     def amend(self, report: Report) -> Report:
         return replace(
-            report, upgrade=report.upgrade and replace(report.upgrade, kept_lag_bytes=self._current.lag_bytes)
+            report,
+            upgrade=report.upgrade
+            and replace(
+                report.upgrade, kept_lag_bytes=self._current.lag_bytes, kept_bytes_per_s=self._current.bytes_per_s
+            ),
         )
 
     def answer(

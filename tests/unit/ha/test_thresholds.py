@@ -1,0 +1,183 @@
+"""Lag, disk space and disk stalls are judged by time: from a node's measurements to checks and findings."""
+
+import math
+from dataclasses import replace
+
+import pytest
+
+from appliance.ha.agent.decide import decide
+from appliance.ha.agent.storage import give_up_stalled, restart_for_logins
+from appliance.ha.election.eligibility import candidate_checks
+from appliance.ha.election.ranking import would_appoint
+from appliance.ha.model import storage
+from appliance.ha.model.actions import ApplySettings, EndFillers
+from appliance.ha.model.activity import Activity, Work
+from appliance.ha.model.archiving import Archived
+from appliance.ha.model.lag import replay_left_s
+from appliance.ha.model.observation import Backlog, FailedLogins, Fillers, Lag, PlaceSeen, PostmasterSeen, StorageSeen
+from appliance.ha.model.reports import ReportSeen
+from appliance.ha.slots.physical import release_wal
+from appliance.node.instance.watches.disk import FillRate, QueuedWrite
+from appliance.node.instance.watches.lag import BacklogMeter
+from appliance.status.current import CurrentStatus
+from appliance.status.findings import findings
+from tests.unit.api.building import TAKEN_S, published
+from tests.unit.cluster.building import state, vacant, vote
+from tests.unit.ha.building import LSN, POLICY, heard, instance, primary, report, situation, standby
+
+MB, GB, TB = 1 << 20, 1 << 30, 1 << 40
+
+
+def measured(seconds, end_lsn, lsn):
+    meter = BacklogMeter()
+    for now_s in (n / 2 for n in range(int(2 * seconds) + 1)):
+        meter.extend(LSN + int(end_lsn(now_s)), now_s)
+        found = meter.advance(LSN + int(lsn(now_s)), now_s)
+        meter.forget(LSN + int(lsn(now_s)))
+    return found
+
+
+def refusals(lag, unreceived=0, unreplayed=0, primary_age_s=0.2):
+    target = report("pg2", lsn=LSN + unreplayed, replayed_lsn=LSN, lag=lag)
+    reports = heard(target) | heard(report("pg1", lsn=target.lsn + unreceived), age_s=primary_age_s)
+    return [check.code for check in candidate_checks(state(), reports, POLICY, "pg2") if not check.ok]
+
+
+def found(**changes):
+    value = published()
+    reports = {name: ReportSeen(replace(s.report, **changes.get(name, {})), 0.2) for name, s in value.reports.items()}
+    value = replace(value, report=replace(value.report, **changes.get("pg1", {})), reports=reports)
+    return {each.code: each for each in findings(CurrentStatus.at(value, TAKEN_S))}
+
+
+def disk(free_bytes, **more):
+    return StorageSeen(PlaceSeen(free_bytes=free_bytes, total_bytes=3 * TB, **more))
+
+
+def test_the_first_write_after_a_quiet_hour_is_no_lag():
+    assert measured(3600, lambda s: 100 * (s >= 3600), lambda s: 0).waited_s == 0
+
+
+def test_a_lag_of_hours_is_never_overstated():
+    assert 0.96 * 3600 < measured(7200, lambda s: s * MB, lambda s: max(0, s - 3600) * MB).waited_s <= 3600
+
+
+def test_a_backlog_from_before_the_node_started_has_no_known_age():
+    meter = BacklogMeter()
+    meter.extend(200, 0.0)
+    assert [meter.age_s(100, 1.0), meter.age_s(200, 1.0), meter.age_s(100, 11.0)] == [None, 0, 11]
+
+
+def test_a_standby_under_a_second_behind_is_admitted_unless_the_rest_would_be_lost():
+    fast = measured(20, lambda s: (s + 0.9) * 100 * MB, lambda s: s * 100 * MB)
+    assert refusals(Lag(fast, fast), 90 * MB, 90 * MB) == []
+    assert refusals(Lag(fast, fast), 90 * MB, primary_age_s=5) == refusals(None, 90 * MB) == ["candidate.lagging"]
+    assert not found(pg1={"lsn": GB}, **{name: {"lag": Lag(fast, fast, 0.9, 0.9)} for name in ("pg2", "pg3")})
+
+
+def test_slow_replay_is_refused_although_it_was_fast_just_before():
+    slow = measured(
+        11.5, lambda s: min(s, 10) * GB + 36 * MB * (s >= 10), lambda s: min(s, 10) * GB + max(0, s - 10) * 4e5
+    )
+    lag = Lag(Backlog(), slow)
+    assert round(replay_left_s(report("pg2", lsn=LSN + 36 * MB, replayed_lsn=LSN, lag=lag))) == 94
+    assert refusals(lag, unreplayed=36 * MB) == ["candidate.replay"]
+
+
+def test_a_small_backlog_that_stands_still_counts_unless_a_promotion_would_free_it():
+    stuck = report("pg2", replayed_lsn=LSN - 100, lag=Lag(Backlog(), Backlog(70)))
+    assert replay_left_s(stuck) == math.inf
+    assert replay_left_s(replace(stuck, lag=replace(stuck.lag, blocker="a lock"))) < 0.1
+
+
+def test_the_shorter_replay_wins_an_election():
+    voters = (
+        report(name, vote=vote(name), lsn=GB, replayed_lsn=1, replay_pending=True, lag=Lag(Backlog(), Backlog(5, rate)))
+        for name, rate in (("pg2", MB), ("pg3", GB))
+    )
+    assert would_appoint(situation(vacant(), heard(*voters))).node == "pg3"
+
+
+@pytest.mark.parametrize(
+    ("changes", "codes"),
+    [
+        ({"lag": Lag(Backlog(), Backlog(70))}, {"member.replay_lag"}),
+        ({"lag": Lag(Backlog(), Backlog(3605), delay_s=3600)}, set()),
+        ({"lag": Lag(Backlog(), Backlog(4000), delay_s=3600)}, {"member.replay_lag"}),
+        ({"lag": Lag(Backlog(70), Backlog(), 70)}, {"member.lagging"}),
+        ({"storage": disk(6 * GB)}, {"storage.filling"}),
+        ({"storage": disk(900 * GB, fill_bytes_per_s=100 * MB)}, set()),
+        ({"storage": disk(200 * GB, fill_bytes_per_s=400 * MB)}, {"storage.filling"}),
+        ({"storage": disk(TB, queued_s=100)}, {"storage.saturated"}),
+    ],
+)
+def test_findings_of_a_standby(changes, codes):
+    assert found(pg2=changes).keys() == codes
+
+
+def test_an_archive_that_falls_behind_is_reported():
+    backlog = measured(90, lambda s: s * 95 * MB, lambda s: s * 20 * MB)
+    assert "20 MB/s" in found(pg1={"archived": Archived(2, 1), "unarchived": backlog})["archive.lagging"].message
+
+
+@pytest.mark.parametrize("name", ["pg1", "pg2"])
+def test_a_recovery_that_progresses_is_to_be_left_alone(name):
+    recovers = {"in_recovery": None, "streaming": False, "activity": Activity(Work.RECOVERY, 80, 1, GB, 2 * GB)}
+    (finding,) = found(**{name: recovers}).values()
+    assert "about 80 s left" in finding.message
+    assert finding.hint.startswith("wait")
+
+
+@pytest.mark.parametrize(("free", "rate"), [((900, 900, 100, 100), 0), ((900, 800, 800, 700), 100), ((1, 2, 3), 0)])
+def test_one_large_file_is_no_rate(free, rate):
+    meter = FillRate(1, periods=5, needed=2)
+    for at_s, count in enumerate(free):
+        meter.add(count, at_s)
+    assert meter.bytes_per_s == rate
+
+
+def test_a_fast_writer_is_stopped_above_the_minimum():
+    seen = primary(storage=disk(1200 * MB, burst_bytes_per_s=400 * MB), fillers=Fillers((7,)))
+    assert decide(state(), seen, POLICY).actions == (EndFillers((7,), False), ApplySettings())
+
+
+def test_wal_is_released_in_time_for_a_checkpoint_but_only_if_that_helps():
+    fast = disk(20 * GB, fill_bytes_per_s=100 * MB)
+    assert storage.wal_floors(fast) < storage.YIELD_FLOORS < storage.wal_floors(disk(20 * GB))
+    assert storage.hoards(fast, {"rebooting": 2 * GB, "lost": 200 * GB}).keys() == {"lost"}
+
+
+def test_a_restartpoint_that_removed_nothing_is_not_repeated():
+    seen = standby(storage=disk(2 * GB), instance=instance(doomed_slots=frozenset({"backup"})))
+    (first,) = release_wal(state(), seen, POLICY).actions
+    assert release_wal(state(), replace(seen, checkpointed_operation=first.operation), POLICY) is None
+
+
+@pytest.mark.parametrize("never_worked", [False, True])
+def test_a_restart_that_did_not_fix_logins_is_not_repeated_at_once(never_worked):
+    failing = replace(disk(TB), logins=FailedLogins(50, "no segment", True, never_worked))
+    decision = restart_for_logins(state(), standby(storage=failing, postmaster=PostmasterSeen(60)), POLICY)
+    assert (decision is None) == never_worked
+
+
+@pytest.mark.parametrize(
+    ("rate", "queued", "until_s"), [(400 * MB, 64 * GB, 99), (0, GB, 0), (4096, GB, 0), (MB, MB, 3)]
+)
+def test_a_device_progresses_while_it_works_off_the_writes_ahead_of_the_probe(rate, queued, until_s):
+    write = QueuedWrite(0)
+    for now_s in range(100):
+        write.add(now_s * rate, queued, now_s)
+    assert write.progress_s == until_s
+
+
+def test_only_a_disk_without_progress_ends_the_primary():
+    hung = primary(storage=disk(TB, stalled_s=13), successors=frozenset({"pg2"}))
+    busy = replace(hung, storage=disk(TB, queued_s=200))
+    stopping, stuck = (replace(hung, activity=Activity(Work.SHUTDOWN, 99, stalled_s, GB)) for stalled_s in (1, 13))
+    assert [bool(give_up_stalled(state(), s, POLICY)) for s in (hung, busy, stopping, stuck)] == [
+        True,
+        False,
+        False,
+        True,
+    ]
+    assert storage.may_hang(busy.storage)
