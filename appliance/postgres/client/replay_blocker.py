@@ -5,8 +5,11 @@ from appliance.postgres.client.monitor import ASIDE_LIMIT_S, Monitor
 PAUSED = "pg_wal_replay_resume(), because it is paused"
 _BLOCKER = """
 WITH startup AS MATERIALIZED (
-  SELECT wait_event, CASE WHEN wait_event_type = 'Lock' THEN pg_blocking_pids(pid) END AS holders
-  FROM pg_stat_activity WHERE backend_type = 'startup' AND (wait_event_type IN ('Lock', 'BufferPin')
+  SELECT wait_event, CASE WHEN wait_event_type = 'Lock' THEN ARRAY(
+    SELECT held.pid FROM pg_locks AS wanted JOIN pg_locks AS held USING (locktype, database, relation)
+    WHERE wanted.pid = a.pid AND NOT wanted.granted AND held.granted
+  ) END AS holders
+  FROM pg_stat_activity AS a WHERE backend_type = 'startup' AND (wait_event_type IN ('Lock', 'BufferPin')
     OR wait_event IN ('BufferCleanup', 'RecoveryConflictSnapshot', 'RecoveryConflictTablespace'))
 )
 SELECT pid, usename, datname, application_name, holders IS NOT NULL
@@ -17,7 +20,10 @@ ORDER BY CASE WHEN startup.wait_event = 'RecoveryConflictSnapshot' THEN age(back
   xact_start
 LIMIT 1
 """
-"""PostgreSQL names only the holders of a lock. The oldest snapshot or transaction is the best guess otherwise."""
+"""PostgreSQL names only the holders of a lock. The oldest snapshot or transaction is the best guess otherwise.
+
+pg_blocking_pids() returns nothing for the startup process.
+"""
 
 
 def replay_blocker(monitor: Monitor) -> str:
