@@ -60,3 +60,10 @@ def test_only_checkpoints_that_wal_has_forced_count(copies):
     while surveyed(one).forced_checkpoints < 2:
         assert time.monotonic() < until_s
         one.sql("SELECT pg_logical_emit_message(true, 'a', 'b'), pg_switch_wal()")
+
+
+@pytest.mark.slow
+def test_the_lock_table_of_a_16_gb_host_holds_100_000_locks(copies, server):
+    one = copies("pg1", parameters={**parameters(replace(SMALL, memory_mb=15_900), server), "shared_buffers": "16MB"})
+    one.start()
+    assert one.value("SELECT count(pg_advisory_xact_lock(n)) FROM generate_series(1, 100000) AS n") == "100000"
