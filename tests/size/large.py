@@ -47,6 +47,7 @@ class Large:
         self.standbys = cluster.standbys()
         self.primary.sql("CREATE TABLE ballast WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 9000) n")
         self.checkpoint()
+        cluster.mark_logs()
         with ExitStack() as stack:
             # An open file keeps its inode number from being reused by a copy.
             self._files = {node: stack.enter_context(relation_file(node, "ballast").open()) for node in self.slow}

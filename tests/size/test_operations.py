@@ -102,6 +102,7 @@ def test_shutdown_of_a_standby_node(start):
 
 @BOTH_DELAYS
 def test_restore(start, delay):
+    """The other members are copied once, because a rewind would destroy the commits that were given up (R12)."""
     backups.with_backups(cluster := Cluster())
     large = start(cluster)
     target_s, target = time.monotonic(), now(large.primary)
@@ -109,7 +110,9 @@ def test_restore(start, delay):
     large.checkpoint()
     large.slow_down(delay)
     large.run("restore", "--to", target, "--member", "n2")
-    audit = large.ledger.audit(large.expect_intact(replaced=[cluster["n2"]]))
+    audit = large.ledger.audit(large.expect_intact(replaced=list(cluster)))
+    assert [node.jobs().count(("clone", "done")) for node in cluster] == [1, 0, 1]
+    assert not any(outcome == "failed" for node in cluster for _, outcome in node.jobs())
     audit.expect_loss_only_after(target_s, LIMIT_S)
     assert [node.sql("SELECT to_regclass('mistake')") for node in cluster] == [[(None,)]] * 3
     large.expect_slow_checkpoint(large.primary)
