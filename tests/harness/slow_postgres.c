@@ -60,7 +60,7 @@ static void delay(int kind, int64_t count, int scratch)
             break;
         if (each > 0 && scratch >= 0)
             NEXT(pwrite)(scratch, page, sizeof page, 0);
-        usleep(left < STEP_US ? left : STEP_US);
+        usleep(each < 0 ? 10 * STEP_US : left < STEP_US ? left : STEP_US);
     }
     errno = saved;
 }

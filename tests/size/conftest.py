@@ -11,8 +11,10 @@ from tests.size.large import Large
 
 
 @pytest.fixture
-def start():
+def start(monkeypatch):
     """Return a function that starts a cluster. Only one starts at a time, because that takes both cores."""
+    for module in ("cluster", "backups"):
+        monkeypatch.setattr(f"tests.harness.{module}.START_LIMIT_S", 180.0)
     with ExitStack() as stack:
 
         def started(cluster=None, **settings):
