@@ -7,6 +7,7 @@ from appliance.cluster.values import LeaseStatus
 from appliance.ha.agent.fencing import release_after_stop
 from appliance.ha.agent.startup import keeps_present
 from appliance.ha.agent.stop import (
+    checkpoint_first,
     stop,
     stop_after_checkpoints,
 )
@@ -20,9 +21,12 @@ from appliance.ha.model.restore_actions import InstallRestored, RestoreFirst, Re
 def stop_for_restore(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Stop the primary and release its lease once the restored directory is ready."""
     restore, held = state.restore_in(Phase.STOPPING), appointed(state, seen)
-    if restore is None or held is None:
+    if restore is None:
         return None
     name = f"restore {restore.id}"
+    if held is None:  # the restoring standby stops next, while no member accepts writes
+        prepares = restore.target == seen.me.name and state.lease is LeaseStatus.HELD and state.pause is None
+        return checkpoint_first(seen, restore.id, name) if prepares else None
     if seen.postmaster is not None and state.pause is not None:
         return stop(state, seen, policy, name)  # the pause postpones it, so a checkpoint would be wasted
     if seen.postmaster is not None:

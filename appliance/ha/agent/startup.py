@@ -249,6 +249,8 @@ def _keep_old(state: ClusterState, seen: Observation) -> Decision | None:
         return None
     if directory.kind is not DirectoryKind.CLUSTER or promoted_by_hand(state, seen) or member.name in state.reclone:
         return None
+    if state.restore_in(Phase.ELECTING) is not None and directory.timeline < state.backups.restored_timeline:
+        return None  # it would serve the replaced data while the restoring member stops and recovers
     diverged = wal_standing(state, seen) is Standing.DIVERGED
     if directory.incarnation and directory.incarnation == member.incarnation and not diverged:
         return Decision("no primary to copy from: voting with the existing data", (NoteNeedsClone(needed=False),))

@@ -26,6 +26,9 @@ def lent(world):
         replays = server.standby and not server.stopping
         return [name for name in PROCESSES if name != "startup" or replays or name in server.tasks]
 
+    def process_io(name):
+        return world.clock.host.server.process_io(name)
+
     with (
         patch.multiple(core, Server=Server, Job=Job),
         # Long work would cost twenty iterations a second on every node.
@@ -37,13 +40,13 @@ def lent(world):
             children=children,
             descendants=lambda _: [],
             title=lambda name: f"postgres: {name} ",
-            process_io=lambda name: world.clock.host.server.process_io(name),
+            process_io=process_io,
         ),
         patch.multiple(
             shutdown,
             time=SimpleNamespace(monotonic=lambda: world.now_s, sleep=world.wait),
             secrets=SimpleNamespace(token_hex=lambda _: world.operator.next_id),
-            wall_time=lambda: "",
+            wall_time=str,
             notify=lambda _: None,
         ),
     ):
@@ -98,10 +101,11 @@ class Observer(features.Observer):
         self._activity, self._lag, self._shut_down_s = activity.ActivityWatch(Path()), lag.LagWatch(None), None
         self._activity._is_stopping = lambda: self.host.server.stopping
 
-    def look(self, *arguments, **options):
-        if self.host.server is None and self._pending_actions.stop_s is not None and self.host.directory.shut_down:
+    def look(self, state, *arguments, **options):
+        stopped = self.host.server is None and self._pending_actions.stop_s is not None
+        if state.frozen or (stopped and self.host.directory.shut_down):
             self._answered_s = self.host.clock()
-        return super().look(*arguments, **options)
+        return super().look(state, *arguments, **options)
 
     def _replay_still_s(self, state, server, instance):
         if server is not None and server.standby and "startup" in server.hung:
@@ -116,7 +120,9 @@ class Observer(features.Observer):
         pid, dirty_bytes = (server.pid, int(server.dirty_s * BYTES_PER_S)) if server else (0, None)
         if server is not None and server.promoting and server.standby and seen.instance is not None:
             seen = replace(seen, instance=replace(seen.instance, replay_waits=False))
-        answer = SimpleNamespace(postmaster_start_time=pid, apply_delay_s=0.0, replay_paused=False)
+        answer = SimpleNamespace(
+            postmaster_start_time=pid, apply_delay_s=0.0, replay_paused=False, replay_delayed=False
+        )
         seen = replace(
             seen,
             activity=self._activity.observe(seen, pid, now_s, dirty_bytes, 0),
@@ -128,10 +134,14 @@ class Observer(features.Observer):
 class Node(features.Node):
     make_observer = Observer
 
+    def _amend(self, report):
+        return replace(super()._amend(report), config_version=self.replica.view().state.config.version)
+
     def shut_down(self, world):
         """Run the node's graceful shutdown, as before a reboot."""
 
         def go_on():
+            world.require_progress(f"the node of {self.host.name} does not exit")
             world.wait(TICK_S)
             world.clock.host = self.host
             self.loop._shown = self.loop.present(self.host.clock()).published

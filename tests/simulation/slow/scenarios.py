@@ -155,12 +155,17 @@ def reinitialization(world, seconds):
     assert world.counts["clone"] == 1
 
 
-def restore(world, seconds):
-    world.grow(Size(seconds, STEADY))
+def restore(world, seconds, dirtying=STEADY):
+    world.grow(Size(seconds, dirtying))
     world.checks.copies_requested = True
     world.operator.restore()
     complete(world)
     assert (world.counts["Restored"], world.counts["kill"]) == (1, 0)
+
+
+def restore_after_restartpoints(world, seconds):
+    restore(world, seconds, 0.05)
+    assert world.checks.longest_outage_s < FAILOVER_S
 
 
 def major_upgrade(world, seconds):

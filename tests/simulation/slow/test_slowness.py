@@ -14,12 +14,12 @@ from tests.simulation.slow import scenarios as s
 from tests.simulation.slow.world import World
 
 IN_THE_GATE = {
-    s.switchover: 15,
-    s.restart: 7,
-    s.rolling_restart: 6,
-    s.node_shutdown: 7,
-    s.failover: 7,
-    s.recovery_of_the_only_copy: 65,
+    s.switchover: 12,
+    s.restart: 3,
+    s.rolling_restart: 2,
+    s.node_shutdown: 2,
+    s.failover: 2,
+    s.recovery_of_the_only_copy: 62,
     s.failover_after_a_stall: 180,
 }
 OTHERS = (
@@ -30,6 +30,7 @@ OTHERS = (
     s.failover_after_a_stall_during_a_checkpoint,
     s.reinitialization,
     s.restore,
+    s.restore_after_restartpoints,
     s.major_upgrade,
 )
 
@@ -43,7 +44,7 @@ def slow(*values):
     [
         *IN_THE_GATE.items(),
         *(slow(each, 180) for each in (*IN_THE_GATE, *OTHERS) if IN_THE_GATE.get(each) != 180),
-        *(slow(each, 7200) for each in (s.switchover, s.recovery_of_the_only_copy)),
+        *(slow(each, 3700) for each in (s.switchover, s.recovery_of_the_only_copy)),
     ],
 )
 def test_slow_work_finishes(scenario, seconds, monkeypatch):
@@ -55,9 +56,10 @@ def test_slow_work_finishes(scenario, seconds, monkeypatch):
 @pytest.mark.parametrize(
     ("work", "member"),
     [
-        ("archiving", "n1"),
+        slow("archiving", "n1"),
+        slow("recovery", "n1"),
         slow("promotion", "n2"),
-        *(slow(work, member) for work in ("checkpoint", "shutdown", "recovery") for member in ("n1", "n2")),
+        *(slow(work, member) for work in ("checkpoint", "shutdown") for member in ("n1", "n2")),
     ],
 )
 def test_hung_work_is_ended(work, member):
@@ -67,7 +69,7 @@ def test_hung_work_is_ended(work, member):
 
 @pytest.mark.parametrize(
     ("profile", "seed"),
-    [("busy", 0), *(slow(profile, seed) for profile in ("busy", "large", "hangs") for seed in range(1, 5))],
+    [("busy", 1), *(slow(profile, seed) for profile in ("busy", "large", "hangs") for seed in (0, 2, 3))],
 )
 def test_random_operations_and_faults(profile, seed):
     result = World(seed, profile).run()

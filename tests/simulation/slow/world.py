@@ -112,13 +112,16 @@ class World(features.World):
         checks = self.checks
         self._calm_s, checks.worked_s = max(self._calm_s, self.now_s), self.now_s
         while problem := self._problem():
-            servers = (host.server for host in self.hosts.values() if host.server is not None)
-            if any(not task.stalled_s for server in servers for task in server.tasks.values() if task.left_s > 1):
-                checks.worked_s = self.now_s
-            if self.now_s > max(checks.worked_s, checks.disturbed_s) + 2 * HANG_LIMIT_S:
-                raise Violation(f"nothing progresses: {problem}")
+            self.require_progress(problem)
             self.wait(0.5)
         checks.verify(checks.writer)
+
+    def require_progress(self, problem):
+        servers = (host.server for host in self.hosts.values() if host.server is not None)
+        if any(not task.stalled_s for server in servers for task in server.tasks.values() if task.left_s > 1):
+            self.checks.worked_s = self.now_s
+        if self.now_s > max(self.checks.worked_s, self.checks.disturbed_s) + 2 * HANG_LIMIT_S:
+            raise Violation(f"nothing progresses: {problem}")
 
     def _problem(self):
         state = self.active.state

@@ -6,7 +6,7 @@ from appliance.cluster.names import slot_name
 from appliance.ha.agent.decide import decide
 from appliance.ha.agent.votes import cast_vote
 from appliance.ha.model.actions import Checkpoint
-from appliance.ha.model.observation import FailedSlots
+from appliance.ha.model.observation import FailedSlots, SyncProgress
 from appliance.ha.slots.actions import CreateSlots
 from appliance.ha.slots.physical import slots_problem
 from tests.unit.cluster.building import state
@@ -25,7 +25,7 @@ FULL = FailedSlots(4.9, "all replication slots are in use")
 def test_a_primary_without_room_for_slots_goes_on_with_what_comes_after_them():
     """Slots of others may fill max_replication_slots: then it tries again after 5 s, and nothing else waits."""
     seen = primary(instance=instance(primary=True, slots=SLOTS - {slot_name("pg3")}, checkpoint_timeline=1))
-    full = replace(seen, failed_slots=FULL)
+    full = replace(seen, failed_slots=FULL, sync=SyncProgress(state().sync_now.version, waits=False))
 
     assert decide(state(), seen, POLICY).actions == (CreateSlots((slot_name("pg3"),)),)
     assert decide(state(), full, POLICY).actions == (Checkpoint(),)

@@ -51,7 +51,8 @@ def actions(present, seen):
 
 
 def test_the_cluster_serves_while_a_restore_is_staged():
-    assert actions(staging(), primary()) == actions(staging(), standby()) == actions(stopping(), standby()) == ()
+    assert actions(staging(), primary()) == actions(staging(), standby()) == actions(stopping(), standby("pg3")) == ()
+    assert actions(stopping(), standby()) == (Checkpoint("r1", repeat=True),)
 
 
 def test_the_primary_gets_time_to_archive_and_releases_its_lease_only_when_it_is_down():
