@@ -29,7 +29,7 @@ ASKED = OperatorRequest("op1", "anna", Switchover())
 CONFIG = SimpleNamespace(
     name="pg1",
     cluster="shop",
-    bootstrap=SimpleNamespace(config={"ttl": "8s"}),
+    bootstrap=SimpleNamespace(config={"ttl": "8s"}, tune=True),
     raft=SimpleNamespace(election_timeout=(0.5, 1.0)),
 )
 BINARIES = Binaries(Path("/nowhere"), "15.0", 15)
@@ -70,7 +70,7 @@ def test_a_bootstrap_carries_this_nodes_first_configuration(consensus, gateway):
     _, message, _ = asked(consensus)
     consensus.answer(OperatorAnswer("accepted", "op1"))
 
-    assert message.wish == Bootstrap("pg1", "shop", {"ttl": "8s"})
+    assert message.wish == Bootstrap("pg1", "shop", {"ttl": "8s"}, tune=True)
 
 
 def test_a_raft_leader_that_is_away_is_asked_again_and_so_is_its_successor(consensus, gateway):
