@@ -16,6 +16,7 @@ from appliance.features.slots.runtime import sql
 from appliance.frozen import replace
 from appliance.ha.model.citus import HoldSeen
 from appliance.ha.model.upgrade import UpgradeStep
+from appliance.ha.model.waiting import ProgressClock
 from appliance.node.agent.password_sync import PasswordSync
 from appliance.node.runtime.rpc import CredentialsAnswer, encode
 from appliance.postgres.config.scram import shows
@@ -208,7 +209,11 @@ def test_a_worker_asks_once_for_the_hold_after_its_checkpoint(begin):
     node.run(1)
     connection = SimpleNamespace(ask=lambda *_: node.act("hold", held))
     node.scheduler.service("link").watchers["group1"].connect = lambda _: nullcontext(connection)
-    assert node.report.hold is None
+    for _ in range(4):
+        progress = ProgressClock(advanced_s={node.snapshot.node: node.now_s})
+        node.snapshot = replace(node.snapshot, progress=progress)
+        node.run(5)
+    assert node.report.hold is None, "the checkpoint still progresses"
     node.snapshot = replace(node.snapshot, report=replace(node.snapshot.report, checkpointed_operation="op1"))
     node.run(2)
     assert (node.report.hold, node.actions.count("hold")) == (held, 1)

@@ -12,6 +12,7 @@ from appliance.cluster.state import FORMAT
 from appliance.cluster.values import LeaseStatus, NodeRole, Position
 from appliance.ha.leader.raft_leadership import KEEP_S, SUITED_S
 from appliance.ha.leader.raft_membership import LEAVE_WAIT_S
+from appliance.ha.model.activity import Activity, Work
 from appliance.node.leader import coordinator as module
 from appliance.node.leader.coordinator import CHANGE_PAUSE_S, PROMOTION_LIMIT_S, Coordinator
 from appliance.node.runtime.rpc import SendReport
@@ -236,6 +237,18 @@ def test_t13_a_renewal_confirmed_between_plan_and_proposal_stops_the_deposition(
     assert [[type(c) for c in commands] for commands in planned] == [[Depose]]
     assert consensus.commands == []
     assert coordinator.receive(RENEWAL).confirmed_epoch == 4
+
+
+@pytest.mark.parametrize(("stalled_s", "confirmed"), [(1.0, 5), (PROMOTION_LIMIT_S + 1, None)])
+def test_a_slow_promotion_keeps_its_lease_while_it_progresses(coordinator, consensus, clock, stalled_s, confirmed):
+    consensus.state = APPOINTED
+    asks = SendReport(report("pg2", renew_epoch=5, activity=Activity(Work.REPLAY, 99.0, stalled_s)))
+    for _ in range(int(2 * PROMOTION_LIMIT_S)):
+        answer = coordinator.receive(asks)
+        step(coordinator, consensus)
+        clock.now_s += 1
+
+    assert answer.confirmed_epoch == confirmed
 
 
 def test_an_appointed_node_that_does_not_come_to_open_is_renewed_for_a_while_only(coordinator, consensus, clock):
