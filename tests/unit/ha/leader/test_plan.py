@@ -14,6 +14,7 @@ from appliance.cluster.commands import (
     NotePosition,
     OpenElection,
     RaiseFormat,
+    Release,
     RemoveMember,
     SetConfig,
     StartOperation,
@@ -486,7 +487,7 @@ def requested(**changes):
 def test_a_switchover_waits_for_the_checkpoint_then_stops_elects_and_promotes():
     checkpointed = ALL | heard(report("pg1", checkpointed_operation="op1"))
     stopping = apply(requested(), AdvanceOperation("op1", Phase.STOPPING, AT)).state
-    down = replace(stopping, lease=LeaseStatus.RELEASED)
+    down = apply(stopping, Release(4, "pg1", "stopped cleanly", Position(2, LSN))).state
     ballot = voted(vote("pg2", LSN + 1), vote("pg3", LSN + 1))
     open_election = apply(down, commands(situation(down))[0]).state
     electing = apply(open_election, AdvanceOperation("op1", Phase.ELECTING, AT)).state
