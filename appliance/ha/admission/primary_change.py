@@ -22,13 +22,16 @@ def check_switchover(request: requests.Switchover, context: RequestContext) -> t
         return standby_leader.checks(request, context)
     checks = requested_checks(request, context)
     if request.due_unix_s is None and refusal(checks) is None:
-        checks += (write_stop_check(request, context, checks),)
+        checks += (write_stop_check(request, context, checks, final=False),)
     return checks if request.to or request.zone else (*checks, *_expected_target(context, checks))
 
 
-def write_stop_check(request: requests.Switchover, context: _Known, checks: tuple[Check, ...]) -> Check:
+def write_stop_check(
+    request: requests.Switchover, context: _Known, checks: tuple[Check, ...], *, final: bool = True
+) -> Check:
     estimate = estimate_of(context.reports.get(context.state.primary or ""))
-    return stop_check(estimate, request.max_stop_s, (context.reports[name].report for name in _ready(checks)))
+    candidates = (context.reports[name].report for name in _ready(checks))
+    return stop_check(estimate, request.max_stop_s, candidates, final=final)
 
 
 def requested_checks(request: requests.Switchover, context: _Known) -> tuple[Check, ...]:

@@ -240,7 +240,7 @@ def check_restart(request: requests.Restart, context: RequestContext) -> tuple[C
     checks = restart_checks(state, reports, request.whose)
     if state.primary is None or state.primary not in chosen(state, reports, request.whose):
         return checks
-    return (*checks, stop_check(estimate_of(reports.get(state.primary)), request.max_stop_s))
+    return (*checks, stop_check(estimate_of(reports.get(state.primary)), request.max_stop_s, final=False))
 
 
 def restart_command(request: requests.Restart, context: RequestContext) -> StartOperation:

@@ -19,9 +19,13 @@ def estimate_of(seen: ReportSeen | None) -> StopEstimate | None:
     return seen.report.stop_estimate if seen is not None and seen.age_s <= FRESH_S else None
 
 
-def stop_check(estimate: StopEstimate | None, max_stop_s: float, candidates: Iterable[Report] = ()) -> Check:
+def stop_check(
+    estimate: StopEstimate | None, max_stop_s: float, candidates: Iterable[Report] = (), *, final: bool = True
+) -> Check:
     """Assume that the slowest candidate is promoted. Without a limit, the check only informs."""
     replay_s = max(map(replay_left_s, candidates), default=0.0)
+    if estimate is None and not final:
+        return Check("operation.stop", "", True, "the length of the write stop is unknown until checkpoints have run")
     if estimate is None or math.isinf(replay_s):
         why = "the primary has no measured write rate" if estimate is None else "replay is not advancing"
         remedy = "; omit --max-stop to accept that" if max_stop_s else ""

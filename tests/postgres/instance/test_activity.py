@@ -54,7 +54,9 @@ def test_a_checkpoint_gives_the_rate_for_the_estimate_of_a_stop(primary, slow):
 
 @pytest.mark.slow
 def test_crash_recovery_progresses_through_files_and_segments(primary, slow):
-    primary.monitor.execute("CREATE TABLE public.t AS SELECT repeat('x', 1000) FROM generate_series(1, 60000)", limit_s=60)
+    primary.monitor.execute(
+        "CREATE TABLE public.t AS SELECT repeat('x', 1000) FROM generate_series(1, 60000)", limit_s=60
+    )
     primary.crash()
     slow.set(Delay.FILE_SYNC, 0.1)
     slow.set(Delay.PAGE_READ, 0.001)

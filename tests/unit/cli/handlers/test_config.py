@@ -245,4 +245,6 @@ def test_defaults_are_shown(appliance, config):
 
 @pytest.mark.parametrize("document", [{}, {"synchronous_mode": "off"}, {"citus": {"group": 0, "database": "app"}}])
 def test_the_shown_defaults_are_those_in_force(document):
-    assert read_policy(with_defaults(document)) == read_policy(document)
+    """Two timeouts also end work that progresses once they are written into the configuration."""
+    written = replace(read_policy(document), start_timeout_set=True, stop_timeout_set=True)
+    assert read_policy(with_defaults(document)) == written
