@@ -15,7 +15,7 @@ _CERTIFICATE_DAYS = 14
 
 def checkup(present: CurrentStatus, features: FeatureCalls | None = None) -> Iterator[HostCheck]:
     features = features or FeatureCalls()
-    found = [*_time(present), *_certificate(present)]
+    found = [*_time(present), *_certificate(present), *_stop_timeout(present)]
     if present.member.role is not NodeRole.WITNESS:
         found += [*_disks(present), *_copy_space(present), *_watchdog(present), *features.collect("checks", present)]
     yield from (HostCheck(*check, advice=True) for check in found)
@@ -51,6 +51,12 @@ def _certificate(present: CurrentStatus) -> _Found:
     days = (expires_s - present.published.wall_time) / 86400
     remedy = "run `appliance certs show` to see why the certificate was not renewed"
     yield "host.certificate", days > _CERTIFICATE_DAYS, f"the TLS certificate has {days:.0f} days left", remedy
+
+
+def _stop_timeout(present: CurrentStatus) -> _Found:
+    if present.policy.stop_timeout_set:
+        detail = f"a primary is killed after {present.policy.primary_stop_timeout_s:g} s of shutdown, despite progress"
+        yield "config.stop_timeout", False, detail, "run `appliance config unset primary_stop_timeout`"
 
 
 def _disks(present: CurrentStatus) -> _Found:
