@@ -56,7 +56,7 @@ def _certificate(present: CurrentStatus) -> _Found:
 def _stop_timeout(present: CurrentStatus) -> _Found:
     if present.policy.stop_timeout_set:
         detail = f"a primary is killed after {present.policy.primary_stop_timeout_s:g} s of shutdown, despite progress"
-        yield "config.stop_timeout", False, detail, "run `appliance config unset primary_stop_timeout`"
+        yield "config.stop_timeout", False, detail, "run `appliance config set primary_stop_timeout=null`"
 
 
 def _disks(present: CurrentStatus) -> _Found:
