@@ -69,6 +69,26 @@ def test_a_primary_that_went_on_alone_is_rewound(cluster):
     expect_same_everywhere(cluster)
 
 
+def test_r15_a_diverged_member_that_was_killed_as_a_standby_is_rewound(cluster):
+    old = cluster.primary()
+    others = [node for node in cluster if node is not old]
+    with Ledger(cluster) as ledger:
+        go_on_alone(old, ledger)
+        ledger.wait_for_writes(2 * TTL_S)
+    for node in others:
+        node.end(signal.SIGKILL)
+    old.start()
+    cluster.wait_until(lambda: old.writable() is False, 6 * TTL_S, "it runs as a standby, for lack of a quorum")
+    old.lose_host()
+    for node in others:
+        node.start()
+    cluster.wait_until(lambda: another_primary(cluster, old), 6 * TTL_S, "another primary is open")
+    old.start()
+    cluster.wait_whole()
+    assert old.jobs() == [("rewind", "done")]
+    expect_same_everywhere(cluster)
+
+
 @pytest.mark.gate("R12")
 def test_r12_where_a_rewind_is_impossible_the_node_clones_and_keeps_the_old_directory(cluster):
     old = cluster.primary()

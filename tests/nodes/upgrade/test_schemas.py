@@ -123,5 +123,6 @@ def test_a_schema_that_exceeds_the_lock_table_is_upgraded():
     with UpgradeCluster(15, 17, 1, settings=settings) as cluster:
         create = "EXECUTE format('CREATE TABLE public.t%s ()', n); COMMIT"
         cluster.up().primary().order(f"DO $$BEGIN FOR n IN 1..4000 LOOP {create}; END LOOP; END$$")
+        cluster.upgrade("--dry-run")
         cluster.upgrade()
         assert cluster.primary().order("SELECT count(*) FROM pg_tables WHERE schemaname = 'public'") == [(4000,)]
