@@ -36,7 +36,7 @@ OTHERS = (
 
 
 def slow(*values):
-    return pytest.param(*values, marks=pytest.mark.slow)
+    return pytest.param(*values, marks=(pytest.mark.slow, pytest.mark.timeout(1200)))
 
 
 @pytest.mark.parametrize(
