@@ -17,13 +17,17 @@ from tests.size.large import BOTH_DELAYS, LIMIT_S, SLOW_S, TIMEOUT, longest_chec
 pytestmark = TIMEOUT
 
 
+def expect_backlog_first(large, node):
+    before_stop = large.log(node).partition("fast shutdown request")[0]
+    assert longest_checkpoint_s(before_stop) >= SLOW_S - 1, f"{node.name} began to stop before its backlog was written"
+
+
 def finish(large, delay):
     """Also check that clients could write while a backlog was cleared."""
     audit = large.finish()
     large.expect_slow_checkpoint(large.primary)
     if delay is Delay.BACKLOG:
-        before_stop = large.log(large.primary).partition("fast shutdown request")[0]
-        assert longest_checkpoint_s(before_stop) >= SLOW_S - 1, "the stop began before the backlog was written"
+        expect_backlog_first(large, large.primary)
     return audit
 
 
@@ -116,6 +120,9 @@ def test_restore(start, delay):
     audit.expect_loss_only_after(target_s, LIMIT_S)
     assert [node.sql("SELECT to_regclass('mistake')") for node in cluster] == [[(None,)]] * 3
     large.expect_slow_checkpoint(large.primary)
+    if delay is Delay.BACKLOG:
+        expect_backlog_first(large, large.primary)
+        expect_backlog_first(large, cluster["n2"])
 
 
 @BOTH_DELAYS
