@@ -51,7 +51,7 @@ def install(release: Release, parent: Path = Path(sys.prefix)) -> Installation:
             shutil.rmtree(home, ignore_errors=True)
             _run(sys.executable, "-m", "venv", "--without-pip", home)
             (packages,) = home.glob("lib/python*/site-packages")
-            (packages / "shared.pth").write_text(sysconfig.get_path("purelib"))
+            (packages / "shared.pth").write_text(os.path.realpath(sysconfig.get_path("purelib")))
             (packages / "shared.pth").chmod(0o644)
             with tempfile.TemporaryDirectory() as sources:
                 _run("tar", "-x", "-C", sources, input=archive)
