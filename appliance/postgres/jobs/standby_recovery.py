@@ -11,6 +11,7 @@ from pathlib import Path
 
 from appliance.postgres.config.settings import directory_options, needed, server_environment, write_standby_signal
 from appliance.postgres.datadir.control import ControlData
+from appliance.postgres.datadir.logical_slots import logical_slots
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError, RewindError
 from appliance.postgres.util.log_errors import last_words
@@ -23,9 +24,9 @@ _NO_UPSTREAM = "/dev/null/end-of-wal"
 _CONSISTENT = "consistent recovery state reached"
 _SETTINGS = (
     KEEP_WAL, f"primary_conninfo=host={_NO_UPSTREAM}", "restore_command=", "recovery_target_timeline=current",
-    "hot_standby=off", "listen_addresses=", "ssl=off", "archive_mode=off", "archive_cleanup_command=",
+    "listen_addresses=", "ssl=off", "archive_mode=off", "archive_cleanup_command=",
     "logging_collector=off", "log_destination=stderr", "log_min_messages=log", "lc_messages=C", "external_pid_file=",
-    "recovery_init_sync_method=syncfs", "wal_retrieve_retry_interval=5s", "max_worker_processes=0",
+    "recovery_init_sync_method=syncfs", "wal_retrieve_retry_interval=5s",
 )  # fmt: skip
 
 
@@ -36,6 +37,8 @@ def finish_recovery(binaries: Binaries, data_dir: Path, control: ControlData) ->
         (hba := Path(private, "hba")).write_text("local all all reject\n")
         settings = [f"{name}={least}" for name, least in needed(control).items()]
         settings += [*_SETTINGS, f"unix_socket_directories={private}", f"hba_file={hba}"]
+        # PostgreSQL 16 and newer refuse a logical slot without hot standby, which needs the primary's worker limit.
+        settings += ["hot_standby=on"] if logical_slots(data_dir) else ["hot_standby=off", "max_worker_processes=0"]
         settings += [] if control.cleanly_shut_down else ["recovery_min_apply_delay=0"]
         process = subprocess.Popen(
             [binaries.tool("postgres"), *directory_options(data_dir), *(f"--{each}" for each in settings)],

@@ -1,6 +1,7 @@
 """A member is rewound although its source is busy, or its own recovery is unfinished (R15)."""
 
 import os
+import shutil
 import signal
 from contextlib import ExitStack, contextmanager, suppress
 
@@ -18,8 +19,8 @@ from tests.postgres.instance.commits import wait_for
 from tests.postgres.instance.test_rewind import failed_over, held_up_at, left_behind, rejoins
 
 
-def cluster(copies, size):
-    first, *others = (copies(f"pg{n + 1}", parameters={"max_connections": "8"}) for n in range(size))
+def cluster(copies, size, **parameters):
+    first, *others = (copies(f"pg{n + 1}", parameters={"max_connections": "8", **parameters}) for n in range(size))
     first.start()
     for each in others:
         each.follow(first)
@@ -133,3 +134,20 @@ def test_a_rewind_that_is_killed_in_its_crash_recovery_can_run_again(pair):
     job = old.rewind(new, 3)
     assert job.ok, job
     rejoins(old, new)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("end", ["stop", "crash"])
+def test_a_standby_with_a_logical_slot_is_rewound(copies, end):
+    primary, ahead, new = cluster(copies, 3, wal_level="logical")
+    primary.sql("SELECT pg_create_logical_replication_slot('orders', 'pgoutput')")
+    primary.sql("CREATE TABLE public.common AS SELECT generate_series(1, 1000) AS id")
+    primary.sql("CHECKPOINT")
+    failed_over(primary, new)
+    ahead.caught_up(primary)
+    getattr(ahead, end)()
+    shutil.copytree(primary.data_dir / "pg_replslot/orders", ahead.data_dir / "pg_replslot/orders")
+    job = ahead.rewind(new, 3)
+    assert job.ok, job
+    rejoins(ahead, new)
+    assert ahead.value("SELECT count(*) FROM public.common") == "1000"
