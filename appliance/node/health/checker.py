@@ -25,6 +25,8 @@ from appliance.postgres.util.errors import PostgresError
 
 ROUND_S = 4.0
 """One database is checked in each round."""
+_SCAN_BYTES_PER_S = 512 << 10
+"""A database with a larger catalog of indexes skips rounds."""
 _SERVER_S = 10.0
 _BURST_S = 0.5
 """After a start or a change of the host, all databases are checked in bursts and pauses of this length."""
@@ -73,6 +75,7 @@ class Checker:
         self._server_due_s = self._round_due_s = 0.0
         self._turn, self._urgent = deque[str](), dict[str, None]()
         self._found: dict[str, Database] = {}
+        self._due_s: dict[str, float] = {}
         self._unchecked: set[str] = set()
         self._suspects: dict[str, bool] = {}
         """The databases with a fault, in the order of their next check, and whether it was seen twice."""
@@ -96,7 +99,12 @@ class Checker:
         if now_s >= self._round_due_s and self._turn and server.pid == before.pid:
             self._round_due_s = now_s + ROUND_S
             self._turn.rotate()
-            for name in {self._turn[0], *list(self._suspects)[:1], *list(self._unchecked)[:1]}:
+            self._due_s = {name: due_s for name, due_s in self._due_s.items() if due_s > now_s + ROUND_S}
+            for name in {
+                *({self._turn[0]} - self._due_s.keys()),
+                *list(self._suspects)[:1],
+                *list(self._unchecked)[:1],
+            }:
                 self._visit(name)
         until_s = self._clock() + _BURST_S
         while self._urgent and self._clock() < until_s:
@@ -156,6 +164,7 @@ class Checker:
             if error.sqlstate in GONE:
                 self._server_due_s = 0.0
         self._found[name], was_confirmed = found, self._suspects.pop(name, False)
+        self._due_s[name] = self._clock() + found.scanned_bytes / _SCAN_BYTES_PER_S
         self._unchecked.discard(name)
         if found.faults:
             self._suspects[name] = bool(before.faults)

@@ -24,6 +24,7 @@ sorted AS (
 )
 SELECT json_build_object(
   'encoding', getdatabaseencoding(),
+  'scanned', pg_relation_size('pg_index'),
   'rebuilt', current_setting('{REBUILT_FOR}', true),
   'quoted', quote_ident(current_database()),
   'collations', ARRAY(
@@ -92,6 +93,7 @@ class Database:
     libraries: frozenset[tuple[str, frozenset[str]]] = frozenset()
     """each with the functions that it must have"""
     search_files: frozenset[str] = frozenset()
+    scanned_bytes: int = 0
 
 
 def unusable(name: str, error: PostgresError) -> Fault | None:
@@ -126,7 +128,7 @@ def examine(logins: Logins, name: str) -> Database:
         for option, value in re.findall(r"(\w+)\"? *= *'?(\w+)", options or "")
         if option.lower() in _SUFFIXES
     )
-    return Database(tuple(faults), tuple(orders), libraries, files)
+    return Database(tuple(faults), tuple(orders), libraries, files, needs["scanned"])
 
 
 def _sort_order(ask: Ask, collation: dict[str, Any], needs: dict[str, Any]) -> list[SortOrder]:

@@ -176,3 +176,16 @@ def test_limits_are_reported_with_their_cause(checks, root):
     found = checks.after(1)
     assert {code for code, alert in found.items() if alert.critical} == {"wraparound.near", "certificate.expired"}
     assert "replication slot forgotten" in found["wraparound.near"].message
+
+
+@pytest.mark.slow
+def test_a_database_with_many_indexes_is_checked_less_often(checks):
+    checks.member.sql("CREATE DATABASE shop")
+    checks.sql(
+        "CREATE TEMP TABLE many AS SELECT i.* FROM (TABLE pg_index LIMIT 1) AS i, generate_series(1, 1000)",
+        "CREATE TEMP SEQUENCE ids START 1000000",
+        *["UPDATE many SET indexrelid = nextval('ids'), indrelid = 1; INSERT INTO pg_index TABLE many"] * 100,
+    )
+    checks.restart_server(log_connections="on")
+    assert (checks.after(240), checks.result.health.checked) == ({}, True)
+    assert 4 <= (checks.member.root / "log").read_text().count("database=shop") <= 14
