@@ -32,6 +32,8 @@ _YIELD_S = 300.0
 _USEFUL_S = 60.0
 _REACTION_S = 2.0
 """Time enough to notice a loss of space, and to end its cause."""
+_BURST_FLOORS = 8
+"""No burst counts for more. Another program's preallocations look like a rate that no transaction reaches."""
 _LIFT_FLOORS = 1.5
 _STEPS = 4
 _SLOT_WAL_SHARE = 4
@@ -172,7 +174,8 @@ def runs_out(place: PlaceSeen, margin: float = 1) -> bool:
     """Return whether half of the minimum would be used up before the node could react again."""
     if place.free_bytes is None or not place.total_bytes:
         return False
-    return place.free_bytes < margin * (floor_bytes(place.total_bytes) / 2 + _REACTION_S * place.burst_bytes_per_s)
+    floor = floor_bytes(place.total_bytes)
+    return place.free_bytes < margin * (floor / 2 + min(_REACTION_S * place.burst_bytes_per_s, _BURST_FLOORS * floor))
 
 
 def level(storage: StorageSeen | None, policy: Policy) -> int:
@@ -216,7 +219,10 @@ def room(storage: StorageSeen | None, before: Room) -> Room:
     if wal is None:
         return Room(refuses, before.slot_wal_mb)
     short = wal < YIELD_FLOORS * (_LIFT_FLOORS if limited else 1)
-    return Room(refuses, min(_MOST_SLOT_WAL_MB, slot_share_bytes(storage) // MIB) if short else None)
+    limit_mb, place = min(_MOST_SLOT_WAL_MB, slot_share_bytes(storage) // MIB), places(storage)[-1][1]
+    if (_floors(place) or 0) >= _WARN_FLOORS:  # only a forecast, and a logical slot cannot be rebuilt
+        limit_mb = max(limit_mb, 1 << ((place.free_bytes or 0) // MIB).bit_length())
+    return Room(refuses, limit_mb if short else None)
 
 
 def wal_floors(storage: StorageSeen | None) -> float | None:

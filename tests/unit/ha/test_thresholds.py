@@ -181,3 +181,12 @@ def test_only_a_disk_without_progress_ends_the_primary():
         True,
     ]
     assert storage.may_hang(busy.storage)
+
+
+def test_two_preallocations_on_a_shared_disk_stop_no_writes():
+    assert storage.room(disk(90 * GB, burst_bytes_per_s=50 * GB), storage.Room()) == storage.Room()
+
+
+@pytest.mark.parametrize(("free_gb", "limit_gb"), [(100, 128), (20, 32), (2, 10)])
+def test_a_forecast_costs_no_slot_that_retains_less_than_the_free_space(free_gb, limit_gb):
+    assert storage.room(disk(free_gb * GB, fill_bytes_per_s=400 * MB), storage.Room()).slot_wal_mb == limit_gb * 1024
