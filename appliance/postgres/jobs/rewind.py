@@ -87,6 +87,9 @@ def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = la
     if diverges is False:
         progress.note(NOT_DIVERGED)
     else:
+        for place in (data_dir, data_dir / "pg_wal"):
+            if shutil.disk_usage(place).free < 2 * control.wal_segment_bytes:  # only a clone repairs half a rewind
+                raise RewindError(PostgresError(f"the disk of {place} is full; free some space"), needs_clone=False)
         _discard_diverged(spec, control, source, timeline, progress, end_is_known=bool(diverges))
     progress.phase("configuring the standby")
     finish(data_dir)

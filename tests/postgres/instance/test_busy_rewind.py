@@ -151,3 +151,26 @@ def test_a_standby_with_a_logical_slot_is_rewound(copies, end):
     assert job.ok, job
     rejoins(ahead, new)
     assert ahead.value("SELECT count(*) FROM public.common") == "1000"
+
+
+@pytest.mark.slow
+def test_a_full_disk_postpones_a_rewind(copies, scratch, request):
+    if not (scratch / "small").exists():
+        pytest.skip("mounts file systems: needs root")
+    old, new = copies("full", on=scratch / "small"), copies("pg2")
+    request.addfinalizer(lambda: shutil.rmtree(old.root))
+    old.start()
+    new.follow(old)
+    new.start(standby=True)
+    failed_over(old, new)
+    old.crash()
+    with (filling := old.root / "filling").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(old.root).free - (1 << 20))
+    new.sql("CREATE TABLE public.wide AS SELECT generate_series(1, 100000)")
+    job = old.rewind(new, 3)
+    assert (job.ok, job.needs_clone, job.source_away) == (False, False, True), job
+    filling.unlink()
+    job = old.rewind(new, 3)
+    assert job.ok, job
+    rejoins(old, new)
+    old.stop()
