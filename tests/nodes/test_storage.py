@@ -212,10 +212,11 @@ ENDLESS = "INSERT INTO ballast SELECT repeat('x', 1000) FROM (SELECT generate_se
 
 
 @pytest.mark.timeout(300)
-def test_one_insert_is_ended_before_it_fills_every_disk():
+@pytest.mark.parametrize("more_mib", [0, 300], ids=["equal disks", "smaller standbys"])
+def test_one_insert_is_ended_before_it_fills_every_disk(more_mib):
     cluster, disks = Cluster(on_disk=True), []
     for node in cluster:
-        disks.append(Disk(node.directory / "disk", DISK_MIB))
+        disks.append(Disk(node.directory / "disk", DISK_MIB + more_mib * (node.name == "n1")))
         node.data_dir = disks[-1].place / "data"
         node.config["postgresql"]["data_dir"] = str(node.data_dir)
     with cluster:
@@ -235,6 +236,7 @@ def test_one_insert_is_ended_before_it_fills_every_disk():
         for node in cluster:
             cluster.wait_until(lambda node=node: node.sql("TABLE later") == [], 60, "every member has the write")
         assert f"pid {pid} " in primary.logged("sessions.terminated")[0]["sessions"]
+        assert not any(node.logged("postgres.crashed") for node in cluster)
         assert primary.postmaster == postmaster
 
 

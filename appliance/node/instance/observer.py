@@ -303,7 +303,7 @@ class Observer:
             lag=self._lag.observe(state, seen, self.answer, reports, now_s),
             unarchived=self._lag.unarchived(seen, segment_bytes, now_s),
             fillers=self._fillers.observe(
-                seen.storage, self._pid, (self.answer.flushed_lsn or 0) if self.answer else 0
+                seen.storage, self._pid, (self.answer.flushed_lsn or 0) if self.answer else 0, reports.values()
             ),
             alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)),
         )

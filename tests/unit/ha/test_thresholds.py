@@ -1,6 +1,8 @@
 """Lag, disk space and disk stalls are judged by time: from a node's measurements to checks and findings."""
 
 import math
+import os
+import subprocess
 from dataclasses import replace
 
 import pytest
@@ -18,6 +20,7 @@ from appliance.ha.model.observation import Backlog, FailedLogins, Fillers, Lag, 
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.slots.physical import release_wal
 from appliance.node.instance.watches.disk import FillRate, QueuedWrite
+from appliance.node.instance.watches.fillers import FillerWatch
 from appliance.node.instance.watches.lag import BacklogMeter
 from appliance.status.current import CurrentStatus
 from appliance.status.findings import findings
@@ -190,3 +193,16 @@ def test_two_preallocations_on_a_shared_disk_stop_no_writes():
 @pytest.mark.parametrize(("free_gb", "limit_gb"), [(100, 128), (20, 32), (2, 10)])
 def test_a_forecast_costs_no_slot_that_retains_less_than_the_free_space(free_gb, limit_gb):
     assert storage.room(disk(free_gb * GB, fill_bytes_per_s=400 * MB), storage.Room()).slot_wal_mb == limit_gb * 1024
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "wal", "ended"),
+    [(50 * GB, MB, 2 * MB, True), (TB, MB, 2 * MB, False), (50 * GB, TB, 2 * MB, False), (50 * GB, MB, 0, False)],
+)
+def test_a_writer_is_ended_before_its_wal_fills_every_standby(own, other, wal, ended):
+    watch, reports = FillerWatch(), heard(report("pg2", storage=disk(MB)), report("pg3", storage=disk(other))).values()
+    watch.observe(disk(own), os.getpid(), LSN, reports)
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as writer:
+        writer.stdin.write(bytes(4 * MB))
+        fillers = watch.observe(disk(own - 4 * MB), os.getpid(), LSN + wal, reports)
+    assert (fillers is not None and writer.pid in fillers.pids) == ended
