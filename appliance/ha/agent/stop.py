@@ -81,6 +81,16 @@ def finish_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     return stop(state, seen, policy, "shutdown in progress")
 
 
+def end_hung_recovery(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Restart a standby whose recovery hangs, once. A kill would not end a wait for WAL or for a disk."""
+    activity, cause = seen.activity, f"its recovery made no progress for {STALL_LIMIT_S:g} s"
+    if activity is None or activity.work is not Work.RECOVERY or is_writable(seen) or seen.killed == cause:
+        return None
+    if progresses(activity) or activity.busy or activity.awaits_wal:
+        return None
+    return Decision(f"restarting PostgreSQL because {cause}", (StopPostgres(StopMode.KILL, cause),))
+
+
 def why_kill(state: ClusterState, seen: Observation, policy: Policy) -> str:
     """Return why the shutdown in progress must be cut short, or an empty string."""
     stopping_s, activity, primary = seen.stopping_s or 0.0, seen.activity, is_writable(seen)

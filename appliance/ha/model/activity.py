@@ -38,6 +38,8 @@ class Activity:
     """an estimate; null: unknown"""
     busy: bool = False
     """one of its processes runs or waits for a disk"""
+    awaits_wal: bool = False
+    """since its last progress, the startup process may have waited for more WAL"""
 
     @property
     def left_s(self) -> float | None:

@@ -29,10 +29,15 @@ class ProcessIo:
     files: int
     """a hash of the paths that it has open"""
 
+    @property
+    def idle(self) -> bool:
+        """Whether it waits for an event."""
+        return "epoll" in self.waits_in or "ep_poll" in self.waits_in
+
     def advanced_since(self, before: "ProcessIo") -> bool:
         """Return whether it has moved data, gone on to another file, or seen disk requests complete."""
         moved_bytes = self.read_bytes + self.written_bytes - before.read_bytes - before.written_bytes
-        if any("epoll" in each.waits_in or "ep_poll" in each.waits_in for each in (self, before)):
+        if self.idle or before.idle:
             return moved_bytes >= _IDLE_BYTES
         # A long fsync wakes for each completed request. The dirty page throttle wakes by a timer, also on a hung disk.
         syncs = self.state == "D" and self.wakeups > before.wakeups and "balance_dirty" not in self.waits_in

@@ -30,6 +30,7 @@ class _Run:
     done_bytes: int = 0
     stalled_s: float = 0.0
     observed: bool = False
+    awaits_wal: bool = False
     lsn: int | None = None
     processes: dict[int, ProcessIo] = field(default_factory=dict)
     first: set[int] = field(default_factory=set)
@@ -83,12 +84,13 @@ class ActivityWatch:
             titles = _workers(work, pid, shut_down=seen.shut_down_s is not None)
             advanced = _sample(run, titles) | (work is Work.RECOVERY and self._recovers(run, titles, segment_bytes))
             run.stalled_s = 0.0 if advanced else run.stalled_s + min(_GAP_S, now_s - run.sampled_s)
+            run.awaits_wal = not advanced and (run.awaits_wal or _awaits_wal(run, titles))
             run.sampled_s, run.observed = now_s, run.observed or bool(titles)
         if work in {Work.RECOVERY, Work.REPLAY} and not run.observed:
             return None
         busy = any(each.state in "RD" for each in run.processes.values())
         seconds = round(now_s - run.began_s, 1)
-        return Activity(work, seconds, round(run.stalled_s, 1), run.done_bytes, run.total_bytes, busy)
+        return Activity(work, seconds, round(run.stalled_s, 1), run.done_bytes, run.total_bytes, busy, run.awaits_wal)
 
     def _recovers(self, run: _Run, titles: dict[int, str], segment_bytes: int) -> bool:
         """Follow the segment that the startup process names in its title."""
@@ -114,6 +116,11 @@ def _replay(run: _Run, instance: InstanceSeen | None) -> bool:
     if instance.replayed_lsn - run.lsn > run.done_bytes:
         run.done_bytes, run.stalled_s = instance.replayed_lsn - run.lsn, 0.0
     return instance.streaming and run.done_bytes >= (run.total_bytes or 1)
+
+
+def _awaits_wal(run: _Run, titles: dict[int, str]) -> bool:
+    """A kernel without symbols names no wait, and then nothing shows that the process hangs."""
+    return any(each.idle or each.waits_in == "0" for pid, each in run.processes.items() if ": startup" in titles[pid])
 
 
 def _workers(work: Work, postmaster: int, *, shut_down: bool) -> dict[int, str]:
