@@ -40,6 +40,7 @@ from appliance.ha.agent.operations import reload
 from appliance.ha.agent.page_repair import AbandonPages, write_pages
 from appliance.ha.agent.startup import REPLACED_KEPT_S
 from appliance.ha.agent.stop import (
+    end_hung_recovery,
     finish_stop,
     stop,
 )
@@ -264,6 +265,7 @@ RULES: tuple[Rule, ...] = (
     startup.start_standby,
     operations.restart,
     finish_stop,
+    end_hung_recovery,
     storage.end_stuck,
     storage.restart_for_logins,
     votes.restart_detached,

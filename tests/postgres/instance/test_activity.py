@@ -66,7 +66,7 @@ def test_crash_recovery_progresses_through_files_and_segments(primary, slow):
     slow.set(Delay.FILE_SYNC, 0)
     assert until(node, lambda activity: activity.done_bytes).total_bytes >= 48 << 20
     slow.set(Delay.PAGE_READ, HANG)
-    until(node, lambda activity: activity.stalled_s > 2)
+    assert not until(node, lambda activity: activity.stalled_s > 2).awaits_wal
 
 
 @pytest.mark.slow
@@ -76,4 +76,4 @@ def test_a_standby_that_only_retries_for_wal_makes_no_progress(primary):
         file.write("wal_retrieve_retry_interval = 200ms\n")
     primary.start(standby=True)
     primary.monitor.look = lambda limit_s: None
-    assert until(observed(primary), lambda activity: activity.stalled_s > 5).work is Work.RECOVERY
+    assert until(observed(primary), lambda activity: activity.stalled_s > 5).awaits_wal

@@ -56,8 +56,7 @@ class Server(core.Server):
         return ProcessIo(0, int(self.worked_s[process] * BYTES_PER_S), "D" if works else "S", 0, waits_in, 0)
 
     def _work(self, process, name, seconds, then):
-        # A node cannot distinguish a standby's hung recovery from one that waits for WAL, and only reports it.
-        if name in self.host.hangs and not (name == "recovery" and self.standby):
+        if name in self.host.hangs:
             self.host.hangs.remove(name)
             self.hung.add(process)
             self.world.checks.disturbed()

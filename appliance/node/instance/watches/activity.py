@@ -120,7 +120,8 @@ def _replay(run: _Run, instance: InstanceSeen | None) -> bool:
 
 def _awaits_wal(run: _Run, titles: dict[int, str]) -> bool:
     """A kernel without symbols names no wait, and then nothing shows that the process hangs."""
-    return any(each.idle or each.waits_in == "0" for pid, each in run.processes.items() if ": startup" in titles[pid])
+    startup = (each for pid, each in run.processes.items() if ": startup" in titles[pid])
+    return any(each.idle or (each.state, each.waits_in) == ("S", "0") for each in startup)
 
 
 def _workers(work: Work, postmaster: int, *, shut_down: bool) -> dict[int, str]:

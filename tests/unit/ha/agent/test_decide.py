@@ -61,6 +61,7 @@ from appliance.ha.model.actions import (
     StopPostgres,
     SynchronizeSubscriptions,
 )
+from appliance.ha.model.activity import Activity, Work
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.adoption_actions import RemoveOriginals, StreamWithoutSlot
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -282,6 +283,11 @@ CASES = {
         [StopPostgres(StopMode.FAST)],
     ),
     "finish_stop": (state(), standby(stopping_s=9.0), [StopPostgres(StopMode.KILL)]),
+    "end_hung_recovery": (
+        state(),
+        standby(instance=None, activity=Activity(Work.RECOVERY, 99.0, 61.0)),
+        [StopPostgres(StopMode.KILL)],
+    ),
     "end_stuck": (vacant(), voter("pg2", storage=STUCK), [StopPostgres(StopMode.KILL)]),
     "restart_for_logins": (
         state(),
