@@ -189,7 +189,7 @@ def _long_work(report: Report) -> str:
     activity = report.activity
     if activity is None or activity.work not in {Work.RECOVERY, Work.SHUTDOWN} or not progresses(activity):
         return ""
-    if activity.stalled_s >= activity.seconds:
+    if activity.stalled_s >= activity.seconds or storage.is_full(report.storage):  # waiting would not help
         return ""
     left = "" if activity.left_s is None else f", about {span(activity.left_s)} left"
     work = "recovering" if activity.work is Work.RECOVERY else "shutting down"

@@ -129,6 +129,7 @@ def test_a_recovery_that_progresses_is_to_be_left_alone(name):
     (finding,) = found(**{name: recovers}).values()
     assert "about 80 s left" in finding.message
     assert finding.hint.startswith("wait")
+    assert finding not in found(**{name: recovers | {"storage": disk(0)}}).values()
 
 
 @pytest.mark.parametrize(("free", "rate"), [((900, 900, 100, 100), 0), ((900, 800, 800, 700), 100), ((1, 2, 3), 0)])
