@@ -73,6 +73,13 @@ def test_a_limit_that_standbys_need_is_not_lowered():
     assert read_policy(document).parameters["max_worker_processes"] == "50"
 
 
+def test_autovacuum_keeps_the_cost_limit_that_it_inherits_from_the_operator():
+    in_cluster = tuned({"postgresql": {"parameters": {"vacuum_cost_limit": 5000}}}, Survey(LARGE))
+    in_file = tuned({}, Survey(LARGE, settings={"vacuum_cost_limit": Setting("5000", 5000, "postgresql.conf")}))
+    for document in (in_cluster, in_file):
+        assert read_policy(document).parameters["autovacuum_vacuum_cost_limit"] == "-1"
+
+
 def test_an_unknown_member_prevents_any_change():
     assert tuned({}, Survey(LARGE), read_survey(TimeoutError())) == {}
 

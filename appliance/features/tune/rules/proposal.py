@@ -14,7 +14,8 @@ from appliance.features.tune.rules.formulas import Host, Value, derive
 from appliance.frozen import frozen
 
 ASK_LIMIT_S = 3.0
-NAMES = tuple(derive([Host(1, 1, 1, 1)]))
+_COST_LIMIT = "vacuum_cost_limit"
+NAMES = (*derive([Host(1, 1, 1, 1)]), _COST_LIMIT)
 _SECTION = "parameters_tuned"
 _STANDBY_LIMITS = ("max_locks_per_transaction", "max_worker_processes")
 """A standby cannot replay with less than its primary has, so tuning never lowers them."""
@@ -113,6 +114,9 @@ def propose(state: ClusterState, document: Mapping[str, object], surveys: Mappin
         if least > int(values[name].amount):
             values[name] = Value(least, "already in use, and a standby needs as much as its primary")
     by_role = {name.lower() for name in (*policy.parameters_primary, *policy.parameters_standby)}
+    in_files = {name for each in surveys.values() for name, setting in each.settings.items() if setting.file}
+    if _COST_LIMIT in {*configured, *by_role, *in_files}:
+        values["autovacuum_vacuum_cost_limit"] = Value(-1, f"uses the {_COST_LIMIT} that you have set")
     settings, wanted = list[TunedSetting](), dict[str, str]()
     for name, value in values.items():
         found = {member: each.settings[name] for member, each in surveys.items() if name in each.settings}
