@@ -35,6 +35,7 @@ _ORDER = (
     "has more logical slots ready",
     "has a clock within clock_drift",
     "is not about to leave the cluster",
+    "has no restart or maintenance in progress",
     "has the higher failover_priority",
     "is in the zone of the last primary",
 )

@@ -216,6 +216,7 @@ def rank(now: Situation, vote: Vote) -> tuple[int, ...]:
         len(ready_slots(now.state, now.reports.get(vote.node))),
         not _clock_drifts(now, vote.node),
         not member.leaving,
+        vote.node not in now.state.about_to_stop,
         least,
         vote.node in members_in(now.state, primary_zone(now.state)),
     )

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from appliance.cluster.records import OperationKind
 from appliance.ha.agent.decide import decide
 from appliance.ha.agent.storage import give_up_stalled, restart_for_logins
 from appliance.ha.election.eligibility import candidate_checks
@@ -26,7 +27,7 @@ from appliance.status.current import CurrentStatus
 from appliance.status.findings import findings
 from tests.unit.api.building import TAKEN_S, published
 from tests.unit.cluster.building import state, vacant, vote
-from tests.unit.ha.building import LSN, POLICY, heard, instance, primary, report, situation, standby
+from tests.unit.ha.building import LSN, POLICY, heard, instance, primary, report, situation, standby, turn
 
 MB, GB, TB = 1 << 20, 1 << 30, 1 << 40
 
@@ -91,6 +92,11 @@ def test_a_small_backlog_that_stands_still_counts_unless_a_promotion_would_free_
     stuck = report("pg2", replayed_lsn=LSN - 100, lag=Lag(Backlog(), Backlog(70)))
     assert replay_left_s(stuck) == math.inf
     assert replay_left_s(replace(stuck, lag=replace(stuck.lag, blocker="a lock"))) < 0.1
+
+
+def test_a_member_that_is_being_restarted_loses_to_an_equal_one():
+    voters = heard(*(report(name, vote=vote(name)) for name in ("pg2", "pg3")))
+    assert would_appoint(situation(turn(OperationKind.RESTART, "pg2", before=vacant()), voters)).node == "pg3"
 
 
 def test_the_shorter_replay_wins_an_election():
