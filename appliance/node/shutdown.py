@@ -23,8 +23,9 @@ from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
 from appliance.ha.agent.stop import BLOCKED_S, checkpoint_first, is_checkpointed, why_kill
 from appliance.ha.model.actions import Decision, StopMode, StopPostgres
-from appliance.ha.model.activity import is_working
+from appliance.ha.model.activity import is_working, progresses
 from appliance.ha.model.observation import Observation
+from appliance.ha.model.reports import Report
 from appliance.ha.model.requests import Switchover
 from appliance.node.agent.loop import ControlLoop
 from appliance.node.runtime.clock import wall_time
@@ -99,6 +100,7 @@ def stop_everything(node: Shutdown) -> None:
     if _stop_postgres(node):
         _release_lease(node)
     node.loop.end_job()
+    _await_primary(node)
     with suppress(GuardError):  # the guard exits by itself once it has no postmaster and no client
         node.guard.quit()
 
@@ -235,6 +237,17 @@ def _stop_postgres(node: Shutdown) -> bool:
         notify("WATCHDOG=1")
         time.sleep(_POLL_S)
     return True
+
+
+def _await_primary(node: Shutdown) -> None:
+    """Stay in Raft while the primary's node shuts down too. Without a quorum, it would be fenced in its checkpoint."""
+
+    def ending() -> Report | None:
+        snapshot, primary = node.loop.snapshot, node.state.primary
+        seen = snapshot.reports.get(primary or "") if snapshot is not None and primary != node.me else None
+        return seen.report if seen and seen.age_s <= BLOCKED_S and seen.report.ending and seen.report.running else None
+
+    node.wait(BLOCKED_S, lambda: not ending(), lambda: (report := ending()) is not None and progresses(report.activity))
 
 
 def _release_lease(node: Shutdown) -> None:

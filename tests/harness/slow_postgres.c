@@ -116,7 +116,7 @@ SLOW_CALLS(64)
 
 int fsync(int fd)
 {
-    if (recovers())
+    if (recovers() || (checkpoints() && strstr(title, "shutdown")))
         delay(FILE_SYNC, 1, -1);
     return NEXT(fsync)(fd);
 }

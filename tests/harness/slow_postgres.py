@@ -30,7 +30,7 @@ class Delay(IntEnum):
     PAGE_READ = 4
     """each page of WAL or data that the startup process or a single-user server reads"""
     FILE_SYNC = 5
-    """each fsync of those two; crash recovery begins with one for every file"""
+    """each fsync of those two or of a shutdown checkpoint; crash recovery begins with one for every file"""
 
 
 class SlowPostgres:

@@ -93,6 +93,16 @@ def test_shutdown_of_the_primary_node(start, delay, size):
     finish(large, delay)
 
 
+def test_shutdown_of_all_nodes_at_once(start):
+    large = start()
+    large.slow_down(Delay.BACKLOG, large.primary)
+    for node in large.cluster:
+        node.tell(signal.SIGINT)
+    assert [node.wait(LIMIT_S) for node in large.cluster] == [0] * 3
+    large.cluster.start()
+    finish(large, Delay.BACKLOG)
+
+
 def test_shutdown_of_a_standby_node(start):
     large = start()
     standby = large.standbys[0]

@@ -33,7 +33,14 @@ LOOK_S = 0.1
 _STATUS_EVERY_S = 1.0
 _PRINT_EVERY_S = 10.0
 """Without a terminal, lines replace the progress bar."""
-_NO_WRITES = {"primary.opening", "primary.silent", "primary.not_writable", "primary.gated", "sync.blocked"}
+_NO_WRITES = {
+    "primary.opening",
+    "primary.silent",
+    "primary.not_writable",
+    "primary.gated",
+    "sync.blocked",
+    "sync.checkpoint",
+}
 
 
 @frozen

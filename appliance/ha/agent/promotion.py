@@ -19,7 +19,7 @@ from appliance.ha.model.actions import (
     StopMode,
     StopPostgres,
 )
-from appliance.ha.model.activity import progresses
+from appliance.ha.model.activity import is_working
 from appliance.ha.model.observation import InstanceSeen, Observation
 from appliance.ha.model.predicates import holds_lease, may_resume
 from appliance.ha.slots import physical as slots
@@ -70,7 +70,7 @@ def _prepare(held: Appointment, seen: Observation, instance: InstanceSeen) -> De
         return Decision(f"{name}: waiting for its WAL to reach the position that it voted with")
     if instance.replayed_lsn >= held.start.lsn and instance.timeline >= held.start.timeline:
         return None
-    if seen.replay_still_s >= REPLAY_STUCK_S and not progresses(seen.activity, REPLAY_STUCK_S):
+    if seen.replay_still_s >= REPLAY_STUCK_S and not is_working(seen.activity, REPLAY_STUCK_S):
         return Decision(f"{name}: replay is stuck, restarting PostgreSQL", (StopPostgres(StopMode.KILL),))
     return Decision(f"{name}: replaying WAL up to {format_lsn(held.start.lsn)}", (FreeReplay(),))
 

@@ -73,9 +73,9 @@ def stop(state: ClusterState, seen: Observation, policy: Policy, reason: str) ->
 
 def finish_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Complete a shutdown once it has started, even if its reason no longer applies."""
-    # A new node process knows of a restart's shutdown only from PostgreSQL.
+    # A new node process knows of a shutdown only from PostgreSQL. A primary's other ones are left to give_up.
     inherited = seen.activity is not None and seen.activity.work is Work.SHUTDOWN
-    restarts = inherited and state.turn(seen.me.name, OperationKind.RESTART) is not None
+    restarts = inherited and (not is_writable(seen) or state.turn(seen.me.name, OperationKind.RESTART) is not None)
     if seen.postmaster is None or (seen.stopping_s is None and not restarts):
         return None
     return stop(state, seen, policy, "shutdown in progress")

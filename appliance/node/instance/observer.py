@@ -188,6 +188,7 @@ class Observer:
             self._pending_actions.stop_s = self._pending_actions.promote_s = None
             self._pending_actions.sync = NO_PROGRESS
         ended = postmaster is not None and self._pending_actions.stop_s is not None and directory.shut_down
+        ended = ended and (self._shut_down_s is not None or not self._activity.checkpointer_works(self._pid))
         self._shut_down_s = (self._shut_down_s or now_s) if ended else None
         self._pending_actions.look_at_gate(instance, runs=postmaster is not None)
         self._settle_checkpoint(now_s)
@@ -296,7 +297,15 @@ class Observer:
         seen = self._with_settings(seen, state, policy)
         if control is not None:
             self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))
-        sources = (self._settings, self._faults, self._archive, self._readiness, self._local.source, self.health)
+        sources = (
+            self._settings,
+            self._faults,
+            self._archive,
+            self._readiness,
+            self._local.source,
+            self.health,
+            self._durability,
+        )
         alerts = (*(alert for each in sources if each for alert in each.alerts), *outdated_alerts(seen.postmaster))
         return replace(
             seen,

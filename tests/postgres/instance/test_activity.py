@@ -1,14 +1,21 @@
 """The observer follows slow work of a real PostgreSQL without SQL, and notices when it stands still."""
 
+import os
 import signal
 import time
+from dataclasses import replace
 
 import pytest
 
+from appliance.ha.model.actions import StopMode, StopPostgres
 from appliance.ha.model.activity import Work
+from appliance.node.instance.watches.activity import ActivityWatch
+from appliance.node.runtime.clock import boottime_s
 from tests.harness.slow_postgres import HANG, Delay, SlowPostgres
 from tests.postgres.instance import conftest
 from tests.postgres.instance.test_observed import observed
+from tests.postgres.instance.test_rewind import remove_old_wal
+from tests.unit.ha import building
 
 
 @pytest.fixture
@@ -77,3 +84,29 @@ def test_a_standby_that_only_retries_for_wal_makes_no_progress(primary):
     primary.start(standby=True)
     primary.monitor.look = lambda limit_s: None
     assert until(observed(primary), lambda activity: activity.stalled_s > 5).awaits_wal
+
+
+def test_the_pid_file_of_a_killed_server_does_not_mean_that_the_next_one_stops(tmp_path):
+    (tmp_path / "postmaster.pid").write_text(f"{os.getpid() + 1}\n{tmp_path}\nstopping\n")
+    assert ActivityWatch(tmp_path).observe(building.primary(instance=None), os.getpid(), 0.0, None, 0) is None
+
+
+@pytest.mark.slow
+def test_the_wait_for_standbys_does_not_begin_while_the_shutdown_checkpoint_recycles_wal(primary, slow):
+    """That follows the update of the control file. A kill there would lose the statistics."""
+    primary.settings = replace(primary.settings, parameters={"max_wal_size": "1GB"})
+    remove_old_wal(primary)
+    for _ in range(4):
+        primary.sql("SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()")
+    node, recycling = observed(primary), []
+    old = sorted((primary.data_dir / "pg_wal").glob("0*"))[:3]
+    slow.set(Delay.FILE_SYNC, 0.5)
+    primary.process.send_signal(signal.SIGINT)
+    node.pending_actions.stopping(StopPostgres(StopMode.FAST), boottime_s())
+    while (seen := node.look()) and all(file.exists() for file in old):
+        assert primary.process.poll() is None, (primary.root / "log").read_text()[-900:]
+        recycling += [seen.shut_down_s] * seen.directory.shut_down
+        time.sleep(0.05)
+    assert set(recycling) == {None}
+    slow.set(Delay.FILE_SYNC, HANG)
+    until(node, lambda _: node.look().shut_down_s)

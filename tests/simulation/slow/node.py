@@ -99,7 +99,7 @@ class Observer(features.Observer):
     def __init__(self, *parts):
         super().__init__(*parts)
         self._activity, self._lag, self._shut_down_s = activity.ActivityWatch(Path()), lag.LagWatch(None), None
-        self._activity._is_stopping = lambda: self.host.server.stopping
+        self._activity._is_stopping = lambda _: self.host.server.stopping
 
     def look(self, state, *arguments, **options):
         stopped = self.host.server is None and self._pending_actions.stop_s is not None

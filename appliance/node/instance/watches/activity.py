@@ -5,6 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from appliance.ha.agent.stop import BLOCKED_S
 from appliance.ha.model.activity import Activity, Work
 from appliance.ha.model.observation import InstanceSeen, Observation
 from appliance.postgres.util.process_io import ProcessIo, children, descendants, process_io, title
@@ -46,12 +47,12 @@ class ActivityWatch:
         self.reached_lsn = 0
         """The running server's WAL reaches at least this far."""
 
-    def _work(self, seen: Observation) -> Work | None:
+    def _work(self, seen: Observation, pid: int) -> Work | None:
         """An earlier node process or an operator may have begun a shutdown."""
         instance = seen.instance
         if seen.postmaster is None:
             return None
-        if seen.stopping_s is not None or (instance is None and self._is_stopping()):
+        if seen.stopping_s is not None or (instance is None and self._is_stopping(pid)):
             return Work.SHUTDOWN
         if seen.checkpointing and not (instance is not None and instance.detached and not instance.replay_waits):
             return Work.CHECKPOINT
@@ -59,17 +60,26 @@ class ActivityWatch:
             return Work.RECOVERY
         return Work.REPLAY if instance.in_recovery and not instance.replay_waits else None
 
-    def _is_stopping(self) -> bool:
+    def _is_stopping(self, pid: int) -> bool:
+        """A killed server's file stays until the next one has replaced it."""
         try:
-            return (self._data_dir / "postmaster.pid").read_bytes().split()[-1:] == [b"stopping"]
+            words = (self._data_dir / "postmaster.pid").read_bytes().split()
         except OSError:
             return False
+        return words[:1] + words[-1:] == [b"%d" % pid, b"stopping"]
+
+    def checkpointer_works(self, postmaster: int) -> bool:
+        """After it has marked the directory as shut down, it still recycles WAL files and saves the statistics."""
+        if self._run is not None and self._run.stalled_s > BLOCKED_S:
+            return False
+        found = map(process_io, _workers(Work.CHECKPOINT, postmaster, shut_down=False))
+        return any(each is not None and not each.idle for each in found)
 
     def observe(
         self, seen: Observation, pid: int, now_s: float, dirty_bytes: int | None, segment_bytes: int
     ) -> Activity | None:
         """Without `segment_bytes`, no WAL file is read."""
-        run, work, instance = self._run, self._work(seen), seen.instance
+        run, work, instance = self._run, self._work(seen, pid), seen.instance
         self.reached_lsn = instance.lsn if instance is not None else self.reached_lsn if pid else 0
         if work is None:
             self._run = None

@@ -1,9 +1,11 @@
 """Verify on the running PostgreSQL that commits are as durable as the cluster state assumes (R7b)."""
 
+from contextlib import suppress
+
 from appliance.cluster.config import Policy
-from appliance.ha.model.observation import Durability
+from appliance.ha.model.observation import Alert, Durability
 from appliance.postgres.client import durability
-from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.client.monitor import ASIDE_LIMIT_S, Monitor
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.config.settings import NOBODY
 from appliance.postgres.util.errors import PostgresError
@@ -12,6 +14,14 @@ CHECK_S = 1.0
 QUIET_S = 0.7
 """A failover is a quick series of reloads, and then a standby connects. Checks wait for its end."""
 _VALID_S = 10.0
+_WAITS = """SELECT DISTINCT wait_event_type FROM pg_stat_get_activity(NULL)
+WHERE (wait_event_type, wait_event) IN (('IPC', 'SyncRep'), ('Activity', 'CheckpointerMain'))"""
+_HELD = Alert(
+    "sync.checkpoint",
+    "commits are blocked: PostgreSQL keeps waiting for a synchronous standby until its running checkpoint ends",
+    "wait for the checkpoint, or bring a synchronous standby back",
+    critical=True,
+)
 
 
 class DurabilityWatch:
@@ -23,6 +33,9 @@ class DurabilityWatch:
         self._checked: object = None
         self._tried_s = self._verified_s = -_VALID_S
         self._exceptions: tuple[str, ...] | None = None
+        self._applied: object = None
+        """the settings under which the checkpointer was last seen idle"""
+        self.alerts: tuple[Alert, ...] = ()
         self.problem = ""
         self.seen: Durability | None = None
         """Set on a primary only; None if not verified."""
@@ -39,11 +52,21 @@ class DurabilityWatch:
                 self._exceptions = None
             if now_s - self._tried_s >= CHECK_S:
                 self._check(loaded, now_s, primary=not answer.in_recovery)
+                self.alerts = (_HELD,) if not answer.synchronous_standby_names and self._still_waits(loaded) else ()
             names = answer.synchronous_standby_names
             waits = answer.sync_version > 0 and names not in {"", NOBODY}
             self.seen = None if self._exceptions is None else Durability(waits, self.problem, self._exceptions)
         if now_s - self._verified_s > _VALID_S:
-            self.seen = None
+            self.seen, self.alerts = None, ()
+
+    def _still_waits(self, loaded: object) -> bool:
+        """Only the checkpointer can apply an empty set to commits (decision 0065)."""
+        with suppress(PostgresError):
+            rows = self._monitor.execute(_WAITS, limit_s=ASIDE_LIMIT_S) if loaded != self._applied else []
+            waits = {kind for (kind,) in rows}
+            self._applied = loaded if "Activity" in waits else self._applied
+            return waits == {"IPC"}
+        return False
 
     def _check(self, loaded: object, now_s: float, *, primary: bool) -> None:
         self._tried_s = now_s

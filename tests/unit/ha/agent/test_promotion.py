@@ -5,6 +5,7 @@ from dataclasses import replace
 from appliance.cluster.values import Position
 from appliance.ha.agent import promotion
 from appliance.ha.model.actions import ApplySettings, ForgetIncarnation, FreeReplay, Promote, StopMode, StopPostgres
+from appliance.ha.model.activity import Activity, Work
 from appliance.ha.model.observation import LeaseSeen
 from tests.unit.cluster.building import LSN
 from tests.unit.ha.building import APPOINTED, POLICY, directory, instance, voter
@@ -24,6 +25,12 @@ def test_the_promotion_waits_for_replay_and_restarts_a_stuck_one():
     assert actions(elected()) == (Promote(5, 3),)
     assert actions(elected(LSN - 8)) == (FreeReplay(),)
     assert actions(elected(LSN - 8, replay_still_s=promotion.REPLAY_STUCK_S)) == (StopPostgres(StopMode.KILL),)
+
+
+def test_replay_that_waits_for_a_disk_gets_the_longer_limit():
+    for stalled_s, action in ((59.0, FreeReplay()), (61.0, StopPostgres(StopMode.KILL))):
+        activity = Activity(Work.REPLAY, 99.0, stalled_s, busy=True)
+        assert actions(elected(LSN - 8, replay_still_s=stalled_s, activity=activity)) == (action,)
 
 
 def test_a_promotion_without_sql_needs_the_wal_of_the_vote_and_a_closed_gate():

@@ -56,6 +56,10 @@ def test_a_blocked_shutdown_is_ended_early_only_where_that_costs_nothing(present
     assert f"for {limit_s} s" in why_kill(present, stopping(member, limit_s + 0.1, successors=successors), POLICY)
 
 
+def test_a_new_node_process_takes_over_the_shutdown_of_a_standby():
+    assert decide(state(), stopping(standby, stopping_s=None), POLICY).actions == (StopPostgres(StopMode.FAST),)
+
+
 def test_a_timeout_of_the_operator_ends_a_primary_that_progresses():
     policy = replace(POLICY, stop_timeout_set=True)
     assert "primary_stop_timeout" in why_kill(SWITCHOVER, stopping(primary), policy)
