@@ -12,11 +12,7 @@ from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position, SyncSet
 from appliance.ha.agent.startup import wait_after_failed_start
-from appliance.ha.agent.stop import (
-    checkpoint_first,
-    is_checkpointed,
-    why_kill,
-)
+from appliance.ha.agent.stop import checkpoint_first, is_checkpointed, why_kill
 from appliance.ha.election.sync_selection import wanted_next
 from appliance.ha.model.actions import Decision, Propose, StartPrimary
 from appliance.ha.model.adoption import AdoptionSeen

@@ -39,11 +39,7 @@ from appliance.ha.agent.lost_directory import discard_lost
 from appliance.ha.agent.operations import reload
 from appliance.ha.agent.page_repair import AbandonPages, write_pages
 from appliance.ha.agent.startup import REPLACED_KEPT_S
-from appliance.ha.agent.stop import (
-    end_hung_recovery,
-    finish_stop,
-    stop,
-)
+from appliance.ha.agent.stop import end_hung_recovery, finish_stop, stop
 from appliance.ha.model.abort import abort, abort_handover, running
 from appliance.ha.model.actions import (
     ApplySettings,

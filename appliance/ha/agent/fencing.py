@@ -6,12 +6,7 @@ from appliance.cluster.records import Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import UNENDED, Appointment, LeaseStatus, Position
 from appliance.ha.agent.startup import cannot_be_primary, clean_end
-from appliance.ha.agent.stop import (
-    HANGS,
-    KILLED_WAIT_S,
-    checkpoint_first,
-    stop,
-)
+from appliance.ha.agent.stop import HANGS, KILLED_WAIT_S, checkpoint_first, stop
 from appliance.ha.model.actions import (
     Decision,
     EndStray,

@@ -5,10 +5,7 @@ from appliance.cluster.records import NOTHING, OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
 from appliance.ha.agent.startup import origin
-from appliance.ha.agent.stop import (
-    is_checkpointed,
-    stop_after_checkpoints,
-)
+from appliance.ha.agent.stop import is_checkpointed, stop_after_checkpoints
 from appliance.ha.model.actions import Decision, FeatureAction, NoteNeedsClone, Propose
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume

@@ -7,9 +7,7 @@ journals. These rules do the same for the data directory and notes.json, and for
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
-from appliance.ha.agent.stop import (
-    stop,
-)
+from appliance.ha.agent.stop import stop
 from appliance.ha.model.actions import Action, BeginNotes, Decision, MarkDirectory, NoteFenced, StopMode, StopPostgres
 from appliance.ha.model.observation import Notes, Observation
 from appliance.ha.model.predicates import is_writable, may_resume, me, same_cluster, strange

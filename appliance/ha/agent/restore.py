@@ -6,11 +6,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
 from appliance.ha.agent.fencing import release_after_stop
 from appliance.ha.agent.startup import keeps_present
-from appliance.ha.agent.stop import (
-    checkpoint_first,
-    stop,
-    stop_after_checkpoints,
-)
+from appliance.ha.agent.stop import checkpoint_first, stop, stop_after_checkpoints
 from appliance.ha.model.actions import Decision, NoteNeedsClone
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation

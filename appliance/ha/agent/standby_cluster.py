@@ -4,9 +4,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.ha.agent.fencing import release_after_stop
-from appliance.ha.agent.stop import (
-    stop_after_checkpoints,
-)
+from appliance.ha.agent.stop import stop_after_checkpoints
 from appliance.ha.model.actions import Checkpoint, Decision, NoteNeedsClone, Propose
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import may_resume, wait_after_failed_checkpoint

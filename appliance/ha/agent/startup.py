@@ -11,9 +11,7 @@ from appliance.cluster.values import NodeRole, Position
 from appliance.cluster.zones.values import ZoneLoss
 from appliance.ha.agent.damaged_copy import instead_of_clone
 from appliance.ha.agent.site_forks import awaits_explanation, fork_loss
-from appliance.ha.agent.stop import (
-    stop,
-)
+from appliance.ha.agent.stop import stop
 from appliance.ha.agent.upstream import source
 from appliance.ha.model.actions import (
     Action,

@@ -9,9 +9,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment
 from appliance.frozen import replace
 from appliance.ha.agent.fencing import let_go
-from appliance.ha.agent.stop import (
-    stop,
-)
+from appliance.ha.agent.stop import stop
 from appliance.ha.model.actions import (
     Action,
     ApplySettings,

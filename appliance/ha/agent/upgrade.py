@@ -9,10 +9,7 @@ from appliance.cluster.values import UNENDED, Appointment, NodeRole, Position
 from appliance.frozen import frozen, replace
 from appliance.ha.agent.fencing import release_after_stop
 from appliance.ha.agent.startup import cannot_be_primary, restart_in_place
-from appliance.ha.agent.stop import (
-    checkpoint_first,
-    stop,
-)
+from appliance.ha.agent.stop import checkpoint_first, stop
 from appliance.ha.model.actions import Decision, FeatureAction, MendRoles
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import appointed, may_resume, me

@@ -3,9 +3,7 @@
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position, Vote
-from appliance.ha.agent.stop import (
-    delays_election,
-)
+from appliance.ha.agent.stop import delays_election
 from appliance.ha.model.actions import Decision, StopMode, StopPostgres
 from appliance.ha.model.activity import is_working
 from appliance.ha.model.directory_kind import DirectoryKind

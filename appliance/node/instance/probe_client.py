@@ -112,6 +112,7 @@ class ProbeClient:
         syncing = {p.device for p in (data, wal) if p.queued and now_s - p.queued.since_s > probe.EVERY_S}
         for place in (data, wal, other):
             if place.queued is not None:
+                place.queued.committed_s = now_s if flushed else place.queued.committed_s
                 place.queued.observe(place.device, now_s)
                 if flushed and place.device == wal.device and place.device in syncing:
                     place.queued.progress_s = now_s

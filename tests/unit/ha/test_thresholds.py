@@ -176,8 +176,16 @@ def test_a_restart_that_did_not_fix_logins_is_not_repeated_at_once(never_worked)
 def test_a_device_progresses_while_it_works_off_the_writes_ahead_of_the_probe(rate, queued, until_s):
     write = QueuedWrite(0)
     for now_s in range(100):
+        write.committed_s = now_s
         write.add(now_s * rate, queued, now_s)
     assert write.progress_s == until_s
+
+
+def test_a_device_that_lets_no_commit_through_is_busy_only_for_a_minute():
+    write = QueuedWrite(0)
+    for now_s in range(100):
+        write.add(now_s * MB, 64 * GB, now_s)
+    assert write.progress_s == 60
 
 
 def test_only_a_disk_without_progress_ends_the_primary():

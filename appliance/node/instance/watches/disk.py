@@ -7,6 +7,8 @@ from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 
+from appliance.ha.model.activity import STALL_LIMIT_S
+
 _LEAST_BYTES_PER_S = 512 << 10
 """A disk that is slower while a write waits is failing, not busy."""
 _QUEUED = re.compile(r"^(?:Dirty|Writeback): +(\d+) kB", re.MULTILINE)
@@ -37,6 +39,8 @@ class QueuedWrite:
 
     def __init__(self, since_s: float) -> None:
         self.since_s = self.progress_s = since_s
+        self.committed_s = since_s
+        """When PostgreSQL last synced WAL. A disk that lets no commit through for long is failing, at any rate."""
         self._last: tuple[float, int] | None = None
         self._done_bytes = self._queued_bytes = 0
 
@@ -53,6 +57,6 @@ class QueuedWrite:
         self._done_bytes += written_bytes - before
         self._queued_bytes = max(self._queued_bytes, queued_bytes)
         # A sync may wait for two journal commits. A device that has written much more is passing this write over.
-        in_turn = self._done_bytes <= 3 * self._queued_bytes
+        in_turn = self._done_bytes <= 3 * self._queued_bytes and now_s - self.committed_s <= STALL_LIMIT_S
         if in_turn and written_bytes - before > _LEAST_BYTES_PER_S * (now_s - then_s):
             self.progress_s = now_s
