@@ -92,7 +92,7 @@ STAGES = (
     Stage("operations", "each operation with each crash in each phase", _OPERATIONS, OPT_IN, options=_SERIAL),
     Stage("sharding", "real Citus, from $APPLIANCE_TEST_CITUS", ("citus",), None, options=_SERIAL, needs_citus=True),
     Stage("real", "the data features on databases that others wrote", ("real",), None, options=_BY_CLASS),
-    Stage("size", "real clusters whose checkpoints and recovery take minutes", ("size",), None, options=_workers(12)),
+    Stage("size", "real clusters whose checkpoints and recovery take minutes", ("size",), None, options=_workers(10)),
     Stage("playbooks", "playbooks and Vagrantfile, without hosts", _PLAYBOOKS, OPT_OUT, background=0),
     Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, _PLAYBOOKS, _SERIAL),
     Stage("vagrant", "`vagrant up` on the lab's hosts and on emulated machines", ("vagrant",), None, options=_SERIAL),

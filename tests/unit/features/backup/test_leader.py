@@ -10,9 +10,9 @@ from appliance.cluster.commands import Appoint, CancelOperation, Depose, OpenEle
 from appliance.cluster.config import read_policy
 from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.values import ASYNCHRONOUS, Vote
-from appliance.ha.agent.restore import STOP_LIMIT_S
 from appliance.ha.leader.backup_schedule import LOST_S
 from appliance.ha.leader.plan import plan
+from appliance.ha.leader.restore import _STOP_LIMIT_S as STOP_LIMIT_S
 from appliance.ha.model.archiving import Archived
 from tests.unit.cluster.backups import (
     CATALOG,

@@ -23,6 +23,7 @@ from appliance.features.citus.runtime import catalog, locks, session
 from appliance.features.citus.runtime.keeper import Keeper
 from appliance.features.citus.runtime.recovery import Recovery
 from appliance.features.declared import catalog as declared_catalog
+from appliance.features.declared import converge
 from appliance.features.declared.converge import Round
 from appliance.features.integrity import service as integrity
 from appliance.features.link import client, token
@@ -146,14 +147,15 @@ class Declared(Scenario):
         document = {"roles": {"shop": {"password": "generated"}}, "databases": {"old": {"absent": True}}}
         self.change(state(format=3, config=Config(4, document), drops=(Drop(("databases", "old"), "16400", 4),)))
         self.patch(declared_catalog, "path_for_triggers", nullcontext)
+        self.patch(converge, "ask_long", self._alter)
         self.patch(Round, "run", lambda work, _: self._round(work))
 
     def _round(self, work):
         self.last_round = self.act("read", work)
-        work._settle(SimpleNamespace(ask=self._alter), lambda: work._password_steps({"shop": self.verifier}))
+        work._settle(SimpleNamespace(wire=None), lambda: work._password_steps({"shop": self.verifier}))
         work.ended = list(work.drops)
 
-    def _alter(self, statement, limit_s):
+    def _alter(self, wire, statement):
         self.verifier = statement.split("'")[1]
         self.act("ALTER ROLE")
 
