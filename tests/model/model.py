@@ -202,6 +202,7 @@ class Model:
             sync=node.progress,
             opened_lsn=node.shows if node.running == "primary" else None,
             electing_s=ENOUGH_S,
+            checkpointed_operation=next((each.id for each in state.under_way), ""),  # the model has no dirty buffers
         )
         seen = self._amended(node, seen)
         expected = self.wanted(world, i, admits=admits(state, seen))

@@ -1,9 +1,12 @@
 """The usual course of each larger feature. `settle` fails unless all members replicate and no row is lost."""
 
+from dataclasses import replace
+
 import pytest
 
 from appliance.features.sites.rules.admission import SiteSwitchover
 from appliance.features.upgrade.rules.admission import UpgradeRequest
+from appliance.ha.election import ranking
 from appliance.ha.model import requests
 from tests.simulation.features.world import World
 
@@ -42,7 +45,12 @@ def test_the_higher_failover_priority_wins_and_zero_never_does(world):
 
 
 @pytest.mark.gate("reinit")
-def test_a_member_that_is_elected_during_its_reinitialization_keeps_its_data_and_its_vote(world):
+def test_a_member_that_is_elected_during_its_reinitialization_keeps_its_data_and_its_vote(world, monkeypatch):
+    # Among equal candidates another member would win. This one still does when it alone has the newest WAL.
+    rank = ranking.rank
+    monkeypatch.setattr(
+        ranking, "rank", lambda now, vote: rank(replace(now, state=replace(now.state, operations=())), vote)
+    )
     site = world.active
     world.until(lambda: len(site.state.sync_now.wanted.members) == 2, "a standby is not synchronous")
     if site.leader().host.name == site.state.primary:  # the Raft leader must survive to accept the request
