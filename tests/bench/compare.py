@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from appliance.cluster.config import Policy
 from tests.bench.events import EVENTS
 from tests.bench.idle import IDLE_S, cpu_s, pss_mib
 from tests.bench.result import Result, ratio
@@ -49,12 +50,12 @@ def _compare_events(python: Path, names: Sequence[str], runs: int) -> Iterator[R
         for node in theirs:
             node.installation = Installation(python.absolute())
         clusters, times = [ours.up(), theirs.up()], defaultdict(list)
-        for _ in range(runs):
+        for run in range(runs):
             clusters.reverse()
             for name, cluster in ((name, cluster) for name in names for cluster in clusters):
                 ours.wait_whole()
                 theirs.wait_whole()
-                time.sleep(1.0)
+                time.sleep(1.0 + run / runs * Policy().renew_interval_s)  # detection depends on the last renewal
                 seen = EVENTS[name][0](cluster)
                 seen.audit.expect_no_loss()
                 for row, seconds in seen.times.items():

@@ -120,13 +120,15 @@ def _switch(system, megabytes):
         _each_page(system, _UPDATE, megabytes)
     target = next(node for node in system if node is not old)
     log = old.directory / {Appliance: "postgres.log", ByHand: "old.log", Patroni: "patroni.log"}[type(system)]
-    with throttled(system, DISK_MIB_PER_S), Ledger(system, retry_s=0.05) as ledger, _steady_writer(system, megabytes):
-        dirty_mib, start = _dirty_mib(old), log.stat().st_size
-        assert dirty_mib >= megabytes, f"only {dirty_mib} MiB of buffers are dirty"
-        system.switch(old, target)
-        ledger.wait_for_writes(LIMIT_S)
-        timeline = ledger.acknowledged()[0].timeline
-        system.wait_until(lambda: ledger.last().timeline > timeline, LIMIT_S, "a commit on the new primary")
+    with Ledger(system, retry_s=0.05) as ledger:
+        with throttled(system, DISK_MIB_PER_S), _steady_writer(system, megabytes):
+            dirty_mib, start = _dirty_mib(old), log.stat().st_size
+            assert dirty_mib >= megabytes, f"only {dirty_mib} MiB of buffers are dirty"
+            system.switch(old, target)
+            ledger.wait_for_writes(LIMIT_S)
+            timeline = ledger.acknowledged()[0].timeline
+            system.wait_until(lambda: ledger.last().timeline > timeline, LIMIT_S, "a commit on the new primary")
+        system.wait_until(lambda: target.order("SELECT 1"), LIMIT_S, "the new primary's disk admits a connection")
         audit = ledger.audit(target)
     audit.expect_no_loss()
     last_s = max(row.acked_s for row in audit.acknowledged if row.timeline == timeline)
