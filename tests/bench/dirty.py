@@ -128,9 +128,13 @@ def _switch(system, megabytes):
             ledger.wait_for_writes(LIMIT_S)
             timeline = ledger.acknowledged()[0].timeline
             system.wait_until(lambda: ledger.last().timeline > timeline, LIMIT_S, "a commit on the new primary")
+            if isinstance(system, Appliance):  # the new primary must survive the checkpoint that saturates its disk
+                done = f"SELECT FROM pg_control_checkpoint() WHERE timeline_id > {timeline}"
+                system.wait_until(lambda: target.order(done), LIMIT_S, "its first checkpoint has ended")
         system.wait_until(lambda: target.order("SELECT 1"), LIMIT_S, "the new primary's disk admits a connection")
         audit = ledger.audit(target)
     audit.expect_no_loss()
+    assert len({row.timeline for row in audit.acknowledged}) == 2, "a failover followed the switchover"
     last_s = max(row.acked_s for row in audit.acknowledged if row.timeline == timeline)
     first_s = min(row.acked_s for row in audit.acknowledged if row.timeline > timeline)
     text = log.read_bytes()[start:].decode().partition("database system is shut down")[0]

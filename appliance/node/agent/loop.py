@@ -48,6 +48,7 @@ from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.local_state import NotesFile
 from appliance.node.runtime.priority import Processes
 from appliance.postgres.datadir.directory import postmaster_pid
+from appliance.postgres.util.waits import while_waiting
 from appliance.status.snapshot import Meter, NodeSnapshot
 from raft import Replica, View
 
@@ -182,7 +183,20 @@ class ControlLoop:
         self._keeper.adopt()
 
     def step(self) -> float:
-        """Run one iteration. Return how many seconds to wait for an event before the next."""
+        """Run one iteration. Return how many seconds to wait for an event before the next.
+
+        A primary renews its lease while the iteration waits for a busy disk, but only for one ttl: it may be hung.
+        """
+        until_s, report = boottime_s() + self._policies.of(self._replica.view().state).ttl_s, self._report
+
+        def renew() -> None:
+            if boottime_s() < until_s:
+                self.keep_lease()
+
+        with while_waiting(renew if report and report.renew_epoch and report.in_recovery is not True else None):
+            return self._step()
+
+    def _step(self) -> float:
         began_s, view = boottime_s(), self._replica.view()
         policy = self._policies.of(view.state)
         self._guard.watchdog = watchdog.asked(self._config, policy)

@@ -1,6 +1,5 @@
 """A non-blocking libpq connection with a deadline on every step, so that a hung server cannot block the caller."""
 
-import math
 import re
 import select
 import time
@@ -13,6 +12,7 @@ from psycopg import pq
 from appliance.cluster.lsn import format_lsn
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.stall import Stall
+from appliance.postgres.util.waits import wait_until
 
 Row = list[str | None]
 Deadline = float | Stall
@@ -269,8 +269,7 @@ class SqlConnection:
                         raise PostgresUnreachable(f"the statement has made {until_s.problem}")
                 until_s.reset()
                 return
-            left_s = until_s - time.monotonic()
-            if left_s <= 0 or not self._poll.poll(None if left_s == math.inf else left_s * 1000):
+            if not wait_until(lambda seconds: self._poll.poll(seconds * 1000), until_s):
                 raise PostgresUnreachable("timed out waiting for a response")
         finally:
             self._poll.unregister(descriptor)

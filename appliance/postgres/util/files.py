@@ -6,6 +6,8 @@ import stat
 from contextlib import suppress
 from pathlib import Path
 
+from appliance.postgres.util.waits import run_blocking
+
 _PRIVATE = 0o600
 _GROUP_READS = 0o640
 RESERVE_NAME = "pgsql_tmp.appliance.reserve"
@@ -54,6 +56,10 @@ def write_atomically(path: Path, content: str) -> None:
 
     Here and in `read_text`, bytes that are not UTF-8 are represented as surrogates, so other encodings are preserved.
     """
+    run_blocking(lambda: _write_atomically(path, content))
+
+
+def _write_atomically(path: Path, content: str) -> None:
     beside = path.with_name(f"{path.name}.tmp")
     try:
         _write(beside, content)
@@ -91,7 +97,7 @@ def _write(path: Path, content: str, *, sync: bool = True) -> None:
         file.write(content)
         file.flush()
         if sync:
-            os.fsync(descriptor)
+            run_blocking(lambda: os.fsync(descriptor))
 
 
 def _install(beside: Path, path: Path) -> None:
@@ -135,6 +141,6 @@ def remove_durably(path: Path) -> bool:
 def sync_directory(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        os.fsync(descriptor)
+        run_blocking(lambda: os.fsync(descriptor))
     finally:
         os.close(descriptor)

@@ -1,6 +1,7 @@
 """The control loop with real notes, reporter, coordinator and executor: what it does with its lease and its guard."""
 
 import subprocess
+import threading
 import time
 from dataclasses import replace
 from types import SimpleNamespace
@@ -22,6 +23,7 @@ from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.leader.coordinator import Coordinator
 from appliance.node.runtime.local_state import NotesFile
 from appliance.node.runtime.rpc import ReportAnswer
+from appliance.postgres.util.waits import run_blocking
 from tests.unit.cluster.building import state
 from tests.unit.ha.building import ALL, heard, instance, primary, report
 from tests.unit.node.building import POSTMASTER, STATUS, Clock, Consensus, Guard, Said
@@ -130,6 +132,23 @@ def test_r3_postgresql_that_stops_for_good_keeps_its_lease_by_the_same_rule(node
     node.loop.keep_lease()
 
     assert node.guard.deadlines[-1].at_s == asked_s + POLICY.lease_s - POLICY.guard_margin_s
+
+
+@pytest.mark.parametrize(("waited_s", "renews"), [(POLICY.renew_interval_s, True), (POLICY.ttl_s + 1, False)])
+def test_r3_a_primary_renews_for_one_ttl_while_it_waits_for_its_disk(node, waited_s, renews):
+    node.renewed_once()
+    node.confirm()
+    renewed, results = threading.Event(), []
+    node.loop.keep_lease = renewed.set
+
+    def create_slot(_):
+        node.clock.now_s += waited_s
+        run_blocking(lambda: results.append(renewed.wait(30 if renews else 0.3)))
+
+    node.local.monitor = SimpleNamespace(create_slot=create_slot)
+    node.seen = primary(instance=instance(primary=True, slots=frozenset()))
+    node.loop.step()
+    assert results[0] is renews
 
 
 def test_r3_a_round_that_makes_slots_slowly_asks_for_its_renewal_in_between(node):
