@@ -9,6 +9,7 @@ import statistics
 import time
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import pairwise
 
 import yaml
 
@@ -128,16 +129,16 @@ def _switch(system, megabytes):
             ledger.wait_for_writes(LIMIT_S)
             timeline = ledger.acknowledged()[0].timeline
             system.wait_until(lambda: ledger.last().timeline > timeline, LIMIT_S, "a commit on the new primary")
-            if isinstance(system, Appliance):  # the new primary must survive the checkpoint that saturates its disk
-                done = f"SELECT FROM pg_control_checkpoint() WHERE timeline_id > {timeline}"
-                system.wait_until(lambda: target.order(done), LIMIT_S, "its first checkpoint has ended")
+            time.sleep(10.0)  # the new primary's first checkpoint may stall commits again
+            ledger.wait_for_writes(LIMIT_S)
         system.wait_until(lambda: target.order("SELECT 1"), LIMIT_S, "the new primary's disk admits a connection")
         audit = ledger.audit(target)
     audit.expect_no_loss()
     assert len({row.timeline for row in audit.acknowledged}) == 2, "a failover followed the switchover"
     last_s = max(row.acked_s for row in audit.acknowledged if row.timeline == timeline)
-    first_s = min(row.acked_s for row in audit.acknowledged if row.timeline > timeline)
+    times_s = sorted(row.acked_s for row in audit.acknowledged if row.acked_s >= last_s)
+    stop_s = max(after - before for before, after in pairwise(times_s))
     text = log.read_bytes()[start:].decode().partition("database system is shut down")[0]
     assert "checkpoint complete" in text.partition("checkpoint starting: shutdown")[2], f"no clean shutdown:\n{text}"
     totals = re.findall(r"checkpoint complete: .* total=([\d.]+) s", text)
-    return Switch(first_s - last_s, dirty_mib, [float(total) for total in totals])
+    return Switch(stop_s, dirty_mib, [float(total) for total in totals])

@@ -69,6 +69,8 @@ from appliance.ha.slots import agent as logical
 from appliance.ha.slots import physical as slots
 
 Rule = Callable[[ClusterState, Observation, Policy], Decision | None]
+_SMALL_CHECKPOINT_BYTES = 128 << 20
+"""of WAL since the last checkpoint"""
 
 
 def watch_server(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -186,6 +188,9 @@ def checkpoint_after_promotion(state: ClusterState, seen: Observation, policy: P
         return None
     if changes_role(seen) and state.synchronous:
         return None  # the first commits wait for a standby to catch up, and the checkpoint would slow that
+    awaited = state.site is not None or any(member.rebuilding for member in state.members.values())
+    if not awaited and instance.lsn - instance.redo_lsn > _SMALL_CHECKPOINT_BYTES:
+        return None  # PostgreSQL spreads its own; an immediate one would saturate the disk and stall commits
     first = Decision(f"running the first checkpoint on timeline {held.timeline}", (Checkpoint(),))
     return sync_apply.await_checkpointer(state, seen) or first
 

@@ -40,8 +40,9 @@ def run_blocking(work: Callable[[], None]) -> None:
 
     def run() -> None:
         try:
-            done.set_result(work())
-        except Exception as error:
+            work()
+            done.set_result(None)
+        except Exception as error:  # noqa: BLE001
             done.set_exception(error)
 
     threading.Thread(target=run, name="disk", daemon=True).start()

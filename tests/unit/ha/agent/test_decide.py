@@ -618,6 +618,13 @@ def test_r11_a_crash_while_an_operation_runs_restarts_in_place():
     assert actions(requested, down) == [StartPrimary(4)]
 
 
+def test_a_large_first_checkpoint_is_hurried_only_for_a_rewind():
+    large = replace(NEW_PRIMARY, instance=replace(NEW_PRIMARY.instance, lsn=LSN + (1 << 30)))
+
+    assert Checkpoint() not in actions(OPENED, large)
+    assert actions(with_members(OPENED, member("pg1", rebuilding=True)), large) == [Checkpoint()]
+
+
 def test_a_checkpoint_that_failed_is_made_again_after_a_pause_and_its_error_named():
     requested = state(operations=(operation(),))
     failed = primary(failed_checkpoint=FailedCheckpoint(0.9, "terminating connection"))
