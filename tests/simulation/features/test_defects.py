@@ -50,11 +50,11 @@ def slow(*values):
         slow("ha.leader.upgrade._is_late", UPGRADE),
         slow("ha.agent.upgrade._before_switch", UPGRADE),
         slow("ha.leader.switchover._may_stop", requests.Switchover()),
-        slow("ha.agent.fencing.stop_primary", requests.Switchover()),
+        slow("ha.agent.fencing.stop", requests.Switchover()),
         slow("cluster.operations.begin_step", requests.Reinit("n3")),
-        slow("ha.agent.operations.stop_for", requests.Restart(RestartWish(("n3",)))),
+        slow("ha.agent.operations.stop_after_checkpoints", requests.Restart(RestartWish(("n3",)))),
         slow("ha.leader.restore._replace_data", None),
-        slow("ha.agent.restore.stop_primary", None),
+        slow("ha.agent.restore.stop_after_checkpoints", None),
     ],
 )
 def test_an_operation_fails_alone(world, function, asked):
