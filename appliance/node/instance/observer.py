@@ -69,6 +69,7 @@ from appliance.node.instance.watches.upkeep import CrashWatch, XminWatch
 from appliance.node.instance.watches.wal import WalWatch
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import ORDER_LIMIT_S
+from appliance.postgres.client.status_query import CONNECTING
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.config.settings import needed
 from appliance.postgres.datadir.control import ControlData
@@ -477,7 +478,7 @@ class Observer:
             seen = replace(seen, oldest_lsn=self._oldest_lsn(seen, control))
         if answer.paused_with:
             seen = replace(seen, too_small=self._too_small(answer.paused_with))
-        if not seen.receiver_running:
+        if answer.receiver in (None, CONNECTING):
             try:
                 seen = _without_partial_record(seen, wal_dir, control.wal_segment_bytes)
                 timeline = timeline_at(wal_dir, seen.lsn, control.wal_segment_bytes)

@@ -35,6 +35,8 @@ FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender') AND 
   AND (client_addr IS NOT NULL OR usename <> '{SUPERUSER}')
 """
 """The sessions that a closed connection gate (R5a) would reject. A session has no user name during authentication."""
+CONNECTING = "connecting"
+"""pg_stat_wal_receiver omits a WAL receiver until it has connected, but that one can still confirm commits (R6)."""
 _NAMES = ", ".join(f"'{name}'" for name in ON_COMMAND_LINE)
 
 LOOK = f"""
@@ -69,7 +71,10 @@ SELECT row_to_json(seen) FROM (
     c.timeline_id AS checkpoint_timeline,
     c.redo_lsn, pg_size_bytes(current_setting('shared_buffers')) AS buffer_bytes,
     v.min_recovery_end_timeline AS recovery_timeline,
-    (SELECT row_to_json(w) FROM (SELECT pid, status, received_tli FROM pg_stat_wal_receiver) AS w) AS receiver,
+    CASE WHEN r.in_recovery THEN coalesce(
+      (SELECT row_to_json(w) FROM (SELECT pid, status, received_tli FROM pg_stat_wal_receiver) AS w),
+      (SELECT json_build_object('pid', pid, 'status', '{CONNECTING}')
+        FROM pg_stat_activity WHERE backend_type = 'walreceiver' LIMIT 1)) END AS receiver,
     (SELECT json_agg(sender) FROM (
       SELECT pid, usename, application_name, client_addr, state, sync_state, sync_priority, flush_lsn
       FROM pg_stat_replication WHERE pid <> pg_backend_pid()

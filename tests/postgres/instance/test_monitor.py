@@ -12,6 +12,7 @@ import pytest
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.pending_restart import awaits_restart
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
+from tests.postgres.instance.commits import process_of, stopped
 
 
 def test_a_primary_tells_what_it_is(primary, binaries):
@@ -25,6 +26,15 @@ def test_a_primary_tells_what_it_is(primary, binaries):
     assert abs(time.time() - seen.postmaster_start_time) < 60
     assert not any(fixed.filed for fixed in seen.fixed)
     assert (seen.walsenders, seen.slots) == ((), ())
+
+
+def test_a_wal_receiver_that_is_still_connecting_is_reported(primary, standby_of):
+    standby = standby_of("pg2")
+    first = standby.until(lambda seen: seen.streaming).receiver_pid
+    with stopped(int((primary.data_dir / "postmaster.pid").read_text().split()[0])):
+        os.kill(first, signal.SIGTERM)
+        seen = standby.until(lambda seen: seen.receiver_pid not in (0, first))
+        assert (seen.receiver, seen.receiver_pid) == ("connecting", process_of(standby, "walreceiver"))
 
 
 def test_a_look_costs_little(primary, speed):
