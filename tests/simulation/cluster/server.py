@@ -181,7 +181,7 @@ class Server:
         self.replayed_s = self.world.now_s
         self.world.woken(self.host)
         if self.standby:
-            self._connect()
+            self._reconnect()
         else:
             self.recovered = len(self.wal.records)
             self.world.checks.writable(self)
@@ -331,7 +331,14 @@ class Server:
             self._later(0.2, self._keep_alive, link)
             self.world.woken(self.host)
         else:
-            self._later(RETRY_S, self._connect)
+            self._later(RETRY_S, self._reconnect)
+
+    def _reconnect(self):
+        """WaitForWALToBecomeAvailable handles a pending SIGHUP before it starts a WAL receiver."""
+        if self.conf.upstream != self.upstream and self.files.upstream != self.upstream:
+            self._reload_startup()
+        else:
+            self._connect()
 
     def _can_stream(self, source):
         if source is None or not source.answers or not self.world.reach(self.host.name, source.host.name):
@@ -447,7 +454,7 @@ class Server:
         link.stalled_s = 0.0 if reached else link.stalled_s + 0.2
         if link.stalled_s > LINK_LIMIT_S or (reached and not link.open_at_source):
             self._end_receiver()
-            self._later(RETRY_S, self._connect)
+            self._later(RETRY_S, self._reconnect)
         else:
             self._later(0.2, self._keep_alive, link)
 
@@ -461,7 +468,7 @@ class Server:
 
     def terminate_receiver(self):
         self._end_receiver()
-        self._later(RETRY_S, self._connect)
+        self._later(RETRY_S, self._reconnect)
 
     def end_senders(self, *, application_name=None, pid=None):
         for link in [li for li in self.links if li.application_name == application_name or li.pid == pid]:

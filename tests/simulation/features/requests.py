@@ -265,4 +265,5 @@ class Operator:
         end, leader = old.state.standby.end, lambda: new.hosts[new.state.appointment.node].directory.wal
         world.until(lambda: end is None or leader().end_lsn > end.lsn, f"{new.name} does not get the last WAL")
         self.insist(lambda: new.state.standby is None, requests.Configure({"standby_cluster": None}), new)
+        world.until(lambda: world.active is new, f"{new.name} accepts no writes")
         world.count("migrated")

@@ -8,6 +8,7 @@ from dataclasses import replace
 from http.client import HTTPConnection
 
 from appliance.cluster.config import Policy
+from appliance.cluster.config_input import problems
 from appliance.cluster.records import Change, Config, HistoryEntry, Operation, OperationKind, Phase, PhaseMark
 from appliance.cluster.values import NodeRole, Position
 from appliance.features.reload.rules import ReloadRequest
@@ -236,6 +237,10 @@ class Node:
         answered = Future()
         if self.answer is not None:
             answered.set_result(replace(self.answer, id=self.answer.id or request.id))
+        elif isinstance(wish := getattr(request, "wish", None), Configure) and (
+            invalid := problems(wish.document(self.value.state.config.document))
+        ):
+            answered.set_result(OperatorAnswer("refused", request.id, "config.invalid", "; ".join(invalid)))
         else:
             if isinstance(getattr(request, "wish", None), BEGUN) and not request.dry_run:
                 self._start(request)
