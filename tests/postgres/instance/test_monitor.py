@@ -28,8 +28,8 @@ def test_a_primary_tells_what_it_is(primary, binaries):
     assert (seen.walsenders, seen.slots) == ((), ())
 
 
-def test_a_wal_receiver_that_is_still_connecting_is_reported(primary, standby_of):
-    standby = standby_of("pg2")
+def test_a_wal_receiver_that_is_still_connecting_is_reported(pair):
+    primary, standby = pair
     first = standby.until(lambda seen: seen.streaming).receiver_pid
     with stopped(int((primary.data_dir / "postmaster.pid").read_text().split()[0])):
         os.kill(first, signal.SIGTERM)
