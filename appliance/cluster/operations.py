@@ -15,6 +15,7 @@ from appliance.cluster.commands import (
     StartOperation,
 )
 from appliance.cluster.records import (
+    NOTHING,
     PAGE_CHECKS,
     REPOSITORY_TASKS,
     Operation,
@@ -278,11 +279,18 @@ def cancel(state: ClusterState, command: CancelOperation) -> ClusterState | str:
             f"operation.too_late: {operation.kind} {operation.id} is already {operation.phase} and can no longer be"
             " cancelled"
         )
-    if operation.step is not None and operation.step.member == state.primary and not operation.step.by_switchover:
+    step = operation.step
+    if step and step.member == state.primary and not (step.by_switchover or prepares_restart(state, operation)):
         return f"operation.too_late: the primary {state.primary} is being restarted; try again in a moment"
     cancelled = wording.CANCELLED.render(state.format, requester=command.requester)
     detail = f"{cancelled}: {command.reason}" if command.reason else cancelled
     return replaced(state, _moved(operation, Phase.CANCELLED, command.at, detail))
+
+
+def prepares_restart(state: ClusterState, operation: Operation) -> bool:
+    """Return whether a primary has yet to record the phase `stopping`, as it does from format 4 on before it stops."""
+    runs = operation.step is not None and operation.step.replaces != NOTHING
+    return state.format >= 4 and runs and operation.kind is OperationKind.RESTART and operation.phase is Phase.RUNNING
 
 
 def _open(state: ClusterState, name: str) -> Operation | str:

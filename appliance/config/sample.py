@@ -125,7 +125,7 @@ members:                           # Raft address of each member, the same on ev
 # pgbouncer:                       # a local PgBouncer, configured with the output of `appliance config pgbouncer`
 #   port: 6432
 #   drain_timeout: 3s              # how long a planned stop waits for open transactions
-#   pause_timeout: 15s             # a paused PgBouncer is always resumed after this long
+#   pause_timeout: 15s             # if set, PgBouncer is resumed even while a slow stop progresses
 
 # backup:                          # the same on every node; then run `appliance config set backup.enabled=true`
 #   repository:                    # one of path, s3, azure and gcs

@@ -303,6 +303,7 @@ class _Node:
             amend=self._amend,
             lease_limit_s=site_lease.limit_s,
         )
+        self._loop.on_renewal = self._route_clients
         if config.role is not NodeRole.WITNESS:
             observer.health = HealthWatch(Checker(config, monitor, local.log_file), self._loop.defects.record)
         handler.on_defect = self._loop.defects.record
@@ -392,14 +393,17 @@ class _Node:
             self._upgrade.start(step, shown.state)
         with contained("Priorities", self._loop.defects.record):
             self._priorities.follow(self._loop.processes(shown.seen, self._helpers))
-        self._router.see(shown)
-        self._gateway.publish(shown)
+        self._route_clients(shown)
         self._site_lease.policy = shown.policy
         self._features.step(shown)
         for part in (self._passwords, self._callbacks):
             with contained(type(part).__name__, self._loop.defects.record):
                 part.see(shown)
         self._api.start(shown.taken_s, renewing=shown.seen.lease is not None and shown.seen.lease.adopted)
+
+    def _route_clients(self, snapshot: NodeSnapshot) -> None:
+        self._router.see(snapshot)
+        self._gateway.publish(snapshot)
 
     def _make_api(self) -> "ApiServer":
         sys.meta_path.insert(0, PinnedSources(Path(appliance.__file__).parent, skipped=("cli", "managers")))

@@ -92,9 +92,10 @@ def stop_everything(node: Shutdown) -> None:
     The lease is not released if PostgreSQL is still running KILL_LIMIT_S after the kill, or if its state is unknown.
     The guard then stops it at its deadline, and the lease expires afterwards (R4).
     """
-    node.loop.ending = True
+    node.loop.ending = node.loop.prepares_end = True
     _switch_over(node)
     _checkpoint(node)
+    node.loop.prepares_end = False
     node.wait(LEAVE_LIMIT_S, lambda: not _is_synchronous_standby(node) and not node.pooler_paused())
     _transfer_raft_leadership(node)
     if _stop_postgres(node):

@@ -43,6 +43,41 @@ def test_the_rewind_waits_for_the_first_checkpoint_of_the_new_primary(start):
     large.expect_slow_checkpoint(new)
 
 
+@pytest.mark.parametrize("crashes", [False, True], ids=["running", "crashed meanwhile"])
+def test_a_large_first_checkpoint_is_hurried_for_the_rewind(start, crashes):
+    large = start()
+    for _ in range(20):
+        large.primary.order(WRITE_WAL)
+    large.primary.sql("INSERT INTO ballast SELECT generate_series(1, 300000)")
+    large.primary.lose_host_diverged()
+    new = failover(large)
+    time.sleep(PROTECTED_WITHIN_S)
+    assert new.order("SELECT timeline_id FROM pg_control_checkpoint()") == [(1,)]
+    if crashes:
+        new.lose_host()
+        new.start()
+    large.primary.start()
+    large.finish(crashed=[large.primary, *[new] * crashes])
+
+
+@needs_root
+def test_a_disk_that_hangs_under_a_write_of_the_node_leads_to_a_failover(start):
+    cluster, disk = on_disks()
+    large = start(cluster)
+    old, other = large.primary, large.standbys[0]
+    receivers = [node.walreceiver() for node in large.standbys]
+    for pid in receivers:  # the primary's last report shows WAL in flight, as it always does under load
+        os.kill(pid, signal.SIGSTOP)
+    time.sleep(0.8)
+    with disk.frozen():
+        other.configure({"postgresql": {"parameters": {"work_mem": "5MB"}}})
+        time.sleep(0.2)
+        for pid in receivers:
+            os.kill(pid, signal.SIGCONT)
+        cluster.wait_until(lambda: another_primary(cluster, old), TAKE_OVER_S, "another member is primary", 0.5)
+    large.finish(crashed=[old])
+
+
 def test_the_rewind_completes_a_slow_crash_recovery(start):
     large = start()
     old = large.primary

@@ -103,6 +103,16 @@ def test_shutdown_of_all_nodes_at_once(start):
     finish(large, Delay.BACKLOG)
 
 
+def test_the_last_synchronous_standby_confirms_commits_until_its_restartpoints_end(start):
+    large = start(Cluster(roles={"n3": "witness"}))
+    (standby,) = large.standbys
+    large.slow_down(Delay.BACKLOG, standby)
+    standby.tell(signal.SIGINT)
+    large.wait(lambda: large.primary.order("SHOW synchronous_standby_names") == [("",)], "it has left the set")
+    large.expect_slow_checkpoint(standby)
+    assert standby.wait(LIMIT_S) == 0
+
+
 def test_shutdown_of_a_standby_node(start):
     large = start()
     standby = large.standbys[0]

@@ -1,7 +1,9 @@
 """A member's part in a restart or reinitialization that an operator has requested."""
 
+from appliance.cluster.commands import AdvanceOperation
 from appliance.cluster.config import Policy
-from appliance.cluster.records import NOTHING, OperationKind
+from appliance.cluster.operations import prepares_restart
+from appliance.cluster.records import NOTHING, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
 from appliance.ha.agent.startup import origin
@@ -20,12 +22,20 @@ def restart(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     operation, step = found
     if step.by_switchover or state.election is not None:
         return None
-    if is_writable(seen) and may_resume(state, seen) is None:
+    held, name = may_resume(state, seen), seen.me.name
+    if is_writable(seen) and held is None:
         return None
-    if is_writable(seen) and seen.stopping_s is None and is_checkpointed(seen, operation.id):
+    if held is not None and held.epoch > operation.epoch and seen.stopping_s is None:
+        reason = f"{name} was elected primary, so it was not restarted; run `appliance restart {name} --rolling`"
+        return Decision(reason, (Propose(AdvanceOperation(operation.id, Phase.FAILED, seen.wall_time, reason)),))
+    undecided = seen.stopping_s is None and operation.phase is not Phase.STOPPING
+    if is_writable(seen) and undecided and is_checkpointed(seen, operation.id):
         estimate = seen.stop_estimate if seen.checkpointed_operation == operation.id else None
         if (refusal := refuse_restart(operation, estimate)) is not None:
             return Decision(refusal.detail, (Propose(refusal),))
+        if prepares_restart(state, operation):  # the log decides between this and a cancellation
+            stops = AdvanceOperation(operation.id, Phase.STOPPING, seen.wall_time, f"stopping the primary {name}")
+            return Decision(stops.detail, (Propose(stops),))
     return stop_after_checkpoints(state, seen, policy, f"{operation.kind} {operation.id}", operation.id)
 
 

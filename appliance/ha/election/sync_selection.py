@@ -65,7 +65,7 @@ def wanted_now(
     there = [s for s in standbys if s is not None and _stays(s, policy, leader.away_s)]
     near = _near(there, policy.maximum_lag_on_syncnode_bytes)
     elsewhere = [s for s in near if relay(state, heard, policy, s.member.name)]
-    stopping = [s for s in near if s.member.name in state.about_to_stop]
+    stopping = [s for s in near if s.member.name in state.about_to_stop or heard[s.member.name].report.ending]
     near, own = _without(stopping, _without(elsewhere, near, policy), policy), state.members.get(held.node)
     for unfit in ([s for s in near if s.full], [s for s in near if s.slow]):
         fit = _without(unfit, near, policy)
@@ -127,7 +127,8 @@ def _standby(
     seen = reports.get(member.name)
     if seen is None or seen.age_s > policy.failure_timeout_s or not seen.report.running or seen.report.starting:
         return None
-    if seen.report.wants_rebuild or seen.report.ending or seen.report.incarnation != member.incarnation:
+    ends = seen.report.ending and not (seen.report.prepares_end and member.name in newest.members)
+    if seen.report.wants_rebuild or ends or seen.report.incarnation != member.incarnation:
         return None
     # A walsender under the name of a standby that does not stream serves a copy of it (R7b).
     if max(stalled_s(seen.report.storage), seen.report.silent_s, seen.report.unstreamed_s) > policy.failure_timeout_s:

@@ -76,3 +76,5 @@ class StopEstimate:
     """the checkpoints before the stop, during which clients still write"""
     shutdown_s: float
     """the shutdown after those checkpoints"""
+    unlogged_s: float = 0.0
+    """the part of the shutdown that unlogged relations take if they are dirty"""

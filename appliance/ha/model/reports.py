@@ -163,6 +163,8 @@ class Report:
     """None: no watchdog is configured"""
     ending: bool = False
     """the node is about to stop together with its PostgreSQL, so it must be neither synchronous standby nor primary"""
+    prepares_end: bool = False
+    """despite `ending`, it can remain a synchronous standby: its restartpoints are still running"""
     restarting: bool = False
     """the node process was asked to stop and leaves PostgreSQL running for the next one, which usually follows"""
     refuses: str = ""

@@ -32,7 +32,8 @@ def stop_check(
         return Check("operation.stop", "", not max_stop_s, f"the length of the write stop is unknown: {why}{remedy}")
     stop_s = round(_FIXED_S + estimate.shutdown_s + replay_s, 1)
     fits = not max_stop_s or stop_s <= max_stop_s
-    parts = f"shutdown {estimate.shutdown_s:.1f} s, replay {replay_s:.1f} s"
+    unlogged = f" including up to {estimate.unlogged_s:.1f} s for unlogged tables" if estimate.unlogged_s else ""
+    parts = f"shutdown {estimate.shutdown_s:.1f} s{unlogged}, replay {replay_s:.1f} s"
     before = f", after {estimate.checkpoints_s:.0f} s of checkpoints" if estimate.checkpoints_s >= 1 else ""
     remedy = "" if fits else f"; reduce the write load, or raise --max-stop, which is {max_stop_s:g} s"
     return Check("operation.stop", "", fits, f"writes stop for about {stop_s:g} s ({parts}){before}{remedy}")

@@ -163,6 +163,9 @@ class ControlLoop:
         self._removed_by: tuple[str, ...] = ()
         self.ending = False
         """the whole node is shutting down; included in every report"""
+        self.prepares_end = False
+        self.on_renewal: Callable[[NodeSnapshot], None] = lambda _: None
+        """receives the last snapshot with a lease that was renewed during an iteration"""
         self.final_rule: Rule = lambda *_: None
         """in the node's shutdown, it comes before all other rules"""
         self.restarting = False
@@ -241,7 +244,13 @@ class ControlLoop:
         restarting = self.restarting or behind(view.state, seen) is not None
         measured = vitals(view.index, view.state, self._observer.answer)
         made = replace(made, alerts=(*made.alerts, *alerts)) if (alerts := self.defects.alerts) else made
-        self._report = replace(self._amend(made), ending=self.ending, restarting=restarting, vitals=measured)
+        self._report = replace(
+            self._amend(made),
+            ending=self.ending,
+            prepares_end=self.prepares_end,
+            restarting=restarting,
+            vitals=measured,
+        )
         self._reporter.tell(self._report, policy.renew_interval_s)
         return self._report
 
@@ -302,10 +311,18 @@ class ControlLoop:
 
         No other member may start accepting writes before this PostgreSQL is down (R10).
         """
-        if self._report is not None:
-            policy = self._policies.of(self._replica.view().state)
-            self._keeper.hear_leader(policy)
-            self._reporter.tell(self._report, policy.renew_interval_s)
+        report, last = self._report, self._shown
+        if report is None:
+            return
+        policy = self._policies.of(self._replica.view().state)
+        confirmed = self._keeper.hear_leader(policy)
+        if last is not None and report.in_recovery is False:
+            if confirmed is not None:
+                self.on_renewal(renewed(last, self._keeper.seen(last.taken_s), self._heard(last.state, last.taken_s)))
+            if boottime_s() - last.taken_s > policy.failure_timeout_s / 2:
+                # As after a missed poll. By the old positions, the Raft leader would take all standbys for stalled.
+                report = replace(report, in_recovery=None)
+        self._reporter.tell(report, policy.renew_interval_s)
 
     @property
     def snapshot(self) -> NodeSnapshot | None:

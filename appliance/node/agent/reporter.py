@@ -187,6 +187,7 @@ def _urgent_fields(report: Report) -> tuple[object, ...]:
         report.checkpointed_operation,
         report.directory,
         report.ending,
+        report.prepares_end,
         report.restarting,
         report.not_promotable,
         report.replay_pending,

@@ -57,6 +57,7 @@ class Result:
     """the subjects of the faults that have made statements fail for some time"""
     problem: str = ""
     """why a check could not run"""
+    unlogged_bytes: int = 0
 
 
 class Checker:
@@ -199,7 +200,8 @@ class Checker:
         earlier, latest = self._connections[0], self._connections[-1]
         alerts = (*self._alerts, *([latest] if earlier and latest else []))
         lasting = frozenset(f.subject for f in faults if f.blocks and ages_s[f.subject] >= _LASTING_S)
-        return Result(self._server.pid, health, alerts, self._logins.failed, lasting, "" if complete else self._problem)
+        problem, unlogged = "" if complete else self._problem, sum(each.unlogged_bytes for each in self._found.values())
+        return Result(self._server.pid, health, alerts, self._logins.failed, lasting, problem, unlogged)
 
     def _host_faults(self, *, complete: bool) -> Iterator[Fault]:
         server, facts, databases = self._server, self._facts, self._found.values()

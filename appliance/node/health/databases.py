@@ -15,16 +15,23 @@ GONE = ("3D000", "55000")
 """Also the errors of a database that was just dropped, renamed or closed."""
 _NO_LOCALE = ("22023", "0A000")
 _NEEDS = f"""
-WITH here AS (SELECT oid, to_jsonb(d) AS d FROM pg_database AS d WHERE datname = current_database()),
+WITH RECURSIVE
+here AS (SELECT oid, to_jsonb(d) AS d FROM pg_database AS d WHERE datname = current_database()),
 sorted AS (
   SELECT id, count(*) AS count, (array_agg(relation ORDER BY relation))[:5]::regclass[] AS first FROM (
     SELECT indexrelid, unnest(indcollation) FROM pg_index WHERE indexrelid >= 16384
     UNION SELECT partrelid, unnest(partcollation) FROM pg_partitioned_table WHERE partstrat = 'r'
   ) AS keys (relation, id) WHERE id <> 0 GROUP BY id
+), unlogged (path, segment, size) AS (  -- pg_relation_size() would wait for locks
+  SELECT pg_relation_filepath(oid), 1, (pg_stat_file(pg_relation_filepath(oid), true)).size FROM pg_class
+    WHERE oid >= 16384 AND relpersistence = 'u' AND NOT (SELECT pg_is_in_recovery())
+  UNION ALL
+  SELECT path, segment + 1, (pg_stat_file(path || '.' || segment, true)).size FROM unlogged WHERE size >= 1 << 30
 )
 SELECT json_build_object(
   'encoding', getdatabaseencoding(),
   'scanned', pg_relation_size('pg_index'),
+  'unlogged', (SELECT coalesce(sum(size), 0) FROM unlogged),
   'rebuilt', current_setting('{REBUILT_FOR}', true),
   'quoted', quote_ident(current_database()),
   'collations', ARRAY(
@@ -94,6 +101,7 @@ class Database:
     """each with the functions that it must have"""
     search_files: frozenset[str] = frozenset()
     scanned_bytes: int = 0
+    unlogged_bytes: int = 0
 
 
 def unusable(name: str, error: PostgresError) -> Fault | None:
@@ -128,7 +136,7 @@ def examine(logins: Logins, name: str) -> Database:
         for option, value in re.findall(r"(\w+)\"? *= *'?(\w+)", options or "")
         if option.lower() in _SUFFIXES
     )
-    return Database(tuple(faults), tuple(orders), libraries, files, needs["scanned"])
+    return Database(tuple(faults), tuple(orders), libraries, files, needs["scanned"], needs["unlogged"])
 
 
 def _sort_order(ask: Ask, collation: dict[str, Any], needs: dict[str, Any]) -> list[SortOrder]:

@@ -37,6 +37,10 @@ class HealthWatch:
         """The faults that it had when an operation named it as the next primary."""
         self.alerts: tuple[Alert, ...] = ()
 
+    @property
+    def unlogged_bytes(self) -> int:
+        return self._checker.result.unlogged_bytes
+
     def observe(
         self,
         seen: Observation,

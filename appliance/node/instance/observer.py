@@ -293,6 +293,7 @@ class Observer:
         if self.health is not None:
             major = self._local.binaries.major if self.answer is not None or self._local.monitor.refusal else 0
             seen = self.health.observe(seen, state, policy, reports, self._pid, major)
+            seen = self._estimator.with_unlogged(seen, self.health.unlogged_bytes)
         self._local.admits, self._local.configuration.failed_start = admits(state, seen), seen.failed_start
         self._local.standby_admits = standby_admits(state, seen)
         seen = self._with_settings(seen, state, policy)

@@ -30,6 +30,7 @@ LOOK_S = 2.0
 SETTLE_S = 0.5
 """Time for PgBouncer to open its server connections after a command that closed them."""
 _UNLIMITED = "SET query_wait_timeout = 0"
+_DEFAULT_WAIT_S = 120
 _LOGINS = """
 SELECT rolname, rolpassword FROM pg_authid
 WHERE rolcanlogin AND NOT (rolsuper OR rolreplication) AND rolname <> $1 AND rolname !~ '[\\n\\r]'
@@ -65,6 +66,7 @@ class Pooler:
         self._unlimited = False
         """`query_wait_timeout` is off until the waiting clients have been served."""
         self._deadline: subprocess.Popen[bytes] | None = None
+        self._deadline_s = self._progress_s = 0.0
         self.problem = ""
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for name in (DATABASES, USERS, LISTEN):  # PgBouncer does not start without them
@@ -102,6 +104,21 @@ class Pooler:
                 return str(error)
             return ""
 
+    def note_progress(self) -> None:
+        """Count `pause_timeout` from now, unless the operator has set it."""
+        if "pause_timeout" not in self._section.model_fields_set:
+            self._progress_s = time.monotonic()
+
+    def _extend_pause(self) -> None:
+        until_s = self._progress_s + self._section.pause_timeout
+        if not self.paused or until_s < self._deadline_s + LOOK_S:
+            return
+        self._set_deadline(until_s - time.monotonic())
+        settings = {name: value for name, value, *_ in self._console.run("SHOW CONFIG")}
+        if float(settings["query_wait_timeout"] or 0) == _DEFAULT_WAIT_S:
+            self._unlimited = True
+            self._console.run(_UNLIMITED)
+
     def allow_resume(self) -> None:
         """End the pause as soon as there is a destination, even in the same epoch."""
         self._paused_epoch = 0
@@ -109,16 +126,16 @@ class Pooler:
 
     def _set_deadline(self, seconds: float) -> None:
         """Schedule RESUME before pausing. A separate process sends it, so it also works if the node process dies."""
-        self._drop_deadline()
         script = f'sleep {seconds}; exec "$0" -Xq "$1" -c RESUME >/dev/null 2>&1'
-        self._deadline = subprocess.Popen(
-            ["sh", "-c", script, self.psql, self._console.conninfo], start_new_session=True
-        )
+        timer = subprocess.Popen(["sh", "-c", script, self.psql, self._console.conninfo], start_new_session=True)
+        self._drop_deadline(timer)
+        self._deadline_s = time.monotonic() + seconds
 
-    def _drop_deadline(self) -> None:
-        if self._deadline is not None and self.paused:
-            os.killpg(self._deadline.pid, signal.SIGKILL)
-            self._deadline.wait()
+    def _drop_deadline(self, successor: subprocess.Popen[bytes] | None = None) -> None:
+        timer, self._deadline = self._deadline, successor
+        if timer is not None and timer.poll() is None:
+            os.killpg(timer.pid, signal.SIGKILL)
+            timer.wait()
 
     def _work(self) -> None:
         while True:
@@ -143,6 +160,7 @@ class Pooler:
                         self._end_abandoned_pause(self._console.databases())
                 elif wanted.epoch > self._paused_epoch or not self.paused:
                     self._point_at(wanted, settings_version)
+                self._extend_pause()
             self.problem = ""
         except (PostgresError, OSError) as error:
             self.problem = f"cannot configure PgBouncer: {' '.join(str(error).split())}"
@@ -265,7 +283,7 @@ class Pooler:
     def _resume(self) -> None:
         self._console.resume()
         self._drop_deadline()
-        self._deadline = self._blocked_since_s = None
+        self._blocked_since_s = None
         self._settled_s = time.monotonic() + SETTLE_S
 
 

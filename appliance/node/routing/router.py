@@ -74,6 +74,8 @@ class Router:
                         self._pooler.allow_resume()
                     self._restarting = restarting
                     self._restart_changed.notify_all()
+            if self._pooler.paused and targets.primary_progresses(present):
+                self._pooler.note_progress()
             cut_off = targets.is_cut_off(present, now_s - self._began_s)
             self._pooler.follow(
                 targets.NOWHERE if cut_off else targets.destination(present), targets.settings_version(present)

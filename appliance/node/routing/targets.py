@@ -5,6 +5,7 @@ from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
 from appliance.frozen import frozen
+from appliance.ha.model.activity import Work, progresses
 from appliance.status.current import CurrentStatus
 
 
@@ -80,6 +81,13 @@ def destination(present: CurrentStatus) -> Destination | None:
     if seen is None or seen.report.in_recovery is not False or seen.report.timeline != held.timeline:
         return None
     return None if seen.report.gate else Destination(held.epoch, state.members[held.node].postgres)
+
+
+def primary_progresses(present: CurrentStatus) -> bool:
+    """Return whether the shutdown, start or promotion of the primary makes progress."""
+    seen = present.heard().get(present.state.primary or "")
+    activity = seen.report.activity if seen is not None else None
+    return activity is not None and activity.work is not Work.CHECKPOINT and progresses(activity)
 
 
 def settings_version(present: CurrentStatus) -> str:

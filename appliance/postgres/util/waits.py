@@ -45,6 +45,9 @@ def run_blocking(work: Callable[[], None]) -> None:
         except Exception as error:  # noqa: BLE001
             done.set_exception(error)
 
-    threading.Thread(target=run, name="disk", daemon=True).start()
+    try:
+        threading.Thread(target=run, name="disk", daemon=True).start()
+    except RuntimeError:  # out of threads
+        return work()
     wait_until(lambda seconds: wait([done], seconds).done, math.inf)
     return done.result()

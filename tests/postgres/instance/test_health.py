@@ -1,5 +1,6 @@
 """The health checks against one real server, on a virtual clock."""
 
+import os
 import shutil
 from contextlib import ExitStack, suppress
 from dataclasses import replace
@@ -189,3 +190,13 @@ def test_a_database_with_many_indexes_is_checked_less_often(checks):
     checks.restart_server(log_connections="on")
     assert (checks.after(240), checks.result.health.checked) == ({}, True)
     assert 4 <= (checks.member.root / "log").read_text().count("database=shop") <= 14
+
+
+def test_unlogged_tables_are_measured_across_segments_and_despite_locks(checks):
+    with checks.session("postgres") as session:
+        session.execute("CREATE UNLOGGED TABLE public.staging (n int); COMMIT; BEGIN; LOCK public.staging")
+        file = checks.member.data_dir / session.execute("SELECT pg_relation_filepath('public.staging')").fetchone()[0]
+        os.truncate(file, 1 << 30)
+        file.with_suffix(".1").write_bytes(bytes(8192))
+        checks.after(1)
+    assert checks.result.unlogged_bytes == (1 << 30) + 8192

@@ -269,3 +269,20 @@ def test_a_slow_reload_is_awaited_and_not_started_over(site):
         Timer(1.5 * console.COMMAND_LIMIT_S, site.bouncer.send, [signal.SIGCONT]).start()
         site.pooler._reload(target := ("127.0.0.1", site.server.port))
         assert site.pooler._console.default_target() == target
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_set", [False, True])
+def test_progress_extends_only_the_default_pause_timeout(site, monkeypatch, is_set):
+    def wait_limit_s():
+        return next(float(row[1]) for row in site.command("SHOW CONFIG") if row[0] == "query_wait_timeout")
+
+    monkeypatch.setattr("appliance.node.routing.pooler.LOOK_S", 0.2)
+    if not is_set:
+        site.config.pgbouncer.model_fields_set.remove("pause_timeout")
+    assert site.pooler.pause(1) == ""
+    until_s = time.monotonic() + 2 * PAUSE_TIMEOUT_S
+    site.until(lambda: site.pooler.note_progress() or time.monotonic() > until_s, "the timeout has passed")
+    assert (site.pooler.paused, wait_limit_s()) == ((False, 120) if is_set else (True, 0))
+    site.recovers()
+    site.until(lambda: wait_limit_s() == 120, "PgBouncer's own limit is back")

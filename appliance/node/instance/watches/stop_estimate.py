@@ -4,11 +4,13 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from appliance.frozen import replace
 from appliance.ha.model.activity import SHORT_CHECKPOINT_S, SHRINKS_BELOW, Activity, StopEstimate, Work
-from appliance.ha.model.observation import InstanceSeen
+from appliance.ha.model.observation import InstanceSeen, Observation
 
 _WINDOW_S = 10.0
 _SECTOR_BYTES = 512
+_UNMEASURED_BYTES_PER_S = 100e6
 
 
 class StopEstimator:
@@ -18,7 +20,7 @@ class StopEstimator:
         self._data_dir = data_dir
         self._checkpoint_rate = self._disk_rate = self._wal_rate = 0.0
         """in bytes per second; 0: unknown"""
-        self._window = (0.0, 0)
+        self._window, self._buffer_bytes = (0.0, 0), 0
         self.dirty_bytes: int | None = None
         """A page's first change after a checkpoint is logged in full, so that WAL approximates the dirty buffers."""
 
@@ -29,6 +31,7 @@ class StopEstimator:
             self._checkpoint_rate = activity.done_bytes / activity.seconds
         if instance is None:
             return None
+        self._buffer_bytes = buffer_bytes
         self.dirty_bytes = max(0, min(buffer_bytes, instance.lsn - instance.redo_lsn))
         began_s, lsn = self._window
         if now_s - began_s > _WINDOW_S:
@@ -41,6 +44,14 @@ class StopEstimator:
             next_s = min(buffer_bytes / rate, first_s * shrinks)
             return StopEstimate(round(first_s + next_s, 1), round(next_s, 1))
         return StopEstimate(round(first_s / (1 - shrinks), 1), round(min(first_s, SHORT_CHECKPOINT_S) * shrinks, 1))
+
+    def with_unlogged(self, seen: Observation, size_bytes: int) -> Observation:
+        """Add unlogged relations, which CHECKPOINT skips. Only an extension could tell how much of them is dirty."""
+        if not size_bytes or (known := seen.stop_estimate) is None:
+            return seen
+        rate = self._checkpoint_rate or self._disk_rate or _UNMEASURED_BYTES_PER_S
+        more_s = round(min(size_bytes, self._buffer_bytes) / rate, 1)
+        return replace(seen, stop_estimate=StopEstimate(known.checkpoints_s, known.shutdown_s + more_s, more_s))
 
 
 def _disk_rate(path: Path) -> float:

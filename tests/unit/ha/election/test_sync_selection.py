@@ -267,3 +267,11 @@ def test_r7a_a_new_primary_waits_for_the_others_that_voted():
     assert wanted_next(synchronous(sync(1, "pg2")), strict, "pg2", ["pg2"]) == BLOCKED
     assert wanted_next(present, Policy(synchronous_mode="off", fencing="lease"), "pg2", ["pg2"]) == ASYNCHRONOUS
     assert wanted_next(tagged(pg3={"nosync": True}), QUORUM, "pg2", ["pg2", "pg3"]) == SyncSet()
+
+
+def test_a_standby_that_shuts_down_stays_during_its_restartpoints_if_it_is_needed():
+    prepares = heard(report("pg2", ending=True, prepares_end=True))
+    alone = streaming("pg2") | prepares
+    assert wanted(synchronous(sync(1, "pg2")), alone) == one("pg2")
+    assert wanted(synchronous(sync(0)), alone) == SyncSet()
+    assert wanted(reports=streaming("pg2", "pg3") | prepares) == one("pg3")

@@ -5,7 +5,15 @@ from dataclasses import replace
 import pytest
 
 from appliance.cluster.apply import apply
-from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginStep, ChangeSync, EndStep, StartOperation
+from appliance.cluster.commands import (
+    AdvanceOperation,
+    BeginScheduled,
+    BeginStep,
+    CancelOperation,
+    ChangeSync,
+    EndStep,
+    StartOperation,
+)
 from appliance.cluster.records import OperationKind, Phase, RestartWish
 from appliance.cluster.values import Rest, SyncSet
 from appliance.features.reload.rules import RELOAD_LIMIT_S
@@ -355,3 +363,25 @@ def test_a_rolling_restart_does_not_wait_for_ever_after_a_switchover(reason, det
     present = replace(present, operations=(restart, replace(move, phase=Phase.DONE, reason=reason)))
     command, _ = proposed(after_waiting(present, OLD))
     assert (command.phase, detail in command.detail) == (Phase.FAILED, True)
+
+
+def test_a_primary_stops_only_once_its_restart_can_no_longer_be_cancelled():
+    present, cancel = turn(OperationKind.RESTART, "pg1", before=state(format=4)), CancelOperation("r1", "anna", AT)
+    ready = primary(postmaster=PostmasterSeen(9e4, "old"), checkpointed_operation="r1")
+    (proposal,) = decide(present, ready, POLICY).actions
+    stopping, cancelled = asked(proposal.command, present), asked(cancel, present)
+
+    assert decide(stopping, ready, POLICY).actions == (StopPostgres(StopMode.FAST),)
+    assert apply(stopping, cancel).refused.startswith("operation.too_late")
+    assert decide(cancelled, ready, POLICY).actions == ()
+    assert apply(cancelled, proposal.command).refused.startswith("operation.ended")
+    assert apply(replace(present, format=3), cancel).refused.startswith("operation.too_late")
+
+
+def test_a_member_that_was_elected_after_the_request_is_not_restarted():
+    present = asked(BeginStep("r1", "pg1", "old", AT), asked(replace(RESTART, epoch=3, members=("pg1",))))
+
+    (proposal,) = decide(present, primary(postmaster=PostmasterSeen(9e4, "old")), POLICY).actions
+
+    assert asked(proposal.command, present).operations[-1].phase is Phase.FAILED
+    assert decide(present, primary(postmaster=PostmasterSeen(9, "new")), POLICY).actions == ()

@@ -5,6 +5,7 @@ import threading
 import time
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,6 +14,8 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.config.sections import NO_WATCHDOG
 from appliance.guard.client import SILENCE_LIMIT_S, Deadline
+from appliance.ha.election.sync_selection import wanted_now
+from appliance.ha.model.reports import LeaderSeen
 from appliance.node.agent import loop as loop_module
 from appliance.node.agent import reporter as reporter_module
 from appliance.node.agent.executor import Executor
@@ -23,8 +26,9 @@ from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.leader.coordinator import Coordinator
 from appliance.node.runtime.local_state import NotesFile
 from appliance.node.runtime.rpc import ReportAnswer
-from appliance.postgres.util.waits import run_blocking
-from tests.unit.cluster.building import state
+from appliance.postgres.util.waits import run_blocking, while_waiting
+from appliance.status.current import CurrentStatus
+from tests.unit.cluster.building import state, synchronous
 from tests.unit.ha.building import ALL, heard, instance, primary, report
 from tests.unit.node.building import POSTMASTER, STATUS, Clock, Consensus, Guard, Said
 
@@ -149,6 +153,28 @@ def test_r3_a_primary_renews_for_one_ttl_while_it_waits_for_its_disk(node, waite
     node.seen = primary(instance=instance(primary=True, slots=frozenset()))
     node.loop.step()
     assert results[0] is renews
+
+
+def test_a_waiting_primary_keeps_its_address_and_its_synchronous_standbys(node):
+    node.renewed_once()
+    snapshots, reports = [], []
+    node.loop.on_renewal = snapshots.append
+    for _ in range(8):
+        node.confirm(late_s=POLICY.renew_interval_s)
+        node.loop.keep_lease()
+    node.loop._reporter.tell = lambda report, _: reports.append(report)
+    node.loop.keep_lease()
+
+    assert CurrentStatus.at(snapshots[-1], node.clock.now_s).lease_left_s > POLICY.lease_s - POLICY.failure_timeout_s
+    leader = LeaderSeen(9.0, None, away_s={"pg2": 4.0, "pg3": 4.0})
+    assert wanted_now(synchronous(), Policy(), ALL | heard(*reports), leader) is None
+
+
+def test_a_primary_writes_its_files_when_no_thread_can_start(monkeypatch, tmp_path):
+    monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError))
+    with while_waiting(lambda: None):
+        run_blocking((tmp_path / "file").touch)
+    assert (tmp_path / "file").exists()
 
 
 def test_r3_a_round_that_makes_slots_slowly_asks_for_its_renewal_in_between(node):
