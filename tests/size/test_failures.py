@@ -54,7 +54,7 @@ def test_a_large_first_checkpoint_is_hurried_for_the_rewind(start, crashes):
     time.sleep(PROTECTED_WITHIN_S)
     assert new.order("SELECT timeline_id FROM pg_control_checkpoint()") == [(1,)]
     if crashes:
-        new.lose_host()
+        new.lose_host_diverged()
         new.start()
     large.primary.start()
     large.finish(crashed=[large.primary, *[new] * crashes])

@@ -55,7 +55,7 @@ def test_pooled_clients_wait_for_a_slow_shutdown(start):
         large = start(cluster)
         dsns = [make_conninfo(cluster.dsn([large.primary]), port=port) for port in ports]
         large.wait(lambda: [psycopg.connect(dsn).close() for dsn in dsns], "they accept clients")
-        sessions = [stack.enter_context(psycopg.connect(dsn, autocommit=True)) for dsn in dsns]
+        sessions = [stack.enter_context(psycopg.connect(dsn, autocommit=True, prepare_threshold=None)) for dsn in dsns]
         threads = stack.enter_context(ThreadPoolExecutor())
         for words in (("restart", "n1"), ("switchover",)):
             large.slow_down(Delay.SHUTDOWN, large.primary)

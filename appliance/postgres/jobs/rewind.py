@@ -43,6 +43,7 @@ _RESTARTPOINT_WAIT_S = 60.0
 _ASK_LIMIT_S = 5.0
 _POLL_S = 0.1
 _IN_PLACE_TABLESPACES_SINCE = 17
+_READS_RECOVERY_TIMELINE_SINCE = 16
 _SOURCE_TIMELINE = """
 SELECT timeline_id, NOT pg_is_in_recovery() AND (pg_stat_file('pg_wal/{:08X}.history', true)).size IS NOT NULL
 FROM pg_control_checkpoint()
@@ -134,7 +135,7 @@ def _discard_diverged(
         progress.note(kept.report)
     watch = _Watch(progress)
     try:
-        if not control.cleanly_shut_down:
+        if not control.cleanly_shut_down or _lacks_checkpoint(spec, control, timeline):
             progress.phase("crash recovery")
             if not end_is_known:  # its checkpoint may land before the fork, which a later attempt would miss (R15)
                 _mark(data_dir)
@@ -154,6 +155,18 @@ def _discard_diverged(
             progress.note("this version of pg_rewind does not list what it copies, so no page was checked")
     elif not control.cleanly_shut_down:  # crash recovery has written a record that the source cannot have
         raise RewindError(PostgresError(_LOST_WAL), needs_clone=True)
+
+
+def _lacks_checkpoint(spec: Rewind, control: ControlData, source_timeline: int) -> bool:
+    """Return whether a standby has diverged on a timeline before that had a checkpoint. Crash recovery writes one.
+
+    Older versions of pg_rewind would read its WAL on the timeline of the last checkpoint, and fail.
+    """
+    own = control.newest_timeline
+    if spec.binaries.major >= _READS_RECOVERY_TIMELINE_SINCE or own in {control.timeline, source_timeline}:
+        return False
+    history = without_empty(_source_history(spec, source_timeline))
+    return bool(history) and all(each.switch_lsn < control.min_recovery_lsn for each in history if each.timeline == own)
 
 
 def _recover(spec: Rewind, data_dir: Path) -> None:

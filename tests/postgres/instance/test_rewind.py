@@ -258,6 +258,28 @@ def test_a_standby_that_got_more_than_the_new_primary_rejoins(pair, member):
     rejoins(ahead, behind)
 
 
+@pytest.mark.slow
+def test_a_member_that_diverged_before_the_first_checkpoint_of_its_timeline_rejoins(pair, member):
+    (first, second), third = pair, member("pg3")
+    assert third.clone(first).ok
+    first.sql("CREATE TABLE public.dirty AS SELECT generate_series(1, 200000)")  # the checkpoint is spread
+    second.caught_up(first)
+    first.crash()
+    second.promote(2)
+    third.follow(second)
+    third.start(standby=True)
+    failed_over(second, third)
+    second.crash()
+    second.follow(None)
+    second.start(standby=True)
+    second.until(lambda _: second.value("SELECT to_regclass('public.lost')"))
+    assert second.seen().checkpoint_timeline == 1
+    second.stop()
+    job = second.rewind(third, 3)
+    assert job.ok, job
+    rejoins(second, third)
+
+
 def test_nothing_is_rewound_where_nothing_diverged(pair):
     primary, standby = pair
     primary.sql("CREATE TABLE public.kept AS SELECT 1 AS id")
