@@ -22,6 +22,7 @@ from appliance.node.leader.coordinator import BARRIER_LIMIT_S, Coordinator
 from appliance.node.leader.request_handler import RequestHandler
 from appliance.node.membership.join_server import JoinServer
 from appliance.node.runtime.clock import boottime_s
+from appliance.node.runtime.cluster_access import await_answer
 from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.rpc import (
     Admit,
@@ -315,7 +316,9 @@ class NodeGateway:
             return f"the values of bootstrap.config.postgresql.parameters could not be checked: {error}"
 
     def _ask(self, leader: str, request: OperatorRequest, limit_s: float) -> OperatorAnswer:
-        answer = decode(self._replica.request(leader, encode(request), limit_s).result())
+        asked = self._replica.request(leader, encode(request), limit_s)
+        await_answer(self._replica, leader, asked)
+        answer = decode(asked.result())
         if not isinstance(answer, OperatorAnswer):
             raise MessageError(f"unexpected {type(answer).__name__} response to an operator request")
         return answer

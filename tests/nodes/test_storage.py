@@ -10,6 +10,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from appliance.postgres.util.files import RESERVE_NAME
 from tests.harness.cluster import TTL_S, Cluster
 from tests.harness.disk import Disk
 from tests.harness.ledger import Ledger, expect_same_everywhere
@@ -257,6 +258,37 @@ def test_the_only_copy_recovers_from_a_full_disk_with_its_reserve():
         drop = "BEGIN READ WRITE; DROP TABLE IF EXISTS ballast; COMMIT"
         cluster.wait_until(lambda: node.logged("postgres.crashed"), 30, "the WAL has found no space")
         cluster.wait_until(lambda: node.sql(drop) is not None, 60, "space can be freed")
+
+
+@pytest.mark.timeout(180)
+def test_a_standby_with_a_full_disk_uses_its_reserve_and_then_waits_for_space():
+    cluster = Cluster(on_disk=True)
+    node = cluster["n3"]
+    disk = Disk(node.directory / "disk", DISK_MIB)
+    node.data_dir = disk.place / "data"
+    node.config["postgresql"]["data_dir"] = str(node.data_dir)
+    reserve = node.data_dir / "pg_wal" / RESERVE_NAME
+    with cluster:
+        primary = cluster.up().primary()
+        cluster.wait_until(reserve.exists, 30, "the reserve is set aside")
+        disk.fill()
+        primary.order("CREATE TABLE ballast (t text) WITH (fillfactor = 10)")
+        primary.order("INSERT INTO ballast SELECT repeat('x', 500) FROM generate_series(1, 12000)")
+
+        def waits():
+            return (
+                not reserve.exists()
+                and disk.free_mib < 16
+                and "PostgreSQL then starts" in str(primary.view()["problems"])
+            )
+
+        cluster.wait_until(waits, 60, "status says what to do")
+        time.sleep(3)
+        log = (node.directory / "postgres.log").read_text()
+        time.sleep(7)  # longer than any pause between two starts
+        assert (waits(), (node.directory / "postgres.log").read_text()) == (True, log)
+        (disk.place / "filling").unlink()
+        cluster.wait_until(lambda: node.order("SELECT count(*) FROM ballast") == [(12000,)], 60, "it catches up")
 
 
 @contextmanager

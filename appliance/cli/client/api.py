@@ -5,7 +5,8 @@ A change that may have reached one node is never sent to another. Its outcome is
 
 import os
 import ssl
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Literal
 
@@ -22,6 +23,7 @@ CHANGE_LIMIT_S = 25.0
 """The API answers a change within about 8 s, or within 23 s if it changes PostgreSQL parameters."""
 REPOSITORY_LIMIT_S = 200.0
 """For requests that list the backup repository. The node waits for 185 s."""
+_PING_S = 60.0
 QUICK_LIMIT_S = 0.5
 AWAKE_LIMIT_S = 1.0
 """The timeout for /liveness, which a node answers from memory."""
@@ -118,7 +120,10 @@ class Client:
                 failures.append(_failure(endpoint, error))
                 continue
             try:
-                answer = call(endpoint, method, target, limit_s, sent, idempotency_key=operation, if_match=based_on)
+                send = partial(
+                    call, endpoint, method, target, limit_s, sent, idempotency_key=operation, if_match=based_on
+                )
+                answer = _while_awake(endpoint, send) if limit_s > REPOSITORY_LIMIT_S else send()
             except NoAnswerError as error:
                 if error.sent and not dry_run:
                     raise unknown(operation, f"{endpoint.shown} did not answer: {error}") from None
@@ -159,6 +164,19 @@ def quick_view() -> list[str]:
         return [member["name"] for member in answer.body["members"]]
     except (CommandError, NoAnswerError, KeyError, TypeError):
         return []
+
+
+def _while_awake(endpoint: Endpoint, send: Callable[[], Answer]) -> Answer:
+    from appliance.cli.client.long_request import watched  # slow to import
+
+    def ping() -> None:
+        try:
+            call(endpoint, "GET", "/liveness", limit_s=_PING_S)
+        except NoAnswerError as error:
+            error.sent = True  # the change was
+            raise
+
+    return watched(send, ping, _PING_S)
 
 
 def _applied_index(view: Answer) -> int:

@@ -16,7 +16,7 @@ from appliance.features.citus.text import group_table, job_line
 from appliance.ha.model.citus import JOB_ENDED
 from appliance.words import escaped
 
-_REQUEST_LIMIT_S = 80.0
+_REQUEST_LIMIT_S = 7 * 86400.0
 _POLL_S = 0.5
 _CONTINUES = "it continues; see `appliance citus status`"
 

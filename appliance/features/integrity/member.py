@@ -27,9 +27,11 @@ from appliance.postgres.jobs.runner import Job
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.files import read_text
+from appliance.postgres.util.stall import Stall
 
 MODULE = "appliance.features.integrity.task"
 _QUERY_LIMIT_S = 10.0
+_STALL_S = 3600.0
 _SPARE_BYTES = 1 << 30
 _POSITION = """
     SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END, redo_lsn,
@@ -67,6 +69,7 @@ class Member:
         self.directory.mkdir(mode=0o700, exist_ok=True)
         self._lock = threading.Lock()
         self._job: tuple[messages.RunPageJob, Job] | None = None
+        self._stall = Stall(limit_s=_STALL_S)
 
     def stop(self) -> None:
         with self._lock:
@@ -137,7 +140,10 @@ class Member:
                 "conninfo": self._server(False).conninfo,
             }
             self._job = question, Job.launch(question.kind, MODULE, json.dumps(spec), self._state_dir / "integrity/job")
+            self._stall.reset()
         seen = self._job[1].look()
+        if seen.running and question.kind != "amcheck" and not self._stall.progresses(self._job[1].pid):
+            return PageAnswer(f"the {question.kind} job has made {self._stall.problem}")  # amcheck has its own limit
         if seen.error:
             return PageAnswer(seen.error)
         answer = PageAnswer(

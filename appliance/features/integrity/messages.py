@@ -17,6 +17,11 @@ class AskPosition:
     of_copy: bool = False
     """ask the open copy of a backup on that host instead, here and below"""
 
+    @property
+    def ping(self) -> "AskPosition":
+        """Asked during a long checkpoint. It gets no answer either if the member's thread hangs on a disk."""
+        return AskPosition(of_copy=self.of_copy)
+
 
 @frozen
 class RunPageJob:

@@ -2,7 +2,6 @@
 
 import json
 import secrets
-import time
 from collections.abc import Collection, Iterator
 from functools import partial
 
@@ -23,7 +22,6 @@ _NOT_COMPARED = (
     "not compared: hint bits, sequence values, visibility maps, unlogged tables, pg_xact, and databases that allow no"
     " connections"
 )
-_STALL_LIMIT_S = 3600.0
 
 
 @frozen
@@ -125,14 +123,11 @@ def _suspects(session: Session) -> Iterator[Place]:
 
 
 def _run(session: Session, members: Collection[str], job: RunPageJob, phase: str) -> dict[str, PageAnswer]:
-    answers, last_bytes, moved_s = session.ask_each(members, job), 0, time.monotonic()
+    """Each member ends its job if that stands still."""
+    answers = session.ask_each(members, job)
     while running := [name for name, each in answers.items() if each.running]:
         done_bytes = sum(each.done_bytes for each in answers.values())
         session.show(phase, done_bytes, sum(each.total_bytes for each in answers.values()))
-        if done_bytes != last_bytes or job.kind == "amcheck":  # that job has its own limit
-            last_bytes, moved_s = done_bytes, time.monotonic()
-        elif time.monotonic() - moved_s > _STALL_LIMIT_S:
-            raise PostgresError(f"{running[0]} has made no progress for {_STALL_LIMIT_S:g} s")
         session.pause(min(1.0, 0.05 + session.seconds / 100))
         answers |= session.ask_each(running, job)
     return answers

@@ -1,8 +1,9 @@
 """Start a joint operation (R30). The other clusters only check it, and join once the leading one has logged it."""
 
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import Any
 
 from appliance.cluster.joint.commands import BeginJoint
@@ -20,10 +21,12 @@ from appliance.ha.model.requests import REPOSITORY_WAIT_S, Request
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime
 from appliance.node.leader.coordinator import PROPOSE_LIMIT_S
 from appliance.node.runtime.cluster_access import Refused
+from appliance.postgres.util.stall import Stall
 from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 
 KINDS = ("restore", "upgrade")
 """Their requests have the field `share` and the method `for_peer`."""
+_SILENCE_S = 120.0
 _KEPT = 8
 
 
@@ -45,6 +48,7 @@ class Joints:
             return request, ()
         links, checks, finished = [context.state.links[name] for name in command.joint.links], list[Check](), []
         answers = {link.id: SimpleQueue[OperatorAnswer]() for link in links}
+        members = {link.id: watchers[link.id].member for link in links}
         limit_s = max(REPOSITORY_WAIT_S, getattr(request, "tests_s", 0.0))
         for link in links:
             asked = OperatorRequest(
@@ -53,7 +57,7 @@ class Joints:
             ask = partial(_ask, watchers[link.id], asked, limit_s, answers[link.id])
             self._runtime.run_once(Job(f"check {context.id} in {link.peer}", ask, 2 * limit_s))
         for link in links:
-            answer = answers[link.id].get(timeout=2 * limit_s)
+            answer = _await(watchers[link.id], members[link.id], context.id, answers[link.id])
             is_back = command.joint.kind is JointKind.ROLLBACK and showed_old_version(context.state, link)
             if answer.code == "upgrade.none" and (is_back or command.joint.kind is JointKind.FINISH):
                 finished.append(link.id)
@@ -84,6 +88,15 @@ class Joints:
         self._checked = tuple(each for each in self._checked if each[0].joint.standing.id != theirs.id)
 
 
+def _await(watcher: Watcher, member: str, operation: str, answers: SimpleQueue[OperatorAnswer]) -> OperatorAnswer:
+    """Wait while the member that was asked still answers the watch."""
+    stall = Stall(waits=lambda: watcher.member == member and watcher.seen().up, limit_s=_SILENCE_S)
+    while stall.progresses():
+        with suppress(Empty):
+            return answers.get(timeout=stall.poll_s)
+    return OperatorAnswer("refused", operation, "link.down", f"{member} no longer answers as the Raft leader")
+
+
 def _ask(
     watcher: Watcher, request: OperatorRequest, limit_s: float, answers: SimpleQueue[OperatorAnswer], _: IsCurrent
 ) -> None:
@@ -92,3 +105,5 @@ def _ask(
             answers.put(connection.ask(AskJoint(request), OperatorAnswer, limit_s))
     except LinkError as error:
         answers.put(OperatorAnswer("refused", request.id, "link.down", str(error)))
+    finally:  # only the first answer is read
+        answers.put(OperatorAnswer("refused", request.id, "link.down", "the check has failed; see the node's log"))

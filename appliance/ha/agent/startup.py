@@ -46,6 +46,7 @@ from appliance.ha.model.predicates import (
     wal_standing,
 )
 from appliance.ha.model.reports import Copying
+from appliance.ha.model.storage import is_full, least_room
 from appliance.ha.model.timeline_position import Standing, switch_point
 
 _RETRY_S = {"clone": 5.0, "rewind": 1.0}
@@ -338,7 +339,7 @@ def start_standby(state: ClusterState, seen: Observation, policy: Policy) -> Dec
         return None
     if seen.contact_s is None and seen.answer_age_s <= 2 * policy.ttl_s:
         return Decision("waiting for a quorum before starting PostgreSQL")
-    if (waiting := wait_after_failed_start(seen)) is not None:
+    if (waiting := _await_space(state, seen) or wait_after_failed_start(seen)) is not None:
         return waiting
     held, actions = may_resume(state, seen), list[Action]()
     if held is not None and held.opened:
@@ -348,6 +349,23 @@ def start_standby(state: ClusterState, seen: Observation, policy: Policy) -> Dec
     return Decision(
         f"starting as a standby of {there}" if there else "starting as a standby without an upstream", tuple(actions)
     )
+
+
+def _await_space(state: ClusterState, seen: Observation) -> Decision | None:
+    """Keep a standby stopped that has failed on a full disk. Releasing the reserve gives it one more start.
+
+    Without another leader it keeps trying, because an election may need its WAL.
+    """
+    storage = seen.storage
+    if seen.failed_start is None or storage is None or state.leader in {None, seen.me.name}:
+        return None
+    if is_full(storage):
+        problem = least_room(storage)
+    elif storage.other is not None and storage.other.exhausted:
+        problem = f"cannot write in {storage.other.path}"
+    else:
+        return None
+    return Decision(f"{problem}: free space or enlarge the disk, but delete nothing in pg_wal; PostgreSQL then starts")
 
 
 def why_stopped(seen: Observation) -> str:

@@ -11,6 +11,7 @@ from typing import Any
 
 from appliance.ha.model.observation import FailedLogins
 from appliance.postgres.client.conninfo import HEALTH_CHECK
+from appliance.postgres.client.long_statement import ask_yielding
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.client.session import log_in, login_of
 from appliance.postgres.config.unix_socket import socket_file
@@ -25,7 +26,7 @@ _SHARED_MEMORY = ("dsm.c", "dsm_impl.c", "dsa.c", "sema.c")
 """The source files of such errors. Unlike the message, they do not depend on lc_messages."""
 _WAIT_LIMIT_S = 300.0
 """A backend that waits for a disk, or for a lock during its start, outlives its client. Retries would pile up."""
-_OPTIONS = ("statement_timeout=3s", "lock_timeout=1s", "idle_session_timeout=3s", "max_parallel_workers_per_gather=0")
+_OPTIONS = ("statement_timeout=0", "lock_timeout=1s", "idle_session_timeout=3s", "max_parallel_workers_per_gather=0")
 """DROP DATABASE and CREATE DATABASE wait 5 s for other sessions to end."""
 _PROTOCOL_3 = 3 << 16
 
@@ -55,7 +56,9 @@ class Logins:
             raise self._count(database, self._refusal[1]) or error from None
         self._failed_s, self.failed, self._worked = {}, None, True
         with closing(wire):
-            yield lambda sql, *parameters: json.loads(wire.ask(sql, parameters, until_s)[0][0] or "null")
+            yield lambda sql, *parameters: json.loads(
+                ask_yielding(wire, sql, parameters, _WAIT_LIMIT_S)[0][0] or "null"
+            )
 
     def _count(self, database: str, fields: dict[str, str]) -> PostgresError | None:
         if not fields:

@@ -182,6 +182,8 @@ class LocalPostgres:
         An empty data directory gets none, because a cluster has yet to be created there.
         """
         keep_wal_reserve(self.data_dir, storage)
+        if self.configuration.failed_start is not None and is_full(storage) and not may_hang(storage):
+            release_wal_reserve(self.data_dir)  # a standby waits for free space
         now_s = boottime_s()
         if now_s - self._reserved_s < _RESERVE_AGAIN_S or is_full(storage) or may_hang(storage):
             return

@@ -3,7 +3,7 @@
 import math
 import secrets
 from collections.abc import Mapping
-from concurrent.futures import wait
+from concurrent.futures import Future, wait
 from typing import Any
 
 from appliance.cluster.codec import encode_command
@@ -11,7 +11,7 @@ from appliance.cluster.commands import Command
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
 from appliance.node.runtime.rpc import AskIndex, MessageError, decode, encode
-from raft import Applied, Outcome, Refused, Replica, ReplicaError, View
+from raft import Applied, Outcome, Refused, Replica, ReplicaError, RequestTimeout, View
 
 __all__ = ["Applied", "ClusterAccess", "Refused", "ReplicaError", "Unanswered"]
 _PING_S = 60.0
@@ -23,6 +23,14 @@ class Unanswered:
     """The member may still have acted on the question."""
 
     reason: str
+
+
+def await_answer(replica: Replica[ClusterState], member: str, answer: Future[bytes], ping: object = None) -> None:
+    """Wait while the member responds to the question `ping`, if only with an error. Raises RequestTimeout."""
+    while wait([answer], _PING_S).not_done:
+        error = replica.request(member, encode(ping or AskIndex()), _PING_S).exception()
+        if isinstance(error, RequestTimeout) and not answer.done():
+            raise error
 
 
 class ClusterAccess:
@@ -53,8 +61,8 @@ class ClusterAccess:
         answers = {}
         for name, future in asked.items():
             try:
-                while pings and wait([future], _PING_S).not_done:
-                    self._replica.request(name, encode(AskIndex()), _PING_S).result()
+                if pings:
+                    await_answer(self._replica, name, future, getattr(questions[name], "ping", None))
                 answers[name] = decode(future.result())
             except (ReplicaError, MessageError) as error:
                 answers[name] = Unanswered(str(error))

@@ -134,7 +134,7 @@ def keep_access(old: Path, copy: Path) -> None:
     tops = [path for path in copy.iterdir() if is_cluster_name(path.name)]
     tops += [link.resolve() for link in storage_links(copy)]
     below = (Path(entry.path) for top in tops if _is_directory(top) for entry in entries_below(top))
-    for path in (copy, *tops, *below):
+    for path in (*tops, *below, copy):  # the copy's own mode shows that this is done
         if not path.is_symlink():
             os.chown(path, -1, group)
             path.chmod(mode if path.is_dir() else mode & 0o660)

@@ -3,17 +3,19 @@
 Siblings of the data directory: `.new` is being written, `.complete` waits to be installed, `.replaced` is the one old
 directory that is kept, `.lost` is described in lost.py, and `.discarded` is being removed.
 `.outside` lists the WAL and tablespace directories of the
-copy in progress. The process may be killed after any step.
+copy in progress, and `.finished` says that another attempt may reuse it. The process may be killed after any step.
 """
 
 import json
 import os
 import re
 import shutil
+import time
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from secrets import token_hex
+from typing import Any
 
 from appliance.postgres.datadir.directory import beside, rewind_mark
 from appliance.postgres.datadir.layout import inside, make_links_absolute, make_links_relative, storage_links
@@ -22,6 +24,7 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, remove_durably, sync_directory, write_atomically
 
 _SPACE = "appliance"
+_REUSED_S = 86400.0
 _OWN_NAME = re.compile(r".+-[0-9a-f]{8}")
 _WAL = re.compile(
     r"[0-9A-F]{24}(\..+)?|[0-9A-F]{8}\.history(\..+)?|xlogtemp\.\d+|RECOVERY(XLOG|HISTORY)|archive_status|summaries"
@@ -63,6 +66,27 @@ def begin_copy(data_dir: Path, outside: Iterable[Path] = ()) -> Path:
     discard_attempt(data_dir)
     write_atomically(_outside(data_dir), json.dumps([str(path) for path in outside]))
     return growing
+
+
+def mark_finished(data_dir: Path, origin: str, details: object) -> None:
+    """Offer the copy to later attempts with the same `origin`. It must be verified and on disk."""
+    write_atomically(beside(data_dir, "finished"), json.dumps({origin: details}))
+
+
+def unmark_finished(data_dir: Path) -> None:
+    """Call this before a step that cannot be repeated."""
+    remove_durably(beside(data_dir, "finished"))
+
+
+def resume_copy(data_dir: Path, origin: str) -> Any:
+    """Return the details of a recent finished copy from this origin, which is then at `new_copy`; or None."""
+    mark, complete = beside(data_dir, "finished"), beside(data_dir, "complete")
+    details = json.loads(read_text(mark) or "{}").get(origin)
+    if details is None or time.time() - mark.stat().st_mtime > _REUSED_S:
+        return None
+    if complete.exists():
+        complete.rename(new_copy(data_dir))
+    return details if (new_copy(data_dir) / "PG_VERSION").exists() else None
 
 
 def own_name(path: Path) -> Path:
@@ -114,6 +138,7 @@ def settle(data_dir: Path) -> bool:
         with suppress(OSError):  # An operator may have moved `.replaced` back.
             make_links_absolute(data_dir, data_dir)
         return False
+    unmark_finished(data_dir)
     for old in _kept(data_dir):
         make_links_relative(old, data_dir)
     make_links_absolute(complete, data_dir)
@@ -183,6 +208,7 @@ def _kept(data_dir: Path) -> tuple[Path, Path]:
 
 def discard_attempt(data_dir: Path) -> None:
     """Remove all that an earlier attempt created, but nothing that the data directory or a kept one uses."""
+    unmark_finished(data_dir)
     for link in storage_links(new_copy(data_dir)):  # A restored backup may link to files that are not this copy's.
         link.unlink()
     for suffix in ("new", "complete", "discarded"):

@@ -1,5 +1,6 @@
 """Create a standby from a base backup of a running member, with its own tablespace and WAL directories."""
 
+import errno
 import re
 import shutil
 import time
@@ -25,10 +26,14 @@ from appliance.postgres.datadir.swap import (
     discard,
     discard_attempt,
     install_copy,
+    mark_finished,
+    new_copy,
     replaced,
+    resume_copy,
     settle,
     shares_disk,
     surplus_copy,
+    unmark_finished,
 )
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.page_headers import verify_pages
@@ -56,7 +61,7 @@ _SKIPPED = re.compile(r'skipping special file "([^"]+)"')
 _UNREADABLE = re.compile(r"ERROR: .*Permission denied")
 
 
-def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] = lambda _: None) -> None:
+def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None = None) -> None:
     """Leave the old directory untouched until the new one is complete, verified and on disk. `finish` may change it."""
     data_dir = spec.data_dir.resolve()
     settle(spec.data_dir)
@@ -70,14 +75,24 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] = lamb
     spread = "--checkpoint=spread" in _arguments(spec)
     by_sql = spec.source_database
     source = read_source(by_sql) if by_sql else read_replication_source(spec.source, spread=spread)
-    placement = plan(data_dir, old, source, spec.wal_dir)
-    growing = begin_copy(data_dir, placement.written.values())
+    placement, origin = plan(data_dir, old, source, spec.wal_dir), _origin(spec, source)
+    kept = resume_copy(data_dir, origin)
+    growing = begin_copy(data_dir, placement.written.values()) if kept is None else new_copy(data_dir)
     try:
-        _make_room(spec, data_dir, _needed_bytes(spec, source, placement))
-        _grow(spec, growing, source, placement, progress)
-        _adapt(spec, growing, source, placement)
-        finish(growing)
+        if kept is None:
+            _make_room(spec, data_dir, _needed_bytes(spec, source, placement))
+            _grow(spec, growing, source, placement, progress)
+            mark_finished(data_dir, origin, {name: str(path) for name, path in placement.written.items()})
+        else:
+            progress.note("reused the finished copy of an earlier attempt")
+            placement = replace(placement, written={name: Path(path) for name, path in kept.items()})
+        _adapt(spec, growing, placement)
+        if finish is not None:
+            unmark_finished(data_dir)
+            finish(growing)
     except (PostgresError, OSError, ValueError) as error:
+        if isinstance(error, OSError) and error.errno != errno.ENOSPC and resume_copy(data_dir, origin) is not None:
+            raise  # the fault is this host's, and a new copy would meet it too
         discard_attempt(data_dir)  # pg_basebackup does not clean up the tablespace directories
         surplus = _expendable(spec, data_dir)
         if surplus is not None and any(shares_disk(surplus, path) for path in without_space(error)):
@@ -87,6 +102,16 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] = lamb
         raise
     install_copy(spec.data_dir, keep_present=spec.keep_present)
     host_files.forget(data_dir)
+
+
+def _origin(spec: Clone, source: Source) -> str:
+    """Describe what must be unchanged for a copy to be reused, including the system identifier and the timeline."""
+    until_s = time.monotonic() + _ASK_LIMIT_S
+    with closing(
+        SqlConnection.connect(f"{spec.source} replication=true application_name={COPY_NAME}", until_s, plain=True)
+    ) as wire:
+        history = wire.ask("IDENTIFY_SYSTEM", (), until_s)[0][:2]
+    return repr((history, spec.source, spec.wal_dir, spec.arguments, sorted(source.tablespaces)))
 
 
 def _claim(spec: Clone, record: LostRecord, data_dir: Path) -> None:
@@ -114,18 +139,20 @@ def _grow(spec: Clone, growing: Path, source: Source, placement: Placement, prog
     if "--no-verify-checksums" not in spec.arguments:
         verify_pages(spec.binaries, growing, progress)
     progress.phase("installing the copy")
+    host_files.drop_source_files(growing, source.logs, spec.binaries.major)
     flush(spec.binaries, growing)
 
 
-def _adapt(spec: Clone, growing: Path, source: Source, placement: Placement) -> None:
+def _adapt(spec: Clone, growing: Path, placement: Placement) -> None:
     """Turn the verified base backup into this host's standby."""
     data_dir, major = spec.data_dir.resolve(), spec.binaries.major
     old = host_files.predecessor(data_dir)
-    host_files.drop_source_files(growing, source.logs, major)
     if old is not None or data_dir.is_dir():
         host_files.keep_access(old or data_dir, growing)
     if old is not None:
         host_files.carry(old, growing, major)
+    if placement.inner:
+        unmark_finished(data_dir)
     move_in(growing, placement)
     inner = {name: growing / place for name, place in placement.inner.items()}
     verify_links(growing, {**placement.written, **inner}, major)

@@ -9,17 +9,28 @@ from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.config import subscriptions, upgrade_objects
 from appliance.postgres.config.baseline import keep_originals
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.config.include import INCLUDE_FILE
 from appliance.postgres.config.roles import make_roles
 from appliance.postgres.config.scram import verifier
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.config.trial_start import try_start
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.datadir.incarnation import write_incarnation
-from appliance.postgres.datadir.swap import begin_copy, discard_attempt, install_copy, own_name
+from appliance.postgres.datadir.swap import (
+    begin_copy,
+    discard_attempt,
+    install_copy,
+    mark_finished,
+    new_copy,
+    own_name,
+    resume_copy,
+    unmark_finished,
+)
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.specs import Initialise
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text, write_atomically
 from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import run
 from appliance.postgres.util.user_scripts import run_program
@@ -40,24 +51,35 @@ _SINGLE_USER = (
 )
 
 
-def initialise(spec: Initialise, progress: Progress, fill: Callable[[Path], None] | None = None) -> None:
+def initialise(
+    spec: Initialise, progress: Progress, fill: Callable[[Path], str] | None = None, origin: str = ""
+) -> None:
     """Create the first data directory. Raise PostgresError if `data_dir` is not empty.
 
-    `fill` takes the place of initdb: it creates the unfinished copy for the given data directory.
+    `fill` takes the place of initdb: it creates the unfinished copy for the given data directory, and describes it.
+    If a later step fails, that copy stays for the next attempt with the same `origin`.
     """
     data_dir = spec.data_dir.resolve()
     if data_dir.exists() and any(data_dir.iterdir()):
         raise PostgresError(f"{data_dir} is not empty; a new cluster needs an empty or missing data_dir")
     wal_dir = own_name(spec.wal_dir / data_dir.name) if spec.wal_dir else None
-    growing = begin_copy(data_dir, [wal_dir] if wal_dir else [])
+    origin = repr((origin, spec.wal_dir, spec.application_role))
+    kept = resume_copy(data_dir, origin) if fill is not None else None
+    growing = new_copy(data_dir) if kept else begin_copy(data_dir, [wal_dir] if wal_dir else [])
     try:
-        if fill is not None:
-            fill(data_dir)
+        if kept:
+            progress.note(f"{kept['note']}; reused the restored copy of an earlier attempt")
+            write_atomically(growing / INCLUDE_FILE, kept["settings"])  # those of the trial start may be wrong
+        elif fill is not None:
+            progress.note(note := fill(data_dir))
+            flush(spec.binaries, growing)
+            mark_finished(data_dir, origin, {"note": note, "settings": read_text(growing / INCLUDE_FILE) or ""})
         else:
             _create(spec, growing, wal_dir, progress)
         _finish(spec, growing, progress, own_program=bool(spec.restore) and fill is None)
     except (PostgresError, OSError, ValueError):
-        discard_attempt(data_dir)
+        if not resume_copy(data_dir, origin):
+            discard_attempt(data_dir)
         raise
     install_copy(data_dir)
 
@@ -91,6 +113,7 @@ def _post_bootstrap(spec: Initialise, data_dir: Path) -> None:
     """Run the operator's post_bootstrap program as the superuser, on a private socket."""
     if not spec.post_bootstrap or spec.settings is None:
         return
+    unmark_finished(spec.data_dir)  # the program may not be repeatable
     place = {"host": str(data_dir), "port": str(spec.settings.port), "user": SUPERUSER, "dbname": "postgres"}
     problem, output = run_program([*spec.post_bootstrap, keywords(place)], _PROGRAM_LIMIT_S)
     if problem:
@@ -138,8 +161,8 @@ def _remove_upgrade_objects(spec: Initialise, growing: Path, progress: Progress)
 
 
 def _execute(spec: Initialise, growing: Path, statements: Iterable[str], database: str = "postgres") -> str:
-    """Run all statements in single-user mode, stopping at the first error. The caller syncs the directory later."""
-    argv = [spec.binaries.tool("postgres"), "--single", "-j", "-F", "-D", str(growing)]
+    """Run all statements in single-user mode, stopping at the first error. A restored copy stays durable."""
+    argv = [spec.binaries.tool("postgres"), "--single", "-j", *["-F"] * (not spec.restore), "-D", str(growing)]
     options = [part for option in _SINGLE_USER for part in ("-c", option)]
     return run([*argv, *options, "--", database], limit_s=Stall(), text="".join(f"{s};\n\n" for s in statements))
 

@@ -22,6 +22,7 @@ from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.placement import tablespace_link
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.rewind_relay import relayed
+from appliance.postgres.jobs.rewind_space import check_space
 from appliance.postgres.jobs.rewound_pages import Chunk, verify_rewound
 from appliance.postgres.jobs.source import Source, check_readable, read_source
 from appliance.postgres.jobs.specs import Rewind
@@ -88,9 +89,7 @@ def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = la
     if diverges is False:
         progress.note(NOT_DIVERGED)
     else:
-        for place in (data_dir, data_dir / "pg_wal"):
-            if shutil.disk_usage(place).free < 2 * control.wal_segment_bytes:  # only a clone repairs half a rewind
-                raise RewindError(PostgresError(f"the disk of {place} is full; free some space"), needs_clone=False)
+        check_space(spec.source_database, data_dir, 2 * control.wal_segment_bytes)
         _discard_diverged(spec, control, source, timeline, progress, end_is_known=bool(diverges))
     progress.phase("configuring the standby")
     finish(data_dir)

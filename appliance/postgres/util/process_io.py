@@ -49,7 +49,9 @@ def process_io(pid: int) -> ProcessIo | None:
     counters, status = _read(pid, "io").split(), _STATUS.search(_read(pid, "status"))
     if not counters or status is None:
         return None
-    return ProcessIo(int(counters[1]), int(counters[3]), status[1], int(status[2]), _read(pid, "wchan"), _files(pid))
+    return ProcessIo(
+        int(counters[1]), int(counters[3]), status[1], int(status[2]), _read(pid, "wchan"), hash(open_files(pid))
+    )
 
 
 def written_bytes(pid: int) -> int:
@@ -73,13 +75,13 @@ def title(pid: int) -> str:
     return _read(pid, "cmdline").replace("\0", " ")
 
 
-def _files(pid: int) -> int:
+def open_files(pid: int) -> frozenset[str]:
     paths = []
     with suppress(OSError):
         for number in os.listdir(f"/proc/{pid}/fd"):
             with suppress(OSError):
                 paths.append(os.readlink(f"/proc/{pid}/fd/{number}"))
-    return hash(frozenset(path for path in paths if path.startswith("/")))
+    return frozenset(path for path in paths if path.startswith("/"))
 
 
 def _read(pid: int, name: str) -> str:

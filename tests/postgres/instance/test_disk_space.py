@@ -10,6 +10,7 @@ import psycopg
 import pytest
 
 from appliance.node.probe import try_door
+from appliance.postgres.client.fillers import end_fillers
 from appliance.postgres.client.monitor import Monitor
 
 WRITE = "CREATE TABLE public.written AS SELECT 1 AS id"
@@ -84,3 +85,16 @@ def test_with_all_connections_taken_looks_go_on_and_the_postmaster_still_answers
         seen = Monitor(primary.root, primary.port).look(1)
     assert seen is not None, "a new node process comes in as a walsender"
     assert not seen.in_recovery
+
+
+def test_a_reader_is_a_filler_only_with_temporary_files(primary):
+    spill = "SET work_mem = 64; DECLARE c CURSOR FOR SELECT * FROM generate_series(1, 50000); FETCH c"
+    with connect(primary) as reader, connect(primary) as writer, connect(primary) as spiller:
+        sessions = {reader: "SELECT 1", writer: WRITE, spiller: spill}
+        for session, statement in sessions.items():
+            session.execute(f"BEGIN; {statement}")
+        pids = [session.info.backend_pid for session in sessions]
+        ended = end_fillers(primary.monitor, pids, all_writers=True)
+        writer.close()
+        spiller.close()
+        assert {int(line.split()[1]) for line in ended} == {*pids[1:]}

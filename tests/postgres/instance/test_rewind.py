@@ -3,9 +3,11 @@
 import os
 import shutil
 import signal
+import tempfile
 import time
 from contextlib import contextmanager
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -395,3 +397,29 @@ def test_placeholders_of_a_promotion_that_never_was_do_not_disturb_a_rewind(pair
     assert job.ok, job
     rejoins(primary, standby)
     assert remove_placeholders_above_real(primary.data_dir / "pg_wal") == ()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting a small disk needs root")
+@pytest.mark.parametrize("grows", ["WAL", "data"])
+def test_a_rewind_that_would_fill_the_disk_changes_nothing(member, template, scratch, grows):
+    with tempfile.TemporaryDirectory(dir=scratch / "small") as small:
+        old, new = member("pg1", on=Path(small), like=template), member("pg2", like=template)
+        old.start()
+        new.follow(old)
+        new.start(standby=True)
+        failed_over(old, new)
+        old.stop()
+        new.monitor.create_slot("keeps_wal")
+        if grows == "data":
+            new.sql(
+                "CREATE TABLE public.t WITH (fillfactor = 10) AS SELECT repeat('x', 500) FROM generate_series(1, 16000)"
+            )
+        for _ in range(9 * (grows == "WAL")):
+            new.sql("SELECT pg_current_xact_id(), pg_switch_wal()")
+        before = inspect(old.data_dir, old.binaries)
+        job = old.rewind(new, 3)
+        assert "MiB more on the disk" in job.error
+        assert job.needs_clone == (grows == "WAL"), "only if a copy fits"
+        assert not rewind_mark(old.data_dir).exists()
+        assert inspect(old.data_dir, old.binaries, afresh=True) == before

@@ -102,9 +102,7 @@ def versions(copies, tmp_path):
     for setting in ("extra_float_digits = -5", "intervalstyle = sql_standard", "datestyle = German", "timezone = 3"):
         new.ask(f"ALTER DATABASE postgres SET {setting}")
     receiver, sent = contents.Receiver(old, tmp_path / "in"), []
-    sender = contents.Sender(
-        new, tmp_path / "out", lambda question, _: sent.append(question) or receiver.answer(question)
-    )
+    sender = contents.Sender(new, tmp_path / "out", lambda question: sent.append(question) or receiver.answer(question))
     return new, old, sender, receiver, sent
 
 

@@ -9,15 +9,25 @@ import pytest
 
 from appliance.cluster.records import OperationKind
 from appliance.ha.agent.decide import decide
+from appliance.ha.agent.startup import start_standby
 from appliance.ha.agent.storage import give_up_stalled, restart_for_logins
 from appliance.ha.election.eligibility import candidate_checks
 from appliance.ha.election.ranking import would_appoint
 from appliance.ha.model import storage
-from appliance.ha.model.actions import ApplySettings, EndFillers
+from appliance.ha.model.actions import ApplySettings, EndFillers, StartStandby
 from appliance.ha.model.activity import Activity, Work
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.lag import replay_left_s
-from appliance.ha.model.observation import Backlog, FailedLogins, Fillers, Lag, PlaceSeen, PostmasterSeen, StorageSeen
+from appliance.ha.model.observation import (
+    Backlog,
+    FailedLogins,
+    FailedStart,
+    Fillers,
+    Lag,
+    PlaceSeen,
+    PostmasterSeen,
+    StorageSeen,
+)
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.slots.physical import release_wal
 from appliance.node.instance.watches.disk import FillRate, QueuedWrite
@@ -27,7 +37,7 @@ from appliance.status.current import CurrentStatus
 from appliance.status.findings import findings
 from tests.unit.api.building import TAKEN_S, published
 from tests.unit.cluster.building import state, vacant, vote
-from tests.unit.ha.building import LSN, POLICY, heard, instance, primary, report, situation, standby, turn
+from tests.unit.ha.building import LSN, POLICY, heard, instance, primary, report, situation, standby, stopped, turn
 
 MB, GB, TB = 1 << 20, 1 << 30, 1 << 40
 
@@ -221,3 +231,12 @@ def test_a_writer_is_ended_before_its_wal_fills_every_standby(own, other, wal, e
         writer.stdin.write(bytes(4 * MB))
         fillers = watch.observe(disk(own - 4 * MB), os.getpid(), LSN + wal, reports)
     assert (fillers is not None and writer.pid in fillers.pids) == ended
+
+
+def test_a_standby_that_has_failed_on_a_full_disk_waits_for_space():
+    full = stopped(standby(storage=disk(MB), failed_start=FailedStart(600.0, 1, "No space left on device")))
+    waiting = decide(state(), full, POLICY)
+    assert (waiting.actions, "free space or enlarge the disk" in waiting.because) == ((), True)
+    for seen in (replace(full, storage=disk(48 * MB)), replace(full, failed_start=None)):
+        assert decide(state(), seen, POLICY).actions == (StartStandby("pg1"),)
+    assert start_standby(vacant(), full, POLICY).actions == (StartStandby(""),)

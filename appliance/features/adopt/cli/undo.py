@@ -53,7 +53,7 @@ def undo(*, yes: bool, dry_run: bool) -> int:
     if view is not None and view["adoption"] is not None:
         record.undo = to_json(_hand_back(client, view, config))
         record.store()
-    _stop_node(config)
+    _stop_node(config, config.postgresql.data_dir if manager is None else None)
     with node_file.refusing():
         _return(config, manager, record)
     _set_aside(path, config, record)
@@ -117,13 +117,13 @@ def _wait_for_slots(data_dir: Path) -> None:
         say(sys.stderr, f"  drop the replication slots {', '.join(left)} on this server afterwards, if they exist")
 
 
-def _stop_node(config: NodeConfig) -> None:
+def _stop_node(config: NodeConfig, cloned: Path | None) -> None:
     """The node leaves an adopted server running. It stops one that it has cloned."""
     if (pid := node_pid(config)) is None:
         return
     if unit := host.unit_of(pid):
-        host.systemctl("disable", "--now", unit)
-    host.end_process(pid, signal.SIGINT, "the node")
+        host.run(["systemctl", "disable", "--now", unit], server=cloned)
+    host.end_process(pid, signal.SIGINT, "the node", cloned)
 
 
 def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:

@@ -135,17 +135,19 @@ def stop_daemon(record: Record, pid: int | None, name: str) -> None:
         end_process(pid, signal.SIGTERM, name)
 
 
-def end_process(pid: int, number: signal.Signals, name: str) -> None:
+def end_process(pid: int, number: signal.Signals, name: str, server: Path | None = None) -> None:
     with suppress(ProcessLookupError):
         os.kill(pid, number)
-    wait_for(lambda: (seen := look_at(pid)) is None or seen.state in "ZX", f"{name} (pid {pid}) to exit")
+    wait_for(lambda: (seen := look_at(pid)) is None or seen.state in "ZX", f"{name} (pid {pid}) to exit", server=server)
 
 
-def wait_for(condition: Callable[[], T | None], what: str, limit_s: float = _COMMAND_LIMIT_S) -> T:
-    """Return the first true result. Fail with exit code 1 after `limit_s`."""
-    until_s = time.monotonic() + limit_s
+def wait_for(
+    condition: Callable[[], T | None], what: str, limit_s: float = _COMMAND_LIMIT_S, server: Path | None = None
+) -> T:
+    """Return the first true result. Fail with exit code 1 after `limit_s` without progress of the `server`."""
+    stall = Stall(lambda: processes_in(server) if server else (), limit_s=limit_s)
     while not (result := condition()):
-        if time.monotonic() > until_s:
+        if not stall.progresses():
             raise CommandError(Code.FAILED, f"timed out after {limit_s:g} s waiting for {what}; run the command again")
         time.sleep(_POLL_S)
     return result

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 import psutil
 
+from appliance.cli.client.long_request import watched
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
 from appliance.cluster.addresses import join_address, parse_address
@@ -27,11 +28,12 @@ from appliance.features.adopt.managers.plain import Described, Plain, Return, st
 from appliance.features.adopt.server import Server
 from appliance.input import InputError, read_file, read_json, read_yaml
 from appliance.postgres.config.originals import Originals
-from appliance.postgres.datadir.directory import postmaster_pid
+from appliance.postgres.datadir.directory import postmaster_pid, processes_in
 from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.stall import Stall
 
 _ASK_LIMIT_S = 5.0
-_RESTART_LIMIT_S = 170.0
+_STALL_S = 170.0
 _VARIABLES = (
     "name", "scope", "restapi.connect_address", "postgresql.data_dir", "postgresql.connect_address",
     "restapi.authentication.username", "restapi.authentication.password",
@@ -97,7 +99,7 @@ class Patroni(Plain):
         headers = {"content-type": "application/json"}
         if login and method != "GET":  # Patroni needs no login to read, and a node would reject this one
             headers["authorization"] = f"Basic {secret}"
-        limit_s = _ASK_LIMIT_S if method == "GET" else _RESTART_LIMIT_S
+        limit_s = _ASK_LIMIT_S if method == "GET" else None if path == "/restart" else _STALL_S
         try:
             with closing(self._connection(place.scheme, place.netloc, limit_s)) as connection:
                 connection.request(method, path, None if body is None else json.dumps(body), headers)
@@ -113,7 +115,7 @@ class Patroni(Plain):
             raise CommandError(Code.FAILED, f"Patroni at {place.netloc}: {method} {path} failed: {problem}")
         return None
 
-    def _connection(self, scheme: str, address: str, limit_s: float) -> HTTPConnection:
+    def _connection(self, scheme: str, address: str, limit_s: float | None) -> HTTPConnection:
         if scheme != "https":
             return HTTPConnection(address, timeout=limit_s)
         control = section(self._local, "ctl")
@@ -234,7 +236,20 @@ class Patroni(Plain):
         return members.get(name, {}).get("role") == "leader" and str(self._local.get("name")) in members
 
     def _restart(self, url: str) -> None:
-        self._ask("/restart", {}, method="POST", url=url)
+        """Wait while the server progresses. Of another host's server, only the state in Patroni is known."""
+
+        def restarts() -> bool:
+            return (self._ask("/patroni", url=url) or {}).get("state") in {"restarting", "stopping", "starting"}
+
+        def check() -> None:
+            if not stall.progresses():
+                raise CommandError(Code.FAILED, f"Patroni at {url}: the restart has made {stall.problem}; see its log")
+
+        if urlsplit(url).netloc == urlsplit(self._url).netloc:
+            stall = Stall(partial(processes_in, self.data_dir), limit_s=_STALL_S)
+        else:
+            stall = Stall(waits=restarts, limit_s=_STALL_S)
+        watched(partial(self._ask, "/restart", {}, method="POST", url=url), check, stall.poll_s)
 
 
 def _is_patroni(status: object) -> bool:

@@ -108,12 +108,13 @@ def _up_to_slot(site: Site, binaries: Binaries, spec: CreateStandby, progress: P
 def create_first(site: Site, binaries: Binaries, spec: CreateFirst, progress: Progress) -> Result:
     from appliance.postgres.jobs.initdb import initialise
 
-    def fill(data_dir: Path) -> None:
-        progress.note(_recover(site, binaries, spec, data_dir, progress)[2])
+    def fill(data_dir: Path) -> str:
+        return _recover(site, binaries, spec, data_dir, progress)[2]
 
     first = bootstrap.decode(spec.initialise)
     assert isinstance(first, bootstrap.Initialise)
-    initialise(replace(first, restore=(site.program,)), progress, fill)
+    plan = replace(spec.plan, end_lsn=0) if spec.plan.target.lsn else spec.plan  # later WAL does not move a target
+    initialise(replace(first, restore=(site.program,)), progress, fill, json.dumps([to_json(plan), spec.allow_damage]))
     return Result()
 
 

@@ -13,7 +13,7 @@ from appliance.features.backup.repository import Contents
 from appliance.ha.model.storage import floor_bytes
 from appliance.postgres.config.include import INCLUDE_FILE
 from appliance.postgres.datadir.layout import entries_below
-from appliance.postgres.datadir.swap import location_of
+from appliance.postgres.datadir.swap import location_of, new_copy
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
 from appliance.words import size
@@ -37,7 +37,8 @@ def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: boo
         device = place.stat().st_dev
         needed[device] += count
         disks.setdefault(device, place)
-    for reused in filter(Path.is_dir, [data_dir] * delta + [site.restored_dir] * reuses_copy):
+    copies = [site.restored_dir] + [new_copy(data_dir)] * (not (data_dir / "PG_VERSION").exists())  # of a bootstrap
+    for reused in filter(Path.is_dir, [data_dir] * delta + copies * reuses_copy):
         for top in (reused, *(link.resolve() for link in reused.glob("pg_tblspc/*"))):
             needed[top.stat().st_dev] -= _size_bytes(top)
     shown = []

@@ -15,7 +15,8 @@ from appliance.ha.admission.spec import ADMIN, LINKS, Needs, OperationSpec, Requ
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
 
-EXAMINE_LIMIT_S = 60.0
+EXAMINE_LIMIT_S = 7 * 86400.0
+"""Only the connection of a request has this timeout. The primary ends statements that stand still."""
 """Citus asks every worker for the size of every shard."""
 
 

@@ -22,7 +22,7 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
 
 _ROUND_LIMIT_S = 24 * 3600.0
-"""Adding or removing a group may take an hour in each database."""
+"""A longer round is reported, but not ended."""
 _IDLE_S = 5.0
 _PATIENCE_S = 3.0
 """Shorter failures are part of every change of a primary."""

@@ -5,7 +5,6 @@ from contextlib import closing
 
 from appliance.cluster.citus.groups import linked_groups, open_primary
 from appliance.features.citus.rules.admission import (
-    EXAMINE_LIMIT_S,
     AskCitus,
     CitusAnswer,
     RebalanceRequest,
@@ -20,6 +19,7 @@ from appliance.postgres.client.primary_session import reason
 from appliance.postgres.util.errors import PostgresError
 
 _NAMES_SHOWN = 10
+_STALL_S = 60.0
 _PLAN = """
 SELECT source.groupid, target.groupid, table_name::text, count(*) FROM get_rebalance_table_shards_plan()
 JOIN pg_dist_node AS source ON (source.nodename, source.nodeport) = (sourcename, sourceport)
@@ -40,7 +40,7 @@ WHERE relkind = 'r' AND pg_get_replica_identity_index(c.oid) IS NULL ORDER BY 1
 def start(session: Session, *, drain_only: bool, block_writes: bool) -> int:
     """Return the job's ID, or 0 if no shard has to move."""
     sql = "SELECT citus_rebalance_start(drain_only => $1, shard_transfer_mode => $2)"
-    (job,) = session.column(sql, drain_only, "block_writes" if block_writes else "auto", limit_s=EXAMINE_LIMIT_S)
+    ((job,),) = session.ask_long(sql, drain_only, "block_writes" if block_writes else "auto", stall_s=_STALL_S)
     return int(job or 0)
 
 
@@ -105,7 +105,7 @@ def _readiness(now: Round, session: Session) -> Iterator[Check]:
 
 
 def _plan(now: Round, session: Session, request: RebalanceRequest) -> Iterator[Check]:
-    moves = session.ask(_PLAN, limit_s=EXAMINE_LIMIT_S)
+    moves = session.ask_long(_PLAN, stall_s=_STALL_S)
     for source, target in dict.fromkeys((move[0], move[1]) for move in moves):
         count = sum(int(move[3]) for move in moves if move[:2] == [source, target])
         route = f"from {_name(now, int(source))} to {_name(now, int(target))}"

@@ -11,7 +11,7 @@ from appliance.features.citus.runtime.session import Session
 from appliance.postgres.client.primary_session import LIMIT_S
 
 _EVERY_S = 10.0
-_LIMIT_S = 120.0
+_STALL_S = 120.0
 _DELETED = "SELECT DISTINCT groupid FROM pg_dist_transaction WHERE xmax = $1::xid8::xid"
 _REPLICATED = """
 SELECT groupid FROM run_command_on_all_nodes($$SELECT pg_catalog.pg_logical_emit_message(true, 'appliance', '')$$)
@@ -40,7 +40,7 @@ def _recover(config: NodeConfig, session: Session) -> int:
     A cancelled COMMIT PREPARED does not wait for the standby, so a failover can make its part prepared again.
     """
     locks.begin(session, LIMIT_S)
-    count = int(session.column("SELECT recover_prepared_transactions()", limit_s=_LIMIT_S)[0])
+    count = int(session.ask_long("SELECT recover_prepared_transactions()", stall_s=_STALL_S)[0][0])
     groups = set[str]()
     if transaction := session.column("SELECT pg_current_xact_id_if_assigned()")[0]:
         with closing(Session(config, session.database)) as other:  # it still sees the deleted records

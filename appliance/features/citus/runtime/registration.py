@@ -12,7 +12,7 @@ from appliance.features.citus.runtime.session import Session
 
 _EVERY_S = 5.0
 _BUSY_S = 0.5
-_ADD_LIMIT_S = 3600.0
+_ADD_STALL_S = 3600.0
 """Citus copies the definition of every distributed object to a new worker."""
 _RESTART_SYNC = """
 SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'Citus Metadata Sync Daemon'
@@ -62,7 +62,7 @@ def _perform(session: Session, step: Move | Add | Drop) -> tuple[str, str]:
             if (group, role) == (COORDINATOR, "primary"):
                 session.ask("SELECT citus_set_coordinator_host($1, $2)", *address)
             else:
-                session.ask("SELECT citus_add_node($1, $2, $3, $4)", *address, group, role, limit_s=_ADD_LIMIT_S)
+                session.ask_long("SELECT citus_add_node($1, $2, $3, $4)", *address, group, role, stall_s=_ADD_STALL_S)
             return "citus.row_added", join_address(*address)
         case _:
             assert_never(step)

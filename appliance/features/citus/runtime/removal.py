@@ -13,7 +13,7 @@ from appliance.frozen import replace
 from appliance.node.runtime.clock import wall_time
 from appliance.postgres.util.errors import PostgresError
 
-_LIMIT_S = 3600.0
+_STALL_S = 3600.0
 _LOST_S = 30.0
 """Longer than a failover. A group that has been silent for this long is removed without its help."""
 _TAKES_SHARDS = "SELECT citus_set_node_property($1, $2, 'shouldhaveshards', $3)"
@@ -46,7 +46,7 @@ def _is_restored(session: Session, group: int) -> bool:
         return False
     for row in rows_of(catalog.node_rows(session), group, "primary"):
         if not row.active:
-            session.ask("SELECT citus_activate_node($1, $2)", *row.address, limit_s=_LIMIT_S)
+            session.ask_long("SELECT citus_activate_node($1, $2)", *row.address, stall_s=_STALL_S)
         if not row.takes_shards:
             session.ask(_TAKES_SHARDS, *row.address, True)
     return True
@@ -63,7 +63,7 @@ def _is_gone(session: Session, group: int, removal: Removal, *, is_down: bool) -
     primary = own[-1]
     if is_down and primary.active and not primary.shards:  # otherwise Citus sends it every change of the catalog
         _expect_resolved(session, group)
-        session.ask("SELECT citus_disable_node($1, $2, synchronous => true)", *primary.address)
+        session.ask_long("SELECT citus_disable_node($1, $2, synchronous => true)", *primary.address)
     elif not are_synced(rows):
         return False
     elif primary.takes_shards and primary.active:
@@ -72,9 +72,9 @@ def _is_gone(session: Session, group: int, removal: Removal, *, is_down: bool) -
         if not rebalance.start(session, drain_only=True, block_writes=removal.block_writes):
             raise PostgresError(f"Citus finds no way to move {primary.shards} shards of database {session.database}")
     else:
-        session.ask("CALL citus_cleanup_orphaned_resources()", limit_s=_LIMIT_S)
+        session.ask_long("CALL citus_cleanup_orphaned_resources()", stall_s=_STALL_S)
         _expect_resolved(session, group)
-        session.ask("SELECT citus_remove_node($1, $2)", *own[0].address)
+        session.ask_long("SELECT citus_remove_node($1, $2)", *own[0].address)
     return False
 
 

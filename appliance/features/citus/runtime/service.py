@@ -1,5 +1,6 @@
 """Connect the Citus jobs to the control loop, the links and the operators' requests."""
 
+import math
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -10,7 +11,6 @@ from appliance.cluster.citus.values import COORDINATOR
 from appliance.cluster.links.values import Link
 from appliance.cluster.state import ClusterState
 from appliance.features.citus.rules.admission import (
-    EXAMINE_LIMIT_S,
     AskCitus,
     CitusAnswer,
     RebalanceRequest,
@@ -201,7 +201,7 @@ def examine(request: Request, context: RequestContext, cluster: ClusterAccess) -
     primary = context.state.primary
     if primary is None:
         return request, (Check("cluster.no_primary", "", False, "the coordinator has no primary"),)
-    answer = cluster.ask(primary, AskCitus(request, context.dry_run), EXAMINE_LIMIT_S)
+    answer = cluster.ask(primary, AskCitus(request, context.dry_run), math.inf)
     if isinstance(answer, Unanswered):
         detail = f"{primary} did not answer: {answer.reason}; see `appliance citus status`, and try again"
         return request, (Check("citus.failed", "", False, detail),)

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from appliance.config.model import NodeConfig
-from appliance.postgres.client.primary_session import PrimarySession, reason
+from appliance.postgres.client.long_statement import ask_long
+from appliance.postgres.client.primary_session import LIMIT_S, PrimarySession, reason
 from appliance.postgres.util.errors import PostgresError
 
 APPLICATION = "appliance citus"
@@ -13,12 +14,24 @@ _OPTIONS = (
     "citus.use_secondary_nodes=never",
     "citus.max_cached_conns_per_worker=0",  # every transaction logs in under the other groups' current rules
 )
+_NOTICES = """
+SELECT set_config('citus.log_remote_commands', $1, false), set_config('client_min_messages', $2, false),
+  set_config('log_min_messages', 'warning', false)
+"""
+"""The commands can contain password verifiers, so they stay out of the server's log."""
 
 
 class Session(PrimarySession):
     def __init__(self, config: NodeConfig, database: str, **target: str) -> None:
         local = {"host": str(config.postgresql.socket_dir), "port": str(config.postgresql.port)}
         super().__init__(database, {**local, "application_name": APPLICATION, **target}, _OPTIONS)
+
+    def ask_long(self, sql: str, *parameters: object, stall_s: float = LIMIT_S) -> list[list[str]]:
+        """Run a statement while it progresses. Citus sends a notice for each command that it gives another group."""
+        self.ask(_NOTICES, "on", "notice")
+        rows = ask_long(self.wire, sql, [str(each) for each in parameters], stall_s)
+        self.ask(_NOTICES, "off", "error")
+        return [[value or "" for value in row] for row in rows]
 
 
 class Sessions:

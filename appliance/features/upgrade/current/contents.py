@@ -4,7 +4,6 @@
 import base64
 import json
 import threading
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -18,8 +17,6 @@ COMPARED_BYTES, _COMPARED_TABLES = 32 << 20, 1000
 """Of all databases together. Clients wait while the rows are read."""
 _BATCH = 500
 _PIECE_BYTES = 192 << 10
-_SLOWER = 20
-"""The kept member may need this many times as long as the primary."""
 _SHOWN = 5
 _VERSIONS = f"SELECT oid::regclass, (xmin, relfilenode) FROM pg_class WHERE oid IN ({sql.VIEWS})"
 """Every refresh updates the view's row in pg_class, also a concurrent one."""
@@ -39,10 +36,8 @@ def listed(names: Sequence[str]) -> str:
 class Sender:
     """The primary's side, for one epoch. Thread-safe. Methods raise PostgresError and OSError."""
 
-    def __init__(
-        self, server: Server, file: Path, send: Callable[[MatchKept | CopyToKept, float], KeptMatched]
-    ) -> None:
-        """`send` takes a timeout, and raises PostgresError unless the kept member agrees."""
+    def __init__(self, server: Server, file: Path, send: Callable[[MatchKept | CopyToKept], KeptMatched]) -> None:
+        """`send` raises PostgresError unless the kept member agrees."""
         self._server, self._file, self._send = server, file, send
         self._lock = threading.RLock()
         self.carried: dict[tuple[str, str], str] = {}
@@ -71,10 +66,9 @@ class Sender:
             raise failures[0]
 
     def _carry(self, ask: Ask, database: str, relation: str) -> None:
-        began_s = time.monotonic()
         try:
             wanted = rows.digest(ask, relation)
-            found = self._send(MatchKept(database, (), digested=(relation,)), _limit_s(began_s)).digests
+            found = self._send(MatchKept(database, (), digested=(relation,))).digests
             if found is None:
                 raise PostgresError("upgrade pg-appliance on the kept member first")
             if found[relation] == wanted:
@@ -84,7 +78,7 @@ class Sender:
                 while True:
                     piece = file.read(_PIECE_BYTES)
                     question = CopyToKept(database, relation, wanted, offset, base64.b64encode(piece).decode())
-                    self._send(question, TRIAL_LIMIT_S if piece else _limit_s(began_s))
+                    self._send(question)
                     if not piece:
                         return
                     offset += len(piece)
@@ -95,8 +89,8 @@ class Sender:
 
     def _differing(self, ask: Ask, database: str, tables: Sequence[str]) -> Iterator[str]:
         for at in range(0, len(tables), _BATCH):
-            began_s, wanted = time.monotonic(), rows.digests(ask, tables[at : at + _BATCH])
-            found = self._send(MatchKept(database, (), digested=tuple(wanted)), _limit_s(began_s)).digests or {}
+            wanted = rows.digests(ask, tables[at : at + _BATCH])
+            found = self._send(MatchKept(database, (), digested=tuple(wanted))).digests or {}
             yield from (table for table in wanted if found.get(table) != wanted[table])
 
     def verify(self) -> str:
@@ -117,7 +111,7 @@ class Sender:
                     names = [name for (name,) in ask(sql.SEQUENCES)]
                     values = list(rows.read_each(ask, "SELECT last_value, is_called FROM {}", names))
                 for at in range(0, len(values), _BATCH):
-                    self._send(MatchKept(database, tuple(values[at : at + _BATCH]), digested=()), TRIAL_LIMIT_S)
+                    self._send(MatchKept(database, tuple(values[at : at + _BATCH]), digested=()))
         rest = f", but not those of {listed(skipped)}" if skipped else ""
         rest += f"; unlogged relations are emptied: {listed(unlogged)}" if unlogged else ""
         return f"the {subject} of {count} of {count + len(skipped)} tables were compared{rest}"
@@ -142,15 +136,11 @@ class Sender:
     def _compare(self, database: str, wanted: Mapping[str, str]) -> bool:
         """Return False if the kept member runs release 0.3.0, which checks only the counts."""
         counts = {table: digest.split()[0] for table, digest in wanted.items()}
-        found = self._send(MatchKept(database, (), counts, tuple(wanted)), TRIAL_LIMIT_S).digests
+        found = self._send(MatchKept(database, (), counts, tuple(wanted))).digests
         for table in wanted:
             if found is not None and found[table] != wanted[table]:
                 raise PostgresError(f"{table} in database {database} has other values on the kept member")
         return found is not None
-
-
-def _limit_s(began_s: float) -> float:
-    return TRIAL_LIMIT_S + _SLOWER * (time.monotonic() - began_s)
 
 
 class Receiver:

@@ -1,5 +1,6 @@
 """The job of --keep-current. Each round does what the cluster state asks of this member, and logs the result."""
 
+import math
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -17,7 +18,7 @@ from appliance.features.upgrade.current.checks import rollback_checks
 from appliance.features.upgrade.current.contents import Sender
 from appliance.features.upgrade.current.subscriber import Subscriber
 from appliance.features.upgrade.jobs.server import Server
-from appliance.features.upgrade.rules.messages import CheckRollback, CopyToKept, KeptMatched, MatchKept
+from appliance.features.upgrade.rules.messages import TRIAL_LIMIT_S, CheckRollback, CopyToKept, KeptMatched, MatchKept
 from appliance.frozen import replace
 from appliance.node.features.service import IsCurrent, Node, Runtime
 from appliance.node.leader.coordinator import PROPOSE_LIMIT_S
@@ -138,7 +139,9 @@ class Rounds:
                 self._sender = state.epoch, Sender(self._server(state), file, partial(self._send, state.epoch))
             return self._sender[1]
 
-    def _send(self, epoch: int, question: MatchKept | CopyToKept, limit_s: float) -> KeptMatched:
+    def _send(self, epoch: int, question: MatchKept | CopyToKept) -> KeptMatched:
+        """Only a piece of a copy has a fixed size. The kept member ends statements that stand still."""
+        limit_s = TRIAL_LIMIT_S if isinstance(question, CopyToKept) and question.data else math.inf
         state = self._node.cluster.view().state
         if state.epoch != epoch or state.upgrade is None or not state.upgrade.kept:
             raise PostgresError("the upgrade has moved on")

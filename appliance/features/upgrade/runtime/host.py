@@ -2,7 +2,7 @@
 
 import json
 import select
-import shutil
+import subprocess
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -95,7 +95,9 @@ class Host:
             spec = replace(self.spec(step, plan), keep_current=question.keep_current)
             result = self.run(spec, lambda _: True)
         except (PostgresError, OSError) as error:
-            shutil.rmtree(scratch_directory(self.config.postgresql.data_dir), ignore_errors=True)
+            remove = ["rm", "-rf", "--", str(scratch_directory(self.config.postgresql.data_dir))]
+            with suppress(OSError, subprocess.TimeoutExpired):  # a hung disk must not hold back the answer
+                subprocess.Popen(remove, stderr=subprocess.DEVNULL).wait(STALL_LIMIT_S)
             return self._failed(code, str(error))
         finally:
             self._checking.release()
