@@ -1,8 +1,6 @@
-"""Clusters with backups: their repository, an S3 server on loopback, and restores made without the appliance."""
+"""Clusters with backups: their repository, and restores made without the appliance."""
 
-import json
 import shutil
-import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -16,7 +14,6 @@ from tests.harness.places import free_ports, give
 
 LIMIT_S = 120.0
 CIPHER_PASS = "cipher #pass='7f3a' $x"
-S3_KEY, S3_SECRET = "AKIA4TESTED7KEY", "s3/secret+9c1e"
 NO_SCHEDULE = {"full": "off", "incremental": "off", "drill": "off"}
 """A default time must not pass during a test."""
 
@@ -111,31 +108,3 @@ def plainly_restored(cluster: Cluster, node: Node, *options: str) -> Iterator[Ou
         cluster.wait_until(lambda: server.sql("SELECT NOT pg_is_in_recovery()")[0][0], LIMIT_S, "recovery has ended")
         yield server
     shutil.rmtree(server.directory)
-
-
-@contextmanager
-def s3_server(cluster: Cluster, weed: str) -> Iterator[Document]:
-    """Run SeaweedFS on loopback with HTTPS and one bucket; yield the section `s3`."""
-    home, ports = cluster.directory / "s3", free_ports(8)
-    home.mkdir()
-    tls = cluster.certificates.member("s3")
-    keys = [{"accessKey": S3_KEY, "secretKey": S3_SECRET}]
-    identities = {
-        "identities": [{"name": "tested", "credentials": keys, "actions": ["Admin", "Read", "Write", "List"]}]
-    }
-    (home / "s3.json").write_text(json.dumps(identities))
-    parts = zip(("master", "volume", "filer", "s3"), ports[:4], ports[4:], strict=True)
-    options = [option for part, port, grpc in parts for option in (f"-{part}.port={port}", f"-{part}.port.grpc={grpc}")]
-    argv = [weed, "server", f"-dir={home}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", *options]
-    argv += [f"-s3.config={home}/s3.json", f"-s3.cert.file={tls.cert}", f"-s3.key.file={tls.key}", "-s3.port.iceberg=0"]
-    argv += ["-master.volumeSizeLimitMB=64", "-volume.max=50", "-master.telemetry=false"]
-    with (home / "log").open("wb") as log, subprocess.Popen(argv, cwd=home, stdout=log, stderr=log) as process:
-        try:
-            cluster.wait_until(
-                lambda: socket.create_connection(("127.0.0.1", ports[3]), 1).close() or True, LIMIT_S, "S3"
-            )
-            shell = [weed, "shell", f"-master=127.0.0.1:{ports[0]}.{ports[4]}"]
-            subprocess.run(shell, input=b"s3.bucket.create -name tested", capture_output=True, timeout=60, check=True)
-            yield {"endpoint": f"localhost:{ports[3]}", "bucket": "tested", "uri_style": "path", "ca_file": str(tls.ca)}
-        finally:
-            process.kill()

@@ -2,10 +2,12 @@
 
 import shlex
 from collections.abc import Mapping
+from pathlib import Path
 
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
+from appliance.postgres.wal.archive_spool import prefetching
 
 
 def backup_program(config: NodeConfig) -> str:
@@ -22,13 +24,30 @@ def archive_parameters(
         own = any(name.lower() in {"archive_mode", "archive_command", "archive_library"} for name in given)
         # archive_mode stays on until a restart, and PostgreSQL would retain all WAL without a command.
         return {"archive_command": "true"} if stanza and not own else {}
-    site = (f"--config={config.backup_dir / 'pgbackrest.conf'}", f"--pg1-path={config.postgresql.data_dir}")
-    # Variables that were meant for the operator's own pgBackRest would override the configuration file.
-    unset = [f"--unset={name}" for name in sorted(config.postgresql.environment) if name.startswith("PGBACKREST_")]
-    program = (*(("/usr/bin/env", *unset) if unset else ()), backup_program(config))
-    command = shlex.join((*program, *site, f"--stanza={stanza}", "archive-push")).replace("%", "%%")
+    command = shlex.join(_pgbackrest(config, stanza, "archive-push", config.postgresql.data_dir)).replace("%", "%%")
     return {
         "archive_mode": "on",
         "archive_command": f"{command} %p" if stanza else "",
         "archive_timeout": f"{policy.backup.archive_timeout_s}s",
     }
+
+
+def restore_command(config: NodeConfig, state: ClusterState, policy: Policy, *, prefetch: bool = True) -> str:
+    """Return the restore_command for the built-in archive; empty if this member has none.
+
+    It exits with code 1 for a missing file. It also delivers abandoned timelines, so a standby needs the filter of R14.
+    `prefetch` is only for a server under the guard, which ends the detached workers.
+    """
+    stanza, data_dir = state.backups.stanza, config.postgresql.data_dir
+    if not (policy.backup.enabled and stanza and config.backup):
+        return ""
+    get = _pgbackrest(config, stanza, "archive-get", data_dir)
+    single, ahead = (f"{text.replace('%', '%%')} %f %p" for text in (shlex.join(get), prefetching(get, data_dir)))
+    return f"{ahead} || {{ [ $? != 1 ] && {single}; }}" if prefetch else single
+
+
+def _pgbackrest(config: NodeConfig, stanza: str, command: str, data_dir: Path) -> tuple[str, ...]:
+    site = (f"--config={config.backup_dir / 'pgbackrest.conf'}", f"--pg1-path={data_dir}")
+    # Variables that were meant for the operator's own pgBackRest would override the configuration file.
+    unset = [f"--unset={name}" for name in sorted(config.postgresql.environment) if name.startswith("PGBACKREST_")]
+    return (*(("/usr/bin/env", *unset) if unset else ()), backup_program(config), *site, f"--stanza={stanza}", command)

@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 from tests.harness import backups
-from tests.harness.backups import CIPHER_PASS, S3_KEY, S3_SECRET, run, settled
+from tests.harness.backups import CIPHER_PASS, run, settled
 from tests.harness.certificates import write
 from tests.harness.cluster import Cluster
 from tests.harness.findings import await_finding
+from tests.harness.s3 import S3_KEY, S3_SECRET, s3_server
 from tests.nodes.backup.rows import expect_everywhere, insert, now, rows
-from tests.suite.servers import s3_program
 
 pytestmark = pytest.mark.timeout(600)
 ENABLE = ("config", "set", "backup.enabled=true", *(f"backup.{name}=off" for name in backups.NO_SCHEDULE), "--yes")
@@ -104,7 +104,7 @@ def command_lines():
 
 
 def test_encrypted_backups_on_s3_are_restored_and_no_secret_is_shown(command_lines):
-    with Cluster(2) as cluster, backups.s3_server(cluster, s3_program()) as s3:
+    with Cluster(2) as cluster, s3_server(cluster.directory) as s3:
         secrets = f's3_key: {S3_KEY}\ns3_secret: {S3_SECRET}\ncipher_pass: "{CIPHER_PASS}"\n'
         backups.with_repository(cluster, {"s3": {**s3, "prefix": "postgres/shop"}}, secrets)
         primary = cluster.up().primary()
