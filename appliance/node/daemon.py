@@ -373,6 +373,9 @@ class _Node:
             if self._renewal is not None:
                 self._renewal.stop()
             self._replica.stop()
+            if self._stop_signal == signal.SIGINT:
+                self._features.kill_leftovers(adoptable=True)
+                self._local.kill_jobs()
             self._guard.close()
             if self._probe is not None:
                 self._probe.close()

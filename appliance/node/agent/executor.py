@@ -123,7 +123,7 @@ class Executor:
         self._settled_index = 0
         self._next_probe_s = 0.0
         self._asked: Future[bytes] | None = None
-        self._failure = self._cloned_from = ""
+        self._failure = ""
         self._done: set[tuple[str, str]] = set()
         """the previous iteration's actions, so that an action repeated in every iteration is logged once"""
         self.lease = Lease(0, 0.0)
@@ -223,7 +223,7 @@ class Executor:
             case Initialise():
                 self._local.initialise(state, policy)
             case Clone(source):
-                self._cloned_from = source
+                self._local.job_source = source
                 # Use the age of the files only: a restart of this process must not reset it.
                 kept = keeps_present(state, seen, self._local.replaced_kept_s() or 0.0)
                 loss = automatic_loss(state, seen)
@@ -455,7 +455,7 @@ class Executor:
         if not job.failed and job.kind not in {"discard", "repair"}:
             self._notes.write(replace(damaged_copy.unmarked(notes), rewinds_failed=0))
         elif job.kind == "clone":
-            self._notes.write(damaged_copy.after_failure(notes, self._cloned_from, job.error))
+            self._notes.write(damaged_copy.after_failure(notes, self._local.job_source, job.error))
         elif job.kind == "rewind":
             # An unreachable source is not this directory's fault, so a rewind is tried with the next primary too.
             failed = notes.rewinds_failed + (0 if job.source_away else 1)
@@ -471,4 +471,4 @@ class Executor:
             seconds=round(job.took_s, 3),
         )
         self._local.job_error = job.error if job.failed and job.kind != "discard" else ""
-        self._local.job = None
+        self._local.forget_job()

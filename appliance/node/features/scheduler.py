@@ -56,11 +56,14 @@ class Scheduler:
         """Pass a call of the core to the feature that serves its type. Raises what that raises."""
         return self._by_served[type(request).__name__].answer("", request)
 
-    def kill_leftovers(self) -> None:
-        """Kill the child processes of this or an earlier node process. Their files are in `<state_dir>/<feature>/`."""
+    def kill_leftovers(self, *, adoptable: bool = False) -> None:
+        """Kill the child processes of this or an earlier node process. Their files are in `<state_dir>/<feature>/`.
+
+        Those that their feature can adopt keep running, unless `adoptable` is set.
+        """
         for name in self._runners:
             for directory in (self._node.config.state_dir / name).glob("*/"):
-                Job.kill_leftovers(directory)
+                (Job.kill_leftovers if adoptable else Job.adopt)(directory)
 
     def stop(self) -> None:
         for runner in self._runners.values():

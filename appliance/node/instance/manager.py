@@ -110,6 +110,8 @@ RELOAD_CHECK_S = 0.3
 FALLBACK_LIMIT_S = 5.0
 """A postmaster has read its files by then, even if it answers no SQL."""
 _RESERVE_AGAIN_S = 60.0
+_NOT_ADOPTED = frozenset({"discard", "repair"})
+"""These jobs lose nothing when they start again."""
 
 
 class LocalPostgres:
@@ -151,6 +153,8 @@ class LocalPostgres:
         self.standby_admits = True
         """The same for a start as a standby (R21)."""
         self.job: Job | None = None
+        self.job_source = ""
+        """The member that the last clone copied from."""
         self.job_error = ""
         """Why the last finished job failed."""
         self.credentials = Credentials.load(self._credentials_file)
@@ -655,21 +659,43 @@ class LocalPostgres:
 
     def _begin(self, spec: Spec) -> None:
         self._end_discard()
-        self.job = Job.start(spec, self._job_directory)
+        self._track(Job.start(spec, self._job_directory))
 
     def launch(self, kind: str, module: str, spec: str) -> None:
         """Start a feature's job on the data directory."""
         self._end_discard()
-        self.job = Job.launch(kind, module, spec, self._job_directory)
+        self._track(Job.launch(kind, module, spec, self._job_directory))
+
+    def _track(self, job: Job) -> None:
+        self.job = job
+        if job.kind not in _NOT_ADOPTED:
+            job.make_adoptable(self.job_source, *self._job_places())
+
+    def _job_places(self) -> tuple[str, ...]:
+        return str(self.data_dir), str(self.config.postgresql.wal_dir)
+
+    def forget_job(self) -> None:
+        if self.job is not None:
+            self.job.forget()
+        self.job = None
+
+    def kill_jobs(self) -> None:
+        Job.kill_leftovers(self._job_directory)
 
     def _end_discard(self) -> None:
         if self.job is not None:  # a discard job, which need not finish before a clone
             self.job.kill()
 
     def settle(self) -> None:
-        """Kill an earlier node process's job, and finish an installation that it left incomplete (R12)."""
-        Job.kill_leftovers(self._job_directory)
+        """Adopt an earlier node process's job, or finish an installation that a killed job left incomplete (R12)."""
         remove_leftovers(self.config.state_dir)
+        job = Job.adopt(self._job_directory)
+        if job is not None and job.label[1:] != self._job_places():
+            job.kill()
+        elif job is not None:
+            self.job, self.job_source = job, str(job.label[0])
+            if job.look().running:
+                return
         settle(self.data_dir)
         self.configuration.last_good.put_back()
 

@@ -1,9 +1,10 @@
 """Run a long job as a child process in its own session. The node polls it and can kill all of its processes.
 
 The node never blocks on a job. A job that is killed at any point leaves the data directory unchanged, complete, or
-marked as unusable.
+marked as unusable. A job with a label outlives the node process, and the next one adopts it (decision 0069).
 """
 
+import json
 import os
 import signal
 import subprocess
@@ -18,13 +19,14 @@ import appliance
 from appliance.frozen import frozen
 from appliance.postgres.jobs.progress import ByteCount, ProgressRecord, note_file, read_told
 from appliance.postgres.jobs.specs import Spec, encode, kind_of
-from appliance.postgres.util.files import write_atomically
+from appliance.postgres.util.files import read_text, write_atomically, write_unsynced
 from appliance.postgres.util.process_io import children
 from appliance.postgres.util.subprocesses import environment
 
 SPEC_FILE = "spec.json"
 TOLD_FILE = "told.json"
 LOG_FILE = "output.log"
+_RECORD_FILE = "process.json"
 _MARK = "APPLIANCE_JOB"
 """Environment variable of all of a job's processes. It identifies leftovers regardless of their process IDs."""
 _KILL_LIMIT_S = 5.0
@@ -52,14 +54,26 @@ class JobStatus:
     """The part of `seconds` before `done_bytes` began to count."""
 
 
+@frozen
+class _Adopted:
+    """The process of a job that an earlier node process started. Its exit code is unknown."""
+
+    pid: int
+    start_ticks: int | None
+
+    def poll(self) -> int | None:
+        return None if self.start_ticks is not None and _start_ticks(self.pid) == self.start_ticks else 0
+
+
 class Job:
     """A child process; only one at a time may use a job directory. Used only by the thread that started it."""
 
-    def __init__(self, kind: str, directory: Path, process: subprocess.Popen[bytes]) -> None:
+    def __init__(self, kind: str, directory: Path, process: subprocess.Popen[bytes] | _Adopted) -> None:
         self.kind, self.pid = kind, process.pid
+        self.label: tuple[object, ...] = ()
         self._directory = directory
         self._process = process
-        self._exit_descriptor = _watch_exit(process)
+        self._exit_descriptor = None if isinstance(process, _Adopted) else _watch_exit(process)
         self._began_s = time.monotonic()
         self._ended_s: float | None = None
         self._count = ByteCount()
@@ -86,6 +100,32 @@ class Job:
             )  # fmt: skip
         return cls(kind, directory, process)
 
+    def make_adoptable(self, *label: object) -> None:
+        """Record the job for the next node process. The label's JSON scalars tell that process what the job is for."""
+        self.label = label
+        process = {"boot": _boot_id(), "pid": self.pid, "start_ticks": _start_ticks(self.pid)}
+        record = {"kind": self.kind, "label": label, "began_s": self._began_s, **process}
+        with suppress(OSError):  # the job then starts again after a restart
+            write_unsynced(self._directory / _RECORD_FILE, json.dumps(record))
+
+    @classmethod
+    def adopt(cls, directory: Path) -> Self | None:
+        """Return the recorded job if it still runs or has left a result. Kill every other job of this directory."""
+        with suppress(OSError, ValueError, LookupError, TypeError):
+            record = json.loads((directory / _RECORD_FILE).read_bytes())
+            process = _Adopted(record["pid"], record["start_ticks"])
+            runs = process.poll() is None
+            if record["boot"] == _boot_id() and (runs or read_told(directory / TOLD_FILE).ended):
+                job = cls(record["kind"], directory, process)
+                job.label, job._began_s = tuple(record["label"]), float(record["began_s"])
+                return job
+        cls.kill_leftovers(directory)
+        return None
+
+    def forget(self) -> None:
+        """Call this once the result is processed, so that no later node process finds it again."""
+        _remove_record(self._directory)
+
     def look(self) -> JobStatus:
         code = self._process.poll()
         record = read_told(self._directory / TOLD_FILE)
@@ -94,7 +134,7 @@ class Job:
         self._release()
         if record.ended:
             return self._seen(record, ok=not record.error, error=record.error or None)
-        ended = f"signal {-code}" if code < 0 else f"exit code {code}"
+        ended = f"signal {-code}" if code < 0 else f"exit code {code}" if code else "no result"
         return self._seen(
             record, ok=False, error=f"terminated with {ended} in phase {record.phase!r}{self._last_output()}"
         )
@@ -103,8 +143,10 @@ class Job:
         """Kill all of the job's processes and wait for them. Give up after a timeout if one hangs in the kernel."""
         if self._process.poll() is None:
             self.kill_leftovers(self._directory)
-            with suppress(subprocess.TimeoutExpired):
-                self._process.wait(_KILL_LIMIT_S)
+            until_s = time.monotonic() + _KILL_LIMIT_S
+            while self._process.poll() is None and time.monotonic() < until_s:
+                time.sleep(0.002)
+        self.forget()
         self._release()
 
     def processes(self) -> list[int]:
@@ -129,11 +171,13 @@ class Job:
     @staticmethod
     def kill_leftovers(directory: Path) -> int:
         """Kill the job processes of this directory, including those of an earlier node process. Return their number."""
+        _remove_record(directory)
         mark = f"{_MARK}={directory}".encode()
         killed = set[int]()
         until_s = time.monotonic() + _KILL_LIMIT_S
         # Repeat until none is left: a process may fork while the list is read.
         while left := {pid for pid in _processes() if _is_marked(pid, mark)}:
+            left |= {child for pid in left for child in children(pid)}  # a process title overwrites the mark
             # Suspend them all first: a parent that sees its child die would start to remove files.
             _signal_all(left, signal.SIGSTOP)
             _signal_all(left, signal.SIGKILL)
@@ -178,6 +222,24 @@ def job_mark(directory: Path) -> dict[str, str]:
     return {_MARK: str(directory)}
 
 
+def _remove_record(directory: Path) -> None:
+    with suppress(OSError):
+        (directory / _RECORD_FILE).unlink()
+
+
+def _boot_id() -> str | None:
+    return read_text(Path("/proc/sys/kernel/random/boot_id"))
+
+
+def _start_ticks(pid: int) -> int | None:
+    """Return a process's start time, which tells it from a later one with the same ID; None if it has ended."""
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except (FileNotFoundError, ProcessLookupError):
+        return None
+    return int(fields[19]) if fields and fields[0] not in b"ZX" else None
+
+
 def _watch_exit(process: subprocess.Popen[bytes]) -> int | None:
     """Return a descriptor that becomes readable when the process has ended; None if descriptors or threads ran out.
 
@@ -213,6 +275,7 @@ def _processes() -> list[int]:
 
 def _is_marked(pid: int, mark: bytes) -> bool:
     try:
-        return mark in Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
+        with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:
+            return mark in file.read().split(b"\0")
     except OSError:  # gone, or another user's
         return False

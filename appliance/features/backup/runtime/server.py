@@ -29,6 +29,8 @@ class BackupServer:
         self._context = context
         self._lock = threading.Lock()
         self._running: tuple[str, str, Job] | None = None
+        if (job := Job.adopt(context.config.backup_dir / "server")) is not None:
+            self._running = str(job.label[0]), str(job.label[1]), job
 
     def start(self, operation: str, member: str) -> Server:
         """Raises PostgresError."""
@@ -51,6 +53,7 @@ class BackupServer:
             job = self._context.start(
                 "server", Serve(stanza, member, listen, port, str(config.tls.ca), *map(str, files))
             )
+            job.make_adoptable(operation, member)
             self._running = operation, member, job
             while why := why_unreachable(join_address(host, port)):
                 seen = job.look()
@@ -62,6 +65,9 @@ class BackupServer:
         return Server(host, port, certificate, str(site.config_file), site.data_dir, site.socket_dir, site.port)
 
     def step(self) -> None:
+        shown = self._context.shown
+        if shown.seen.contact_s is None or not self._context.is_current(shown):
+            return  # the log may not have been replayed up to an adopted server's operation yet
         with self._lock:
             if self._running is not None and not self._is_wanted(*self._running[:2]):
                 self._stop()

@@ -64,6 +64,7 @@ class TaskRunner:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._run: _Run | None = None
+        self._adopted = Job.adopt(context.config.backup_dir / _JOB)
         self._leftovers = True
         """a restored copy may lie beside the data directory"""
         self.progress: JobSeen | None = None
@@ -75,6 +76,10 @@ class TaskRunner:
     def step(self) -> None:
         shown = self._context.shown
         operation, key = _assigned(shown)
+        if (job := self._adopted) is not None:
+            if shown.seen.contact_s is None or not self._context.is_current(shown):
+                return  # the log may not have been replayed up to the job's operation yet
+            self._run, self._adopted = _Run(job.label, operation, job), None
         run = self._run
         if run is not None and run.key != key:
             run.abandoned = True
@@ -108,6 +113,7 @@ class TaskRunner:
                 run.job = self._context.start(_JOB, _recovery_spec(shown, operation))
             else:
                 run.job = self._context.start(_JOB, self._spec(of_repository(shown, second=second), operation))
+                run.job.make_adoptable(*key)
         except (PostgresError, OSError) as error:
             self._fail(run, str(error), 0.0)
         return run
@@ -290,7 +296,8 @@ def _assigned(shown: NodeSnapshot) -> tuple[Operation | None, tuple[object, ...]
         return operation, (operation.id,)
     moving = state.running_operation()
     seen = shown.reports.get(state.primary or "")
-    stopped = seen is None or not seen.report.running or (moving is not None and moving.phase is not Phase.REQUESTED)
+    down = seen is not None and not seen.report.running  # a new Raft leader has no report at first
+    stopped = down or (moving is not None and moving.phase is not Phase.REQUESTED)
     return operation, (operation.id, state.epoch, stopped)
 
 
