@@ -31,7 +31,7 @@ from appliance.ha.model.source import SourceSeen
 from appliance.ha.model.storage import Room, is_full, may_hang
 from appliance.ha.slots.sites import with_feedback
 from appliance.node.instance.archive_keeper import ArchiveKeeper
-from appliance.node.instance.archive_settings import archive_parameters
+from appliance.node.instance.archive_settings import archive_parameters, restore_command
 from appliance.node.instance.citus_access import Access
 from appliance.node.instance.configuration import Configuration
 from appliance.node.instance.sessions import end_clients
@@ -605,7 +605,8 @@ class LocalPostgres:
     def rewind(self, state: ClusterState, source: str, timeline: int) -> None:
         self.configuration.repair({})  # pg_rewind runs crash recovery with these files
         database, incarnation = self.database_of(state, source), new_incarnation(state.recovery.number)
-        self._begin_copy(state, source, Rewind(self.binaries, self.data_dir, database, timeline, incarnation))
+        fetch = restore_command(self.config, state, read_policy(state.config.document), prefetch=False)
+        self._begin_copy(state, source, Rewind(self.binaries, self.data_dir, database, timeline, incarnation, fetch))
 
     def _begin_copy(self, state: ClusterState, source: str, spec: Clone | Rewind) -> None:
         if source != SOURCE or state.standby is None:

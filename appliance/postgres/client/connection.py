@@ -106,9 +106,9 @@ class SqlConnection:
         """Send a statement. Poll for the result with `answered`, and fetch it with `answer`."""
         with _Broken(self):
             if self._plain:
-                self._connection.send_query(self._written(sql, parameters).encode())
+                self._connection.send_query(self._written(sql, parameters).encode(errors="surrogateescape"))
             else:
-                self._connection.send_query_params(sql.encode(), _encoded(parameters))
+                self._connection.send_query_params(sql.encode(errors="surrogateescape"), _encoded(parameters))
             self._flush(until_s)
 
     def _written(self, sql: str, parameters: Sequence[str | None]) -> str:

@@ -6,6 +6,7 @@ A clone or a rewind takes the cluster's entries from its source. Every other ent
 import os
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from appliance.postgres.util.errors import PostgresError
@@ -78,13 +79,28 @@ def is_tablespace_data(name: str, major: int) -> bool:
 
 
 def entries_below(path: Path) -> Iterator[os.DirEntry[str]]:
-    """Yield everything below a directory, each directory before its contents, without following links."""
+    """Yield everything below a directory, each directory before its contents, without following links.
+
+    It keeps no list, and skips a subdirectory that has vanished.
+    """
     with os.scandir(path) as found:
-        entries = list(found)
-    for entry in entries:
-        yield entry
-        if entry.is_dir(follow_symlinks=False):
-            yield from entries_below(Path(entry.path))
+        for entry in found:
+            yield entry
+            if entry.is_dir(follow_symlinks=False):
+                with suppress(FileNotFoundError):
+                    yield from entries_below(Path(entry.path))
+
+
+def size_of(entry: os.DirEntry[str]) -> int:
+    """Return the size in bytes; 0 if the file has vanished."""
+    try:
+        return entry.stat(follow_symlinks=False).st_size
+    except FileNotFoundError:
+        return 0
+
+
+def size_below(path: Path) -> int:
+    return sum(map(size_of, entries_below(path)))
 
 
 def check_replaceable(data_dir: Path) -> None:

@@ -29,6 +29,8 @@ class Kept:
     report: str
     created: Path | None = None
     """The directory, unless an earlier attempt created it."""
+    fork_lsn: int = 0
+    """Where the WAL diverged; 0 if that is unknown."""
 
 
 def diverged(data_dir: Path) -> Path:
@@ -60,7 +62,7 @@ def keep(data_dir: Path, timeline: int, segment_bytes: int, source_history: Hist
     later = (wal_dir / name for name in names if name[:8] >= first[:8] and name[8:] >= first[8:])
     sizes = {path: size for path in later if (size := _written_bytes(path, segment_bytes))}
     if not sizes:
-        return Kept("")
+        return Kept("", None, fork.switch_lsn)
     place = diverged(data_dir) / f"{fork.timeline}-{format_lsn(fork.switch_lsn).replace('/', '_')}"
     created = None if place.exists() else place
     limit_bytes = min(_MOST_BYTES, int(shutil.disk_usage(data_dir.parent).free * _FREE_SPACE_SHARE))
@@ -69,12 +71,14 @@ def keep(data_dir: Path, timeline: int, segment_bytes: int, source_history: Hist
         f"kept {count} of {len(sizes)} WAL segments that diverged at {format_lsn(fork.switch_lsn)} "
         f"on timeline {fork.timeline}{f' in {place}' if count else ''}{f': {problem}' if problem else ''}"
     )
-    return Kept(report, created)
+    return Kept(report, created, fork.switch_lsn)
 
 
 def _written_bytes(path: Path, segment_bytes: int) -> int:
     """Return 0 for a preallocated or recycled segment."""
     with opened(path) as segment:
+        if segment is not None and segment.has(segment.begin_lsn + segment_bytes - 1):
+            return segment_bytes
         end_lsn = segment.end_lsn() if segment is not None else 0
     return (end_lsn - 1) % segment_bytes + 1 if end_lsn else 0
 

@@ -2,6 +2,8 @@
 
 import os
 import re
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from appliance.postgres.datadir.layout import storage_links
@@ -34,4 +36,13 @@ def completed_writes(devices: list[int]) -> list[str]:
 def file_systems(data_dir: Path) -> list[str]:
     """Return one directory on each file system that holds a part of the data."""
     roots = (data_dir, *(link.resolve() for link in storage_links(data_dir)))
-    return list({os.stat(place).st_dev: place for root in roots for place, _, _ in os.walk(root)}.values())
+    return list({os.stat(place).st_dev: place for root in roots for place in _directories(str(root))}.values())
+
+
+def _directories(path: str) -> Iterator[str]:
+    """Skip a directory that is missing or unreadable, such as lost+found."""
+    with suppress(OSError), os.scandir(path) as entries:
+        yield path
+        for entry in entries:
+            if entry.is_dir(follow_symlinks=False):
+                yield from _directories(entry.path)

@@ -3,12 +3,13 @@
 import re
 import shutil
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from array import array
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn, parse_lsn
-from appliance.postgres.client.connection import ask, lacks_connection
+from appliance.postgres.client.connection import ask
 from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.settings import CONTROLLED, STANDBY_SIGNAL, directory_options, write_standby_signal
 from appliance.postgres.datadir.control import ControlData, ControlState, read_control
@@ -21,19 +22,21 @@ from appliance.postgres.jobs import diverged
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.placement import tablespace_link
 from appliance.postgres.jobs.progress import Progress
-from appliance.postgres.jobs.rewind_relay import relayed
+from appliance.postgres.jobs.rewind_relay import UNSUPPORTED, relayed
 from appliance.postgres.jobs.rewind_space import check_space
+from appliance.postgres.jobs.rewind_wal import SOURCE_LSN, Lineage, WalSelection, fetch, replay_start
 from appliance.postgres.jobs.rewound_pages import Chunk, verify_rewound
 from appliance.postgres.jobs.source import Source, check_readable, read_source
 from appliance.postgres.jobs.specs import Rewind
 from appliance.postgres.jobs.standby_recovery import KEEP_WAL, finish_recovery
 from appliance.postgres.jobs.verify import verify_links
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable, RewindError
-from appliance.postgres.util.files import read_text, remove_durably, write_atomically
+from appliance.postgres.util.files import remove_durably, write_atomically
 from appliance.postgres.util.subprocesses import stream
-from appliance.postgres.wal.segments import oldest_lsn
+from appliance.postgres.wal.segments import is_segment, segment_number
 from appliance.postgres.wal.timeline_history import (
     parse_history,
+    read_history,
     real_histories,
     remove_placeholders_above_real,
     without_empty,
@@ -43,15 +46,15 @@ from appliance.postgres.wal.wal_end import reaches, read_wal_end
 _RESTARTPOINT_WAIT_S = 60.0
 _ASK_LIMIT_S = 5.0
 _POLL_S = 0.1
+_FETCH_AHEAD_BYTES = 4 << 30
 _IN_PLACE_TABLESPACES_SINCE = 17
 _READS_RECOVERY_TIMELINE_SINCE = 16
 _SOURCE_TIMELINE = """
 SELECT timeline_id, NOT pg_is_in_recovery() AND (pg_stat_file('pg_wal/{:08X}.history', true)).size IS NOT NULL
 FROM pg_control_checkpoint()
 """
-_SOURCE_LSN = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END"
 _SOURCE_HISTORY = "SELECT encode(pg_read_binary_file('pg_wal/{:08X}.history', 0, 1048576, true), 'escape')"
-_BEGINS_AT = re.compile(r"START WAL LOCATION: ([0-9A-F]+/[0-9A-F]+)")
+_MISSING_WAL = re.compile(r'could not open file ".*/pg_wal/([0-9A-F]{24})": No such file')
 _CHUNK = re.compile(r'received chunk for file "(.+)", offset (\d+), size (\d+)')
 _DEBUGGING = re.compile(
     r"pg_rewind: (debug: )?(received |fetched file |getting \d|entry \"|block \d"
@@ -85,12 +88,15 @@ def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = la
     timeline = _await_checkpoint(spec)
     source = read_source(spec.source_database)
     _check_tablespaces(source, data_dir, spec.binaries.major)
-    diverges = True if control.cleanly_shut_down else _passes_fork(spec, data_dir, control, timeline)
+    lineage = Lineage(without_empty(_source_history(spec, timeline)), timeline, control.wal_segment_bytes)
+    if control.cleanly_shut_down:
+        diverges: bool | None = not (_lacks_checkpoint(spec, control) and _is_ancestor(control, lineage))
+    else:
+        diverges = _passes_fork(spec, data_dir, control, lineage)
     if diverges is False:
         progress.note(NOT_DIVERGED)
     else:
-        check_space(spec.source_database, data_dir, 2 * control.wal_segment_bytes)
-        _discard_diverged(spec, control, source, timeline, progress, end_is_known=bool(diverges))
+        _discard_diverged(spec, control, source, lineage, progress, end_is_known=bool(diverges))
     progress.phase("configuring the standby")
     finish(data_dir)
     _become_standby(data_dir)
@@ -98,19 +104,17 @@ def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = la
     remove_durably(rewind_mark(data_dir))  # last, because the mark prevents any start
 
 
-def _passes_fork(spec: Rewind, data_dir: Path, control: ControlData, source_timeline: int) -> bool | None:
+def _passes_fork(spec: Rewind, data_dir: Path, control: ControlData, lineage: Lineage) -> bool | None:
     """Return whether a crashed primary has WAL after the fork; None: unknown. Without any, it can simply follow (R15).
 
     Refuse one that ends before the fork: pg_rewind would take the checkpoint of its recovery for common history.
     """
     try:
-        forks = {each.timeline: each.switch_lsn for each in without_empty(_source_history(spec, source_timeline))}
+        forks = {each.timeline: each.switch_lsn for each in lineage.history}
         own = max(real_histories(data_dir / "pg_wal", control.timeline), default=control.timeline)
         if own in forks and reaches(data_dir / "pg_wal", forks[own] + 1, control.wal_segment_bytes):
             return True  # the usual case, which needs no scan
         end = read_wal_end(spec.binaries, data_dir)
-    except PostgresUnreachable:
-        raise
     except (PostgresError, OSError, ValueError):
         return None
     if end.lsn < forks.get(end.timeline, 0):
@@ -123,24 +127,31 @@ def _source_history(spec: Rewind, timeline: int) -> diverged.History:
 
 
 def _discard_diverged(
-    spec: Rewind, control: ControlData, source: Source, timeline: int, progress: Progress, *, end_is_known: bool
+    spec: Rewind, control: ControlData, source: Source, lineage: Lineage, progress: Progress, *, end_is_known: bool
 ) -> None:
     data_dir = spec.data_dir.resolve()
-    source_lsn = parse_lsn(ask(spec.source_database, _SOURCE_LSN, limit_s=_ASK_LIMIT_S)[0][0] or "")
+    source_lsn = parse_lsn(ask(spec.source_database, SOURCE_LSN, limit_s=_ASK_LIMIT_S)[0][0] or "")
+    check_space(
+        spec.source_database,
+        data_dir,
+        2 * control.wal_segment_bytes,
+        lambda name: is_segment(name) and not lineage.used_bytes(name, source_lsn),
+    )
     check_readable(spec.source_database)
     progress.phase("keeping diverged WAL")
-    kept = _keep_wal(spec, data_dir, control, timeline)
+    kept = _keep_wal(data_dir, control, lineage)
     if kept.report:
         progress.note(kept.report)
-    watch = _Watch(progress)
+    watch, recovers = _Watch(progress), not control.cleanly_shut_down or _lacks_checkpoint(spec, control)
+    selection = WalSelection(data_dir, lineage, kept.fork_lsn)
     try:
-        if not control.cleanly_shut_down or _lacks_checkpoint(spec, control, timeline):
+        if recovers:
             progress.phase("crash recovery")
             if not end_is_known:  # its checkpoint may land before the fork, which a later attempt would miss (R15)
                 _mark(data_dir)
             _recover(spec, data_dir)
         progress.phase("comparing")
-        rewound = _run(spec, data_dir, source, watch)
+        rewound = _with_archive(spec, control, progress, partial(_run, spec, data_dir, source, selection, watch))
         if not rewound and kept.created is not None:
             shutil.rmtree(kept.created, ignore_errors=True)
             progress.note("no WAL was discarded, so the kept segments were removed again")
@@ -149,23 +160,44 @@ def _discard_diverged(
             progress.note(f"removed {place}: only the last {diverged.KEPT_REWINDS} rewinds are kept")
     if rewound:
         _check_links(spec, data_dir)
-        _check_replay(spec, data_dir, source_lsn, watch.copied)
+        _check_replay(spec, data_dir, kept.fork_lsn, source_lsn, watch.chunks())
         if not watch.copied:
             progress.note("this version of pg_rewind does not list what it copies, so no page was checked")
-    elif not control.cleanly_shut_down:  # crash recovery has written a record that the source cannot have
+    elif recovers:  # crash recovery has written a record that the source cannot have
         raise RewindError(PostgresError(_LOST_WAL), needs_clone=True)
 
 
-def _lacks_checkpoint(spec: Rewind, control: ControlData, source_timeline: int) -> bool:
-    """Return whether a standby has diverged on a timeline before that had a checkpoint. Crash recovery writes one.
+def _lacks_checkpoint(spec: Rewind, control: ControlData) -> bool:
+    """Return whether pg_rewind would read a standby's WAL on the wrong timeline: that of its last checkpoint.
 
-    Older versions of pg_rewind would read its WAL on the timeline of the last checkpoint, and fail.
+    If the standby has diverged, crash recovery writes a checkpoint on the right one.
     """
-    own = control.newest_timeline
-    if spec.binaries.major >= _READS_RECOVERY_TIMELINE_SINCE or own in {control.timeline, source_timeline}:
-        return False
-    history = without_empty(_source_history(spec, source_timeline))
-    return bool(history) and all(each.switch_lsn < control.min_recovery_lsn for each in history if each.timeline == own)
+    return spec.binaries.major < _READS_RECOVERY_TIMELINE_SINCE and control.newest_timeline != control.timeline
+
+
+def _is_ancestor(control: ControlData, source: Lineage) -> bool:
+    """Return whether a stopped standby has replayed only WAL of the source's history."""
+    own, lsn = control.newest_timeline, control.min_recovery_lsn
+    return own == source.timeline or any(each.timeline == own and each.switch_lsn >= lsn for each in source.history)
+
+
+def _with_archive(spec: Rewind, control: ControlData, progress: Progress, attempt: Callable[[], bool]) -> bool:
+    """Repeat an attempt that lacks this member's own WAL. pg_rewind reads backwards, so fetch ever more before it."""
+    wal_dir, size, count = spec.data_dir.resolve() / "pg_wal", control.wal_segment_bytes, 1
+    while True:
+        try:
+            return attempt()
+        except RewindError as error:
+            missing = _MISSING_WAL.search("\n".join(error.lines))
+            if missing is None or not fetch(spec.restore_command, wal_dir, missing[1]):
+                raise
+        progress.phase("fetching WAL from the archive")
+        timeline, number = int(missing[1][:8], 16), segment_number(missing[1], size)
+        own = Lineage(without_empty(read_history(wal_dir, timeline)), timeline, size)
+        for name in map(own.name, range(number - 1, max(0, number - count), -1)):
+            if (wal_dir / name).exists() or not fetch(spec.restore_command, wal_dir, name):
+                break
+        count = min(2 * count, _FETCH_AHEAD_BYTES // size)
 
 
 def _recover(spec: Rewind, data_dir: Path) -> None:
@@ -189,13 +221,13 @@ def _mark(data_dir: Path) -> None:
     write_atomically(rewind_mark(data_dir), "a rewind began and has not ended well: only a clone helps\n")
 
 
-def _run(spec: Rewind, data_dir: Path, source: Source, watch: "_Watch") -> bool:
+def _run(spec: Rewind, data_dir: Path, source: Source, selection: WalSelection, watch: "_Watch") -> bool:
     """Run pg_rewind with the rewind mark set and host-local files moved aside. Return whether it wrote anything."""
     _mark(data_dir)
     try:
         try:
             park(data_dir, source.logs, spec.binaries.major)
-            _pg_rewind(spec, data_dir, watch)
+            _pg_rewind(spec, data_dir, selection, watch)
         finally:
             unpark(data_dir)
         flush(spec.binaries, data_dir)
@@ -206,14 +238,11 @@ def _run(spec: Rewind, data_dir: Path, source: Source, watch: "_Watch") -> bool:
     return watch.writing
 
 
-def _keep_wal(spec: Rewind, data_dir: Path, control: ControlData, source_timeline: int) -> diverged.Kept:
+def _keep_wal(data_dir: Path, control: ControlData, source: Lineage) -> diverged.Kept:
     """Call this before crash recovery, whose checkpoint recycles segments. A failure does not block the rewind."""
     try:
-        history = _source_history(spec, source_timeline)
-        return diverged.keep(data_dir, control.newest_timeline, control.wal_segment_bytes, history, source_timeline)
-    except PostgresUnreachable:
-        raise
-    except (PostgresError, OSError, ValueError) as error:
+        return diverged.keep(data_dir, control.newest_timeline, source.segment_bytes, source.history, source.timeline)
+    except (OSError, ValueError) as error:
         return diverged.Kept(f"kept no diverged WAL: {error}")
 
 
@@ -278,39 +307,40 @@ def _await_checkpoint(spec: Rewind) -> int:
         time.sleep(min(1.0, max(_POLL_S, waited_s / 20)))
 
 
-def _pg_rewind(spec: Rewind, data_dir: Path, watch: "_Watch") -> None:
+def _pg_rewind(spec: Rewind, data_dir: Path, selection: WalSelection, watch: "_Watch") -> None:
+    """Run pg_rewind through the relay. If that is impossible, run it directly, which copies all WAL."""
     argv = [spec.binaries.tool("pg_rewind"), f"--target-pgdata={data_dir}", "--progress", "--debug", "--no-sync"]
     try:
-        watch.run([*argv, f"--source-server={spec.source_database}"])
-    except PostgresError as error:
-        if watch.writing or not lacks_connection(error):
-            raise
-        with suppress(PostgresUnreachable, OSError), relayed(spec.source_database) as relay:
+        with selection.applied(), relayed(spec.source_database, selection) as relay:
             watch.run([*argv, f"--source-server={relay}"])
-            return
-        raise
+    except (PostgresError, OSError) as error:
+        if watch.writing or (isinstance(error, PostgresError) and UNSUPPORTED not in " ".join(error.lines)):
+            raise
+        watch.run([*argv, f"--source-server={spec.source_database}"])
 
 
-def _check_replay(spec: Rewind, data_dir: Path, source_lsn: int, copied: list[Chunk]) -> None:
+def _check_replay(spec: Rewind, data_dir: Path, fork_lsn: int, source_lsn: int, copied: Iterator[Chunk]) -> None:
     """Refuse a directory that replay cannot make consistent, because it lacks WAL or has received damaged pages.
 
-    Replay starts at the last common checkpoint. pg_rewind copies all of the source's WAL, but does not check that it
-    goes back that far.
+    Replay starts at the last common checkpoint, and pg_rewind does not check that the WAL goes back that far.
+    Of a gap after the fork, only the first segment is fetched here. The standby fetches the others as it replays them.
     """
-    begins = _BEGINS_AT.search(read_text(data_dir / "backup_label") or "")
-    if begins is None:
+    if (start_lsn := replay_start(data_dir)) is None:
         return
-    control = read_control(spec.binaries, data_dir)
-    oldest = oldest_lsn(data_dir / "pg_wal", source_lsn, control.wal_segment_bytes)
-    if oldest > parse_lsn(begins[1]):
-        raise RewindError(
-            PostgresError(f"recovery needs WAL from {begins[1]}, but the source's WAL starts at {format_lsn(oldest)}"),
-            needs_clone=True,
-        )
+    control, wal_dir = read_control(spec.binaries, data_dir), data_dir / "pg_wal"
+    size, timeline = control.wal_segment_bytes, control.newest_timeline
+    lineage = Lineage(without_empty(read_history(wal_dir, timeline)), timeline, size)
+    gaps = [n for n in range(start_lsn // size, -(-source_lsn // size)) if not (wal_dir / lineage.name(n)).exists()]
+    needed = [number for number in gaps if number <= max(gaps[0], fork_lsn // size)]
     try:
-        verify_rewound(spec, copied, control, parse_lsn(begins[1]))
+        if complete := all(fetch(spec.restore_command, wal_dir, lineage.name(number)) for number in needed):
+            verify_rewound(spec, copied, control, start_lsn)
     except PostgresError as error:
         raise RewindError(error, needs_clone=True) from error
+    if not complete:
+        first, oldest = format_lsn(gaps[0] * size), format_lsn((gaps[-1] + 1) * size)
+        problem = f"recovery needs WAL from {first}, but the source's WAL starts at {oldest}"
+        raise RewindError(PostgresError(problem), needs_clone=True)
 
 
 def _become_standby(data_dir: Path) -> None:
@@ -320,7 +350,9 @@ def _become_standby(data_dir: Path) -> None:
 
 
 def _source_trouble(error: PostgresError) -> bool:
-    return any(trouble in line for line in error.lines for trouble in _SOURCE_TROUBLE)
+    return isinstance(error, PostgresUnreachable) or any(
+        trouble in line for line in error.lines for trouble in _SOURCE_TROUBLE
+    )
 
 
 class _Watch:
@@ -329,7 +361,12 @@ class _Watch:
     def __init__(self, progress: Progress) -> None:
         self._progress = progress
         self.writing = False
-        self.copied: list[Chunk] = []
+        self.copied: dict[str, array[int]] = {}
+        """By file: offsets and sizes in turn. There can be millions."""
+
+    def chunks(self) -> Iterator[Chunk]:
+        for name, numbers in self.copied.items():
+            yield from ((name, *chunk) for chunk in zip(numbers[::2], numbers[1::2], strict=True))
 
     def run(self, argv: list[str]) -> None:
         try:
@@ -340,7 +377,7 @@ class _Watch:
 
     def said(self, line: str) -> None:
         if chunk := _CHUNK.search(line):
-            self.copied.append((chunk[1], int(chunk[2]), int(chunk[3])))
+            self.copied.setdefault(chunk[1], array("Q")).extend((int(chunk[2]), int(chunk[3])))
         elif _WRITES_NOW in line:
             self.writing = True
             self._progress.phase("copying")

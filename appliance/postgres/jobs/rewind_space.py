@@ -3,11 +3,12 @@
 import shutil
 import time
 from collections import Counter
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
 from appliance.postgres.client.connection import SqlConnection
-from appliance.postgres.datadir.layout import entries_below
+from appliance.postgres.datadir.layout import size_below
 from appliance.postgres.util.errors import PostgresError, RewindError
 
 _ASK_LIMIT_S = 10.0
@@ -19,7 +20,7 @@ FROM pg_tablespace UNION ALL SELECT 'pg_wal/' || name, size FROM pg_ls_waldir()
 """
 
 
-def check_space(conninfo: str, data_dir: Path, spare_bytes: int) -> None:
+def check_space(conninfo: str, data_dir: Path, spare_bytes: int, is_recycled: Callable[[str], bool]) -> None:
     """Count the WAL files that only the source has, and the growth of each tablespace. pg_rewind removes files last."""
     for place in (data_dir, data_dir / "pg_wal"):
         if shutil.disk_usage(place).free < spare_bytes:
@@ -27,10 +28,12 @@ def check_space(conninfo: str, data_dir: Path, spare_bytes: int) -> None:
     began_s, growth, copy, disks = time.monotonic(), Counter[int](), Counter[int](), dict[int, Path]()
     for name, size_bytes in _source_sizes(conninfo).items():
         path, is_wal = data_dir / name, name.startswith("pg_wal/")
+        if is_wal and is_recycled(path.name):
+            continue
         if is_wal != path.exists():  # the disk of a new tablespace is not known here
             place = path.parent if is_wal else path
             disks.setdefault(device := place.stat().st_dev, place)
-            own_bytes = 0 if is_wal else sum(each.stat(follow_symlinks=False).st_size for each in entries_below(path))
+            own_bytes = 0 if is_wal else size_below(path)
             growth[device] += max(0, size_bytes - own_bytes)
             copy[device] += 0 if is_wal else size_bytes
     free = {device: shutil.disk_usage(place).free - spare_bytes for device, place in disks.items()}

@@ -5,8 +5,8 @@ pg_checksums cannot do this: it reads whole relations, and only after a clean sh
 
 import re
 import struct
-from collections.abc import Iterator, Sequence
-from itertools import islice
+from collections.abc import Iterable, Iterator
+from itertools import groupby, islice
 from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn
@@ -26,7 +26,7 @@ _READ_PAGE = "SELECT encode(pg_read_binary_file('{}', {}, {}, true), 'hex')"
 _ASK_LIMIT_S = 30.0
 
 
-def verify_rewound(spec: Rewind, copied: Sequence[Chunk], control: ControlData, start_lsn: int) -> None:
+def verify_rewound(spec: Rewind, copied: Iterable[Chunk], control: ControlData, start_lsn: int) -> None:
     """Raise PostgresError for a damaged page that replay from `start_lsn` does not replace."""
     data_dir = spec.data_dir.resolve()
     page_bytes, file_pages = page_layout(spec.binaries, data_dir)
@@ -47,17 +47,18 @@ def verify_rewound(spec: Rewind, copied: Sequence[Chunk], control: ControlData, 
         raise PostgresError(DAMAGED_PAGES, None, lines)
 
 
-def _pages(data_dir: Path, copied: Sequence[Chunk], page_bytes: int) -> Iterator[tuple[str, int, bytes]]:
+def _pages(data_dir: Path, copied: Iterable[Chunk], page_bytes: int) -> Iterator[tuple[str, int, bytes]]:
     """Leave out unlogged relations, which recovery empties, and those that were dropped during the rewind."""
-    for name, offset, size in copied:
+    for name, chunks in groupby(copied, lambda chunk: chunk[0]):
         relation = _MAIN_FORK.fullmatch(name)
         if relation is None or (data_dir / f"{relation[1]}_init").exists() or not (data_dir / name).exists():
             continue
         with (data_dir / name).open("rb") as file:
-            file.seek(offset - offset % page_bytes)
-            for block in range(offset // page_bytes, (offset + size) // page_bytes):
-                if len(page := file.read(page_bytes)) == page_bytes:
-                    yield name, block, page
+            for _, offset, size in chunks:
+                file.seek(offset - offset % page_bytes)
+                for block in range(offset // page_bytes, (offset + size) // page_bytes):
+                    if len(page := file.read(page_bytes)) == page_bytes:
+                        yield name, block, page
 
 
 def _is_sound(page: bytes, block: int, control: ControlData, start_lsn: int) -> bool:

@@ -91,6 +91,8 @@ class Rewind:
     """Must appear in the source's control file first (R15): until a checkpoint, pg_rewind sees the old timeline."""
     incarnation: Incarnation = NONE
     """The data directory ID, written once the directory is a standby's again (R13)."""
+    restore_command: str = ""
+    """Fetches WAL that this member or the source no longer has. It exits with code 1 for a missing file."""
 
 
 @frozen

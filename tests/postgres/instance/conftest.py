@@ -135,11 +135,10 @@ class Member:
     def clone(self, source: "Member", *, slot: str = "") -> JobStatus:
         return ended(self.job(self.clone_of(source, slot=slot)))
 
-    def rewind(self, source: "Member", timeline: int) -> JobStatus:
+    def rewind(self, source: "Member", timeline: int, restore_command: str = "") -> JobStatus:
         database = source.conninfo(REWIND_ROLE, self, dbname="postgres")
-        return ended(
-            self.job(Rewind(self.binaries, self.data_dir, database, timeline, Incarnation(f"{self.name} rewound")))
-        )
+        incarnation = Incarnation(f"{self.name} rewound")
+        return ended(self.job(Rewind(self.binaries, self.data_dir, database, timeline, incarnation, restore_command)))
 
     def conninfo(self, role: str, by: "Member", dbname: str = "") -> str:
         return conninfo(

@@ -282,6 +282,26 @@ def test_a_member_that_diverged_before_the_first_checkpoint_of_its_timeline_rejo
     rejoins(second, third)
 
 
+@pytest.mark.slow
+def test_a_standby_without_a_checkpoint_on_its_timeline_that_has_not_diverged_just_follows(pair, member):
+    (first, second), third = pair, member("pg3")
+    assert third.clone(first).ok
+    first.sql("CREATE TABLE public.kept AS SELECT 1 AS id")
+    first.sql("CREATE TABLE public.dirty AS SELECT generate_series(1, 200000)")  # the checkpoint is spread
+    second.caught_up(first)
+    first.crash()
+    second.promote(2)
+    second.sql("CREATE TABLE public.later ()")
+    rejoins(third, second)
+    third.stop()
+    control = inspect(third.data_dir, third.binaries).control
+    assert (control.timeline, control.newest_timeline) == (1, 2)
+    second.sql("CHECKPOINT")
+    job = third.rewind(second, 2)
+    assert job.ok, job
+    rejoins(third, second)
+
+
 def test_nothing_is_rewound_where_nothing_diverged(pair):
     primary, standby = pair
     primary.sql("CREATE TABLE public.kept AS SELECT 1 AS id")
