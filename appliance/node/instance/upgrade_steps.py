@@ -1,6 +1,5 @@
 """Perform this member's steps of an upgrade on a thread, one at a time, and record them on disk."""
 
-import shutil
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -15,10 +14,13 @@ from appliance.ha.model.upgrade import UpgradeStep as Step
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.runtime.event_log import EventLog
 from appliance.postgres.config.last_good import LAST_START_FILE
+from appliance.postgres.datadir.directory import beside
+from appliance.postgres.datadir.swap import own_name
 from appliance.postgres.jobs.upgrade_directory import WorkDirectory, scratch_directory
 from appliance.postgres.util.binaries import Binaries, find_major, major_of
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import remove_durably
+from appliance.postgres.util.removal import start_removal
 
 _ATTEMPTS = 3
 _RETRY_S = 0.3
@@ -76,9 +78,16 @@ class UpgradeSteps:
         return present
 
     def remove_scratch(self) -> None:
-        """Remove what a killed check or rehearsal has left."""
-        if (self._config.state_dir / "upgrade").exists():
-            shutil.rmtree(scratch_directory(self._work.data_dir), ignore_errors=True)
+        """Remove what a killed check or rehearsal has left. A restarting primary has no time to wait for that."""
+        if not (self._config.state_dir / "upgrade").exists():
+            return
+        scratch, trash = scratch_directory(self._work.data_dir), beside(self._work.data_dir, "trash")
+        with suppress(OSError):
+            if scratch.exists():
+                trash.mkdir(mode=0o700, exist_ok=True)
+                scratch.rename(own_name(trash / "scratch"))
+            if trash.exists():
+                start_removal(trash)
 
     def start(self, step: Step, state: ClusterState) -> None:
         seen = self._seen

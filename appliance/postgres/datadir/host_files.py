@@ -7,6 +7,8 @@ import os
 import shutil
 import stat
 from collections.abc import Iterable
+from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from appliance.postgres.datadir.directory import beside
@@ -39,10 +41,11 @@ def check_readable(old: Path) -> None:
     """Raise PostgresError for a host-local file that cannot be carried over."""
     for name in host_entries(old):
         top = old / name
-        for path in (top, *(Path(entry.path) for entry in (entries_below(top) if _is_directory(top) else ()))):
-            found = path.lstat()
-            if stat.S_ISREG(found.st_mode) and found.st_uid != os.geteuid() and not os.access(path, os.R_OK):
-                raise inaccessible(path)
+        for path in chain([top], map(Path, entries_below(top) if _is_directory(top) else ())):
+            with suppress(FileNotFoundError):  # a rotated log
+                found = path.lstat()
+                if stat.S_ISREG(found.st_mode) and found.st_uid != os.geteuid() and not os.access(path, os.R_OK):
+                    raise inaccessible(path)
 
 
 def save(data_dir: Path, major: int) -> None:
@@ -134,7 +137,7 @@ def keep_access(old: Path, copy: Path) -> None:
     tops = [path for path in copy.iterdir() if is_cluster_name(path.name)]
     tops += [link.resolve() for link in storage_links(copy)]
     below = (Path(entry.path) for top in tops if _is_directory(top) for entry in entries_below(top))
-    for path in (*tops, *below, copy):  # the copy's own mode shows that this is done
+    for path in chain(tops, below, [copy]):  # the copy's own mode shows that this is done
         if not path.is_symlink():
             os.chown(path, -1, group)
             path.chmod(mode if path.is_dir() else mode & 0o660)

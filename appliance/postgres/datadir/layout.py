@@ -5,7 +5,7 @@ A clone or a rewind takes the cluster's entries from its source. Every other ent
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -103,13 +103,14 @@ def size_below(path: Path) -> int:
     return sum(map(size_of, entries_below(path)))
 
 
-def check_replaceable(data_dir: Path) -> None:
+def check_replaceable(data_dir: Path, visit: Callable[[os.DirEntry[str]], None] = lambda _: None) -> None:
     """Raise PostgresError for a layout that a new copy of the data directory would lose."""
     if not data_dir.is_dir():
         return
     allowed = set(storage_links(data_dir))
     try:
         for entry in entries_below(data_dir):
+            visit(entry)
             if entry.is_symlink():
                 path = Path(entry.path)
                 if path not in allowed and holds_data(path.relative_to(data_dir)) and path.exists():

@@ -7,10 +7,10 @@ from dataclasses import asdict
 from pathlib import Path
 
 from appliance.frozen import frozen, replace
-from appliance.postgres.util.files import read_text, write_atomically
+from appliance.postgres.util.files import read_text, write_unsynced
 
 _EVERY_S = 0.5
-"""Minimum interval between updates of the byte counts, because each write is synced."""
+"""Minimum interval between updates of the byte counts."""
 
 
 @frozen
@@ -41,6 +41,12 @@ def read_told(path: Path) -> ProgressRecord:
 def note_file(path: Path) -> Path:
     """The note has its own file, because a 0.1.0 node process takes a record with an unknown field for a failure."""
     return path.with_suffix(".note")
+
+
+def _replace(path: Path, content: str) -> None:
+    """Write without a sync, which would wait for the job's own data. The file is not read after a reboot."""
+    write_unsynced(partial := path.with_name(f"{path.name}.tmp"), content)
+    partial.replace(path)
 
 
 class ByteCount:
@@ -85,7 +91,7 @@ class Progress:
         with suppress(OSError):
             print(text, flush=True)  # noqa: T201
         self._record = replace(self._record, note=f"{self._record.note}; {text}" if self._record.note else text)
-        write_atomically(note_file(self._path), self._record.note)
+        _replace(note_file(self._path), self._record.note)
 
     def done(self) -> None:
         self._write(replace(self._record, ended=True))
@@ -95,6 +101,4 @@ class Progress:
 
     def _write(self, record: ProgressRecord) -> None:
         self._record, self._written_s = record, time.monotonic()
-        write_atomically(
-            self._path, json.dumps({name: value for name, value in asdict(record).items() if name != "note"})
-        )
+        _replace(self._path, json.dumps({name: value for name, value in asdict(record).items() if name != "note"}))

@@ -19,7 +19,7 @@ import appliance
 from appliance.frozen import frozen
 from appliance.postgres.jobs.progress import ByteCount, ProgressRecord, note_file, read_told
 from appliance.postgres.jobs.specs import Spec, encode, kind_of
-from appliance.postgres.util.files import read_text, write_atomically, write_unsynced
+from appliance.postgres.util.files import read_text, write_unsynced
 from appliance.postgres.util.process_io import children
 from appliance.postgres.util.subprocesses import environment
 
@@ -90,7 +90,7 @@ class Job:
         cls.kill_leftovers(directory)
         (directory / TOLD_FILE).unlink(missing_ok=True)
         note_file(directory / TOLD_FILE).unlink(missing_ok=True)
-        write_atomically(directory / SPEC_FILE, spec)
+        write_unsynced(directory / SPEC_FILE, spec)
         packages = str(Path(appliance.__file__).parents[1])  # the node may run from a checkout
         with (directory / LOG_FILE).open("wb") as log:
             process = subprocess.Popen(

@@ -21,6 +21,7 @@ from appliance.postgres.datadir.swap import keep_once, own_name, remove_discarde
 from appliance.postgres.util.binaries import major_of
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, remove_durably, sync_directory, write_atomically
+from appliance.postgres.util.removal import remove_tree
 
 CONTROL_FILE = "global/pg_control"
 _DISABLED_CONTROL_FILE = "global/pg_control.old"
@@ -75,10 +76,11 @@ class WorkDirectory:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         for directory in tablespace_directories(self.data_dir, int(major)):
-            shutil.rmtree(directory)
+            remove_tree(directory)
         if self._wal.is_symlink():
             host_files.remove(self._wal.readlink())
             self._wal.unlink()
+        remove_tree(self.new / "base")
         host_files.remove(self.new)
         remove_durably(self._major)
 
@@ -98,9 +100,10 @@ class WorkDirectory:
 
     def remove_old(self) -> None:
         for directory in tablespace_directories(self.old, major_of(self.old)):
-            shutil.rmtree(directory)
+            remove_tree(directory)
         if (self.old / "pg_wal").is_symlink():
             remove_part((self.old / "pg_wal").resolve(), self.old)
+        remove_tree(self.old / "base")
         host_files.remove(self.old)
 
     def set_aside(self) -> None:

@@ -24,7 +24,7 @@ from appliance.postgres.config.settings import SUPERUSER, write_settings
 from appliance.postgres.config.trial_start import try_start
 from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.control import read_control
-from appliance.postgres.datadir.layout import check_replaceable, inside, storage_links
+from appliance.postgres.datadir.layout import check_replaceable, entries_below, inside, storage_links
 from appliance.postgres.datadir.swap import check_place
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.upgrade_directory import scratch_directory, tablespace_directories, take_configuration
@@ -118,7 +118,7 @@ def _archive(spec: UpgradeSpec, server: Server) -> _Found:
     }
     if found["archive_mode"] == "off":
         return
-    waiting = len(list((spec.data_dir / "pg_wal/archive_status").glob("*.ready")))
+    waiting = sum(each.name.endswith(".ready") for each in entries_below(spec.data_dir / "pg_wal/archive_status"))
     if waiting > _BACKLOG_FILES and spec.member == spec.plan.primary:
         yield "upgrade.archive", False, f"{waiting} WAL files are not archived yet; wait, or repair the archiving"
     wanted = found | dict(spec.settings.parameters)
