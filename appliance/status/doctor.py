@@ -77,7 +77,7 @@ def _copy_space(present: CurrentStatus) -> _Found:
     free_bytes = seen.storage.data.free_bytes if seen.storage is not None else None
     if seen.copy_bytes is not None and free_bytes is not None:
         detail = f"a reinitialization needs about {seen.copy_bytes >> 20} MiB; {free_bytes >> 20} MiB are free"
-        remedy = "add disk space: the old data directory is kept until its replacement is verified"
+        remedy = "add disk space, or keep two other sound copies, so that this member can be rebuilt in place"
         yield "host.copy_space", seen.copy_bytes <= free_bytes, detail, remedy
 
 

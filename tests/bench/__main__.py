@@ -43,6 +43,7 @@ from tests.bench.admission import admission
 from tests.bench.adopt import adopt
 from tests.bench.against import patroni
 from tests.bench.backup.failover import failover
+from tests.bench.backup.rebuild import rebuild
 from tests.bench.backup.recovery import recovery
 from tests.bench.backup.speed import against_release, speed
 from tests.bench.backup.window import window
@@ -86,6 +87,7 @@ ON_REQUEST = (
     "scale",
     "backup",
     "restore",
+    "rebuild",
     "recovery",
     "integrity",
     "adopt",
@@ -148,6 +150,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
     yield from integrity(runs, options.megabytes) if "integrity" in wanted else ()
     yield from dirty(runs, options.dirty_megabytes) if "dirty" in wanted else ()
     yield from admission() if "admission" in wanted else ()
+    yield from rebuild(options.rebuild_megabytes) if "rebuild" in wanted else ()
     if "restore" in wanted:
         yield against_release(runs, options.megabytes)
     if "backup" in wanted:
@@ -235,6 +238,7 @@ def main() -> int:
     parser.add_argument("--only", nargs="*", default=[], choices=[*NAMES, *STARTS, *patroni.LOADED])
     parser.add_argument("--mode", choices=["quorum", "on", "off"], default="quorum", help="synchronous_mode")
     parser.add_argument("--minutes", type=float, default=30.0, help="of the loads, which run only when named")
+    parser.add_argument("--rebuild-megabytes", type=int, default=10240, help="of data for rebuild (default 10240)")
     parser.add_argument("--megabytes", type=int, default=2048, help="of data for backup, restore, adopt (default 2048)")
     parser.add_argument("--dirty-megabytes", type=int, default=4096, help="for `dirty` (default 4096)")
     parser.add_argument("-o", "--output", choices=["table", "json"], default="table")

@@ -57,10 +57,10 @@ async def restart(asked: Submitted, body: RestartBody = RestartBody()) -> JSONRe
 
 @router.post("/reinits", status_code=202, response_model=None, responses=BEGUN)
 async def reinit(asked: Submitted, body: ReinitBody) -> JSONResponse:
-    """Reinitialize a standby from a new base backup. The old data directory is kept until the standby streams."""
-    wish = requests.Reinit(body.member, body.source, delta=body.delta)
+    """Reinitialize a standby from a new base backup. The old data directory is kept if both fit."""
+    wish = requests.Reinit(body.member, body.source, delta=body.delta, in_place=body.in_place)
     if body.source == "backup" and body.source not in asked.dispatcher.gateway.published().state.members:
-        wish = requests.Reinit(body.member, from_backup=True, delta=body.delta)
+        wish = requests.Reinit(body.member, from_backup=True, delta=body.delta or body.in_place)
     return await begin_operation(asked, wish, body.reason)
 
 

@@ -143,6 +143,7 @@ class ReinitBody(ReasonBody):
     delta: Annotated[StrictBool, Field(description="With `backup`: reuse the old files instead of keeping them.")] = (
         False
     )
+    in_place: Annotated[StrictBool, Field(description="Give up the old directory first, whatever it holds.")] = False
 
 
 class FailoverBody(ReasonBody):

@@ -293,11 +293,16 @@ def reinit(
     delta: Annotated[
         bool, typer.Option("--delta", help="With --from backup: reuse the old files. The old directory is not kept.")
     ] = False,
+    in_place: Annotated[
+        bool,
+        typer.Option("--in-place", help="Give up the old directory first, even if it has the only copy of some data."),
+    ] = False,
     reason: Reason = "",
 ) -> int:
     """Reinitialize a standby from a new base backup.
 
-    The old data directory is kept until the standby is streaming again.
+    The old data directory is kept until the standby is streaming again. If both do not fit, it is overwritten,
+    provided that two other sound copies exist.
     """
     from appliance.cli.client.api import connect, leader_of
     from appliance.cli.handlers.restart import reinit, without_cluster
@@ -309,7 +314,7 @@ def reinit(
         raise CommandError(Code.USAGE, "--from-leader cannot be combined with --from")
     if from_leader:
         source = leader_of(connect().cluster())  # without one, the Raft leader refuses the request
-    return reinit(names[0], named("--from", source), reason, manner, delta=delta)
+    return reinit(names[0], named("--from", source), reason, manner, delta=delta, in_place=in_place)
 
 
 @run_options("60s", wait=Wait)

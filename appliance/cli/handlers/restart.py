@@ -95,9 +95,14 @@ def _version(text: str) -> int:
     return int(found[1]) * 10000 + int(found[2] or 0)
 
 
-def reinit(member: str, source: str, reason: str, manner: RunOptions, *, delta: bool = False) -> int:
+def reinit(
+    member: str, source: str, reason: str, manner: RunOptions, *, delta: bool = False, in_place: bool = False
+) -> int:
     question = f"Replace the data directory of {member} with a new base backup{f' from {source}' if source else ''}?"
     body = {"member": member, "from": source, "reason": reason, **({"delta": True} if delta else {})}
+    if in_place:
+        body["in_place"] = True
+        question = f"Destroy the data directory of {member}, with any commits that only it has, and then rebuild it?"
     limit_s = REPOSITORY_LIMIT_S if source == "backup" else CHANGE_LIMIT_S
     return carry_out(ChangeRequest("reinit", "/api/v1/reinits", body, question, limit_s=limit_s), manner)
 

@@ -37,6 +37,14 @@ def may_still_write(state: ClusterState) -> str | None:
     return elections.may_run_on(state, ()) or elections.vouched_for(state, ())
 
 
+def keeps_history(state: ClusterState) -> bool:
+    """Return whether a restore can record that it could be undone, once the primary has archived its last WAL."""
+    catalog, held = state.backups.catalog, state.appointment
+    if state.format < 4 or catalog is None or held is None:
+        return False
+    return catalog.timeline == held.timeline and bool(catalog.windows) and catalog.open_gap is None
+
+
 def staged(state: ClusterState, command: RestoreStaged) -> ClusterState | str:
     operation, ready = _restore(state, command.id, Phase.RUNNING), command.staged
     if isinstance(operation, str):
@@ -102,6 +110,7 @@ def _continued(state: ClusterState, operation: Operation, ready: Staged, at: str
     members = {name: replace(member, incarnation="") for name, member in state.members.items()}
     members[node] = replace(members[node], incarnation=ready.incarnation, rebuilding=False)
     policy = stored_policy(state.config)
+    end = state.appointment.ended if operation.source and keeps_history(state) else None
     return replace(
         state,
         members=members,
@@ -116,5 +125,5 @@ def _continued(state: ClusterState, operation: Operation, ready: Staged, at: str
         last_known_at=at,
         reached={},
         history=(*state.history, entry)[-HISTORY_LIMIT:],
-        backups=replace(state.backups.unlisted(), restored_timeline=timeline),
+        backups=replace(state.backups.unlisted(), restored_timeline=timeline, replaced_end=end),
     )

@@ -240,6 +240,8 @@ class Backups:
     """the linked site has used `stanza` too (R25)"""
     task_in_second: bool = False
     """the running task uses the second repository"""
+    replaced_end: Position | None = None
+    """the last record of the history that the last restore replaced, if the repository had all of it (R12a)"""
 
     @property
     def open_copy(self) -> Artifact | None:

@@ -112,15 +112,14 @@ def _recover(site: Site, binaries: Binaries, spec: specs.RecoverySpec, progress:
 
 
 def _restore(site: Site, binaries: Binaries, spec: specs.RestoreSpec, progress: Progress) -> Result:
-    from appliance.features.backup.jobs import restore
+    from appliance.features.backup.jobs import restore, standby
 
     match spec:
         case specs.Stage():
             with noting_damage(site, spec.plan):
                 return restore.stage(site, binaries, spec, progress)
         case specs.CreateStandby():
-            with noting_damage(site, spec.plan):
-                return restore.create_standby(site, binaries, spec, progress)
+            return standby.create_standby(site, binaries, spec, progress)
         case specs.CreateFirst():
             return restore.create_first(site, binaries, spec, progress)
         case _:

@@ -20,9 +20,11 @@ from appliance.ha.election.eligibility import initialised_check, reachable, unkn
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import Conflicts, Outcome
+from appliance.ha.model.copies import sound_members, too_few_copies, why_needed
 from appliance.ha.model.observation import Pending
 from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config
 from appliance.ha.model.write_stop import estimate_of, stop_check
+from appliance.words import size
 
 _NOT_LESS_THAN_PRIMARY = frozenset(
     {
@@ -257,7 +259,31 @@ def check_reinit(request: requests.Reinit, context: RequestContext) -> tuple[Che
     named = (source_check(state, reports, context.policy, request.member, request.source),) if request.source else ()
     detail = "has the last sound copy of a damaged page: run `appliance repair` first"
     last = (Check("integrity.last_copy", request.member, False, detail),) * holds_last_copy(state, request.member)
-    return (*reinit_checks(state, reports, request.member), *named, *last)
+    checks, seen = reinit_checks(state, reports, request.member), reports.get(request.member)
+    if request.in_place and seen is not None and seen.report.notes.lacks_space:
+        checks = tuple(check for check in checks if check.code != "member.rebuilding")
+    return (*checks, *named, *last, *_space_checks(request, context))
+
+
+def _space_checks(request: requests.Reinit, context: RequestContext) -> tuple[Check, ...]:
+    """Refuse a copy that is known not to fit, while the member still runs. Its job checks every disk again."""
+    state, name = context.state, request.member
+    own, source = context.reports.get(name), context.reports.get(request.source or state.leader or "")
+    if request.from_backup or own is None or source is None or own.report.storage is None:
+        return ()
+    if request.in_place and own.report.lost is not None and own.report.notes.lacks_space:
+        detail = "keeps commits that a failover gave up: export them, and run `appliance lost drop` first"
+        return (Check("member.no_space", name, False, detail),)
+    needed_bytes, free_bytes = source.report.copy_bytes, own.report.storage.data.free_bytes
+    if needed_bytes is None or free_bytes is None or needed_bytes <= free_bytes:
+        return ()
+    lack = f"has {size(free_bytes)} free, and a second copy needs {size(needed_bytes)}"
+    members = sound_members(state, context.reports, name)
+    kept = why_needed(state, name) or too_few_copies(state, members, 0, 0)
+    if kept and not request.in_place:
+        detail = f"{lack}; its directory must stay, because {kept}: add disk space, or give it up with --in-place"
+        return (Check("member.no_space", name, False, detail),)
+    return (Check("member.no_space", name, True, f"{lack}, so its data directory will be overwritten"),)
 
 
 def reinit_command(request: requests.Reinit, context: RequestContext) -> StartOperation | BeginTask:

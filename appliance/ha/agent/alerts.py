@@ -7,6 +7,7 @@ from appliance.ha.agent.adoption import is_foreign
 from appliance.ha.model.activity import STALL_LIMIT_S, Work, progresses
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.predicates import crash_loop, foreign_directory, may_resume, orphaned_wal, owns_directory
+from appliance.ha.model.rebuild import Way
 
 
 def alerts(state: ClusterState, seen: Observation) -> tuple[Alert, ...]:
@@ -37,6 +38,11 @@ def _directory(state: ClusterState, seen: Observation) -> Iterator[Alert]:
     if foreign_directory(state, seen):
         hint = f"correct postgresql.data_dir in node.yml, or replace that directory with `appliance reinit {name}`"
         yield Alert("member.foreign_directory", "its data_dir holds a server that it has never managed", hint)
+    notes, copies = seen.notes, seen.job is not None and seen.job.running and seen.job.done_bytes
+    if notes.way is Way.BLOCKED and not copies:
+        consent = f", or give up its data directory with `appliance reinit {name} --in-place`"
+        hint = f"add disk space on {name}{consent * bool(seen.directory.system_identifier or seen.directory.problem)}"
+        yield Alert("member.no_space", f"{notes.way_reason}; but {notes.lacks_space}", hint)
     if seen.directory.reverted:
         message = "its data directory has less WAL than it had before: it was restored from a snapshot or backup"
         hint = "start the other members; it is rebuilt from the next primary and is never elected automatically"

@@ -3,11 +3,13 @@
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
-from appliance.ha.model.actions import Decision, RenewIncarnation
+from appliance.ha.model.actions import Action, Clone, Decision, NoteFetching, RenewIncarnation
 from appliance.ha.model.damage import DAMAGED_PAGES, NEEDS_SPACE
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Notes, Observation
 from appliance.ha.model.predicates import needs_rebuild, same_cluster
+from appliance.ha.model.rebuild import Way
+from appliance.ha.model.restore_actions import RestoreStandby
 
 
 def marked(notes: Notes, state: ClusterState, seen: Observation, *, needed: bool) -> Notes:
@@ -18,11 +20,33 @@ def marked(notes: Notes, state: ClusterState, seen: Observation, *, needed: bool
 
 
 def unmarked(notes: Notes) -> Notes:
+    notes = replace(notes, way=Way.NONE, way_reason="", lacks_space="", restores_failed=0)
     return replace(notes, needs_clone=False, clone_optional=False, damaged_sources=(), damage="")
 
 
-def after_failure(notes: Notes, source: str, error: str) -> Notes:
-    """Record damage. Lack of space also ends the attempts, if the member can return to its old data."""
+def with_way(notes: Notes, action: Action, reason: str) -> Notes:
+    """Record the way back that an action takes, for the status and for the next attempt."""
+    match action:
+        case Clone(_, in_place):
+            way = Way.IN_PLACE if in_place else Way.BLOCKED if notes.lacks_space else Way.BESIDE
+        case RestoreStandby():
+            way = Way.BACKUP
+        case NoteFetching(needed):
+            way = Way.ARCHIVE if needed else Way.NONE
+        case _:
+            return notes
+    return replace(notes, way=way, way_reason=reason if way else "")
+
+
+def after_failure(notes: Notes, source: str, error: str, *, has_data: bool = True) -> Notes:
+    """Record why a copy failed. A second lack of space ends the attempts, if the member can return to its old data."""
+    notes = replace(notes, clone_optional=notes.clone_optional and has_data)
+    if notes.way is Way.BACKUP:
+        return replace(notes, restores_failed=notes.restores_failed + 1)
+    if error.startswith(NEEDS_SPACE):
+        if not notes.lacks_space:
+            return replace(notes, lacks_space=error)
+        notes = replace(notes, lacks_space=error, restores_failed=0)  # the repository may work again
     if not (error.startswith(DAMAGED_PAGES) or (notes.clone_optional and error.startswith(NEEDS_SPACE))):
         return notes
     others = (name for name in notes.damaged_sources if name != source)

@@ -64,6 +64,7 @@ from appliance.ha.model.predicates import (
     strange,
     wait_after_failed_checkpoint,
 )
+from appliance.ha.model.rebuild import Way
 from appliance.ha.model.reports import NOT_ARCHIVED_BYTES
 from appliance.ha.slots import agent as logical
 from appliance.ha.slots import physical as slots
@@ -107,7 +108,8 @@ def finish_job(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
     if job.kind == "repair" and state.election is not None:
         return Decision("abandoning the repair of pages for the primary election", (AbandonPages(),))
     if job.running:
-        return Decision(startup.progress(job))
+        why = f"; {seen.notes.way_reason}" if job.kind == "clone" and seen.notes.way_reason else ""
+        return Decision(startup.progress(job) + why)
     given_up = startup.give_bootstrap_up(state, seen)
     if given_up is not None:
         return given_up
@@ -161,7 +163,7 @@ def settle_incarnation(state: ClusterState, seen: Observation, policy: Policy) -
     if not member.rebuilding or directory.kind is not DirectoryKind.CLUSTER or not directory.incarnation:
         return None
     command = Rebuilt(member.name, directory.incarnation)
-    cloned = (NoteNeedsClone(needed=False),) if seen.notes.needs_clone else ()
+    cloned = (NoteNeedsClone(needed=False),) if seen.notes.needs_clone or seen.notes.way else ()
     return Decision(f"{member.name} has a complete data directory again", (*cloned, Propose(command)))
 
 
@@ -401,6 +403,8 @@ def _at_rest(state: ClusterState, seen: Observation) -> str:
             if state.bootstrap
             else "waiting for `appliance bootstrap`"
         )
+    if seen.notes.way is Way.ARCHIVE and seen.postmaster is not None and upstream.source(state, seen):
+        return seen.notes.way_reason
     if seen.instance is None:
         return "waiting for PostgreSQL to respond" if seen.postmaster else startup.why_stopped(seen)
     if not seen.instance.in_recovery:

@@ -9,7 +9,9 @@ from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, Position
 from appliance.cluster.zones.values import ZoneLoss
+from appliance.frozen import replace
 from appliance.ha.agent.damaged_copy import instead_of_clone
+from appliance.ha.agent.replacement import replacement
 from appliance.ha.agent.site_forks import awaits_explanation, fork_loss
 from appliance.ha.agent.stop import stop
 from appliance.ha.agent.upstream import source
@@ -205,13 +207,16 @@ def rebuild(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
         return Decision(reason, (ForgetIncarnation(), Propose(Rebuild(seen.me.name))))
     if seen.postmaster is not None:
         return stop(state, seen, policy, reason)
-    if was_given_up(state, seen):
-        reason = f"{reason}; the loss of that WAL was accepted, so the old directory is kept"
-    elif _rewindable(state, seen, policy) and not promoted_by_hand(state, seen):
+    given_up = was_given_up(state, seen)
+    if not given_up and _rewindable(state, seen, policy) and not promoted_by_hand(state, seen):
         return Decision(f"{reason}: running pg_rewind against {there}", (Rewind(there, held.timeline),))
     donor = there if there == SOURCE else seen.donor or there
-    clone = Decision(f"{reason}: taking a base backup from {donor}", (Clone(donor),))
-    return instead_of_clone(state, seen, donor) or clone
+    way = replacement(state, seen, policy, donor, claimed=automatic_loss(state, seen) is not None)
+    if given_up:
+        reason += "; the loss of that WAL was accepted" + ", so the old directory is kept" * (
+            Clone(donor) in way.actions
+        )
+    return instead_of_clone(state, seen, donor) or replace(way, because=f"{reason}: {way.because}")
 
 
 def _must_stay(state: ClusterState, seen: Observation) -> str | None:

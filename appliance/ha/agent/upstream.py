@@ -13,15 +13,21 @@ from appliance.ha.model.actions import (
     EndReceiver,
     Follow,
     FreeReplay,
+    NoteFetching,
     NoteNeedsClone,
     StopMode,
     StopPostgres,
 )
 from appliance.ha.model.observation import ARCHIVE, Observation
 from appliance.ha.model.predicates import me
+from appliance.ha.model.rebuild import Way
 
 SILENT_LIMIT_S = 3.0
 """A standby starts streaming from a reachable upstream within milliseconds."""
+FETCH_LIMIT_S = 60.0
+"""An archive that has not delivered the next segment for this long is given up."""
+_HUNG_FETCH_S = 900.0
+"""The same if replay does not show that it waits for WAL, because each attempt takes long to fail."""
 _STOP = StopPostgres(StopMode.FAST)
 _RESTART_PAUSE_S = 10.0
 """A standby that has just started is not stopped again for the same reason, because its upstream may be offline."""
@@ -107,12 +113,15 @@ def _in_recovery(seen: Observation) -> bool:
 
 
 def left_behind(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Mark a standby for reinitialization when the primary has removed the WAL that it needs next (R15).
+    """Turn to the archive when the primary has removed the WAL that a standby needs next, or else rebuild it (R15).
 
     This needs a running primary: without one, the standby's data may be the best that is left. It does not apply to a
     standby that restores from the archive, or to a cascading one, which switches to the primary when its upstream has
     nothing to send.
     """
+    instance, fetches = seen.instance, seen.notes.way is Way.ARCHIVE
+    if fetches and instance is not None and instance.gets_wal and instance.lsn >= seen.source_oldest_lsn:
+        return Decision("the missing WAL has arrived", (NoteFetching(needed=False),))
     if seen.relay or restores(state, policy, seen.me.name):
         return None
     there, ends_lsn = source(state, seen), _waits_at(seen)
@@ -122,10 +131,21 @@ def left_behind(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     if not there or state.leader is None or ends_lsn is None or ends_lsn >= seen.source_oldest_lsn:
         return None
     ends, begins = format_lsn(ends_lsn), format_lsn(seen.source_oldest_lsn)
-    return Decision(
-        f"required WAL was removed: the local WAL ends at {ends}, but the oldest WAL on {there} starts at {begins}",
-        (NoteNeedsClone(),),
-    )
+    reason = f"required WAL was removed: the local WAL ends at {ends}, but the oldest WAL on {there} starts at {begins}"
+    if not may_fetch(state, policy):
+        return Decision(reason, (NoteNeedsClone(),))
+    gaps = state.backups.catalog.gaps if state.backups.catalog is not None else ()
+    if any(gap.start_lsn < seen.source_oldest_lsn and ends_lsn < gap.end_lsn for gap in gaps):
+        return Decision(f"{reason}, and the archive has a gap in between", (NoteNeedsClone(),))
+    if not fetches:
+        reason = f"fetching WAL from the archive, because {there} has removed the WAL from {ends} to {begins}"
+        return Decision(reason, (NoteFetching(), Follow(there)))
+    late = seen.fetch_idle_s > FETCH_LIMIT_S
+    return Decision(f"{reason}, and the archive does not deliver it", (NoteNeedsClone(),)) if late else None
+
+
+def may_fetch(state: ClusterState, policy: Policy) -> bool:
+    return policy.backup.enabled and bool(state.backups.stanza) and state.standby is None
 
 
 def _waits_at(seen: Observation) -> int | None:
@@ -136,7 +156,9 @@ def _waits_at(seen: Observation) -> int | None:
     """
     instance, directory = seen.instance, seen.directory
     if instance is not None:
-        waits = instance.in_recovery and not instance.streaming and instance.replay_waits
+        held = seen.lag is not None and (seen.lag.delaying or seen.lag.blocker)
+        hangs = seen.fetch_idle_s > _HUNG_FETCH_S and not held
+        waits = instance.in_recovery and not instance.streaming and (instance.replay_waits or hangs)
         return instance.lsn if waits else None
     ends_lsn = directory.wal_end_lsn
     return ends_lsn if ends_lsn is not None and ends_lsn < directory.min_recovery_lsn else None

@@ -9,6 +9,7 @@ from appliance.ha.model.activity import is_working
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, needs_rebuild, same_cluster
+from appliance.ha.model.rebuild import Way
 
 REPLAY_GRACE_S = 0.3
 """A standby that keeps up has replayed everything by then. One that has not votes with its flushed position."""
@@ -39,9 +40,15 @@ def _final_position(seen: Observation) -> Position | None:
         return None
     if instance.replayed_all:
         return Position(instance.timeline, instance.lsn)
-    if seen.electing_s < REPLAY_GRACE_S:
+    if seen.electing_s < REPLAY_GRACE_S or _may_be_fetching(seen):
         return None
     return Position(instance.timeline, instance.lsn) if instance.received_whole else seen.wal_end
+
+
+def _may_be_fetching(seen: Observation) -> bool:
+    """Return whether a restore_command from before the pledge may still be running."""
+    busy = seen.instance is not None and seen.instance.in_recovery and not seen.instance.replay_waits
+    return busy and seen.notes.way is Way.ARCHIVE and not seen.started_detached
 
 
 def replay_pending(seen: Observation) -> bool:
@@ -60,6 +67,9 @@ def not_promotable(seen: Observation) -> str:
 
 def restart_detached(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Restart a standby that answers no SQL: only a start without an upstream proves that no more WAL arrives (R6)."""
+    if state.election is not None and seen.electing_s >= NO_SQL_S and _may_be_fetching(seen):
+        reason = "PostgreSQL may be waiting for the archive during an election: restarting it without an upstream"
+        return Decision(reason, (StopPostgres(StopMode.KILL),))
     if seen.postmaster is None or seen.instance is not None or is_writable(seen) or seen.started_detached:
         return None
     if state.election is None or min(seen.electing_s, seen.unseen_s) < NO_SQL_S:

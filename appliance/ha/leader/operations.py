@@ -6,7 +6,17 @@ from typing import TYPE_CHECKING, Any
 from appliance.cluster.commands import RemoveMember, SetPause, SetTags
 from appliance.features.registry import FEATURES
 from appliance.ha.admission import api_tokens, bootstrap, config, maintenance, members, primary_change, restart
-from appliance.ha.admission.spec import ADMIN, ALLOW_DAMAGE, BACKUPS, BACKUPS_3, LINKS, MAX_STOP, ZONES, OperationSpec
+from appliance.ha.admission.spec import (
+    ADMIN,
+    ALLOW_DAMAGE,
+    BACKUPS,
+    BACKUPS_3,
+    LINKS,
+    MAX_STOP,
+    ZONES,
+    Needs,
+    OperationSpec,
+)
 from appliance.ha.leader import rolling
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import refusal
@@ -62,7 +72,10 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         restart.reinit_command,
         rolling.REINIT.advance,
         conflicts=restart.reinit_conflicts,
-        needs=(BACKUPS.only("--from backup", lambda request: request.from_backup),),
+        needs=(
+            BACKUPS.only("--from backup", lambda request: request.from_backup),
+            Needs(format=4).only("--in-place", lambda request: request.in_place),
+        ),
         constraints={"--delta needs --from backup": lambda request: request.delta and not request.from_backup},
     ),
     OperationSpec(

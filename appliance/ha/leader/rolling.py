@@ -22,6 +22,7 @@ from appliance.ha.leader.unclean_stop import kill_warning, step_warnings
 from appliance.ha.model.checks import first_failed, refusal
 from appliance.ha.model.damage import NEEDS_SPACE
 from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.rebuild import Way
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_config
 from appliance.ha.model.requests import Switchover
 from appliance.ha.model.situation import Plan, Situation, fresh
@@ -82,13 +83,15 @@ def _has_no_own_directory(state: ClusterState, report: Report) -> bool:
     if left_out and not (report.incarnation or report.running):
         return True
     foreign = any(alert.code == "member.foreign_directory" for alert in report.alerts)
-    return foreign or report.damaged or report.directory in {DirectoryKind.MISSING, DirectoryKind.EMPTY}
+    blocked = bool(report.notes.lacks_space) and not report.incarnation
+    return foreign or blocked or report.damaged or report.directory in {DirectoryKind.MISSING, DirectoryKind.EMPTY}
 
 
 def _no_intact_source(now: Situation, report: Report) -> str:
     state, name, damaged = now.state, report.node, report.notes.damaged_sources
     if report.notes.damage.startswith(NEEDS_SPACE):
-        return f"{report.notes.damage}; {name} continues with its existing data; free disk space there and try again"
+        hint = "free disk space there and try again" + ", or add --in-place" * (report.notes.way is Way.BLOCKED)
+        return f"{report.notes.damage}; {name} continues with its existing data; {hint}"
     source = SOURCE if state.standby_leader == name else donor(state, now.reports, now.policy, name, damaged)
     if (source or state.leader) not in damaged or now.leader.leading_s <= now.policy.failure_timeout_s:
         return ""

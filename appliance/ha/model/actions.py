@@ -137,6 +137,15 @@ class Initialise:
 @frozen
 class Clone:
     source: str
+    in_place: bool = False
+    """remove the old directory first (R12a)"""
+
+
+@frozen
+class NoteFetching:
+    """Record whether a standby with an upstream also gets a restore_command for the backup repository (R15)."""
+
+    needed: bool = True
 
 
 @frozen
@@ -275,6 +284,7 @@ Action = (
     | Pledge
     | NoteFenced
     | NoteNeedsClone
+    | NoteFetching
     | BeginNotes
     | MarkDirectory
     | Propose

@@ -15,6 +15,7 @@ from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.health import Health
 from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.logical_slots import NO_LOGICAL, LogicalSeen
+from appliance.ha.model.rebuild import RebuildSeen, Way
 from appliance.ha.model.source import NO_SOURCE, SourceSeen
 from appliance.ha.model.upgrade import UpgradeSeen
 
@@ -438,6 +439,13 @@ class Notes:
     """the servers whose base backups had damaged pages in this rebuild, the latest last"""
     damage: str = ""
     """the error of that last base backup"""
+    way: Way = Way.NONE
+    """how the member is coming back"""
+    way_reason: str = ""
+    lacks_space: str = ""
+    """why a base backup of this rebuild did not fit"""
+    restores_failed: int = 0
+    """the failed attempts of this rebuild to restore a backup"""
 
 
 @frozen
@@ -616,3 +624,6 @@ class Observation:
     unarchived: Backlog | None = None
     fillers: Fillers | None = None
     health: Health | None = None
+    rebuild: RebuildSeen | None = None
+    fetch_idle_s: float = 0.0
+    """for how long a standby that fetches missing WAL from the archive has not advanced"""

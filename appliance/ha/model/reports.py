@@ -51,6 +51,7 @@ _MOVING = {
     "doing",
     "progress",
     "copying",
+    "copy_bytes",
     "activity",
     "stop_estimate",
     "storage",
@@ -253,6 +254,8 @@ class Report:
     """why the node cut the last planned shutdown of its PostgreSQL short; kept until the next shutdown begins"""
     killed_after: Position | None = None
     """the shutdown checkpoint, if it was written before that"""
+    copy_bytes: int | None = None
+    """the size of its data without WAL and tablespaces; None: unknown"""
 
     @property
     def replay_backlog_bytes(self) -> int:

@@ -116,6 +116,8 @@ class Reinit:
     """with `from_backup`: reuse the files of the present directory, which is then not kept"""
     plan: RestorePlan | None = None
     """set by the Raft leader"""
+    in_place: bool = False
+    """give up the present directory before its replacement exists, whatever it holds (R12a)"""
     kind: Literal["reinit"] = "reinit"
 
     @property

@@ -1,5 +1,7 @@
 """The actions that replace this member's data directory with data from the repository."""
 
+from typing import ClassVar
+
 from appliance.cluster.backup.values import RestorePlan
 from appliance.frozen import frozen
 from appliance.ha.model.actions import FeatureAction
@@ -16,7 +18,9 @@ class RestoreFirst(FeatureAction):
 class RestoreStandby(FeatureAction):
     """Create a standby's data directory, as a job."""
 
-    plan: RestorePlan
+    held_in_pause: ClassVar[bool] = True
+    plan: RestorePlan | None
+    """None: the newest sound backup"""
     delta: bool
     keep_present: bool
     """as for a clone (R12)"""

@@ -8,6 +8,7 @@ import math
 import secrets
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import assert_never
 
 from appliance.cluster.codec import encode_command
@@ -48,6 +49,7 @@ from appliance.ha.model.actions import (
     MarkWal,
     MendRoles,
     NoteFenced,
+    NoteFetching,
     NoteNeedsClone,
     Pledge,
     ProbeCommit,
@@ -63,7 +65,9 @@ from appliance.ha.model.actions import (
     StopPostgres,
     SynchronizeSubscriptions,
 )
+from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation, SyncProgress
+from appliance.ha.model.restore_actions import RestoreStandby
 from appliance.node.agent.action_context import ActionContext, ReloadNodeFile
 from appliance.node.agent.action_handlers import handler_of
 from appliance.node.agent.lease import Lease
@@ -140,6 +144,7 @@ class Executor:
         for action in decision.actions:
             name = type(action).__name__
             try:
+                self._note_way(action, decision.because)
                 done = self._perform(action, state, seen, policy)
             except (PostgresError, GuardError, OSError, ValueError) as error:
                 self._log_failure(f"{name}: {error}", decision.rule)
@@ -152,6 +157,11 @@ class Executor:
                     self._events.emit("action.done", action=name, rule=decision.rule, because=decision.because)
         return not self._done <= before
 
+    def _note_way(self, action: Action, reason: str) -> None:
+        notes = self._notes.value
+        if (changed := damaged_copy.with_way(notes, action, reason)) != notes:
+            self._notes.write(changed)
+
     def _note_refused_start(self, action: Action, error: Exception) -> None:
         """Record a persistent start failure, such as a bad setting or a full disk, for display and backoff.
 
@@ -161,6 +171,9 @@ class Executor:
         stays = stays or (isinstance(error, GuardError) and error.code == "start_failed")
         if stays and isinstance(action, StartPrimary | StartStandby):
             self._pending_actions.start_refused = str(error)
+        if isinstance(action, RestoreStandby) and action.plan is None:
+            with suppress(OSError):
+                self._notes.write(damaged_copy.after_failure(self._notes.value, "", str(error)))
         if isinstance(action, Checkpoint):
             self._pending_actions.checkpoint_failed_s, self._pending_actions.checkpoint_error = boottime_s(), str(error)
 
@@ -216,13 +229,15 @@ class Executor:
                 self._notes.end_epoch(epoch)
             case NoteNeedsClone(needed):
                 self._notes.write(damaged_copy.marked(self._notes.value, state, seen, needed=needed))
+            case NoteFetching(needed):
+                self._local.fetches_wal = needed
             case BeginNotes(recovery, keep):
                 self._begin_notes(recovery, keep=keep)
             case MarkDirectory(incarnation, recovery):
                 write_incarnation(self._local.data_dir, Incarnation(incarnation, recovery))
             case Initialise():
                 self._local.initialise(state, policy)
-            case Clone(source):
+            case Clone(source, in_place):
                 self._local.job_source = source
                 # Use the age of the files only: a restart of this process must not reset it.
                 kept = keeps_present(state, seen, self._local.replaced_kept_s() or 0.0)
@@ -230,7 +245,7 @@ class Executor:
                 return self._with_credentials(
                     source,
                     lambda: self._local.clone(
-                        state, source, keep_present=kept, loss=loss, usable=seen.notes.clone_optional
+                        state, source, keep_present=kept, loss=loss, usable=seen.notes.clone_optional, in_place=in_place
                     ),
                     refresh=True,
                 )
@@ -455,7 +470,8 @@ class Executor:
         if not job.failed and job.kind not in {"discard", "repair"}:
             self._notes.write(replace(damaged_copy.unmarked(notes), rewinds_failed=0))
         elif job.kind == "clone":
-            self._notes.write(damaged_copy.after_failure(notes, self._local.job_source, job.error))
+            has_data = seen.directory.kind is DirectoryKind.CLUSTER
+            self._notes.write(damaged_copy.after_failure(notes, self._local.job_source, job.error, has_data=has_data))
         elif job.kind == "rewind":
             # An unreachable source is not this directory's fault, so a rewind is tried with the next primary too.
             failed = notes.rewinds_failed + (0 if job.source_away else 1)

@@ -104,6 +104,7 @@ def make_report(
         refuses=refused.error if refused is not None and refused.seconds < REFUSED_S else "",
         slots=reported(state, seen, policy) if ours else (),
         upstream=source(state, seen) if instance is not None and instance.streaming else "",
+        copy_bytes=seen.copy_bytes,
         copying=copying(seen.job),
         damaged=directory.kind is DirectoryKind.CLUSTER and bool(directory.problem),
         restoring=instance is not None and instance.restoring,

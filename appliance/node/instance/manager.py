@@ -24,7 +24,7 @@ from appliance.frozen import replace
 from appliance.guard.client import Deadline, GuardClient
 from appliance.guard.linux import look_at
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
-from appliance.ha.agent.upstream import restores
+from appliance.ha.agent.upstream import may_fetch, restores
 from appliance.ha.model.observation import Alert, LostSeen, Observation, Pending, StorageSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.source import SourceSeen
@@ -152,6 +152,8 @@ class LocalPostgres:
         """Set by each observation: whether applications may connect (R5a)."""
         self.standby_admits = True
         """The same for a start as a standby (R21)."""
+        self.fetches_wal = False
+        """Set by each observation: whether the standby takes missing WAL from the backup repository (R15)."""
         self.job: Job | None = None
         self.job_source = ""
         """The member that the last clone copied from."""
@@ -223,6 +225,10 @@ class LocalPostgres:
         restore = ""
         if upstream and state.appointment is not None and restores(state, policy, self.config.name):
             upstream, restore = "", archive.filtered(policy.restore_command, state.appointment.timeline)
+        elif upstream and state.appointment is not None and self.fetches_wal and may_fetch(state, policy):
+            # PostgreSQL would stop after an exit code above 125, as for a missing program.
+            fetch = restore_command(self.config, state, policy)
+            restore = fetch and archive.filtered(f"{fetch} || exit 1", state.appointment.timeline)
         settings = Settings(
             cluster_name=self.config.name,
             port=section.port,
@@ -579,7 +585,14 @@ class LocalPostgres:
         )
 
     def clone(
-        self, state: ClusterState, source: str, *, keep_present: bool, loss: ZoneLoss | None = None, usable: bool
+        self,
+        state: ClusterState,
+        source: str,
+        *,
+        keep_present: bool,
+        loss: ZoneLoss | None = None,
+        usable: bool,
+        in_place: bool = False,
     ) -> None:
         """Start a base backup. A standby source may have no slot for this member; the primary's retains later WAL."""
         if source == SOURCE and self.credentials is None:
@@ -588,7 +601,7 @@ class LocalPostgres:
         spec = self._clone(state, self._conninfo(state, source), database, keep_present=keep_present)
         record = LostRecord(loss.operation, loss.fork) if loss is not None and loss.fork is not None else None
         slot = slot_name(self.config.name) if source == state.leader else ""
-        self._begin_copy(state, source, replace(spec, slot=slot, lost=record, usable=usable))
+        self._begin_copy(state, source, replace(spec, slot=slot, lost=record, usable=usable, in_place=in_place))
 
     def _clone(self, state: ClusterState, conninfo: str, database: str, *, keep_present: bool) -> Clone:
         return Clone(
@@ -697,7 +710,7 @@ class LocalPostgres:
             self.job, self.job_source = job, str(job.label[0])
             if job.look().running:
                 return
-        settle(self.data_dir)
+        settle(self.data_dir, removes=False)
         self.configuration.last_good.put_back()
 
     def archive_keeper(self) -> ArchiveKeeper:

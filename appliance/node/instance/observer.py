@@ -33,6 +33,7 @@ from appliance.ha.model.observation import (
     PostmasterSeen,
 )
 from appliance.ha.model.predicates import primary_report
+from appliance.ha.model.rebuild import Way
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.storage import AWAY_S, may_hang, refusing, successors
 from appliance.ha.model.upgrade import UpgradeSeen, UpgradeStep
@@ -60,6 +61,7 @@ from appliance.node.instance.watches.fillers import FillerWatch
 from appliance.node.instance.watches.lag import LagWatch
 from appliance.node.instance.watches.latent_faults import LatentFaults
 from appliance.node.instance.watches.readiness import ReadinessWatch
+from appliance.node.instance.watches.rebuild import RebuildWatch
 from appliance.node.instance.watches.replay import ReplayWatch
 from appliance.node.instance.watches.senders import SenderWatch
 from appliance.node.instance.watches.settings import SettingsWatch
@@ -134,6 +136,7 @@ class Observer:
         self._settings = SettingsWatch(me.name, local)
         self._relay = CascadeWatch(me.name)
         self._wal = WalWatch(local.binaries, local.data_dir)
+        self._rebuild = RebuildWatch(local.binaries, local.data_dir)
         self._senders, self._crashes, self._xmin = SenderWatch(), CrashWatch(), XminWatch()
         self._readiness = ReadinessWatch(local.binaries, local.data_dir, pre_promote)
         self._durability = DurabilityWatch(local.monitor)
@@ -161,7 +164,7 @@ class Observer:
     ) -> Observation:
         """Take one observation. Wait at most LOOK_LIMIT_S for PostgreSQL."""
         now_s, upgrade = boottime_s(), self.upgrade(state)
-        self._wal.binaries = self._readiness.binaries = self._local.binaries
+        self._wal.binaries = self._rebuild.wal.binaries = self._readiness.binaries = self._local.binaries
         found = inspect(self._local.data_dir, self._local.binaries, afresh=self._pending_actions.stop_s is not None)
         directory = self._directory(found, guard, upgrade)
         postmaster = guard.postmaster if guard is not None else self._without_guard()
@@ -296,7 +299,8 @@ class Observer:
             seen = self._estimator.with_unlogged(seen, self.health.unlogged_bytes)
         self._local.admits, self._local.configuration.failed_start = admits(state, seen), seen.failed_start
         self._local.standby_admits = standby_admits(state, seen)
-        seen = self._with_settings(seen, state, policy)
+        self._local.fetches_wal = seen.notes.way is Way.ARCHIVE
+        seen = self._with_settings(self._rebuild.observe(state, seen, reports, now_s), state, policy)
         if control is not None:
             self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))
         sources = (

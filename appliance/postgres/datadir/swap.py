@@ -131,7 +131,7 @@ def install_copy(data_dir: Path, *, keep_present: bool = False) -> None:
     settle(data_dir)
 
 
-def settle(data_dir: Path) -> bool:
+def settle(data_dir: Path, *, removes: bool = True) -> bool:
     """Finish an installation that was interrupted between its renames. Return whether there was one."""
     complete = beside(data_dir, "complete")
     if not complete.exists() or _filled(data_dir):
@@ -146,7 +146,8 @@ def settle(data_dir: Path) -> bool:
     remove_durably(_outside(data_dir))  # before its entries are in use; the complete copy links to them
     complete.rename(data_dir.resolve())  # also over an empty directory
     sync_directory(complete.parent)
-    _remove_copy(discarded(data_dir), data_dir)
+    if removes:  # the node process leaves that to a job
+        _remove_copy(discarded(data_dir), data_dir)
     return True
 
 

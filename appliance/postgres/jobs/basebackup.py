@@ -2,16 +2,13 @@
 
 import errno
 import re
-import shutil
-import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
-from stat import S_ISDIR
 
 from appliance.frozen import replace
 from appliance.ha.model.damage import DAMAGED_PAGES, NEEDS_SPACE
-from appliance.postgres.client.connection import SqlConnection, ask
+from appliance.postgres.client.connection import ask
 from appliance.postgres.client.status_query import COPY_NAME
 from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.settings import CONTROLLED, write_standby_signal
@@ -19,7 +16,7 @@ from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.datadir.incarnation import write_incarnation
 from appliance.postgres.datadir.layout import check_replaceable, holds_data
-from appliance.postgres.datadir.lost import LostRecord, record_file, write_record
+from appliance.postgres.datadir.lost import LostRecord, is_claimed, record_file, write_record
 from appliance.postgres.datadir.parking import unpark
 from appliance.postgres.datadir.swap import (
     begin_copy,
@@ -35,6 +32,7 @@ from appliance.postgres.datadir.swap import (
     surplus_copy,
     unmark_finished,
 )
+from appliance.postgres.jobs.copy_space import allocated, identify, needed_space, shortage
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.page_headers import verify_pages
 from appliance.postgres.jobs.placement import Placement, move_in, plan, tablespace_link
@@ -45,10 +43,9 @@ from appliance.postgres.jobs.verify import manifest_options, verify_files, verif
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import stream
-from appliance.postgres.wal.timeline_history import fill_below
+from appliance.postgres.wal.timeline_history import read_history, tell_history
 from appliance.postgres.wal.wal_end import read_wal_end
 
-_SIZE = "SELECT sum(pg_tablespace_size(oid)) FROM pg_tablespace WHERE oid <> ALL ('{{{outside}}}')"
 _ASK_LIMIT_S = 60.0
 _PREPARING = """
 SELECT FROM pg_stat_progress_basebackup JOIN pg_stat_activity USING (pid)
@@ -62,7 +59,7 @@ _UNREADABLE = re.compile(r"ERROR: .*Permission denied")
 
 
 def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None = None) -> None:
-    """Leave the old directory untouched until the new one is complete, verified and on disk. `finish` may change it."""
+    """Keep the old directory until the new one is verified and on disk, unless `in_place`. `finish` may change it."""
     data_dir = spec.data_dir.resolve()
     settle(spec.data_dir)
     unpark(data_dir)
@@ -80,7 +77,7 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None
     growing = begin_copy(data_dir, placement.written.values()) if kept is None else new_copy(data_dir)
     try:
         if kept is None:
-            _make_room(spec, data_dir, _needed_bytes(spec, source, placement))
+            _make_room(spec, data_dir, source, placement)
             _grow(spec, growing, source, placement, progress)
             mark_finished(data_dir, origin, {name: str(path) for name, path in placement.written.items()})
         else:
@@ -97,7 +94,7 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None
         surplus = _expendable(spec, data_dir)
         if surplus is not None and any(shares_disk(surplus, path) for path in without_space(error)):
             _give_up(spec, surplus, data_dir)  # for the next attempt
-        elif spec.usable and without_space(error):
+        elif without_space(error):
             raise PostgresError(f"{NEEDS_SPACE} more disk space{_space_hint(data_dir)}: {error}") from error
         raise
     install_copy(spec.data_dir, keep_present=spec.keep_present)
@@ -106,12 +103,7 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None
 
 def _origin(spec: Clone, source: Source) -> str:
     """Describe what must be unchanged for a copy to be reused, including the system identifier and the timeline."""
-    until_s = time.monotonic() + _ASK_LIMIT_S
-    with closing(
-        SqlConnection.connect(f"{spec.source} replication=true application_name={COPY_NAME}", until_s, plain=True)
-    ) as wire:
-        history = wire.ask("IDENTIFY_SYSTEM", (), until_s)[0][:2]
-    return repr((history, spec.source, spec.wal_dir, spec.arguments, sorted(source.tablespaces)))
+    return repr((identify(spec)[:2], spec.source, spec.wal_dir, spec.arguments, sorted(source.tablespaces)))
 
 
 def _claim(spec: Clone, record: LostRecord, data_dir: Path) -> None:
@@ -159,18 +151,9 @@ def _adapt(spec: Clone, growing: Path, placement: Placement) -> None:
     write_standby_signal(growing)  # before anything can start it
     clean_auto_conf(growing, CONTROLLED)
     control = read_control(spec.binaries, growing)  # never install a copy with an unreadable control file
-    fill_below(growing / "pg_wal", control.timeline)  # a standby that follows this one asks for each history file
+    wal_dir = growing / "pg_wal"  # a standby that follows this one asks for each history file
+    tell_history(wal_dir, control.timeline, read_history(wal_dir, control.timeline))
     write_incarnation(growing, spec.incarnation)
-
-
-def _needed_bytes(spec: Clone, source: Source, placement: Placement) -> int:
-    """Return the size of what will be stored inside the data directory."""
-    if source.size_bytes is not None:
-        return source.size_bytes
-    outside = ",".join(oid for oid in source.tablespaces if tablespace_link(oid) not in placement.inner)
-    stall = Stall(waits=lambda: accepts_replication(spec.source))  # the source reads the size of every file
-    with closing(SqlConnection.connect_with_reserve(spec.source_database, time.monotonic() + _ASK_LIMIT_S)) as wire:
-        return int(wire.ask(_SIZE.format(outside=outside), (), stall)[0][0] or 0)
 
 
 def _expendable(spec: Clone, data_dir: Path) -> Path | None:
@@ -201,28 +184,21 @@ def without_space(error: Exception) -> list[Path]:
     return [Path(match[1]) for line in here if (match := _FILE.search(line))]
 
 
-def _make_room(spec: Clone, data_dir: Path, needed_bytes: int) -> None:
-    """Check the free disk space before hours of copying. The estimate excludes WAL and data written during the copy.
+def _make_room(spec: Clone, data_dir: Path, source: Source, placement: Placement) -> None:
+    """Check the free disk space before hours of copying. Remove an old directory only if the copy then fits.
 
-    R12: remove only the old directory that would be removed at the end anyway, and only if that frees enough space.
+    That is the one that was given up (R12a), or else the one that would be removed at the end anyway (R12).
     """
-    free_bytes = shutil.disk_usage(data_dir.parent).free
-    if needed_bytes <= free_bytes:
+    needed, wal_bytes = needed_space(spec, source, placement)
+    in_place = spec.in_place and (data_dir / "PG_VERSION").exists() and not is_claimed(data_dir)
+    if not in_place and not shortage(needed, wal_bytes, {}):
         return
-    surplus = _expendable(spec, data_dir)
-    if surplus is not None and needed_bytes <= free_bytes + _allocated_bytes(surplus):
+    surplus = data_dir if in_place else _expendable(spec, data_dir)
+    if problem := shortage(needed, wal_bytes, allocated(surplus, spec.binaries.major) if surplus else {}):
+        untouched = "; the old data directory is untouched" * (data_dir / "PG_VERSION").exists()
+        raise PostgresError(f"{problem}{untouched}{_space_hint(data_dir)}")
+    if surplus is not None:
         _give_up(spec, surplus, data_dir)
-        return
-    raise PostgresError(
-        f"{NEEDS_SPACE} {needed_bytes >> 20} MiB and {data_dir.parent} has {free_bytes >> 20} MiB free; "
-        f"the old data directory is untouched{_space_hint(data_dir)}"
-    )
-
-
-def _allocated_bytes(directory: Path) -> int:
-    """Leave out host-local files that another copy has a hard link to: removing them frees nothing."""
-    found = (path.lstat() for path in directory.rglob("*"))
-    return sum(one.st_blocks * 512 for one in found if one.st_nlink == 1 or S_ISDIR(one.st_mode))
 
 
 def _basebackup(spec: Clone, growing: Path, source: Source, placement: Placement) -> list[str]:

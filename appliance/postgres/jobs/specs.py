@@ -76,7 +76,9 @@ class Clone:
     lost: LostRecord | None = None
     """Keep the current directory until an operator drops it (R23)."""
     usable: bool = False
-    """The current directory needs no rebuild, so it is never removed to free disk space (R12)."""
+    """The current directory needs no rebuild, so it is removed first only with `in_place` (R12)."""
+    in_place: bool = False
+    """Remove the current directory first, if the copy then fits (R12a)."""
 
 
 @frozen

@@ -88,6 +88,10 @@ def tell_history(wal_dir: Path, timeline: int, history: tuple[TimelineSwitch, ..
     """Write the history files for a standby without a WAL receiver. PostgreSQL probes them in consecutive order."""
     if history and read_history(wal_dir, timeline) != history:
         _write(wal_dir, timeline, history)
+    for count, ancestor in enumerate(history[1:], 1):  # a vote or a rewind on that timeline reads its own file
+        path = history_path(wal_dir, ancestor.timeline)
+        if not path.exists() or _is_placeholder(path):
+            _write(wal_dir, ancestor.timeline, history[:count])
     fill_below(wal_dir, timeline)
 
 

@@ -128,6 +128,32 @@ def test_a_disk_that_is_too_small_is_noticed_before_it_is_full(primary, member, 
     kept(standby)
 
 
+@pytest.mark.slow
+def test_r12a_a_copy_in_place_removes_the_old_directory_only_if_it_then_fits(primary, member, small_disk):
+    standby = standby_on(small_disk(100 << 20), member, primary)
+    (standby.data_dir / "server.key").write_text("local")
+    spec = replace(standby.clone_of(primary), in_place=True)
+    small_disk(20 << 20)
+    primary.sql("CREATE UNLOGGED TABLE public.large AS SELECT repeat('x', 1000) FROM generate_series(1, 90000)")
+    assert "MiB in an old directory; the old data directory is untouched" in ended(standby.job(spec)).error
+    assert (standby.data_dir / "global" / "pg_control").exists()
+    primary.sql("DROP TABLE public.large")
+    job = ended(standby.job(spec))
+    assert job.ok, job.error
+    assert (standby.data_dir / "server.key").read_text() == "local"
+    assert not replaced(standby.data_dir).exists()
+
+
+@pytest.mark.slow
+def test_the_space_check_counts_the_wal_that_is_written_during_the_copy(primary, member, small_disk):
+    standby = member("pg2", on=small_disk(60 << 20))
+    job = standby.job(replace(standby.clone_of(primary), arguments=("--max-rate=512k",)))
+    while (seen := job.look()).running and seen.phase in {"starting", "estimating the size"}:
+        primary.sql("SELECT pg_logical_emit_message(true, 'load', repeat('x', 2000000))")
+        time.sleep(0.1)
+    assert "MiB of WAL meanwhile" in ended(job).error
+
+
 def test_a_disk_that_fills_up_during_the_copy_leaves_the_old_directory_intact(primary, member, small_disk):
     standby = standby_on(small_disk(100 << 20), member, primary)
     small_disk(31 << 20)  # for the data, not for its WAL

@@ -4,19 +4,15 @@ import json
 import time
 from pathlib import Path
 
-from appliance.cluster.backup.values import RestorePlan, Staged, Target
+from appliance.cluster.backup.values import Staged
 from appliance.cluster.json_values import from_json, to_json
-from appliance.cluster.lsn import format_lsn
 from appliance.cluster.values import Position
-from appliance.features.backup import windows
 from appliance.features.backup.jobs.detach import detach
 from appliance.features.backup.jobs.files import located, restore_files
 from appliance.features.backup.jobs.install import STAGED_FILE, remove_copy
-from appliance.features.backup.jobs.listing import list_repository
 from appliance.features.backup.jobs.proof import prove
 from appliance.features.backup.jobs.specs import (
     CreateFirst,
-    CreateStandby,
     Result,
     Site,
     Stage,
@@ -24,16 +20,12 @@ from appliance.features.backup.jobs.specs import (
 from appliance.features.backup.recovery.open_copy import take_open_copy
 from appliance.features.backup.recovery.opened import read_opened
 from appliance.frozen import replace
-from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.datadir.incarnation import write_incarnation
-from appliance.postgres.datadir.layout import check_replaceable
-from appliance.postgres.datadir.parking import unpark
-from appliance.postgres.datadir.swap import discard_attempt, install_copy, settle
+from appliance.postgres.datadir.swap import install_copy
 from appliance.postgres.jobs import specs as bootstrap
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
-from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, write_atomically
 from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import run
@@ -70,39 +62,6 @@ def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Re
     write_atomically(copy / STAGED_FILE, json.dumps(noted))
     install_copy(place)
     return Result(seconds=time.monotonic() - began_s, staged=staged, reached=reached)
-
-
-def create_standby(site: Site, binaries: Binaries, spec: CreateStandby, progress: Progress) -> Result:
-    data_dir = Path(site.data_dir)
-    settle(data_dir)
-    unpark(data_dir.resolve())
-    check_replaceable(data_dir)
-    try:
-        replay = restore_files(site, binaries, spec.plan, data_dir.resolve(), progress, delta=spec.delta)
-        replace(replay, plan=_up_to_slot(site, binaries, spec, progress)).catch_up()
-        _sync(binaries, replay.copy, progress)
-        write_incarnation(replay.copy, spec.incarnation)
-    except (PostgresError, OSError, ValueError):
-        discard_attempt(data_dir)
-        raise
-    install_copy(data_dir, keep_present=spec.keep_present)
-    host_files.forget(data_dir)
-    return Result()
-
-
-def _up_to_slot(site: Site, binaries: Binaries, spec: CreateStandby, progress: Progress) -> RestorePlan:
-    """Extend the plan until it reaches the WAL that the primary retains for this member."""
-    progress.phase("waiting for the archive")
-    target, plan = Target(backup=spec.plan.backup.label), spec.plan
-    stall = Stall(measure=lambda: plan.end_lsn)
-    while True:
-        listed = list_repository(site, binaries, spec.listing, commit_times=False)
-        plan = windows.resolve(spec.plan.stanza, target, listed.history, listed.catalog)
-        if plan.end_lsn + plan.segment_bytes > spec.slot_lsn:
-            return plan
-        if not stall.progresses():
-            raise PostgresError(f"the archive ends at {format_lsn(plan.end_lsn)}, too far behind the primary")
-        time.sleep(1)
 
 
 def create_first(site: Site, binaries: Binaries, spec: CreateFirst, progress: Progress) -> Result:

@@ -211,7 +211,8 @@ class CleanUp:
 @frozen
 class CreateStandby:
     listing: Listing
-    plan: RestorePlan
+    plan: RestorePlan | None
+    """None: the newest sound backup"""
     incarnation: Incarnation
     delta: bool
     keep_present: bool

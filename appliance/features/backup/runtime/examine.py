@@ -39,6 +39,7 @@ from appliance.features.backup.rules.repository_tasks import PinRequest, UnpinRe
 from appliance.features.backup.runtime.archive import FLUSH_LIMIT_S
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
 from appliance.features.backup.runtime.groups import chosen_point, new_point
+from appliance.features.backup.runtime.way_back import ways_back
 from appliance.features.backup.soundness import damage_in_words, override, remedy, unreplaced
 from appliance.features.backup.windows import target_in_words
 from appliance.frozen import replace
@@ -239,6 +240,7 @@ def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAcce
         *flushed,
         *checks,
         *_damaged(answer, allowed=wish.allow_damage),
+        *ways_back(answer.plan, member, context, cluster, allow_damage=wish.allow_damage),
         loss,
     )
 

@@ -24,8 +24,8 @@ def _restore_first(action: RestoreFirst, context: ActionContext) -> bool:
 
 def _restore_standby(action: RestoreStandby, context: ActionContext) -> bool:
     state = context.state
-    if context.local.credentials is None:
-        raise ValueError("this member does not have the passwords yet; reinitialize it from a member")
+    if context.local.credentials is None and not context.fetch_passwords(state.leader or ""):
+        return False
     prepare(context.local.config)
     slot_lsn = state.last_known.lsn if state.last_known is not None else 0
     incarnation = new_incarnation(state.recovery.number)

@@ -62,11 +62,12 @@ def test_an_unusable_directory_never_returns(present, seen):
     assert actions(present, failed("pg1", "pg2", "pg1", seen=seen)) == (Clone("pg2"),)
 
 
-def test_lack_of_space_fails_the_request_at_once_unless_the_directory_is_unusable():
+def test_lack_of_space_fails_the_request_after_one_more_way_unless_the_directory_is_unusable():
     error = "the base backup needs 30 MiB and /data has 9 MiB free"
-    notes = failed("pg1", error=error)
+    assert plan(failed("pg1", error=error)) is None
+    notes = failed("pg1", "pg1", error=error)
     (command,) = plan(notes).commands
     assert (command.phase, error in command.detail, "damage" in command.detail) == (Phase.FAILED, True, False)
     assert (actions(REQUESTED, notes), actions(REBUILDING, notes)) == ((), (RenewIncarnation(),))
-    notes = failed("pg1", error=error, seen=stopped(SOUND, reverted=True))
+    notes = failed("pg1", "pg1", error=error, seen=stopped(SOUND, reverted=True))
     assert (actions(REQUESTED, notes), plan(notes)) == ((Clone("pg1"),), None)

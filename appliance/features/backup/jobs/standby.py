@@ -1,0 +1,65 @@
+"""The job that creates a standby from a backup. With `delta` it reuses the old files, and continues when run again."""
+
+import time
+from pathlib import Path
+
+from appliance.cluster.backup.values import RestorePlan, Target
+from appliance.cluster.lsn import format_lsn
+from appliance.features.backup import windows
+from appliance.features.backup.jobs.damage import noting_damage
+from appliance.features.backup.jobs.files import restore_files
+from appliance.features.backup.jobs.listing import list_repository
+from appliance.features.backup.jobs.specs import CreateStandby, Result, Site
+from appliance.frozen import replace
+from appliance.postgres.datadir import host_files
+from appliance.postgres.datadir.incarnation import write_incarnation
+from appliance.postgres.datadir.layout import check_replaceable
+from appliance.postgres.datadir.lost import is_claimed
+from appliance.postgres.datadir.parking import unpark
+from appliance.postgres.datadir.swap import discard_attempt, install_copy, settle
+from appliance.postgres.jobs.flush import flush
+from appliance.postgres.jobs.progress import Progress
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.stall import Stall
+
+
+def create_standby(site: Site, binaries: Binaries, spec: CreateStandby, progress: Progress) -> Result:
+    data_dir = Path(site.data_dir)
+    settle(data_dir)
+    unpark(data_dir.resolve())
+    check_replaceable(data_dir)
+    plan = spec.plan or _up_to_slot(site, binaries, spec, "", progress)
+    delta = spec.delta and not is_claimed(data_dir)  # R23
+    try:
+        with noting_damage(site, plan):
+            replay = restore_files(site, binaries, plan, data_dir.resolve(), progress, delta=delta)
+        replace(replay, plan=_up_to_slot(site, binaries, spec, plan.backup.label, progress)).catch_up()
+        progress.phase("syncing")
+        flush(binaries, replay.copy)
+        write_incarnation(replay.copy, spec.incarnation)
+    except (PostgresError, OSError, ValueError):
+        if (data_dir / "PG_VERSION").exists():  # the member may return to it, and then needs the space
+            discard_attempt(data_dir)
+        raise
+    install_copy(data_dir, keep_present=spec.keep_present)
+    host_files.forget(data_dir)
+    progress.note(f"restored backup {plan.backup.label}{' by delta' * delta}")
+    return Result()
+
+
+def _up_to_slot(site: Site, binaries: Binaries, spec: CreateStandby, label: str, progress: Progress) -> RestorePlan:
+    """Plan up to the WAL that the primary retains for this member. Later segments may arrive out of order."""
+    progress.phase("waiting for the archive")
+    end_lsn = 0
+    stall = Stall(measure=lambda: end_lsn)
+    while True:
+        listed = list_repository(site, binaries, spec.listing, commit_times=False)
+        end_lsn = max((window.end_lsn for window in listed.catalog.windows), default=0)
+        target = Target("lsn", lsn=end_lsn, backup=label)
+        plan = windows.resolve(spec.listing.stanza, target, listed.history, listed.catalog)
+        if end_lsn + plan.segment_bytes > spec.slot_lsn:
+            return replace(plan, target=Target())
+        if not stall.progresses():
+            raise PostgresError(f"the archive ends at {format_lsn(end_lsn)}, too far behind the primary")
+        time.sleep(1)

@@ -1,0 +1,61 @@
+"""Check before a restore that every other member can be rebuilt afterwards."""
+
+from collections.abc import Iterator
+
+from appliance.cluster.backup.restore import keeps_history
+from appliance.cluster.backup.values import RestorePlan
+from appliance.cluster.values import NodeRole
+from appliance.features.backup.rules.messages import ResolveTarget
+from appliance.features.backup.runtime.context import ask
+from appliance.frozen import replace
+from appliance.ha.admission.spec import RequestContext
+from appliance.ha.model.checks import Check
+from appliance.ha.model.copies import why_needed
+from appliance.ha.model.reports import FRESH_S, Report
+from appliance.ha.model.storage import floor_bytes
+from appliance.node.runtime.cluster_access import ClusterAccess
+
+_CODE = "restore.way_back"
+_ASK_LIMIT_S = 30.0
+_IN_PLACE_SINCE = 4
+
+
+def ways_back(
+    plan: RestorePlan, restorer: str, context: RequestContext, cluster: ClusterAccess, *, allow_damage: bool
+) -> Iterator[Check]:
+    """Refuse only what is known to fail: a member that is offline must not prevent a restore."""
+    state, tight = context.state, list[str]()
+    others = {name: m for name, m in state.members.items() if name != restorer and m.role is not NodeRole.WITNESS}
+    for name, member in sorted(others.items()):
+        seen = context.reports.get(name)
+        if member.maintenance is not None or seen is None or seen.age_s > FRESH_S:
+            yield Check(_CODE, name, True, "is offline or in maintenance, so its disk space is not checked")
+        elif blocked := next((each for each in seen.report.alerts if each.code == "member.copy_blocked"), None):
+            yield _refusal(name, f"{blocked.message}; {blocked.hint}")
+        elif not _has_room(seen.report, plan):
+            tight.append(name)
+    delta = state.format >= _IN_PLACE_SINCE
+    proven = state.primary and keeps_history(state) and plan.stanza == state.backups.stanza and not allow_damage
+    target = replace(plan.target, kind="lsn", lsn=plan.target.lsn or plan.end_lsn, backup=plan.backup.label)
+    answers = ask(cluster, tuple(tight), ResolveTarget(plan.stanza, target, delta), _ASK_LIMIT_S) if tight else {}
+    for name, answer in answers.items():
+        if answer.code in {"restore.space", "restore.member"}:
+            yield _refusal(name, f"it could not be rebuilt: {answer.problem}")
+        elif answer.problem:
+            yield Check(_CODE, name, True, f"may have no space to be rebuilt, and was not checked: {answer.problem}")
+        elif proven and not why_needed(state, name):
+            yield Check(_CODE, name, True, "has no space for a second copy, so its data directory will be overwritten")
+        elif delta:
+            detail = f"has no space for a second copy, and may stay down until `appliance reinit {name} --in-place`"
+            yield Check(_CODE, name, True, detail)
+
+
+def _has_room(report: Report, plan: RestorePlan) -> bool:
+    """Return whether the backup fits beside the data directory, and on the fullest disk with a tablespace."""
+    disks = [disk for disk in (report.storage.data, report.storage.other) if disk] if report.storage else []
+    spare = ((disk.free_bytes or 0) - floor_bytes(disk.total_bytes or 0) for disk in disks)
+    return plan.backup.size_bytes <= min(spare, default=-1)
+
+
+def _refusal(name: str, problem: str) -> Check:
+    return Check(_CODE, name, False, f"{problem}, or restore without it after `appliance maintenance on {name}`")

@@ -1,0 +1,96 @@
+"""Choose the cheapest way to replace a data directory that cannot be rewound, and whether it may go first (R12a)."""
+
+from appliance.cluster.config import Policy
+from appliance.cluster.lsn import format_lsn
+from appliance.cluster.records import OperationKind
+from appliance.cluster.state import ClusterState
+from appliance.cluster.timelines import descent, parted_at
+from appliance.cluster.values import Position
+from appliance.ha.model.actions import Clone, Decision
+from appliance.ha.model.copies import restorable, too_few_copies, why_needed
+from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.observation import Observation
+from appliance.ha.model.predicates import promoted_by_hand
+from appliance.ha.model.rebuild import RebuildSeen, Way
+from appliance.ha.model.requests import Reinit, request_of
+from appliance.ha.model.restore_actions import RestoreStandby
+from appliance.ha.model.timeline_position import Standing, standing
+
+RESTORES_BEFORE_CLONE = 3
+REPORTS_WAIT_S = 5.0
+"""After a promotion, the other members have reported the new timeline by then."""
+_SHUTDOWN_RECORD_BYTES = 256
+
+
+def replacement(state: ClusterState, seen: Observation, policy: Policy, donor: str, *, claimed: bool) -> Decision:
+    """Choose between a delta restore and a base backup from `donor`. A `claimed` directory always stays (R23)."""
+    notes, turn = seen.notes, state.turn(seen.me.name, OperationKind.REINIT)
+    request = request_of(turn[0], Reinit) if turn is not None else None
+    from_backup = policy.backup.enabled and bool(restorable(state)) and notes.restores_failed < RESTORES_BEFORE_CLONE
+    from_backup = from_backup and not (turn is not None and turn[0].source)
+    failed = f" after {notes.restores_failed} failed restores" if notes.restores_failed else ""
+    copying = f"taking a base backup from {donor}{failed}"
+
+    def beside(why: str) -> Decision:
+        return Decision(f"{copying} beside the old directory, because {why}" if why else copying, (Clone(donor),))
+
+    def in_place(why: str) -> Decision:
+        if from_backup:
+            restore = RestoreStandby(None, delta=True, keep_present=False)
+            return Decision(f"restoring the changed files from the newest backup, because {why}", (restore,))
+        return Decision(f"{copying} in place of the old directory, because {why}", (Clone(donor, in_place=True),))
+
+    if seen.directory.kind is not DirectoryKind.CLUSTER:
+        if from_backup and notes.way is Way.BACKUP:
+            return in_place("an earlier attempt has begun that")
+        return in_place("a base backup does not fit") if from_backup and notes.lacks_space else beside("")
+    if claimed:
+        return beside("it has commits that stay until `appliance lost drop`")
+    if request is not None and request.in_place:
+        return in_place("an operator has asked for that")
+    if seen.rebuild is None or not (from_backup or notes.lacks_space):
+        return beside("")
+    kept = _worth_keeping(state, seen) or why_needed(state, seen.me.name)
+    found = kept or _objection(state, seen, seen.rebuild)
+    if found is None:
+        return Decision("checking whether other copies have all of its data")
+    why = "a second copy does not fit, and " * bool(notes.lacks_space) + "two other sound copies exist"
+    return beside(found) if found else in_place(why)
+
+
+def _worth_keeping(state: ClusterState, seen: Observation) -> str:
+    """Return why the directory stays for as long as a second one may fit."""
+    if seen.notes.lacks_space:
+        return ""
+    if seen.notes.clone_optional or state.turn(seen.me.name, OperationKind.REINIT) is not None:
+        return "the reinit was requested without --in-place"
+    replaced = seen.directory.was_primary and seen.directory.timeline < state.backups.restored_timeline
+    return "it was the primary before a restore" if replaced else ""
+
+
+def _objection(state: ClusterState, seen: Observation, rebuild: RebuildSeen) -> str | None:
+    """Return why the directory must stay; an empty string if it may go, and None if that will be known soon."""
+    directory, end, lsn = seen.directory, rebuild.wal_end, 0
+    if not directory.half_rewound:  # pg_rewind has already given it up
+        if directory.problem or promoted_by_hand(state, seen) or seen.me.name in state.reclone:
+            return "its WAL cannot be compared with the cluster's"
+        if end is None:
+            return f"the end of its WAL is unknown: {rebuild.wal_problem}" if rebuild.wal_problem else None
+        if standing(state, end.timeline, end.lsn) in {Standing.SAME, Standing.ANCESTOR}:
+            lsn = end.lsn
+        elif not _is_archived(state, end):
+            return f"its WAL up to {format_lsn(end.lsn)} on timeline {end.timeline} may have commits that no copy has"
+    archived_lsn = seen.archived.lsn if seen.archived is not None else 0
+    failing = seen.notes.restores_failed >= RESTORES_BEFORE_CLONE
+    lacking = too_few_copies(state, rebuild.copies, None if failing else archived_lsn, lsn)
+    return None if lacking and rebuild.seconds < REPORTS_WAIT_S else lacking
+
+
+def _is_archived(state: ClusterState, end: Position) -> bool:
+    """Return whether this WAL is part of the history that the last restore left in the repository."""
+    last = state.backups.replaced_end
+    if last is None:
+        return False
+    if end.timeline == last.timeline:
+        return end.lsn <= last.lsn + _SHUTDOWN_RECORD_BYTES
+    return end.lsn <= (parted_at(descent(state.timelines, last.timeline, end.timeline)) or 0)

@@ -1,0 +1,41 @@
+"""Observe a member on its way back: the progress of WAL from the archive, and the evidence for R12a."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from appliance.cluster.state import ClusterState
+from appliance.frozen import replace
+from appliance.ha.agent.restore import is_given_up
+from appliance.ha.model.copies import sound_members
+from appliance.ha.model.observation import Observation
+from appliance.ha.model.rebuild import RebuildSeen, Way
+from appliance.ha.model.reports import ReportSeen
+from appliance.node.instance.watches.wal import WalWatch
+from appliance.postgres.util.binaries import Binaries
+
+
+class RebuildWatch:
+    """Used by the control loop only."""
+
+    def __init__(self, binaries: Binaries, data_dir: Path) -> None:
+        self.wal = WalWatch(binaries, data_dir)
+        self._ready_s: float | None = None
+        self._fetched: tuple[int, float] | None = None
+        """the furthest position while WAL comes from the archive, and when it was reached"""
+
+    def observe(
+        self, state: ClusterState, seen: Observation, reports: Mapping[str, ReportSeen], now_s: float
+    ) -> Observation:
+        ready = is_given_up(state, seen) and state.has_source
+        self._ready_s = (self._ready_s or now_s) if ready else None
+        end = self.wal.wal_end(now_s, needed=ready)
+        if self._ready_s is not None:
+            copies = sound_members(state, reports, seen.me.name)
+            seen = replace(seen, rebuild=RebuildSeen(copies, end, self.wal.problem, now_s - self._ready_s))
+        if seen.notes.way is not Way.ARCHIVE or state.election is not None:
+            self._fetched = None
+            return seen
+        lsn = seen.instance.replayed_lsn if seen.instance is not None else seen.directory.wal_end_lsn or 0
+        if self._fetched is None or lsn > self._fetched[0]:
+            self._fetched = lsn, now_s
+        return replace(seen, fetch_idle_s=now_s - self._fetched[1])

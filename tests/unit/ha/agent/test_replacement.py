@@ -1,0 +1,141 @@
+"""A member comes back by the cheapest way, and its directory goes first only under R12a."""
+
+from dataclasses import replace
+
+import pytest
+
+from appliance.cluster.backup.values import Attempt, Backups, Catalog, Damage, Gap, Window
+from appliance.cluster.integrity.values import Integrity
+from appliance.cluster.records import OperationKind
+from appliance.cluster.values import Position
+from appliance.ha.agent.alerts import alerts
+from appliance.ha.agent.damaged_copy import after_failure, with_way
+from appliance.ha.agent.decide import decide
+from appliance.ha.agent.replacement import replacement
+from appliance.ha.agent.votes import cast_vote
+from appliance.ha.model.actions import Clone, Follow, NoteFetching, NoteNeedsClone, StopMode, StopPostgres
+from appliance.ha.model.archiving import Archived
+from appliance.ha.model.copies import sound_members
+from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.observation import Notes
+from appliance.ha.model.rebuild import RebuildSeen, Way
+from appliance.ha.model.restore_actions import RestoreStandby
+from tests.unit.cluster.building import BACKUP, LSN, STANZA, SWITCH, state, vacant
+from tests.unit.ha.building import ALL, LEAVING, POLICY, heard, instance, report, standby, stopped, turn, voter
+
+ENABLED = replace(POLICY, backup=replace(POLICY.backup, enabled=True))
+CATALOG = Catalog(2, 0.0, LSN, (BACKUP,), (Window(0.0, 1.0, BACKUP.stop_lsn, LSN),))
+WITH_GAP = replace(CATALOG, gaps=(Gap(LSN, LSN + 9),))
+DRILL = Attempt(True, BACKUP.finished_s + 9, 1.0, "")
+DELTA, BESIDE, IN_PLACE = (RestoreStandby(None, True, False),), (Clone("pg1"),), (Clone("pg1", in_place=True),)
+FULL = "the base backup needs 30 MiB and /data has 9 MiB free"
+MARKED = Notes(epoch=4, pledge=4, needs_clone=True)
+TIGHT, ALONE, DIVERGED = replace(MARKED, lacks_space=FULL), {"pg1": LSN}, Position(1, SWITCH + 900)
+
+
+def backed_up(before=LEAVING, **changes):
+    return replace(before, backups=replace(Backups(STANZA, CATALOG), **changes))
+
+
+def waiting(notes=MARKED, on_disk=None, **changes):
+    rebuild = replace(RebuildSeen({"pg1": LSN, "pg2": LSN}, Position(2, LSN), seconds=9.0), **changes)
+    seen = standby("pg3", notes=notes, rebuild=rebuild, archived=Archived(2, LSN))
+    return stopped(seen, incarnation="", **(on_disk or {}))
+
+
+def requested(before, source="", **request):
+    (operation,) = turn(OperationKind.REINIT).operations
+    return replace(before, operations=(replace(operation, source=source, request={"member": "pg3", **request}),))
+
+
+RESTORED = backed_up(restored_timeline=2, replaced_end=DIVERGED)
+CASES = {
+    "backup": (backed_up(), waiting(), DELTA),
+    "no backup": (LEAVING, waiting(), BESIDE),
+    "no backup, no space": (LEAVING, waiting(TIGHT), IN_PLACE),
+    "gap": (backed_up(catalog=WITH_GAP), waiting(), BESIDE),
+    "damaged backup": (backed_up(damage=(Damage(BACKUP.label, "files", ""),)), waiting(), BESIDE),
+    "unverified backup": (backed_up(), waiting(TIGHT, copies=ALONE), BESIDE),
+    "verified backup": (backed_up(passed_drill=DRILL), waiting(copies=ALONE), DELTA),
+    "older drill": (backed_up(passed_drill=replace(DRILL, ended_s=1.0)), waiting(copies=ALONE), BESIDE),
+    "failed restores": (
+        backed_up(passed_drill=DRILL),
+        waiting(replace(TIGHT, restores_failed=3), copies=ALONE),
+        BESIDE,
+    ),
+    "primary unknown": (backed_up(passed_drill=DRILL), waiting(copies={"pg2": LSN}), BESIDE),
+    "standby behind": (backed_up(), waiting(copies={**ALONE, "pg2": LSN - 1}), BESIDE),
+    "reports due": (backed_up(), waiting(copies={}, seconds=1.0), ()),
+    "WAL being read": (backed_up(), waiting(wal_end=None), ()),
+    "WAL unreadable": (backed_up(), waiting(TIGHT, wal_end=None, wal_problem="torn"), BESIDE),
+    "diverged": (backed_up(), waiting(TIGHT, wal_end=DIVERGED), BESIDE),
+    "half rewound": (backed_up(), waiting(on_disk={"half_rewound": True}, wal_end=None), DELTA),
+    "damage everywhere": (replace(backed_up(), integrity=Integrity(spread=("t",))), waiting(TIGHT), BESIDE),
+    "restored": (RESTORED, waiting(wal_end=DIVERGED), DELTA),
+    "beyond the archive": (RESTORED, waiting(wal_end=Position(1, DIVERGED.lsn + 900)), BESIDE),
+    "old primary": (RESTORED, waiting(on_disk={"was_primary": True, "timeline": 1}, wal_end=DIVERGED), BESIDE),
+    "reinit": (requested(backed_up()), waiting(), BESIDE),
+    "reinit, no space": (requested(backed_up()), waiting(TIGHT), DELTA),
+    "named source": (requested(backed_up(), "pg1"), waiting(TIGHT), IN_PLACE),
+    "consent": (requested(LEAVING, in_place=True), waiting(copies={}, wal_end=DIVERGED), IN_PLACE),
+    "new member": (backed_up(), waiting(on_disk={"kind": DirectoryKind.MISSING}), BESIDE),
+    "interrupted": (backed_up(), waiting(replace(MARKED, way=Way.BACKUP), {"kind": DirectoryKind.MISSING}), DELTA),
+}
+
+
+@pytest.mark.parametrize(("present", "seen", "expected"), CASES.values(), ids=CASES)
+def test_r12a_the_cheapest_safe_way_is_chosen(present, seen, expected):
+    decision = decide(present, seen, ENABLED)
+    assert (decision.rule, decision.actions) == ("rebuild", expected), decision
+
+
+def test_consent_does_not_cover_a_directory_that_is_kept_for_an_operator():
+    assert replacement(requested(LEAVING, in_place=True), waiting(), ENABLED, "pg1", claimed=True).actions == BESIDE
+
+
+@pytest.mark.parametrize(
+    "doubt", [{"incarnation": "other"}, {"timeline": 1}, {"in_recovery": None}, {"wants_rebuild": True}, {"unfit": "x"}]
+)
+def test_a_doubtful_member_is_no_copy(doubt):
+    assert sound_members(LEAVING, {**ALL, **heard(report("pg2", **doubt))}, "pg3") == ALONE
+
+
+def attempts(count, **changes):
+    """Let every attempt fail, and return the actions and the final local state."""
+    notes, taken = MARKED, []
+    for _ in range(count):
+        decision = decide(backed_up(), waiting(notes, **changes), ENABLED)
+        taken.append(decision.actions)
+        notes = after_failure(with_way(notes, *decision.actions, decision.because), "pg1", FULL)
+    return taken, notes
+
+
+def test_each_way_that_fails_leads_to_the_next():
+    assert attempts(6)[0] == [DELTA, DELTA, DELTA, BESIDE, IN_PLACE, DELTA]
+
+
+def test_a_member_without_a_way_names_the_cause_and_the_consent():
+    (alert,) = alerts(LEAVING, waiting(attempts(2, wal_end=DIVERGED)[1]))
+    assert FULL in alert.message
+    assert "may have commits that no copy has" in alert.message
+    assert "`appliance reinit pg3 --in-place`" in alert.hint
+
+
+def test_missing_wal_comes_from_the_archive_for_as_long_as_that_delivers():
+    present, seen = backed_up(state()), standby(instance=instance(streaming=False), source_oldest_lsn=LSN + 99)
+    assert decide(backed_up(state(), catalog=WITH_GAP), seen, ENABLED).actions == (NoteNeedsClone(),)
+    first = decide(present, seen, ENABLED)
+    assert first.actions == (NoteFetching(), Follow("pg1"))
+    seen = replace(seen, notes=with_way(seen.notes, first.actions[0], first.because))
+    assert decide(present, seen, ENABLED) == replace(first, actions=(), rule="at_rest")
+    assert decide(present, replace(seen, fetch_idle_s=61.0), ENABLED).actions == (NoteNeedsClone(),)
+    assert decide(present, standby(notes=seen.notes), ENABLED).actions == (NoteFetching(needed=False),)
+
+
+def test_r6_a_standby_does_not_vote_while_its_restore_command_may_run():
+    seen = voter(electing_s=6.0, wal_end=Position(2, LSN))
+    seen = replace(seen, notes=replace(seen.notes, way=Way.ARCHIVE))
+    busy = replace(seen, instance=replace(seen.instance, replay_waits=False))
+    assert cast_vote(vacant(), busy) is None
+    assert decide(vacant(), busy, ENABLED).actions == (StopPostgres(StopMode.KILL),)
+    assert cast_vote(vacant(), seen) == cast_vote(vacant(), replace(busy, started_detached=True)) is not None
