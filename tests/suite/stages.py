@@ -116,6 +116,7 @@ AREAS = {
     "backup": (
         *("unit/features/backup", "unit/cluster/test_backups.py", "unit/cluster/test_restore.py"),
         *("model/test_restore.py", "postgres/instance/test_extract.py", "nodes/backup", _SERVICES),
+        *("postgres/instance/test_parallel_archive.py", "postgres/instance/test_archive_backlog.py"),
     ),
     "adopt": (
         "unit/features/adopt",

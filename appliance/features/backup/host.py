@@ -1,5 +1,6 @@
 """This host's access to the repository: the secrets file, and the pgBackRest configuration generated from node.yml."""
 
+import hashlib
 import os
 import re
 import shlex
@@ -22,10 +23,12 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import write_if_changed
 from appliance.postgres.util.subprocesses import run
+from appliance.postgres.wal.archive_spool import PUSH_SCRIPT, PUSH_SCRIPT_FILE, SPOOL
 
 SECRETS = ("s3_key", "s3_secret", "azure_key", "cipher_pass")
 _SECRETS_LIMIT_BYTES = 64 << 10
 _SECRET_LINE = re.compile(r"([A-Za-z0-9_]+)[ \t]*[:=][ \t]*(.*)")
+_WAL_PROCESSES_LIMIT = 32
 _NO_SECTION = "its node.yml has no section `{}`; add the same one on every member and restart the node process"
 
 
@@ -55,6 +58,7 @@ def prepare(config: NodeConfig, *, second: bool = False) -> None:
     key, section = ("backup.second", config.backup and config.backup.second) if second else ("backup", config.backup)
     if config.backup is None or section is None:
         raise PostgresError(_NO_SECTION.format(key))
+    _write(config, PUSH_SCRIPT_FILE, PUSH_SCRIPT)  # first, because an earlier configuration may still work
     if shutil.which(backup_program(config)) is None:
         raise PostgresError(f"{backup_program(config)} is not installed; install the package pgbackrest")
     secrets = read_secrets(section.secrets_file) if section.secrets_file is not None else {}
@@ -64,17 +68,33 @@ def prepare(config: NodeConfig, *, second: bool = False) -> None:
     if broken := [name for name, value in options.items() if len(value.splitlines()) != 1]:
         raise PostgresError(f"backup: the value for pgBackRest's {broken[0]} contains a line break; remove it")
     lines = (f"{name}={value}\n" for name, value in options.items())
-    try:
-        config.backup_dir.mkdir(mode=0o700, exist_ok=True)
-        head = "# Written by pg-appliance and overwritten by it: change node.yml instead.\n[global]\n"
-        write_if_changed(
-            config.backup_dir / (Site.SECOND_CONFIG_FILE if second else Site.CONFIG_FILE), head + "".join(lines)
-        )
-    except OSError as error:
-        raise PostgresError(f"cannot write to {config.backup_dir}: {error.strerror}") from error
+    head = "# Written by pg-appliance and overwritten by it: change node.yml instead.\n"
+    text = f"{head}{_wal_sections(config, section)}[global]\n{''.join(lines)}"
+    _write(config, Site.SECOND_CONFIG_FILE if second else Site.CONFIG_FILE, text)
     if unknown := section.options.keys() - options.keys():  # last, so that archiving works meanwhile
         _known_options.cache_clear()
         raise PostgresError(f"{key}.options: pgBackRest has no option {min(unknown)}; see `pgbackrest help backup`")
+
+
+def _write(config: NodeConfig, name: str, text: str) -> None:
+    try:
+        config.backup_dir.mkdir(mode=0o700, exist_ok=True)
+        write_if_changed(config.backup_dir / name, text)
+    except OSError as error:
+        raise PostgresError(f"cannot write to {config.backup_dir}: {error.strerror}") from error
+
+
+def wal_processes(config: NodeConfig) -> int:
+    """Return how many segments are transferred at once. Each process waits for the repository half of the time."""
+    return min(2 * config.backup.processes, _WAL_PROCESSES_LIMIT) if config.backup else 1
+
+
+def _wal_sections(config: NodeConfig, section: AccessSection) -> str:
+    """Render the options for `--archive-async`. archive-push-queue-max stays unset, because it drops WAL (R18)."""
+    # The spool confirms files by name, so each repository needs its own. pgBackRest separates the stanzas.
+    place = hashlib.sha256(section.repository.model_dump_json().encode()).hexdigest()[:12]
+    spool, processes = config.postgresql.data_dir / SPOOL / f"push-{place}", f"process-max={wal_processes(config)}\n"
+    return f"[global:archive-push]\n{processes}spool-path={spool}\nlock-path={spool}\n[global:archive-get]\n{processes}"
 
 
 @cache

@@ -88,6 +88,11 @@ def catalog(
 ) -> Assessed:
     """Build the catalog. WAL from `settled_lsn` on is still to be archived, so its absence is no gap."""
     windows, usable = [], sound(backups, damage)
+    # Segments arrive out of order. Those behind a hole that is still being filled do not count yet.
+    while settled_lsn is not None and len(archived) > 1 and archived[-2][1] + history.segment_bytes > settled_lsn:
+        if _within(history, backups, *archived[-1]):
+            break
+        archived = archived[:-1]
     for start_lsn, end_lsn in archived:
         if first := next(iter(_within(history, usable, start_lsn, end_lsn)), None):
             start_s = first.finished_s + ROUNDING_S

@@ -3,8 +3,6 @@
 import math
 import os
 import shutil
-from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 from appliance.cluster.addresses import split_address
@@ -14,6 +12,7 @@ from appliance.config.instances import installed
 from appliance.config.model import NodeConfig
 from appliance.config.neighbors import neighbors
 from appliance.features.tune.rules.formulas import Host
+from appliance.postgres.util.cgroups import MEMORY_FILES, cgroups, limits_in
 from appliance.status.notices import is_loopback
 
 
@@ -21,12 +20,12 @@ def measure(config: NodeConfig, state: ClusterState, root: Path = Path("/")) -> 
     """Raises OSError."""
     memory, cores = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") >> 20], [len(os.sched_getaffinity(0))]
     own_memory, own_cores = [config.postgresql.memory_mb] if config.postgresql.memory_mb else [], list[int]()
-    for group in _cgroups(root):
+    for group in cgroups(root):
         is_own = group.match("appliance*.service")
-        for file in ("memory.max", "memory.high", "memory.limit_in_bytes"):
-            limits = [limit >> 20 for limit in _numbers(group / file) if limit >> 20 < memory[0]]
+        for file in MEMORY_FILES:
+            limits = [limit >> 20 for limit in limits_in(group / file) if limit >> 20 < memory[0]]
             (own_memory if is_own else memory).extend(limits)
-        if quota := _numbers(group / "cpu.max") or _numbers(group / "cpu.cfs_quota_us", group / "cpu.cfs_period_us"):
+        if quota := limits_in(group / "cpu.max") or limits_in(group / "cpu.cfs_quota_us", group / "cpu.cfs_period_us"):
             (own_cores if is_own else cores).append(math.ceil(quota[0] / quota[1]))
     wal_dir = config.postgresql.wal_dir or config.postgresql.data_dir / "pg_wal"
     disk = shutil.disk_usage(next(filter(os.path.exists, (wal_dir, *wal_dir.parents))))
@@ -40,24 +39,6 @@ def measure(config: NodeConfig, state: ClusterState, root: Path = Path("/")) -> 
         min(own_cores, default=None),
         segment_mb=config.initdb.wal_segsize,
     )
-
-
-def _cgroups(root: Path) -> Iterator[Path]:
-    """Yield this process's groups of version 1 and 2, and their parents. A container sees its own group as the top."""
-    with suppress(FileNotFoundError):
-        for line in (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines():
-            _, controllers, path = line.split(":", 2)
-            group = Path(path.lstrip("/"))
-            yield from (root / "sys/fs/cgroup" / controllers / each for each in (group, *group.parents))
-
-
-def _numbers(*files: Path) -> list[int]:
-    """Return nothing if there is no limit, which is written as `max` or -1."""
-    try:
-        words = [word for file in files for word in file.read_text().split()]
-    except FileNotFoundError:
-        return []
-    return [int(word) for word in words] if all(word.isdecimal() for word in words) else []
 
 
 def _instances(config: NodeConfig, state: ClusterState) -> int:

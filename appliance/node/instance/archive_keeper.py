@@ -1,15 +1,17 @@
 """Keep the operator's WAL archive complete across role changes (R18).
 
 PostgreSQL archives only what the primary writes itself. This thread queues what a former primary left unarchived, and
-reports how far the archive reaches. It has a thread so that a hung disk cannot stop the control loop.
+reports how far the archive reaches. It has a thread so that a hung disk cannot stop the control loop. A step
+follows positions and handles a limited number of files, so its cost does not grow with the backlog.
 """
 
 import json
 import os
 import signal
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from itertools import islice
 from pathlib import Path
 
 from appliance.cluster.json_values import from_json, to_json
@@ -24,7 +26,7 @@ from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.client.status_query import ServerStatus
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, remove_durably, write_atomically, write_if_changed
-from appliance.postgres.wal.archive_status import ArchiveStatus, inherited_segments, segment_start
+from appliance.postgres.wal.archive_status import ArchiveStatus, archived_lsn, inherited_segments, segments_from
 from appliance.postgres.wal.fork_segments import keep_fork_segments
 from appliance.postgres.wal.segments import is_segment
 from appliance.postgres.wal.timeline_history import history_path, real_histories
@@ -34,11 +36,14 @@ HEAR_OLD_PRIMARY_S = 10.0
 """A former primary that is still up reports exactly what it archived; a file should not be archived twice."""
 RETRY_S = 10.0
 STALLED_S = 30.0
+FILES_PER_STEP = 512
 _REFUSALS = 3
 """A file that keeps failing while newer ones succeed is probably in the archive already. It is reported as a gap."""
+_REFUSAL_S = 55.0
+"""A slower failure is a timeout, as when pgBackRest lets a file wait behind a backlog for 60 s."""
 _ARCHIVER = """
 SELECT CASE WHEN last_failed_time > coalesce(last_archived_time, '-infinity') THEN last_failed_wal END,
-  (SELECT pid FROM pg_stat_activity WHERE backend_type = 'archiver')
+  (SELECT pid FROM pg_stat_activity WHERE backend_type = 'archiver'), last_archived_wal
 FROM pg_stat_archiver
 """
 
@@ -60,7 +65,9 @@ class _Record:
     planned: int = 0
     """The timeline for which this node, as its primary, has listed `pending`."""
     pending: tuple[str, ...] = ()
-    """Files of earlier timelines that are not archived yet."""
+    """History files that are not archived yet."""
+    unqueued_lsn: int | None = None
+    """From here on, the inherited segments still have a standby's markers, which prove nothing."""
 
 
 class ArchiveKeeper:
@@ -78,7 +85,8 @@ class ArchiveKeeper:
         self._oldest = ("", 0.0)
         self._parked: dict[str, float] = {}
         self._refused: dict[str, set[str]] = {}
-        """By pending file: the newest archived segment at each of its failures."""
+        """By inherited file: the last archived file at each of its failures."""
+        self._sweep: Generator[str, None, None] | None = None
         self._failure = ""
         self.archived: Archived | None = None
         self.alerts: tuple[Alert, ...] = ()
@@ -109,6 +117,8 @@ class ArchiveKeeper:
 
     def step(self, inputs: Inputs) -> None:
         state, seen, held = inputs.state, inputs.seen, inputs.state.appointment
+        if seen.instance is None or inputs.archive_mode != "on":
+            self._sweep = None  # closes the directory, which may be replaced
         if inputs.archive_mode == "off" or not may_complete_archive(state, seen):
             self._record, self.archived, self.alerts = None, None, ()
             remove_durably(self._file)
@@ -121,7 +131,7 @@ class ArchiveKeeper:
         if instance is not None and not instance.in_recovery and held.opened and instance.timeline == held.timeline:
             record = self._as_primary(inputs, record, held.timeline, instance.lsn)
         elif seen.postmaster is None or (instance is not None and instance.in_recovery):
-            self._failure = ""
+            self._failure, self._parked, self._refused = "", {}, {}
             if seen.postmaster is None and directory.was_primary and was_given(state, seen, directory.timeline):
                 record = self._after_stop(inputs, record)
             if held.opened:
@@ -142,18 +152,27 @@ class ArchiveKeeper:
             if now_s - self._primary_since[1] < HEAR_OLD_PRIMARY_S and self._may_hear_more(inputs, record, timeline):
                 self._settled(inputs, record.archived, timeline)
                 return record
-            record = replace(record, planned=timeline, pending=self._plan(inputs, record.archived, timeline))
+            record = self._plan(inputs, record, timeline)
             self._store(record)
         status = self._settled(inputs, record.archived, timeline)
+        inherits = record.unqueued_lsn is not None
+        record = self._queue_inherited(record, status, inputs.segment_bytes)
         record = replace(record, pending=self._still_pending(record.pending, status))
-        self._drive(record.pending, status, history_path(self._wal_dir, timeline).name, now_s)
-        return replace(record, archived=_progress(record, status, lsn, inputs.segment_bytes))
+        record = replace(record, archived=self._progress(inputs, record, status, lsn))
+        self._drive(record, status, self._next_segment(record, lsn, inputs.segment_bytes), now_s, queued=inherits)
+        return record
 
     def _settled(self, inputs: Inputs, known: Archived | None, own_timeline: int = 1 << 32) -> ArchiveStatus:
-        """Read the markers, after marking the inherited files that are known to be archived."""
+        """Read the markers, after marking the inherited files that are known to be archived.
+
+        A large directory takes several calls.
+        """
         status = ArchiveStatus(self._wal_dir)
         if known is not None and inputs.archive_mode == "on":
-            status.settle(known.lsn, known.history, inputs.segment_bytes, below_timeline=own_timeline)
+            sweep = self._sweep or _names_in(self._wal_dir)
+            names = list(islice(sweep, FILES_PER_STEP))
+            self._sweep = sweep if len(names) == FILES_PER_STEP and inputs.seen.instance is not None else None
+            status.settle(names, known.lsn, known.history, inputs.segment_bytes, below_timeline=own_timeline)
         return status
 
     def _may_hear_more(self, inputs: Inputs, record: _Record, timeline: int) -> bool:
@@ -172,19 +191,20 @@ class ArchiveKeeper:
         stopped = record
         if record.planned != directory.timeline:
             known = _known(inputs, record, directory.timeline)
-            pending = self._plan(inputs, known, directory.timeline)
-            stopped = replace(record, archived=known, planned=directory.timeline, pending=pending)
+            stopped = self._plan(inputs, replace(record, archived=known), directory.timeline)
         status = self._settled(inputs, stopped.archived, directory.timeline)
-        archived = _progress(stopped, status, 0, inputs.segment_bytes)
+        archived = self._progress(inputs, stopped, status, None)
         rewinding = (self._inputs or inputs).seen.directory.incarnation != directory.incarnation
         # A restored directory has archived nothing itself, which says nothing about the WAL before it.
         return record if rewinding or not archived.lsn else replace(stopped, archived=archived)
 
-    def _plan(self, inputs: Inputs, known: Archived | None, timeline: int) -> tuple[str, ...]:
-        """List the inherited files that may be missing from the archive."""
+    def _plan(self, inputs: Inputs, record: _Record, timeline: int) -> _Record:
+        """Record the inherited files that may be missing from the archive."""
+        known, unqueued_lsn = record.archived, None
         status, inherited = self._settled(inputs, known, timeline), list[str]()
         if known is not None and inputs.archive_mode == "on":
-            inherited += inherited_segments(self._wal_dir, timeline, known.lsn, inputs.segment_bytes)
+            if any(inherited_segments(self._wal_dir, timeline, known.lsn, inputs.segment_bytes)):
+                unqueued_lsn = known.lsn - known.lsn % inputs.segment_bytes
             numbers = range(known.history + 1, timeline) if known.history else ()
             inherited += (history_path(self._wal_dir, number).name for number in numbers)
         if inputs.state.appointment is not None and inputs.state.appointment.ends_standby:
@@ -201,64 +221,118 @@ class ArchiveKeeper:
         numbers = range(max(first, known.history + 1 if known is not None else 0, 2), timeline + 1)
         files = (history_path(self._wal_dir, n) for n in numbers if n in real or n not in opened)
         unmarked = (file.name for file in files if file.exists() and not status.has(file.name))
-        return tuple(sorted({*inherited, *unmarked}))
+        pending = tuple(sorted({*inherited, *unmarked}))
+        return replace(record, planned=timeline, pending=pending, unqueued_lsn=unqueued_lsn)
+
+    def _queue_inherited(self, record: _Record, status: ArchiveStatus, segment_bytes: int) -> _Record:
+        if (lsn := record.unqueued_lsn) is None:
+            return record
+        names = list(islice(inherited_segments(self._wal_dir, record.planned, lsn, segment_bytes), FILES_PER_STEP))
+        self._note_missing(status.requeue(names))
+        record = replace(
+            record, unqueued_lsn=lsn + len(names) * segment_bytes if len(names) == FILES_PER_STEP else None
+        )
+        self._store(record)
+        return record
 
     def _still_pending(self, pending: tuple[str, ...], status: ArchiveStatus) -> tuple[str, ...]:
-        left = [name for name in pending if name not in status.done]
-        refused = {name for name, others in self._refused.items() if len(others) >= _REFUSALS}
-        missing = [name for name in left if name in refused or not (self._wal_dir / name).exists()]
-        if missing:
-            listed = (read_text(self._gap_file) or "").split()
-            write_atomically(self._gap_file, "".join(f"{name}\n" for name in sorted({*listed, *missing})))
-        for name in refused.intersection(missing):
+        left = {name for name in (*pending, *self._parked) if not status.is_done(name)}
+        refused = {name for name in left if len(self._refused.get(name, ())) >= _REFUSALS}
+        missing = refused | {name for name in left if not (self._wal_dir / name).exists()}
+        self._note_missing(sorted(missing))
+        for name in refused:
             status.give_up(name)
-        self._refused = {name: others for name, others in self._refused.items() if name in left and name not in missing}
-        return tuple(sorted(set(left) - set(missing)))
+        left -= missing
+        self._refused = {name: others for name, others in self._refused.items() if name in left}
+        self._parked = {name: since_s for name, since_s in self._parked.items() if name in left}
+        return tuple(name for name in pending if name in left)
 
-    def _drive(self, pending: tuple[str, ...], status: ArchiveStatus, own_history: str, now_s: float) -> None:
-        """Queue the pending files, and find out whether the archiver fails."""
-        self._parked = {name: since_s for name, since_s in self._parked.items() if name in pending}
+    def _note_missing(self, names: Sequence[str]) -> None:
+        if names and (lines := "".join(f"{name}\n" for name in names)) not in (
+            listed := read_text(self._gap_file) or ""
+        ):
+            write_atomically(self._gap_file, listed + lines)
+
+    def _progress(self, inputs: Inputs, record: _Record, status: ArchiveStatus, flushed_lsn: int | None) -> Archived:
+        """Advance to the first segment that is not archived. `flushed_lsn` is None if the primary has stopped."""
+        timeline, size = record.planned, inputs.segment_bytes
+        before = record.archived or Archived(timeline, 0)
+        lsn = before.lsn or archived_lsn(self._wal_dir, timeline, flushed_lsn or 0, size)
+        written_lsn = inputs.seen.directory.checkpoint_lsn if flushed_lsn is None else flushed_lsn
+        # A shutdown may have archived any number of files, and a restore waits for this answer.
+        limit = 0 if not lsn else None if flushed_lsn is None else 4 * FILES_PER_STEP
+        for name in islice(segments_from(self._wal_dir, timeline, lsn, size), limit):
+            end_lsn = lsn - lsn % size + size
+            if (record.unqueued_lsn is not None and lsn >= record.unqueued_lsn) or status.is_ready(name):
+                break
+            # PostgreSQL removes an archived file, and then its marker.
+            if not status.is_done(name) and (end_lsn > written_lsn or (self._wal_dir / name).exists()):
+                break
+            lsn = end_lsn
+        histories = (history_path(self._wal_dir, n).name for n in range(timeline, before.history, -1))
+        complete = all(map(status.is_done, record.pending)) and not any(map(status.is_ready, histories))
+        return Archived(timeline, lsn, timeline if complete else before.history)
+
+    def _next_segment(self, record: _Record, flushed_lsn: int, segment_bytes: int) -> tuple[str, ...]:
+        """Return the first unarchived segment, if it is complete."""
+        if record.archived is None or record.archived.lsn // segment_bytes >= flushed_lsn // segment_bytes:
+            return ()
+        return (next(segments_from(self._wal_dir, record.planned, record.archived.lsn, segment_bytes)),)
+
+    def _drive(
+        self, record: _Record, status: ArchiveStatus, first: tuple[str, ...], now_s: float, *, queued: bool
+    ) -> None:
+        """Queue the files that lack a marker, and find out whether the archiver fails."""
+        own_history = history_path(self._wal_dir, record.planned).name
         # `latest` follows the highest history file, so that must be the real one before any placeholder is archived.
-        held_back = () if own_history in status.done else {n for n in pending if ".history" in n} - {own_history}
-        waiting = (name for name in pending if name not in held_back and not status.has(name))
+        histories = (name for name in record.pending if name == own_history or status.is_done(own_history))
+        watched = {*first, *histories, *self._parked}
+        waiting = (name for name in sorted(watched) if not status.has(name) and (self._wal_dir / name).exists())
         due = [name for name in waiting if now_s - self._parked.get(name, -RETRY_S) >= RETRY_S]
+        oldest = min((*status.some_ready, *filter(status.is_ready, (*watched, own_history))), default="")
         for name in due:
             status.queue(name)
-        oldest = status.ready[0] if status.ready else ""
         if oldest != self._oldest[0]:
             self._oldest = (oldest, now_s)
         waited_s = now_s - self._oldest[1] if oldest else 0.0
-        wake = bool(due or (oldest and self._parked))  # after a failure it sleeps, although other files are ready
-        failed = self._ask_archiver(wake=wake) if due or waited_s >= STEP_S or (oldest and self._failure) else ""
-        if failed in status.ready and failed.endswith((".partial", ".backup")) and failed[:8] < own_history[:8]:
-            # An earlier primary may have archived this name. No restore reads the file, and it blocks all newer ones.
-            status.give_up(failed)
-            self._ask_archiver(wake=True)
-        if failed in pending and failed in status.ready and now_s - self._parked.get(failed, 0.0) > RETRY_S + 4:
-            # It may be in the archive already, which some commands refuse. That must not block newer files.
-            status.unqueue(failed)
-            self._parked[failed] = now_s
-            self._refused.setdefault(failed, set()).add(max(filter(is_segment, status.done), default=""))
-        if failed in status.ready or self._parked:
+        wake = bool(queued or due or (oldest and self._parked))  # after a failure it sleeps, although files are ready
+        asks = wake or waited_s >= STEP_S or (oldest and self._failure)
+        failed, succeeded = self._ask_archiver(wake=wake) if asks else ("", "")
+        failed = failed if failed and failed not in due and status.is_ready(failed) else ""
+        if failed and (failed[:8] < own_history[:8] or failed in record.pending):
+            self._set_aside(failed, succeeded, status, now_s)
+        if failed or self._parked:
             self._failure = f"the archiver failed to archive {min(self._parked, default=failed)}"
         else:
             self._failure = (
                 f"the archiver has not archived {oldest} for {STALLED_S:g} s" if waited_s > STALLED_S else ""
             )
 
-    def _ask_archiver(self, *, wake: bool) -> str:
-        """Return the file of the archiver's last attempt if that failed."""
+    def _set_aside(self, failed: str, succeeded: str, status: ArchiveStatus, now_s: float) -> None:
+        """An inherited file may be in the archive already, which some commands refuse. It must not block newer ones."""
+        if failed.endswith((".partial", ".backup")):  # no restore reads it
+            status.give_up(failed)
+            self._ask_archiver(wake=True)
+        elif now_s - self._parked.get(failed, 0.0) > RETRY_S + 4:
+            status.unqueue(failed)
+            if now_s - self._parked.get(failed, now_s) < RETRY_S + _REFUSAL_S:
+                self._refused.setdefault(failed, set()).add(succeeded)
+            self._parked[failed] = now_s
+
+    def _ask_archiver(self, *, wake: bool) -> tuple[str, str]:
+        """Return the file of the archiver's last attempt if that failed, and the last file that it archived."""
         with closing(self._monitor) as monitor, suppress(PostgresError, ProcessLookupError):
-            ((failed, pid),) = monitor.execute(_ARCHIVER)
+            ((failed, pid, succeeded),) = monitor.execute(_ARCHIVER)
             if wake and pid:  # it would look for new markers only once a minute
                 os.kill(int(pid), signal.SIGUSR1)
-            return failed or ""
-        return ""
+            return failed or "", succeeded or ""
+        return "", ""
 
     def _alerts(self) -> tuple[Alert, ...]:
         found = [_failing(self._failure)] if self._failure else []
-        if missing := (read_text(self._gap_file) or "").split():
-            message = f"{len(missing)} WAL files may be missing from the archive, the first is {missing[0]}"
+        if missing := (read_text(self._gap_file) or "").strip():
+            count, first = missing.count("\n") + 1, missing[:64].split()[0]
+            message = f"{count} WAL files may be missing from the archive, the first is {first}"
             hint = f"check the files in {self._gap_file}; take a base backup if one is missing, then delete that list"
             found.append(Alert("archive.gap", message, hint))
         return tuple(found)
@@ -266,7 +340,9 @@ class ArchiveKeeper:
     def _load(self, cluster: str) -> _Record:
         if self._record is None:
             with suppress(FileNotFoundError, ValueError):
-                self._record = from_json(_Record, json.loads(self._file.read_bytes()))
+                stored = from_json(_Record, json.loads(self._file.read_bytes()))
+                # Up to 0.3.0 it listed segments too. Their markers already show that they are not archived.
+                self._record = replace(stored, pending=tuple(name for name in stored.pending if not is_segment(name)))
         return self._record if self._record is not None and self._record.cluster == cluster else _Record(cluster)
 
     def _store(self, record: _Record) -> None:
@@ -287,16 +363,9 @@ def _known(inputs: Inputs, record: _Record, timeline: int) -> Archived | None:
     return combined(inputs.state.timelines, timeline, (each for each in statements if each is not None))
 
 
-def _progress(record: _Record, status: ArchiveStatus, lsn: int, segment_bytes: int) -> Archived:
-    """Read how far the primary of `record.planned` has archived. `lsn` was flushed before `status` was read."""
-    timeline, before = record.planned, record.archived or Archived(record.planned, 0)
-    unarchived = [name for name in (*record.pending, *status.ready) if name not in status.done]
-    starts = [start for name in unarchived if (start := segment_start(name, segment_bytes)) is not None]
-    own = (segment_start(name, segment_bytes) for name in status.done if name.startswith(f"{timeline:08X}"))
-    ends = (start + segment_bytes for start in own if start is not None)
-    end_lsn = min(starts) if starts else max(before.lsn, lsn - lsn % segment_bytes, *ends)
-    complete = not any(name.endswith(".history") for name in unarchived)
-    return Archived(timeline, end_lsn, timeline if complete else before.history)
+def _names_in(directory: Path) -> Generator[str, None, None]:
+    with os.scandir(directory) as entries:
+        yield from (entry.name for entry in entries)
 
 
 def archiving_disabled(answer: ServerStatus | None, me: str, reports: Mapping[str, ReportSeen]) -> Iterator[Alert]:

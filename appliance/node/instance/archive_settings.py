@@ -1,13 +1,16 @@
 """The parameters that archive WAL to the backup repository. PostgreSQL must never start without them (R19)."""
 
+import os
 import shlex
+import shutil
 from collections.abc import Mapping
+from functools import cache
 from pathlib import Path
 
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
-from appliance.postgres.wal.archive_spool import prefetching
+from appliance.postgres.wal.archive_spool import PUSH_SCRIPT_FILE, prefetching
 
 
 def backup_program(config: NodeConfig) -> str:
@@ -24,10 +27,11 @@ def archive_parameters(
         own = any(name.lower() in {"archive_mode", "archive_command", "archive_library"} for name in given)
         # archive_mode stays on until a restart, and PostgreSQL would retain all WAL without a command.
         return {"archive_command": "true"} if stanza and not own else {}
+    script = shlex.quote(str(config.backup_dir / PUSH_SCRIPT_FILE)).replace("%", "%%")
     command = shlex.join(_pgbackrest(config, stanza, "archive-push", config.postgresql.data_dir)).replace("%", "%%")
     return {
         "archive_mode": "on",
-        "archive_command": f"{command} %p" if stanza else "",
+        "archive_command": f"/bin/sh {script} %p {command}" if stanza else "",
         "archive_timeout": f"{policy.backup.archive_timeout_s}s",
     }
 
@@ -42,8 +46,15 @@ def restore_command(config: NodeConfig, state: ClusterState, policy: Policy, *, 
     if not (policy.backup.enabled and stanza and config.backup):
         return ""
     get = _pgbackrest(config, stanza, "archive-get", data_dir)
-    single, ahead = (f"{text.replace('%', '%%')} %f %p" for text in (shlex.join(get), prefetching(get, data_dir)))
+    commands = shlex.join(get), prefetching(get, data_dir, _prefetch_bytes(data_dir))
+    single, ahead = (f"{text.replace('%', '%%')} %f %p" for text in commands)
     return f"{ahead} || {{ [ $? != 1 ] && {single}; }}" if prefetch else single
+
+
+@cache
+def _prefetch_bytes(data_dir: Path) -> int:
+    """Allow 0.5% of the disk. It is read once, so that the setting stays the same."""
+    return shutil.disk_usage(next(filter(os.path.exists, (data_dir, *data_dir.parents)))).total // 200
 
 
 def _pgbackrest(config: NodeConfig, stanza: str, command: str, data_dir: Path) -> tuple[str, ...]:

@@ -67,6 +67,11 @@ def children(pid: int) -> list[int]:
     return []
 
 
+def parent(pid: int) -> int:
+    """Return 0 if the process is gone."""
+    return int(fields[1]) if (fields := _read(pid, "stat").rpartition(")")[2].split()) else 0
+
+
 def descendants(pid: int) -> list[int]:
     return [each for child in children(pid) for each in (child, *descendants(child))]
 

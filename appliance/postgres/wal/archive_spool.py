@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from appliance.postgres.util.process_io import title
+from appliance.postgres.util.process_io import children, descendants, parent, title
 
 SPOOL = Path("base/pgsql_tmp/pgsql_tmp_archive")
 """In the data directory. PostgreSQL removes it at every start, and no backup or rewind copies it."""
@@ -32,6 +32,7 @@ case $? in
 esac
 """
 _PREFETCH_WAIT_S = 15
+_PREFETCH_BYTES = 1 << 30
 _KILL_ROUNDS = 100
 
 
@@ -39,25 +40,30 @@ def prefetch_dir(data_dir: Path) -> Path:
     return data_dir / SPOOL / "get"
 
 
-def async_options(spool: Path) -> tuple[str, ...]:
-    return "--archive-async", f"--spool-path={spool}", f"--lock-path={spool}"
-
-
-def prefetching(get: Sequence[str], data_dir: Path) -> str:
+def prefetching(get: Sequence[str], data_dir: Path, queue_bytes: int) -> str:
     """Return `archive-get` with prefetch, for a shell. After an error, the caller must try without prefetch."""
-    return shlex.join((*get, *async_options(prefetch_dir(data_dir)), f"--archive-timeout={_PREFETCH_WAIT_S}"))
+    places = (f"--{name}-path={prefetch_dir(data_dir)}" for name in ("spool", "lock"))
+    limits = f"--archive-timeout={_PREFETCH_WAIT_S}", f"--archive-get-queue-max={min(queue_bytes, _PREFETCH_BYTES)}"
+    return shlex.join((*get, "--archive-async", *places, *limits))
 
 
-def workers(spool: Path) -> list[int]:
-    """List the processes that were started with `async_options`. They are no descendants of their caller."""
+def adopted_workers(postmaster: int, command: str) -> list[int]:
+    """List the detached processes of a server's `archive-push` or `archive-get`. Its guard has adopted them."""
+    detached = (pid for pid in children(parent(postmaster)) if f" {command}:async" in title(pid))
+    return [each for pid in detached for each in (pid, *descendants(pid))]
+
+
+def _workers(spool: Path) -> list[int]:
     pids = (int(name) for name in os.listdir("/proc") if name.isdecimal())
-    return [pid for pid in pids if f" --spool-path={spool} " in title(pid)]
+    return [each for pid in pids if f" --spool-path={spool} " in title(pid) for each in (pid, *descendants(pid))]
 
 
-def remove_spool(spool: Path) -> None:
-    """Kill the workers of a spool, and remove it."""
-    for _ in range(_KILL_ROUNDS if spool.exists() else 0):
-        if not (left := workers(spool)):
+def end_prefetch(data_dir: Path) -> None:
+    """Kill the processes that prefetch WAL, and remove their files."""
+    if not os.path.exists(spool := prefetch_dir(data_dir)):
+        return
+    for _ in range(_KILL_ROUNDS):
+        if not (left := _workers(spool)):
             break
         for pid in left:
             with suppress(OSError):

@@ -8,7 +8,7 @@ commit is in it, because a commit is acknowledged only when its whole record is 
 from pathlib import Path
 
 from appliance.postgres.wal.pages import opened
-from appliance.postgres.wal.segments import is_segment, segment_name
+from appliance.postgres.wal.segments import files_at
 
 
 def comes_whole(wal_dir: Path, lsn: int, end_lsn: int, segment_bytes: int) -> bool:
@@ -16,9 +16,8 @@ def comes_whole(wal_dir: Path, lsn: int, end_lsn: int, segment_bytes: int) -> bo
 
     If several timelines have a file for the segment, the newest is used. They are identical up to the fork.
     """
-    place = segment_name(0, lsn + 1, segment_bytes)[8:]
-    for path in sorted(wal_dir.glob(f"????????{place}"), reverse=True):
+    for path in files_at(wal_dir, lsn + 1, segment_bytes):
         with opened(path) as segment:
-            if is_segment(path.name) and segment is not None and segment.has(lsn):
+            if segment is not None and segment.has(lsn):
                 return segment.holds_record(lsn, end_lsn)
     return False

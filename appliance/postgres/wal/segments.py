@@ -6,6 +6,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn
+from appliance.postgres.wal.listing import WalFiles
 from appliance.postgres.wal.pages import opened
 from appliance.postgres.wal.timeline_history import begins_at, read_history
 
@@ -34,6 +35,14 @@ def is_segment(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
+def files_at(wal_dir: Path, lsn: int, segment_bytes: int) -> list[Path]:
+    """Return each timeline's file for the last byte before `lsn`, the newest timeline first."""
+    try:
+        return [wal_dir / name for name in WalFiles(wal_dir).ending(segment_name(0, lsn, segment_bytes)[8:])]
+    except FileNotFoundError:
+        return []
+
+
 def timeline_at(wal_dir: Path, lsn: int, segment_bytes: int) -> int:
     """Return the timeline of the last byte before `lsn`, or 0 if no segment file shows it (R6).
 
@@ -43,8 +52,7 @@ def timeline_at(wal_dir: Path, lsn: int, segment_bytes: int) -> int:
     """
     if lsn == 0:
         return 0
-    place = segment_name(0, lsn, segment_bytes)[8:]
-    names = sorted((path.name for path in wal_dir.glob(f"????????{place}") if is_segment(path.name)), reverse=True)
+    names = [path.name for path in files_at(wal_dir, lsn, segment_bytes)]
     begun = [name for name in names if _begins(wal_dir, int(name[:8], 16)) < lsn]
     if len(begun) < 2 or _holds(wal_dir / begun[0], lsn - 1):
         return int(begun[0][:8], 16) if begun else 0
@@ -86,12 +94,24 @@ def segment_number(name: str, segment_bytes: int) -> int:
 
 
 def oldest_lsn(wal_dir: Path, lsn: int, segment_bytes: int) -> int:
-    """Return the start of the contiguous WAL that reaches `lsn`, or `lsn` itself if there is none."""
-    numbers, number = segment_numbers(wal_dir, segment_bytes), (lsn - 1) // segment_bytes
-    if number not in numbers:
+    """Return the start of the contiguous WAL that reaches `lsn`, or `lsn` itself if there is none.
+
+    A large directory is searched in leaps, which can pass over a hole.
+    """
+    files, number, step = WalFiles(wal_dir), (lsn - 1) // segment_bytes, 1
+    places = {name[8:] for name in files.names}
+
+    def has(segment: int) -> bool:
+        place = segment_name(0, segment * segment_bytes + 1, segment_bytes)[8:]
+        return place in places or (not files.complete and bool(files.ending(place)))
+
+    if not has(number):
         return lsn
-    while number - 1 in numbers:
-        number -= 1
+    while step:
+        if has(number - step):
+            number, step = number - step, 1 if files.complete else 2 * step
+        else:
+            step //= 2
     return number * segment_bytes
 
 

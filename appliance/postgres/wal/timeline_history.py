@@ -4,17 +4,16 @@ The only file written by PostgreSQL that is ever changed is that of a new primar
 it. A placeholder is recognized by its text.
 """
 
-import re
 from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn, parse_lsn
 from appliance.frozen import frozen
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import sync_directory, write_atomically, write_unsynced
+from appliance.postgres.wal.listing import WalFiles
 
 PLACEHOLDER = "# placeholder of pg-appliance: this timeline was assigned and holds no WAL of this node\n"
 """PostgreSQL skips this as a comment. The result is a timeline without a parent, which no standby follows."""
-_NAME = re.compile(r"([0-9A-F]{8})\.history")
 
 
 @frozen
@@ -114,7 +113,7 @@ def begins_at(history: tuple[TimelineSwitch, ...], *, after: int | None = None) 
 
 def real_histories(wal_dir: Path, above: int) -> frozenset[int]:
     """Return the timelines above `above` whose history file is not a placeholder."""
-    numbers = {int(match[1], 16) for path in wal_dir.iterdir() if (match := _NAME.fullmatch(path.name))}
+    numbers = {int(name[:8], 16) for name in WalFiles(wal_dir).ending(".history")}
     return frozenset(n for n in numbers if n > above and not _is_placeholder(history_path(wal_dir, n)))
 
 
@@ -143,7 +142,7 @@ def fill_below(wal_dir: Path, timeline: int) -> tuple[int, ...]:
 
 def remove_placeholders_above_real(wal_dir: Path) -> tuple[int, ...]:
     """Call before a start as a standby, which would target a placeholder above the newest real history file."""
-    numbers = {int(match[1], 16) for path in wal_dir.iterdir() if (match := _NAME.fullmatch(path.name))}
+    numbers = {int(name[:8], 16) for name in WalFiles(wal_dir).ending(".history")}
     placeholders = {number for number in numbers if _is_placeholder(history_path(wal_dir, number))}
     newest_real = max(numbers - placeholders, default=0)
     removed = tuple(sorted(number for number in placeholders if number > newest_real))

@@ -16,7 +16,7 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import run
 from appliance.postgres.wal.pages import opened
-from appliance.postgres.wal.segments import is_segment, segment_name, timeline_at, waldump_range
+from appliance.postgres.wal.segments import files_at, is_segment, segment_name, timeline_at, waldump_range
 from appliance.postgres.wal.timeline_history import begins_at, read_history, real_histories
 
 _LAST_VALID = re.compile(r"error in WAL record at ([0-9A-F]+/[0-9A-F]+)")
@@ -25,14 +25,9 @@ _NO_RECORD = "could not find a valid record after"
 
 def reaches(wal_dir: Path, lsn: int, segment_bytes: int) -> bool:
     """Whether a file of any timeline has WAL up to `lsn`, the end of a record. Reads one page per file."""
-    place = segment_name(0, lsn, segment_bytes)[8:]
-    for path in wal_dir.glob(f"????????{place}"):
+    for path in files_at(wal_dir, lsn, segment_bytes):
         with opened(path) as segment:
-            if (
-                is_segment(path.name)
-                and segment is not None
-                and any(end >= lsn for end in segment.record_ends(lsn - 1))
-            ):
+            if segment is not None and any(end >= lsn for end in segment.record_ends(lsn - 1)):
                 return True
     return False
 

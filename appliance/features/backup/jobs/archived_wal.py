@@ -5,9 +5,11 @@ import re
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from datetime import UTC, datetime
 from functools import cached_property, lru_cache
+from itertools import chain, pairwise
 from pathlib import Path
 
 from appliance.cluster.lsn import parse_lsn
@@ -17,6 +19,7 @@ from appliance.features.backup.windows import History
 from appliance.frozen import frozen
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.parallel import in_order
 from appliance.postgres.util.subprocesses import environment
 from appliance.postgres.wal.pages import opened
 from appliance.postgres.wal.segments import segment_name, waldump_range
@@ -25,6 +28,8 @@ from appliance.postgres.wal.timeline_history import parse_history, without_empty
 OWN_BEGIN, OWN_END = "appliance: restore begins", "appliance: restore ends"
 """Restore points around a restore's own commits. Their times do not count: the old history was still in use."""
 _DUMP_LIMIT_S = 300.0
+_AHEAD_SEGMENTS, _AHEAD_BYTES = 8, 128 << 20
+_ARRIVAL_S = 10.0
 _RECORD = re.compile(r"^rmgr: [^\n]*? lsn: (\w+/\w+), prev \w+/\w+, desc: (.*)", re.MULTILINE)
 _TIMED = re.compile(
     r"(?:(?:COMMIT|ABORT)(?:_PREPARED \d+:)?|PREPARE gid .*:|END_OF_RECOVERY .*? time)"
@@ -59,6 +64,7 @@ class ArchivedWal:
         self._repository, self._binaries = repository, binaries
         self._until_s, self._on_read = time.monotonic() + limit_s, on_read
         self._content = lru_cache(3)(self._download)
+        self._ahead: dict[str, bytes] = {}
         self.moments = lru_cache(8)(self._moments)
 
     @cached_property
@@ -90,6 +96,27 @@ class ArchivedWal:
             for lsn, text in records
             if (found := _TIMED.match(text))
         ]
+
+    def read_ahead(self, history: History, segments: Sequence[int], arriving_lsn: float = math.inf) -> Iterator[int]:
+        """Yield the segments for `records`, while the next ones are downloaded.
+
+        Segments arrive out of order, so a missing one from `arriving_lsn` on is briefly waited for.
+        """
+        size, began_s = history.segment_bytes, time.monotonic()
+
+        def fetch(segment: int) -> dict[str, bytes]:
+            name, wait_s = history.file_of(segment), _ARRIVAL_S if segment * size >= arriving_lsn else 0.0
+            while not (content := self._fetch(name)) and time.monotonic() < began_s + wait_s:
+                time.sleep(0.5)
+            return {name: content}
+
+        with closing(in_order(fetch, segments, max(1, min(_AHEAD_SEGMENTS, _AHEAD_BYTES // size)))) as fetched:
+            before: dict[str, bytes] = {}
+            for (segment, content), (_, after) in pairwise(chain(fetched, [(0, dict[str, bytes]())])):
+                self._on_read()
+                self._ahead, before = before | content | after, content  # a record may continue in a neighbor
+                yield segment
+        self._ahead = {}
 
     def restore_points(self, history: History, segment: int, name: str) -> list[int]:
         return [lsn for lsn, text in self.records(history, segment, "XLOG") if text == f"RESTORE_POINT {name}"]
@@ -127,14 +154,18 @@ class ArchivedWal:
     def _place(self, history: History, segment: int, directory: Path) -> int | None:
         """Write the segment's file. Return where the record from the previous one ends, or None if it is unreadable."""
         path = segment_path(history, segment, directory)
-        path.write_bytes(self._content(history.file_of(segment)))
+        name = history.file_of(segment)
+        path.write_bytes(self._ahead[name] if name in self._ahead else self._content(name))
         with opened(path) as file:
             return None if file is None else file.continued_lsn()
 
     def _download(self, name: str) -> bytes:
+        self._on_read()
+        return self._fetch(name)
+
+    def _fetch(self, name: str) -> bytes:
         if time.monotonic() > self._until_s:
             raise TimeoutError
-        self._on_read()
         return self._repository.segment(self.stanza, name)
 
 

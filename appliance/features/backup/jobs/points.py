@@ -20,7 +20,8 @@ def last_point(wal: ArchivedWal, current: History, target: Target) -> Consistent
             start_lsn = history.forks[-1].lsn if history.forks else 0
             whole = range(segments[0], segments[-1] + 1)
             last = whole[-1] if math.isinf(until_s) else segment_at(wal, history, whole, until_s + ARCHIVE_LIMIT_S)
-            records = (each for n in segments[::-1] if n <= last for each in wal.records(history, n, "XLOG")[::-1])
+            earlier = wal.read_ahead(history, [n for n in segments[::-1] if n <= last])
+            records = (each for n in earlier for each in wal.records(history, n, "XLOG")[::-1])
             for point in recorded_points(
                 text.removeprefix("RESTORE_POINT ") for lsn, text in records if lsn >= start_lsn
             ):

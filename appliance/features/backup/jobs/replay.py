@@ -17,6 +17,7 @@ from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.values import Position
 from appliance.features.backup.jobs import tablespace_guard
+from appliance.features.backup.jobs.space import available_bytes
 from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import Contents, Repository
 from appliance.features.backup.windows import target_in_words
@@ -42,10 +43,12 @@ from appliance.postgres.datadir.swap import replaced
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.runner import job_mark
 from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.cgroups import spare_memory_bytes
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
 from appliance.postgres.util.log_errors import last_words
 from appliance.postgres.util.temporary_server import abort, is_ready, shut_down, wait_until
+from appliance.postgres.wal.archive_spool import end_prefetch, prefetching
 from appliance.postgres.wal.archive_status import segment_start
 from appliance.postgres.wal.timeline_history import (
     TimelineSwitch,
@@ -60,6 +63,9 @@ PRIVATE_PORT, OPEN_PORT = 1, 2
 _LAST_TRANSACTION = re.compile(r"last completed transaction was at log time (\d{4}-[-\d]+ [\d:.]+\+00)")
 _RECOVERY_SIGNAL = "recovery.signal"
 _LOGIN_TRIGGERS_SINCE = 17
+_LEAST_BUFFERS_BYTES, _OPEN_BUFFERS_BYTES, _MOST_BUFFERS_BYTES = 128 << 20, 1 << 30, 8 << 30
+"""Replay searches all buffers for each dropped table, so more would not pay."""
+_FEW_SEGMENTS = 4
 _FAILED = "appliance: "
 _PRIVATE = {
     "listen_addresses": "",
@@ -79,7 +85,6 @@ _PRIVATE = {
     "max_logical_replication_workers": "0",
     "citus.enable_ddl_propagation": "off",  # a drill creates the extension amcheck
     "autovacuum": "off",
-    "shared_buffers": "128MB",
     "huge_pages": "off",
     "dynamic_shared_memory_type": "mmap",
     "fsync": "off",  # a copy that is kept is synced afterwards
@@ -202,7 +207,9 @@ class Replay:
     def _script(self) -> str:
         """Render the restore_command. PostgreSQL takes any exit code up to 125 for the end of the archive."""
         plan = self.plan
-        fetch = shlex.join(Repository(self.site, plan.stanza).fetch_command(self.copy))
+        get = Repository(self.site, plan.stanza).fetch_command(self.copy)
+        fetch, queue_bytes = shlex.join(get), min(self._wal_bytes, available_bytes(self.copy) // 8)
+        ahead = f'{prefetching(get, self.copy, queue_bytes)} "$1" "$2" >/dev/null 2>&1 ||'
         ancestors = (f"elif [ $n -lt {self._number(fork.lsn)} ]; then t={fork.timeline:08X}" for fork in plan.history)
         lines = [
             'case "$1" in *.*) exit 1 ;; esac',
@@ -211,6 +218,7 @@ class Replay:
             *ancestors,
             f"else t={plan.timeline:08X}; fi",
             'case "$1" in "$t"*) ;; *) exit 1 ;; esac',
+            *([ahead] if queue_bytes > _FEW_SEGMENTS * plan.segment_bytes else []),
             f'said=$({fetch} "$1" "$2" 2>&1) || {{ echo "{_FAILED}cannot restore WAL segment $1:" \\',
             '  "${said:-it is not in the repository}" >&2; exit 126; }',
             f'echo "$1" >{shlex.quote(str(self._file("fetched")))}',
@@ -254,6 +262,7 @@ class Replay:
             )  # fmt: skip
         try:
             self._await(process, done)
+            end_prefetch(self.copy)
             include.write_text("".join(f"{line}\n" for line in (*kept, *_lines(options))))
             yield
             if not self.stays_open and not shut_down(process):
@@ -261,6 +270,8 @@ class Replay:
         except BaseException:
             abort(process)
             raise
+        finally:
+            end_prefetch(self.copy)
 
     def _options(self) -> dict[str, str]:
         prepared = needed(read_control(self.binaries, self.copy))["max_prepared_transactions"]
@@ -268,6 +279,7 @@ class Replay:
         return {
             **_PRIVATE,
             **({"event_triggers": "off"} if self.binaries.major >= _LOGIN_TRIGGERS_SINCE else {}),
+            "shared_buffers": f"{self._buffers_bytes() >> 20}MB",
             "port": str(self.server.port),
             "default_transaction_read_only": "on" if self.stays_open else "off",
             "unix_socket_directories": self.server.socket_dir,
@@ -276,6 +288,15 @@ class Replay:
             "max_prepared_transactions": str(max(prepared, self.site.prepared_transactions)),
             "restore_command": f"{fetch} %f %p",
         }
+
+    @property
+    def _wal_bytes(self) -> int:
+        return (self.plan.target.lsn or self.plan.end_lsn) - self.plan.backup.start_lsn
+
+    def _buffers_bytes(self) -> int:
+        """Take a quarter of the spare memory. Replay reads few pages that the WAL does not contain."""
+        most = _OPEN_BUFFERS_BYTES if self.stays_open else _MOST_BUFFERS_BYTES
+        return max(_LEAST_BUFFERS_BYTES, min(most, spare_memory_bytes() // 4, 2 * self._wal_bytes))
 
     def _await(self, process: subprocess.Popen[bytes], done: Callable[[], bool]) -> None:
         start_lsn, end_lsn, last = self.plan.backup.start_lsn, self.plan.target.lsn or self.plan.end_lsn, ""

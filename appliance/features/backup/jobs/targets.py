@@ -167,7 +167,8 @@ def _name(own: _Span, plan: RestorePlan) -> int:
     points: dict[tuple[int, int], tuple[History, int]] = {}
     try:
         for span in (replace(own, segments=ours, start_lsn=start_lsn), *(() if target.timeline else _branches(own))):
-            for lsn in (lsn for n in span.segments for lsn in wal.restore_points(span.history, n, target.name)):
+            segments = wal.read_ahead(span.history, span.segments, plan.end_lsn)
+            for lsn in (lsn for n in segments for lsn in wal.restore_points(span.history, n, target.name)):
                 # A timeline's first segment repeats its parent's records.
                 written = next((fork.timeline for fork in span.history.forks if lsn < fork.lsn), span.history.timeline)
                 if lsn >= max(span.start_lsn, start_lsn):

@@ -35,7 +35,7 @@ class WalStream:
         """Yield a position, and whole lines up to there. Each record appears once, after a line break."""
         size = self.history.segment_bytes
         step, last_lsn, kept = max(1, _BATCH_BYTES // size), 0, segments.start
-        with ThreadPoolExecutor(2) as pool:
+        with ThreadPoolExecutor(4) as pool:
             downloads = pool.map(self._download, segments[:step])
             for at in range(0, len(segments), step):
                 list(downloads)

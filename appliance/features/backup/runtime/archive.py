@@ -4,14 +4,18 @@ import os
 import shutil
 import tempfile
 import time
+from collections.abc import Iterator
 from contextlib import closing, suppress
+from functools import partial
+from itertools import islice
 from pathlib import Path
 
+from appliance import words
 from appliance.cluster.backup.commands import NoteAssessedCatalog, NoteCatalog
 from appliance.cluster.backup.values import Catalog, Gap
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import Phase
-from appliance.features.backup.host import prepare
+from appliance.features.backup.host import prepare, wal_processes
 from appliance.features.backup.jobs.specs import Listing, ListRepository, Result
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
@@ -24,7 +28,11 @@ from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.datadir.directory import inspect
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.wal.archive_status import ArchiveStatus
+from appliance.postgres.util.parallel import in_order
+from appliance.postgres.wal.archive_spool import end_prefetch
+from appliance.postgres.wal.archive_status import ArchiveStatus, segment_start
+from appliance.postgres.wal.listing import WalFiles
+from appliance.postgres.wal.segments import oldest_lsn
 from appliance.status.snapshot import NodeSnapshot
 
 LIST_EVERY_S = 60.0
@@ -33,7 +41,12 @@ _RETRY_S = 5.0
 _PREPARE_EVERY_S = 10.0
 FLUSH_LIMIT_S = 20.0
 _SWITCH = "SELECT pg_walfile_name(pg_switch_wal()), pg_size_bytes(current_setting('wal_segment_size'))"
-_PUSHES_AT_ONCE = 64
+PUSHES_PER_ROUND = 512
+_COPIES_BYTES = 512 << 20
+
+
+class BacklogError(PostgresError):
+    """The archive advances, but has not reached the newest WAL."""
 
 
 def awaits_inherited(shown: NodeSnapshot, segment_bytes: int) -> bool:
@@ -86,6 +99,8 @@ class ArchiveWatch:
             self._prepared_s, self._host_problem = now_s, self._prepare()
         if self._host_problem or not shown.state.backups.stanza:
             return
+        if (instance := shown.seen.instance) is not None and (instance.streaming or not instance.in_recovery):
+            end_prefetch(self._context.config.postgresql.data_dir)
         try:
             self._fill_gaps(shown, now_s)
         except (PostgresError, OSError, ValueError) as error:
@@ -179,20 +194,35 @@ class ArchiveWatch:
         with closing(Monitor(section.socket_dir, section.port)) as monitor:
             monitor.execute("SELECT pg_current_xact_id()", limit_s=FLUSH_LIMIT_S)
             ((name, size),) = monitor.execute(_SWITCH, limit_s=FLUSH_LIMIT_S)
-        while not self._is_archived(name or "", int(size or 0)):
-            if time.monotonic() > until_s:
-                if strict:
-                    raise PostgresError(f"segment {name} was not archived within {FLUSH_LIMIT_S:g} s; see postgres.log")
-                break
+        name, segment_bytes, first_lsn = name or "", int(size or 0), self._archived_lsn()
+        done = self._is_settled if strict else self._is_archived
+        while not done(name, segment_bytes) and time.monotonic() < until_s:
             time.sleep(0.02)
-        while (
-            strict and not self.second and awaits_inherited(self._shown, int(size or 0)) and time.monotonic() < until_s
-        ):
-            time.sleep(0.05)
-        return name or ""
+        if not strict or done(name, segment_bytes):
+            return name
+        if not 0 < first_lsn < (lsn := self._archived_lsn()):
+            raise PostgresError(f"segment {name} was not archived within {FLUSH_LIMIT_S:g} s; see postgres.log")
+        left_bytes = max(0, (segment_start(name, segment_bytes) or 0) - lsn) + segment_bytes
+        left_s = FLUSH_LIMIT_S * left_bytes / (lsn - first_lsn)
+        raise BacklogError(f"the archive is {words.size(left_bytes)} behind, which takes about {words.span(left_s)}")
 
-    def _is_archived(self, name: str, _segment_bytes: int, /) -> bool:
+    def _archived_lsn(self) -> int:
+        return archived.lsn if (archived := self._shown.seen.archived) is not None else 0
+
+    def _is_archived(self, name: str, segment_bytes: int, /) -> bool:
+        if self._archived_lsn() >= (segment_start(name, segment_bytes) or 0) + segment_bytes:
+            return True  # a checkpoint may have removed the marker
         return (self._context.wal_dir / "archive_status" / f"{name}.done").exists()
+
+    def _is_settled(self, name: str, segment_bytes: int, /) -> bool:
+        """Return whether a restore can rely on all WAL up to this segment."""
+        return self._is_archived(name, segment_bytes) and not awaits_inherited(self._shown, segment_bytes)
+
+    def _at_once(self, segment_bytes: int) -> int:
+        """Return the number of parallel pushes. Each opens its own connection, and needs space for a copy."""
+        config = self._context.config
+        space_bytes = min(_COPIES_BYTES, shutil.disk_usage(config.backup_dir).free // 4)
+        return max(1, min(2 * wal_processes(config), space_bytes // segment_bytes))
 
     def _fill_gaps(self, shown: NodeSnapshot, now_s: float) -> None:
         """Archive the missing segments that this member still has."""
@@ -208,13 +238,12 @@ class ArchiveWatch:
         if not current or control is None or not instance.timeline == listing.timeline == catalog.timeline:
             return
         self._pushed_s, size = now_s, control.wal_segment_bytes
-        history, present = History(listing.timeline, listing.forks or (), size), set(os.listdir(self._context.wal_dir))
-        present -= {each.name for each in shown.state.backups.damage}  # pgBackRest replaces no file
-        numbers = (
-            n for gap in catalog.gaps for n in range(gap.start_lsn // size, min(gap.end_lsn, instance.lsn) // size)
-        )
-        for name in [name for name in map(history.file_of, numbers) if name in present][:_PUSHES_AT_ONCE]:
-            if self._push(listing.stanza, name):
+        history = History(listing.timeline, listing.forks or (), size)
+        damaged = {each.name for each in shown.state.backups.damage}  # pgBackRest replaces no file
+        present = _present(self._context.wal_dir, history, catalog.gaps, instance.lsn)
+        names = islice((name for name in present if name not in damaged), PUSHES_PER_ROUND)
+        for name, pushed in in_order(partial(self._push, listing.stanza), names, self._at_once(size)):
+            if pushed:
                 self._context.events.emit("archive.filled", segment=name)
                 self._listed = ((), 0)
         self._push_problem = ""
@@ -229,6 +258,19 @@ class ArchiveWatch:
                     Repository(self._context.site, stanza).push(copy)
                     return True
         return False
+
+
+def _present(wal_dir: Path, history: History, gaps: tuple[Gap, ...], end_lsn: int) -> Iterator[str]:
+    """Yield the complete segments of the gaps that are in pg_wal. Both may have any size."""
+    files, size = WalFiles(wal_dir), history.segment_bytes
+    missing = [range(gap.start_lsn // size, min(gap.end_lsn, end_lsn) // size) for gap in gaps]
+    if files.complete:
+        held = sorted({lsn // size for name in files.names if (lsn := segment_start(name, size))})
+        numbers = (n for n in held if any(n in each for each in missing))
+    else:
+        oldest = oldest_lsn(wal_dir, end_lsn, size) // size
+        numbers = (n for each in missing for n in range(max(each.start, oldest), each.stop))
+    return (name for name in map(history.file_of, numbers) if (wal_dir / name).exists())
 
 
 def drop_wal(context: Context) -> None:
@@ -250,5 +292,6 @@ def drop_wal(context: Context) -> None:
         gaps = (*(each for each in catalog.gaps if each not in joined), whole)
         if not context.propose(NoteCatalog(backups.stanza, backups.version, replace(catalog, gaps=gaps))):
             return
-    ArchiveStatus(context.wal_dir).settle(gap.end_lsn, 0, size)
+    with os.scandir(context.wal_dir) as entries:
+        ArchiveStatus(context.wal_dir).settle((entry.name for entry in entries), gap.end_lsn, 0, size)
     context.events.emit("archive.dropped", "error", start=format_lsn(gap.start_lsn), end=format_lsn(gap.end_lsn))

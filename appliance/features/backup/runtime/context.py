@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from appliance.cluster.backup.commands import BackupCommand
-from appliance.cluster.backup.values import SECOND_SUFFIX
+from appliance.cluster.backup.values import SECOND_SUFFIX, Catalog
 from appliance.cluster.commands import stamped
 from appliance.cluster.json_values import from_json
 from appliance.cluster.state import ClusterState
@@ -127,8 +127,11 @@ def listing_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Listin
     report = primary_report(state, reports)
     archived = report.archived if report is not None else None
     settled_lsn = archived.lsn if archived is not None and archived.timeline == current else None
-    if state.backups.stanza.endswith(SECOND_SUFFIX):  # only the primary's mirror knows more than the last listing
-        settled_lsn = max((gap.end_lsn for gap in catalog.gaps), default=0) if (catalog := state.backups.catalog) else 0
+    if state.backups.stanza.endswith(SECOND_SUFFIX) and state.primary:  # only its mirror knows more than the listing
+        catalog = state.backups.catalog or Catalog(0, 0.0)
+        forks = (switch.switch_lsn for switch in switches if switch.timeline >= catalog.timeline)
+        listed_lsn = min([catalog.archived_lsn, *forks]) if catalog.timeline >= state.backups.restored_timeline else 0
+        settled_lsn = max([listed_lsn, *(gap.end_lsn for gap in catalog.gaps)])
     return Listing(
         stanza=state.backups.stanza,
         timeline=current,

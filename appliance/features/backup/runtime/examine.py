@@ -208,7 +208,7 @@ def _with_config(
 def _reinit(wish: requests.Reinit, context: RequestContext, cluster: ClusterAccess) -> Examined:
     if not (enabled := enabled_check(context)).ok:
         return wish, (enabled,)
-    flushed = _flushed(context, cluster)
+    flushed = _despite_backlog(_flushed(context, cluster), "the member waits for it")
     question = ResolveTarget(context.state.backups.stanza, Target(), wish.delta)
     answer = ask(cluster, (wish.member,), question, _RESOLVE_LIMIT_S)[wish.member]
     return replace(wish, plan=answer.plan), (flushed, *_planned(wish.member, answer, context.state))
@@ -219,6 +219,11 @@ def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAcce
     leads = wish.covers_groups(state) and not wish.share.relayed
     flushed = [replace(check, ok=True) for check in new_point(state, cluster)] if leads else []  # it allows an undo
     flushed += [_flushed(context, cluster), *([_flushed(context, cluster, second=True)] if wish.second else [])]
+    current = state.appointment.timeline if state.appointment is not None else 0
+    if wish.from_open or wish.target.kind != "latest" or wish.target.timeline not in {0, current}:
+        flushed = [
+            _despite_backlog(each, "writes stay stopped until the primary has archived its WAL") for each in flushed
+        ]
     if leads:
         stanza = state.backups.of(second=wish.second).stanza
         point, chosen = chosen_point(state, cluster, candidates(wish, context)[0], stanza, wish.target)
@@ -314,6 +319,15 @@ def _flushed(context: RequestContext, cluster: ClusterAccess, *, second: bool = 
         return Check("backup.not_archiving", context.state.primary, False, "is not running with archive_mode = on")
     return _check(
         "archive.failing", primary, ask(cluster, (primary,), FlushArchive(second=second), _FLUSH_LIMIT_S)[primary]
+    )
+
+
+def _despite_backlog(flushed: Check, effect: str) -> Check:
+    """Accept an archive that is only behind. The plan checks that the target is in it."""
+    return (
+        replace(flushed, ok=True, detail=f"{flushed.detail}; {effect}")
+        if flushed.code == "archive.lagging"
+        else flushed
     )
 
 

@@ -5,14 +5,15 @@ repository, so a failing second one retains no WAL. A segment that neither has b
 """
 
 import tempfile
-from itertools import islice
+from functools import partial
+from itertools import islice, takewhile
 from pathlib import Path
 
 from appliance.cluster.backup.values import Catalog
 from appliance.features.backup.host import prepare
 from appliance.features.backup.jobs.specs import Listing
 from appliance.features.backup.repository import Repository
-from appliance.features.backup.runtime.archive import ArchiveWatch, is_primary
+from appliance.features.backup.runtime.archive import IDLE_LIST_EVERY_S, PUSHES_PER_ROUND, ArchiveWatch, is_primary
 from appliance.features.backup.runtime.context import Context, listing_of
 from appliance.features.backup.windows import History
 from appliance.frozen import frozen, replace
@@ -20,13 +21,14 @@ from appliance.ha.model.observation import Alert
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.parallel import in_order
 from appliance.postgres.wal.archive_status import segment_start
 from appliance.postgres.wal.timeline_history import history_path, real_histories
 from appliance.status.snapshot import NodeSnapshot
 
 _LATE_S = 300.0
 _RETRY_S = 60.0
-_PUSHES_AT_ONCE = 64
+_NEXT_ROUND_S = 5.0
 
 
 @frozen
@@ -67,9 +69,20 @@ class Mirror(ArchiveWatch):
         valid = at and held and backups.catalog and (at.stanza, at.history.timeline) == (backups.stanza, held.timeline)
         return at if valid and is_primary(shown) else None
 
+    def _archived_lsn(self) -> int:
+        return at.segment * at.history.segment_bytes if (at := self._current(self._shown)) else 0
+
     def _is_archived(self, name: str, segment_bytes: int, /) -> bool:
-        at = self._current(self._shown)
-        return at is not None and at.segment * segment_bytes > (segment_start(name, segment_bytes) or 0)
+        return self._archived_lsn() > (segment_start(name, segment_bytes) or 0)
+
+    def _is_settled(self, name: str, segment_bytes: int, /) -> bool:
+        """Other members tell a gap from a push in progress only by the catalog, so have it listed."""
+        shown = self._shown
+        if (listing_of(shown.state, shown.reports).settled_lsn or 0) > (segment_start(name, segment_bytes) or 0):
+            return True
+        if self._is_archived(name, segment_bytes):
+            self._checked_s = -IDLE_LIST_EVERY_S
+        return False
 
     def push_new(self) -> None:
         shown = self._shown
@@ -82,10 +95,9 @@ class Mirror(ArchiveWatch):
             prepare(self._context.config, second=True)
             at = self._position = self._position or self._first_position(shown, catalog, instance.lsn)
             size = at.history.segment_bytes
-            for segment in range(max(at.segment, catalog.archived_lsn // size), instance.lsn // size):
-                if self._current(self._shown) is None:
-                    break
-                self._copy(at, segment)
+            new = range(max(at.segment, catalog.archived_lsn // size), instance.lsn // size)
+            wanted = takewhile(lambda _: self._current(self._shown), new)
+            for segment, _ in in_order(partial(self._copy, at), wanted, self._at_once(size)):
                 self._position = replace(at, segment=segment + 1)
             self._mirror_problem = ""
         except (PostgresError, OSError) as error:
@@ -114,11 +126,15 @@ class Mirror(ArchiveWatch):
         if at is None or backups.catalog is None or now_s - self._refilled_s < _RETRY_S:
             return
         self._refilled_s, size, damaged = now_s, at.history.segment_bytes, {each.name for each in backups.damage}
-        missing = (n for gap in backups.catalog.gaps for n in range(gap.start_lsn // size, gap.end_lsn // size))
-        for _ in islice(
-            (n for n in missing if at.history.file_of(n) not in damaged and self._from_first(at, n)), _PUSHES_AT_ONCE
-        ):
-            self._listed = ((), 0)
+        windows = (self._context.shown.state.backups.catalog or Catalog(0, 0.0)).windows
+        parts = (
+            (max(g.start_lsn, w.start_lsn), min(g.end_lsn, w.end_lsn)) for g in backups.catalog.gaps for w in windows
+        )
+        missing = (n for start_lsn, end_lsn in parts for n in range(start_lsn // size, end_lsn // size))
+        wanted = islice((n for n in missing if at.history.file_of(n) not in damaged), PUSHES_PER_ROUND)
+        for _, copied in in_order(partial(self._from_first, at), wanted, self._at_once(size)):
+            if copied:  # the next round follows the next listing
+                self._listed, self._refilled_s = ((), 0), boottime_s() - _RETRY_S + _NEXT_ROUND_S
 
     def _copy(self, at: _Position, segment: int) -> bool:
         name = at.history.file_of(segment)

@@ -25,7 +25,7 @@ from appliance.features.backup.rules.messages import (
     ResolveTarget,
     ServeBackup,
 )
-from appliance.features.backup.runtime.archive import ArchiveWatch, drop_wal, is_primary
+from appliance.features.backup.runtime.archive import ArchiveWatch, BacklogError, drop_wal, is_primary
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
 from appliance.features.backup.runtime.mirror import Mirror
 from appliance.features.backup.runtime.server import BackupServer
@@ -43,7 +43,7 @@ from appliance.status.snapshot import NodeSnapshot
 
 _TASKS_LIMIT_S = 600.0
 _CATALOG_LIMIT_S = 6 * 3600.0
-"""A round may push 64 segments, each for up to five minutes."""
+"""A round may push 64 batches of segments, each for up to five minutes."""
 _IDLE_S = 1.0
 _BUSY_S = 0.1
 _CHECK_READS_S = 20.0
@@ -190,7 +190,7 @@ class BackupService(Service):
         try:
             detail = f"archived segment {archive.flush()}"
         except PostgresError as error:
-            return BackupAnswer(str(error), "archive.failing")
+            return BackupAnswer(str(error), "archive.lagging" if isinstance(error, BacklogError) else "archive.failing")
         if not question.relist:
             return BackupAnswer(detail=detail)
         idle = self._context.shown.state.running_task() is None  # a task may be writing or removing files

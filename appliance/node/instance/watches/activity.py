@@ -9,6 +9,7 @@ from appliance.ha.agent.stop import BLOCKED_S
 from appliance.ha.model.activity import Activity, Work
 from appliance.ha.model.observation import InstanceSeen, Observation
 from appliance.postgres.util.process_io import ProcessIo, children, descendants, process_io, title
+from appliance.postgres.wal.archive_spool import adopted_workers
 from appliance.postgres.wal.segments import last_segment, segment_number
 
 _SAMPLE_S = 0.5
@@ -18,6 +19,7 @@ _GAP_S = 5.0
 _OLDEST = 48
 """The auxiliary processes start before the backends."""
 _KIND = re.compile(r": (startup|checkpointer|archiver|logger|walsender)(?: |$)")
+_TRANSFERS = {"archiver": "archive-push", "startup": "archive-get"}
 _SEGMENT = re.compile(r": startup +(?:recovering|waiting for) ([0-9A-F]{24})")
 
 
@@ -145,7 +147,11 @@ def _workers(work: Work, postmaster: int, *, shut_down: bool) -> dict[int, str]:
     else:  # recovery ends with a checkpoint
         wanted = {"startup", "checkpointer"} if work is Work.RECOVERY and "startup" in kinds.values() else {"startup"}
     chosen = {pid: titles[pid] for pid, kind in kinds.items() if kind in wanted}
-    return chosen | {child: "" for pid in chosen if kinds[pid] for child in descendants(pid)}
+    commands = {child: kinds[pid] for pid in chosen if kinds[pid] for child in descendants(pid)}
+    awaited = (name for kind, name in _TRANSFERS.items() if kind in commands.values())
+    return chosen | dict.fromkeys(
+        (*commands, *(pid for name in awaited for pid in adopted_workers(postmaster, name))), ""
+    )
 
 
 def _sample(run: _Run, titles: dict[int, str]) -> bool:

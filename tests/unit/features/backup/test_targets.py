@@ -43,6 +43,9 @@ class Archive:
     def moments(self, history, segment):
         return [Moment(lsn, value) for lsn, value in self._in(history, segment) if not isinstance(value, str)]
 
+    def read_ahead(self, history, segments, arriving_lsn):
+        return segments
+
     def restore_points(self, history, segment, name):
         return [lsn for lsn, value in self._in(history, segment) if value == name]
 
