@@ -18,6 +18,8 @@ clients of each route write again. `prewarm` compares the throughput after a swi
 `load` on that cluster; both need root. So do `sites`, which switches over, loses a site and compares local failovers
 with two linked sites and an arbiter, and `sites-load`. `citus` switches over and fails over a Citus worker; it needs
 root and $APPLIANCE_TEST_CITUS. `first-renewal` and `first-status` measure a restarted node; they need --compare.
+`archive` compares archiving and replay of `--megabytes` with a tuned pgBackRest, on S3 at 30 ms; it needs that much
+disk space for each run, and five times more. `backlog` compares failover with and without 50,000 unarchived segments.
 `databases` measures the health checks with 1, 10 and 1,000 databases; it needs 8 GB of disk space.
 `dirty` compares a switchover with PostgreSQL's tools and Patroni, with `--dirty-megabytes` of dirty buffers on slow
 disks; it needs root, four times that much memory and eight times that much disk space. `admission` requests 20
@@ -42,6 +44,8 @@ from pathlib import Path
 from tests.bench.admission import admission
 from tests.bench.adopt import adopt
 from tests.bench.against import patroni
+from tests.bench.backup.archive import archive
+from tests.bench.backup.backlog import backlog
 from tests.bench.backup.failover import failover
 from tests.bench.backup.rebuild import rebuild
 from tests.bench.backup.recovery import recovery
@@ -86,6 +90,8 @@ ON_REQUEST = (
     "databases",
     "scale",
     "backup",
+    "archive",
+    "backlog",
     "restore",
     "rebuild",
     "recovery",
@@ -146,6 +152,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
             yield replace(result, name="host-lost-500ms")
     yield from scale(runs) if "scale" in wanted else ()
     yield from databases() if "databases" in wanted else ()
+    yield from archive(runs, options.megabytes) if "archive" in wanted else ()
     yield from recovery(options.runs, options.megabytes) if "recovery" in wanted else ()
     yield from integrity(runs, options.megabytes) if "integrity" in wanted else ()
     yield from dirty(runs, options.dirty_megabytes) if "dirty" in wanted else ()
@@ -160,6 +167,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
     yield from adopt(runs, options.megabytes, options.mode) if "adopt" in wanted else ()
     yield from (run(options.minutes) for name, run in LOADS.items() if name in wanted)
     for benchmark in (
+        backlog,
         slots,
         routes,
         prewarm,

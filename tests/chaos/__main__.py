@@ -158,6 +158,7 @@ def _report(campaign: Campaign, commit: str, broken: str, took_s: float) -> dict
         },
         "slow_recoveries": [asdict(each) for each in slow(tally.recoveries, tally.gaps_s)],
         "backups_taken": tally.backups.taken,
+        "pushed_in_parallel": tally.backups.pushed_in_parallel,
         "archive_gaps": tally.backups.gaps,
         "restores_verified": tally.backups.restores_verified,
     }
@@ -176,7 +177,7 @@ def _line(report: dict[str, object]) -> str:
         "gaps_s",
         "healed_s",
         "can_lose",
-        *(("backups_taken", "archive_gaps", "restores_verified") if report["backups"] else ()),
+        *(("backups_taken", "pushed_in_parallel", "archive_gaps", "restores_verified") if report["backups"] else ()),
         *(("subscribed_rows",) if report["subscribed_rows"] else ()),
         "commit",
     )

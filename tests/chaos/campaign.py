@@ -23,7 +23,7 @@ from tests.chaos.field import BEFORE, HEAL_LIMIT_S, SLOW_S, Field, keep_logs
 from tests.chaos.ledger import Kind, Operation, acknowledged, read
 from tests.chaos.operations import ROUTINES
 from tests.chaos.recoveries import FindingLog, Recovery
-from tests.chaos.repository import SHARES
+from tests.chaos.repository import BURST, BURST_SHARE, SHARES
 from tests.chaos.restores import BackupTally, Restores, Segment
 from tests.chaos.schedule import FaultKind, Round, Strike, once_each, rounds, with_extras, with_scenarios
 from tests.chaos.subscribers import subscribed
@@ -123,7 +123,9 @@ class Plan:
 
     def _random_rounds(self, operations: list[FaultKind]) -> Iterator[Round]:
         every = rounds(self.seed, usable(FAULTS, backups=self.backups), operations, self.mode)
-        return with_extras(every, self.seed, SHARES) if self.backups else every
+        if not self.backups:
+            return every
+        return with_extras(with_extras(every, self.seed, SHARES), ~self.seed, {BURST: BURST_SHARE})
 
 
 class Campaign:

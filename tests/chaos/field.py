@@ -72,6 +72,9 @@ class Field:
         self.binaries = release(major) if major else find()
         self.repository: Path | None = None
         """of the backups, on a path that all hosts share"""
+        self.bursts = 0
+        self.pushed_in_parallel: set[str] = set()
+        """the segments that were seen in pgBackRest's spool; a sample"""
         self.filled: set[Node] = set()
         """the nodes whose disk has been full"""
         self.config_version = 0

@@ -22,6 +22,8 @@ from tests.harness.node import Document, Node
 RESTORE_LIMIT_S = 900.0
 """One restore replays the WAL of the whole run."""
 ATTEMPTS = 3
+ENOUGH_BURSTS = 10
+"""Other faults can keep a few from reaching a primary or the repository."""
 LEAST_RESTORES, RESTORE_EVERY_S = 3, 300.0
 
 
@@ -32,6 +34,8 @@ class BackupTally:
     gaps: int = 0
     """in the archive; a run passes only with those that `when_full: drop_wal` made"""
     restores_verified: int = 0
+    pushed_in_parallel: int = 0
+    """at least so many segments"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +66,9 @@ class Restores:
             return [f"the stanza changed from {self._stanza} to {view['stanza']}"]
         if violations := list(check_archive(view["windows"], view["gaps"], self._dropped(), run)):
             return violations
+        self._tally.pushed_in_parallel = len(self._field.pushed_in_parallel)
+        if self._field.bursts >= ENOUGH_BURSTS and not self._tally.pushed_in_parallel:
+            return ["no burst of WAL was archived in parallel"]
         windows = [(window["start_s"], window["end_s"]) for window in view["windows"]]
         chosen = moments(rng, windows, run, LEAST_RESTORES + int((run[1] - run[0]) / RESTORE_EVERY_S))
         for moment_s in chosen:

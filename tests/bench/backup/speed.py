@@ -23,7 +23,7 @@ WAIT_S = 900.0
 BATCH_MB, BATCH_ROWS = 16, 16 * 128 * 7
 """Seven rows fill a page."""
 REPLAYED_SHARE = 0.1
-_SEED = f"""
+SEED = f"""
     CREATE TABLE seed AS SELECT n, (SELECT string_agg(md5(n || ' ' || i), '') FROM generate_series(1, 32) i) AS body
     FROM generate_series(1, {BATCH_ROWS}) n;
     CREATE TABLE filler (LIKE seed)
@@ -36,7 +36,7 @@ def speed(runs: int, megabytes: int) -> Iterator[Result]:
     with Cluster(1, on_disk=True) as cluster:
         backups.with_backups(cluster)
         node = backups.up(cluster)
-        node.order(_SEED)
+        node.order(SEED)
         _fill(cluster, node, megabytes)
         size = node.order("SELECT pg_size_pretty(sum(pg_database_size(oid))) FROM pg_database")[0][0]
         sides = (partial(_backup_s, cluster, node), partial(_plain_backup_s, cluster, node))
@@ -62,7 +62,7 @@ def _with_target(cluster: Cluster, megabytes: int) -> tuple[str, object]:
     """Back up that much data and add more. Return a time after that, and its row count."""
     backups.with_backups(cluster)
     node = backups.up(cluster)
-    node.order(_SEED)
+    node.order(SEED)
     _fill(cluster, node, megabytes)
     _backup_s(cluster, node)
     _fill(cluster, backups.settled(cluster), round(megabytes * REPLAYED_SHARE))
