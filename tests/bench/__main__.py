@@ -20,6 +20,7 @@ with two linked sites and an arbiter, and `sites-load`. `citus` switches over an
 root and $APPLIANCE_TEST_CITUS. `first-renewal` and `first-status` measure a restarted node; they need --compare.
 `archive` compares archiving and replay of `--megabytes` with a tuned pgBackRest, on S3 at 30 ms; it needs that much
 disk space for each run, and five times more. `backlog` compares failover with and without 50,000 unarchived segments.
+`planning` plans restores with a million archived segments, against a thousand.
 `databases` measures the health checks with 1, 10 and 1,000 databases; it needs 8 GB of disk space.
 `dirty` compares a switchover with PostgreSQL's tools and Patroni, with `--dirty-megabytes` of dirty buffers on slow
 disks; it needs root, four times that much memory and eight times that much disk space. `admission` requests 20
@@ -47,6 +48,7 @@ from tests.bench.against import patroni
 from tests.bench.backup.archive import archive
 from tests.bench.backup.backlog import backlog
 from tests.bench.backup.failover import failover
+from tests.bench.backup.planning import planning
 from tests.bench.backup.rebuild import rebuild
 from tests.bench.backup.recovery import recovery
 from tests.bench.backup.speed import against_release, speed
@@ -94,6 +96,7 @@ ON_REQUEST = (
     "backlog",
     "restore",
     "rebuild",
+    "planning",
     "recovery",
     "integrity",
     "adopt",
@@ -170,6 +173,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         backlog,
         slots,
         routes,
+        planning,
         prewarm,
         tune,
         growth,

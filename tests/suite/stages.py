@@ -117,6 +117,7 @@ AREAS = {
         *("unit/features/backup", "unit/cluster/test_backups.py", "unit/cluster/test_restore.py"),
         *("model/test_restore.py", "postgres/instance/test_extract.py", "nodes/backup", _SERVICES),
         *("postgres/instance/test_parallel_archive.py", "postgres/instance/test_archive_backlog.py"),
+        "postgres/test_large_repository.py",
     ),
     "adopt": (
         "unit/features/adopt",

@@ -1,12 +1,14 @@
 """Every call of pgBackRest: https://pgbackrest.org/command.html. Errors are PostgresError, without secrets."""
 
 import json
+import os
 import re
+import selectors
 import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field
 from pathlib import Path
@@ -27,7 +29,7 @@ from appliance.postgres.datadir.directory import postmaster_pid
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, write_atomically
 from appliance.postgres.util.stall import Processes, Stall, server_processes
-from appliance.postgres.util.subprocesses import capture, run, stream
+from appliance.postgres.util.subprocesses import capture, environment, run, stream
 
 PROBE_PREFIX = "appliance-check-"
 QUICK_LIMIT_S = 6.0
@@ -51,8 +53,13 @@ _KEY = "appliance-key"
 _SECRET_OPTION = re.compile(r"^repo1-(?:s3-key|s3-key-secret|azure-key|cipher-pass)=(.+)$", re.MULTILINE)
 _FILE_DONE = re.compile(r"DETAIL: (?:backup|restore|match) file .*\((?:[^()]*, )?([\d.]+)([KMGT]?)B, ([\d.]+)%\)")
 _SEGMENT = re.compile(r"[0-9A-F]{16}/([0-9A-F]{24})-[0-9a-f]{40}(?:\.\w+)?")
+_SEGMENT_FILE = re.compile(r"(?:[0-9A-F]{16}/)?([0-9A-F]{16}00000[0-9A-F]{3})-[0-9a-f]{40}(?:\.\w+)?")
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 _DATABASE_FILE = re.compile(r"(?:pg_data/base|pg_tblspc/\d+/[^/]+)/(\d+)/(.*)")
+_ENTRY = re.compile(r'(.*)=(\{"(?:[^"\\]|\\.)+":.*\})|([^=]*)=(.*)', re.DOTALL)
+"""The name of a file or a database may contain an equals sign."""
+_FILE_SIZE = re.compile(r'"size":(\d+)')
+_BLOCK_BYTES = 4096
 _ALWAYS_RESTORED = ("postgres", "template0", "template1")
 _MISSING_STANZA = frozenset({1, 3})
 _UNREADABLE_STANZA = 99
@@ -99,6 +106,14 @@ class Contents:
     """bytes by tablespace OID; the data directory has the empty name"""
     excluded: frozenset[str] = frozenset()
     """the OIDs of the databases that are left out"""
+    databases: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    """by OID, the share in `sizes` of each database that can be left out"""
+
+    def only(self, oids: Collection[str]) -> "Contents":
+        """Leave out the other databases."""
+        others = frozenset(self.databases.keys() - set(oids))
+        sizes = {at: count - sum(self.databases[oid].get(at, 0) for oid in others) for at, count in self.sizes.items()}
+        return Contents(self.tablespaces, sizes, others)
 
 
 class Repository:
@@ -168,25 +183,40 @@ class Repository:
             _details(found["backup"]),
         )
 
-    def archived(self, stanza: Stanza) -> tuple[list[str], list[int]]:
-        """Return the names of the complete segments without known damage, and the timelines with a history file."""
-        return self.archive(stanza)[:2]
+    def archive_folders(self, stanza: Stanza) -> tuple[list[str], list[int]]:
+        """Return the folders of segments, and the timelines with a history file."""
+        names = sorted(self._run("repo-ls", f"archive/{self.stanza}/{stanza.archive_id}", "--sort=none").split())
+        histories = [int(match[1], 16) for name in names if (match := _HISTORY.fullmatch(name))]
+        return [name for name in names if re.fullmatch("[0-9A-F]{16}", name)], histories
 
-    def archive(self, stanza: Stanza) -> tuple[list[str], list[int], list[str]]:
-        """Return the same as `archived`, and the segments that it leaves out because they are empty or damaged."""
-        paths, noted = self._sizes(f"archive/{self.stanza}/{stanza.archive_id}"), stanza.damaged_segments
-        sizes = {match[1]: count for path, count in paths.items() if (match := _SEGMENT.fullmatch(path))}
-        sound = [name for name, count in sizes.items() if count and name not in noted]
-        histories = sorted(int(match[1], 16) for path in paths if (match := _HISTORY.fullmatch(path)))
-        return sound, histories, sorted(sizes.keys() - sound)
+    def segment_sizes(self, stanza: Stanza, folder: str) -> dict[str, int]:
+        """Return the stored sizes of the complete segments in one folder, or in all if its name is empty."""
+        paths = self._sizes(f"archive/{self.stanza}/{stanza.archive_id}/{folder}".rstrip("/"))
+        return {match[1]: count for path, count in paths.items() if (match := _SEGMENT_FILE.fullmatch(path))}
 
-    def stored_sizes(self) -> dict[str, dict[str, int]]:
-        """Return the sizes of the stored files by label and path."""
-        found: dict[str, dict[str, int]] = {}
-        for path, count in self._sizes(f"backup/{self.stanza}").items():
-            label, _, name = path.partition("/")
-            found.setdefault(label, {})[name] = count
-        return found
+    def stored_sizes(self, label: str) -> dict[str, int]:
+        return self._sizes(f"backup/{self.stanza}/{label}")
+
+    def stored(self, label: str, name: str) -> Iterator[bytes]:
+        """Download a file of a backup as it is stored: compressed and encrypted."""
+        return self._chunks(f"backup/{self.stanza}/{label}/{name}", "--repo1-cipher-type=none")
+
+    def manifest(self, label: str) -> Iterator[tuple[str, str, str]]:
+        """Yield the section, key and JSON value of each entry. That of 500,000 files has 100 MB."""
+        section, rest = "", b""
+        for chunk in self._chunks(f"backup/{self.stanza}/{label}/{MANIFEST}"):
+            lines, _, rest = (rest + chunk).rpartition(b"\n")
+            for line in lines.decode(errors="surrogateescape").split("\n"):
+                if entry := _ENTRY.fullmatch(line):
+                    yield section, entry[1] or entry[3], entry[2] or entry[4]
+                elif line.startswith("["):
+                    section = line[1:-1]
+
+    @property
+    def processes(self) -> int:
+        """The operator's limit for work that moves data."""
+        found = re.search(r"^process-max=(\d+)", read_text(self._config_file) or "", re.MULTILINE)
+        return int(found[1]) if found else 1
 
     def _sizes(self, folder: str) -> dict[str, int]:
         entries = self._json("repo-ls", folder, "--recurse", "--sort=none")
@@ -223,8 +253,8 @@ class Repository:
 
     def _first_segment_hint(self, stanza: Stanza) -> str:
         """`verify` takes the segment size from the oldest segment, and cannot go on without it."""
-        sound, _, damaged = self.archive(stanza)
-        first = min((*sound, *damaged), default="")
+        folders = (self.segment_sizes(stanza, folder) for folder in self.archive_folders(stanza)[0])
+        first = next((min(names) for names in folders if names), "")
         return f"; delete the damaged WAL segment {first}" if first and not self.segment(stanza, first) else ""
 
     def history_text(self, stanza: Stanza, timeline: int) -> str:
@@ -234,36 +264,39 @@ class Repository:
         """Download a segment. `archive-get` would need a data directory, which a new host does not have."""
         from appliance.features.backup.compression import decompressed  # the node process never needs it
 
+        file, stored = self.stored_segment(stanza, name)
+        return decompressed(stored, Path(file).suffix, stanza.segment_bytes)
+
+    def stored_segment(self, stanza: Stanza, name: str) -> tuple[str, bytes]:
+        """Return the name and the compressed content of a segment's file; nothing if it is missing or damaged."""
         folder = f"archive/{self.stanza}/{stanza.archive_id}/{name[:16]}"
-        for stored in self._run("repo-ls", folder, f"--filter=^{name}-").split()[:1]:
+        for file in self._run("repo-ls", folder, f"--filter=^{name}-").split()[:1]:
             try:
-                content = self._call("repo-get", f"{folder}/{stored}")
+                return file, self._call("repo-get", f"{folder}/{file}")
             except PostgresError as error:
-                if BAD_CONTENT.search(str(error)):
-                    break
-                raise
-            return decompressed(content, Path(stored).suffix, stanza.segment_bytes)
-        return b""
+                if not BAD_CONTENT.search(str(error)):
+                    raise
+        return "", b""
 
     def contents(self, label: str, database: str = "") -> Contents:
         """With a `database` that the backup has, leave out the others."""
-        tablespaces, sizes, section = dict[str, Path](), {"": 0}, ""
-        databases, others, excluded = dict[str, str](), set[str](), set[str]()
-        for line in self._run("repo-get", f"backup/{self.stanza}/{label}/{MANIFEST}").split("\n"):
-            name, _, value = line.partition("={")
-            oid = name.split("/")[1] if name.startswith("pg_tblspc/") else ""
-            if section == "[db]" and (entry := re.fullmatch(r'(.*)=\{"db-id":(\d+),.*', line)):
-                databases[entry[1]] = entry[2]
-            elif line.startswith("["):
-                section, needed = line, {database, *_ALWAYS_RESTORED}
-                others = {databases[each] for each in databases.keys() - needed if database in databases}
-            elif section == "[backup:target]" and oid:
-                tablespaces[oid] = Path(json.loads("{" + value)["path"])
-            elif section == "[target:file]" and (file := _DATABASE_FILE.match(name)) and file[1] in others:
-                excluded |= {file[1]} if file[2] == "PG_VERSION" else set()
-            elif section == "[target:file]" and (size := re.search(r'"size":(\d+)', value)):
-                sizes[oid] = sizes.get(oid, 0) + int(size[1])
-        return Contents(tablespaces, sizes, frozenset(excluded))
+        tablespaces, sizes, oids = dict[str, Path](), {"": 0}, dict[str, str]()
+        shares, complete = dict[str, dict[str, int]](), set[str]()
+        for section, name, value in self.manifest(label):
+            space = name.split("/")[1] if name.startswith("pg_tblspc/") else ""
+            if section == "db" and (entry := re.match(r'\{"db-id":(\d+)', value)):
+                oids[name] = entry[1]
+            elif section == "backup:target" and space:
+                tablespaces[space] = Path(json.loads(value)["path"])
+            elif section == "target:file" and (size := _FILE_SIZE.search(value)):
+                file = _DATABASE_FILE.match(name)
+                for total in (sizes, shares.setdefault(file[1], {})) if file else (sizes,):
+                    total[space] = total.get(space, 0) + int(size[1]) + -int(size[1]) % _BLOCK_BYTES
+                if file and file[2] == "PG_VERSION":
+                    complete.add(file[1])
+        optional = {oid: shares[oid] for name, oid in oids.items() if name not in _ALWAYS_RESTORED and oid in complete}
+        found = Contents(tablespaces, sizes, databases=optional)
+        return found.only({oids[database]}) if database in oids else found
 
     def fetch(self, name: str, file: Path) -> None:
         """Download a segment on a member that has a data directory."""
@@ -282,13 +315,28 @@ class Repository:
         *,
         delta: bool,
         excluded: Collection[str] = (),
+        by_time: bool = False,
+        on_file: Callable[[str], object] = lambda _: None,
     ) -> None:
-        """Restore the files of a backup, without any recovery setting."""
+        """Restore the files of a backup, without any recovery setting.
+
+        `delta` keeps the files with the right checksum, or with `by_time` those with the right size and timestamp.
+        """
+        count, done = (
+            _file_counter(on_progress),
+            re.compile(rf"DETAIL: restore file {re.escape(str(data_dir))}/(\S+) [(-]"),
+        )
+
+        def read(line: str) -> None:
+            count(line)
+            if found := done.search(line):
+                on_file(found[1])
+
         mapped = (f"--tablespace-map={oid}={path}" for oid, path in tablespaces.items())
         # The plan chooses the history. With --type=none, 2.55 and newer insist on that of the newest timeline.
         options = (f"--pg1-path={data_dir}", f"--set={label}", "--type=default", "--target-timeline=current")
-        reuse = ("--delta",) if delta else (f"--db-exclude={oid}" for oid in sorted(excluded))
-        self._stream("restore", (*options, *reuse, *mapped, *self._accept_page_errors()), _file_counter(on_progress))
+        reuse = ("--delta", *["--force"] * by_time) if delta else (f"--db-exclude={oid}" for oid in sorted(excluded))
+        self._stream("restore", (*options, *reuse, *mapped, *self._accept_page_errors()), read)
         settings = data_dir / AUTO_CONF
         settings.write_bytes(settings.read_bytes().rsplit(_RECOVERY_SETTINGS, 1)[0])
 
@@ -341,10 +389,14 @@ class Repository:
     def _options(self) -> dict[str, str]:
         return dict(line.partition("=")[::2] for line in (read_text(self._config_file) or "").splitlines())
 
-    def _archiver_position(self, awaited: str) -> tuple[int, str]:
-        """Return the number of archived segments before `awaited`, and that name unless it is archived too."""
-        names = self.archived(stanza)[0] if (stanza := self.describe()) else []
-        return sum(name < awaited for name in names), "" if awaited in names else awaited
+    def _archiver_position(self, awaited: str) -> tuple[object, str]:
+        """Return a value that changes with each new segment before `awaited`, and that name unless it is archived."""
+        if (stanza := self.describe()) is None:
+            return (), awaited
+        # A new primary archives its predecessor's segments too, so several timelines can grow.
+        newest = {name[:8]: name for name in self.archive_folders(stanza)[0] if name <= awaited[:16]}
+        names = {name for folder in list(newest.values())[-3:] for name in self.segment_sizes(stanza, folder)}
+        return {name for name in names if name < awaited}, "" if awaited in names else awaited
 
     def annotate(self, label: str, name: str, text: str) -> None:
         """Set an annotation of a backup. An empty text removes it."""
@@ -455,6 +507,28 @@ class Repository:
             raise self._explained(command, said.splitlines())
         return done.stdout
 
+    def _chunks(self, path: str, *options: str) -> Iterator[bytes]:
+        """Download a file in constant memory."""
+        argv = self._argv("repo-get", "--log-level-console=off", "--log-level-stderr=error", *options, path)
+        pipe = subprocess.PIPE
+        with (
+            subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe, env=environment()) as process,
+            selectors.DefaultSelector() as selector,
+        ):
+            assert process.stdout is not None
+            selector.register(process.stdout, selectors.EVENT_READ)
+            try:
+                while selector.select(_LIMIT_S) and (chunk := os.read(process.stdout.fileno(), 1 << 16)):
+                    yield chunk
+                unread, errors = process.communicate(timeout=_LIMIT_S)
+            except subprocess.TimeoutExpired as error:
+                raise self._explained("repo-get", [f"the repository did not respond within {_LIMIT_S:g} s"]) from error
+            finally:
+                process.kill()
+        if process.returncode:
+            raise self._explained("repo-get", errors.decode(errors="replace").splitlines())
+        yield unread
+
     def _stream(
         self,
         command: str,
@@ -476,6 +550,8 @@ class Repository:
         try:
             stream(argv, read, Stall(processes, waits=waits))
         except PostgresError as error:
+            if (error.exit_code or 0) < 0:
+                errors.append(f"killed by signal {-(error.exit_code or 0)}")
             raise self._explained(command, errors or error.lines[-2:] or [str(error)]) from None
 
     def _explained(self, command: str, lines: Sequence[str]) -> PostgresError:

@@ -65,3 +65,16 @@ class Retention:
         first_s = min((b.finished_s for b in left), default=float("inf"))
         if any(b.label in damaged and b.finished_s < first_s for b in removed):
             yield "the moments that only a removed damaged backup reaches"
+
+
+def successor(catalog: Assessed, removed: Sequence[Backup], cutoff_s: float) -> tuple[Backup, int] | None:
+    """Return the backup that takes the place of the removed ones, and the LSN up to which it needs sound WAL.
+
+    Damage in later WAL would stop a restore from the removed backups too, so it is no reason to keep them.
+    """
+    restorable = catalog.restorable
+    left = [b for b in restorable if b not in removed]
+    if not left:
+        return None
+    base = next((b for b in reversed(left) if b.finished_s <= cutoff_s), left[0])
+    return base, max(b.stop_lsn for b in restorable if b == base or b in removed)

@@ -10,7 +10,7 @@ from appliance.cluster.json_values import to_json
 from appliance.features.backup import windows
 from appliance.features.backup.jobs import specs
 from appliance.features.backup.jobs.damage import damage_of, noting_damage
-from appliance.features.backup.jobs.listing import list_repository
+from appliance.features.backup.jobs.listing import Reader
 from appliance.features.backup.jobs.specs import Result, Site
 from appliance.features.backup.repository import Repository
 from appliance.frozen import replace
@@ -40,7 +40,7 @@ def main(directory: Path) -> int:
 def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progress) -> Result:  # noqa: C901
     match spec:
         case specs.ListRepository():
-            return _list(site, binaries, spec)
+            return _list(site, binaries, spec, progress)
         case specs.Expire():
             from appliance.features.backup.jobs.expire import expire
 
@@ -57,6 +57,11 @@ def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progres
             from appliance.features.backup.jobs.backup import take_backup
 
             return take_backup(site, binaries, spec, progress)
+        case specs.CleanUp(open_copy=True):
+            from appliance.features.backup.recovery import opened
+
+            opened.remove(site)
+            return Result()
         case specs.Install() | specs.CleanUp():
             from appliance.features.backup.jobs.install import clean_up, install
 
@@ -81,12 +86,14 @@ def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progres
             return _restore(site, binaries, spec, progress)
 
 
-def _list(site: Site, binaries: Binaries, spec: specs.ListRepository) -> Result:
+def _list(site: Site, binaries: Binaries, spec: specs.ListRepository, progress: Progress) -> Result:
     repository = Repository(site, spec.listing.stanza)
     if spec.create and repository.describe() is None:  # creating takes the lock that a backup needs
         repository.create()
-    listed = list_repository(site, binaries, spec.listing, verify_s=spec.verify_s)
-    read = "every file was read" if listed.verified else "the sizes of all files were checked, but not all were read"
+    listed = Reader(site, binaries, spec.listing, progress, verify_s=spec.verify_s).catalog()
+    read = (
+        "every file was read" if listed.verified else "only some files were read; `appliance backup verify` reads all"
+    )
     damage = listed.catalog.damage[-2 * windows.BACKUPS_KEPT :]
     return Result(
         read, catalog=windows.shortened(listed.catalog), damage=damage, pinned=tuple(sorted(listed.stanza.pinned))

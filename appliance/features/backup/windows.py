@@ -4,7 +4,7 @@ One file counts for each segment number: that of the newest timeline in the hist
 WAL may be in the repository too, and is ignored.
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 
@@ -18,7 +18,7 @@ from appliance.words import utc
 
 BACKUPS_KEPT = 100
 RANGES_KEPT = 20
-"""These limit the catalog in the cluster state. A restore sees the whole repository."""
+"""These limit the catalog in the cluster state. A restore can use older ones too."""
 ROUNDING_S = 1.0
 """pgBackRest records whole seconds."""
 
@@ -37,6 +37,11 @@ class History:
     def timeline_of(self, segment: int) -> int:
         at = bisect_right(self.forks, segment, key=lambda fork: fork.lsn // self.segment_bytes)
         return self.forks[at].timeline if at < len(self.forks) else self.timeline
+
+    def segments_of(self, timeline: int, segments: range) -> range:
+        """Return those of the segments whose file has this timeline."""
+        key = self.timeline_of
+        return segments[bisect_left(segments, timeline, key=key) : bisect_right(segments, timeline, key=key)]
 
     def file_of(self, segment: int) -> str:
         return segment_name(self.timeline_of(segment), segment * self.segment_bytes + 1, self.segment_bytes)
@@ -149,7 +154,7 @@ def _resolve(stanza: str, target: Target, history: History, found: Catalog) -> R
         raise TargetError(f"stanza {stanza} has no backup that can be restored on timeline {history.timeline}")
     window = _window(target, found)
     ours = [b for b in _within(history, found.backups, 0, window.end_lsn) if b.stop_lsn >= window.start_lsn]
-    usable = [backup for backup in ours if _precedes(backup, target)]
+    usable = [backup for backup in ours if precedes(backup, target)]
     if target.backup:
         chosen = next((backup for backup in usable if backup.label == target.backup), None)
         if chosen is None:
@@ -160,7 +165,7 @@ def _resolve(stanza: str, target: Target, history: History, found: Catalog) -> R
     return RestorePlan(stanza, target, chosen, history.timeline, history.forks, window.end_lsn, history.segment_bytes)
 
 
-def _precedes(backup: Backup, target: Target) -> bool:
+def precedes(backup: Backup, target: Target) -> bool:
     if target.kind == "time":
         return backup.finished_s + ROUNDING_S <= target.unix_s
     return target.kind != "lsn" or backup.stop_lsn <= target.lsn

@@ -4,11 +4,13 @@ from collections.abc import Mapping
 
 from appliance.cluster import elections
 from appliance.cluster.config import Policy
+from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.election.cascade import can_be_copied
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.ha.model.storage import YIELD_FLOORS, floor_bytes
 
 Reports = Mapping[str, ReportSeen]
 
@@ -30,9 +32,13 @@ def backup_member(state: ClusterState, reports: Reports, policy: Policy) -> str:
 
 
 def drill_member(state: ClusterState, reports: Reports, policy: Policy) -> str:
-    """Return the standby with the most free disk space, or the primary if there is none."""
-    standbys = _current_standbys(state, reports, policy)
-    return max(standbys, key=lambda name: _free_bytes(reports[name]), default=state.primary or "")
+    """Return the standby with the most free disk space; the primary if there is none, or only it has enough."""
+    standbys, primary = _current_standbys(state, reports, policy), state.primary or ""
+    best = max(standbys, key=lambda name: _free_bytes(reports[name]), default=primary)
+    if primary not in reports or (catalog := state.backups.catalog) is None or not catalog.backups:
+        return best
+    needed_bytes = catalog.backups[-1].size_bytes
+    return primary if _spare_bytes(reports[best]) < needed_bytes <= _spare_bytes(reports[primary]) else best
 
 
 def expiry_member(state: ClusterState, reports: Reports) -> str:
@@ -54,13 +60,21 @@ def restore_members(state: ClusterState, reports: Reports) -> list[str]:
     if held is not None and held.timeline == state.backups.restored_timeline:
         # Its directory from the previous restore may not be installed yet.
         able = [name for name in able if name != held.node or reports[name].report.incarnation == held.incarnation]
-    return sorted(able, key=lambda name: (name == state.primary, -_free_bytes(reports[name]) >> 30))
+    last = next((each for each in reversed(state.operations) if each.kind is OperationKind.RESTORE), None)
+    begun = last.target if last is not None and last.phase is Phase.FAILED else ""  # its copy is continued
+    return sorted(able, key=lambda name: (name == state.primary, name != begun, -_free_bytes(reports[name]) >> 30))
 
 
 def _current_standbys(state: ClusterState, reports: Reports, policy: Policy) -> list[str]:
     others = (member for name, member in sorted(state.members.items()) if name != state.primary)
     prompt = (member.name for member in others if not member.tags.get("apply_delay") and member.maintenance is None)
     return [name for name in prompt if can_be_copied(state, reports, policy, name)]
+
+
+def _spare_bytes(seen: ReportSeen) -> int:
+    """Leave space for the copy's WAL and for the running server."""
+    storage = seen.report.storage
+    return _free_bytes(seen) - YIELD_FLOORS * floor_bytes(storage.data.total_bytes or 0) if storage is not None else 0
 
 
 def _free_bytes(seen: ReportSeen) -> int:

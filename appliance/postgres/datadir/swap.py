@@ -69,8 +69,12 @@ def begin_copy(data_dir: Path, outside: Iterable[Path] = ()) -> Path:
 
 
 def mark_finished(data_dir: Path, origin: str, details: object) -> None:
-    """Offer the copy to later attempts with the same `origin`. It must be verified and on disk."""
+    """Offer the copy to later attempts with the same `origin`. What the details claim must be on disk."""
     write_atomically(beside(data_dir, "finished"), json.dumps({origin: details}))
+
+
+def is_offered(data_dir: Path) -> bool:
+    return beside(data_dir, "finished").exists()
 
 
 def unmark_finished(data_dir: Path) -> None:

@@ -20,6 +20,7 @@ from appliance.postgres.datadir.swap import (
     begin_copy,
     discard_attempt,
     install_copy,
+    is_offered,
     mark_finished,
     new_copy,
     own_name,
@@ -65,7 +66,7 @@ def initialise(
     wal_dir = own_name(spec.wal_dir / data_dir.name) if spec.wal_dir else None
     origin = repr((origin, spec.wal_dir, spec.application_role))
     kept = resume_copy(data_dir, origin) if fill is not None else None
-    growing = new_copy(data_dir) if kept else begin_copy(data_dir, [wal_dir] if wal_dir else [])
+    growing = new_copy(data_dir) if fill is not None else begin_copy(data_dir, [wal_dir] if wal_dir else [])
     try:
         if kept:
             progress.note(f"{kept['note']}; reused the restored copy of an earlier attempt")
@@ -78,7 +79,7 @@ def initialise(
             _create(spec, growing, wal_dir, progress)
         _finish(spec, growing, progress, own_program=bool(spec.restore) and fill is None)
     except (PostgresError, OSError, ValueError):
-        if not resume_copy(data_dir, origin):
+        if not is_offered(data_dir):
             discard_attempt(data_dir)
         raise
     install_copy(data_dir)

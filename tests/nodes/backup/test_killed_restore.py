@@ -89,8 +89,8 @@ def test_r19_all_members_end_with_the_same_data(backed_up, role, fault, phase):
     backed_up.wait_until(lambda: {"done", "failed"} & set(phases(primary, operation)), 200, "it has ended")
     backed_up.wait_whole(backups.LIMIT_S)
     expect_everywhere(backed_up, restored if "electing" in phases(primary, operation) else present)
-    if "failed" in phases(primary, operation) and member.data_dir.with_suffix(".restored").exists():
-        run(primary, "restore", "--latest", "--member", member.name, "--yes")  # it takes the finished copy
+    if "failed" in phases(primary, operation) and any(member.directory.glob("data.restored*")):
+        run(primary, "restore", "--latest", "--member", member.name, "--yes")  # it continues with that copy
     backed_up.wait_until(lambda: not list(backed_up.directory.glob("n*/data.restored*")), 30, "no copy is left")
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from appliance.cluster.lsn import parse_lsn
 from appliance.cluster.values import Position
+from appliance.features.backup.jobs.archive_index import ArchiveIndex, in_parallel
 from appliance.features.backup.repository import Repository, Stanza
 from appliance.features.backup.windows import History
 from appliance.frozen import frozen
@@ -74,18 +75,20 @@ class ArchivedWal:
         return found
 
     @cached_property
-    def timelines(self) -> dict[History, list[int]]:
+    def index(self) -> ArchiveIndex:
+        return ArchiveIndex(self._repository, self.stanza)
+
+    @cached_property
+    def timelines(self) -> dict[History, Sequence[int]]:
         """The segments that each timeline has archived under its own number."""
-        names, described = self._repository.archived(self.stanza)
-        size, own = self.stanza.segment_bytes, dict[int, list[int]]()
-        for name in sorted(set(names)):
-            own.setdefault(int(name[:8], 16), []).append((int(name[8:16], 16) << 32) // size + int(name[16:], 16))
-        found = {}
-        for timeline, segments in own.items():
-            text = self._repository.history_text(self.stanza, timeline) if timeline in described else ""
+
+        def history(timeline: int) -> History:
+            text = self._repository.history_text(self.stanza, timeline) if timeline in self.index.histories else ""
             forks = tuple(Position(each.timeline, each.switch_lsn) for each in without_empty(parse_history(text)))
-            found[History(timeline, forks, size)] = segments
-        return found
+            return History(timeline, forks, self.stanza.segment_bytes)
+
+        own = self.index.segments()
+        return dict(zip(in_parallel(history, own), own.values(), strict=True))
 
     def _moments(self, history: History, segment: int) -> list[Moment]:
         records = self.records(history, segment, "Transaction")

@@ -1,19 +1,23 @@
 """The drill: restore a backup beside the data directory, check it and remove it."""
 
-import math
 import os
 import re
 import time
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.features.backup import windows
-from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED, UNFINISHED
+from appliance.features.backup.errors import DRILL_TOO_LARGE, NO_SPACE
+from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED, UNFINISHED, verified_backup, verified_wal
 from appliance.features.backup.jobs.files import restore_files
 from appliance.features.backup.jobs.install import remove_copy
-from appliance.features.backup.jobs.listing import list_repository
+from appliance.features.backup.jobs.listing import Reader
 from appliance.features.backup.jobs.notes import some
-from appliance.features.backup.jobs.space import check_space
+from appliance.features.backup.jobs.proof import is_left_out
+from appliance.features.backup.jobs.replay import Replay
+from appliance.features.backup.jobs.space import NoSpaceError, check_space
 from appliance.features.backup.jobs.specs import Drill, Result, Site
 from appliance.features.backup.jobs.user_code import (
     in_own_encoding,
@@ -22,7 +26,7 @@ from appliance.features.backup.jobs.user_code import (
     usual_search_path,
     with_search_path,
 )
-from appliance.features.backup.repository import Repository
+from appliance.features.backup.repository import Contents, Repository
 from appliance.features.backup.soundness import damage_in_words, unreplaced
 from appliance.frozen import replace
 from appliance.postgres.client.database import Database
@@ -31,7 +35,7 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.stall import Stall, job_processes
 from appliance.postgres.util.subprocesses import stream
-from appliance.words import size, span
+from appliance.words import counted, size, span
 
 _CORRUPTION = re.compile(
     r"invalid page in block|could not read block|WAL contains references to invalid pages"
@@ -47,24 +51,32 @@ def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Re
     """Restore the newest sound backup to the end of its window, check it, and record the result with the backup."""
     if not os.access(binaries.tool("pg_amcheck"), os.X_OK):
         raise PostgresError(f"{binaries.tool('pg_amcheck')} is not installed; install PostgreSQL's client and contrib")
-    listed = list_repository(site, binaries, spec.listing, commit_times=False)
+    reader = Reader(site, binaries, spec.listing, progress)
+    if not (listed := reader.from_backup(Target())).catalog.windows:
+        listed = reader.catalog(commit_times=False)
     end_lsn = listed.catalog.windows[-1].end_lsn if listed.catalog.windows else 0
     plan = windows.resolve(spec.listing.stanza, Target("lsn", lsn=end_lsn), listed.history, listed.catalog)
     repository = Repository(site, plan.stanza)
     remove_copy(site.drill_dir)
-    check_space(site, plan, repository.contents(plan.backup.label), delta=False)  # says nothing about the backup
+    plan, parts = _fitting(site, plan, repository.contents(plan.backup.label))  # says nothing about the backup
     try:
-        restored_s = _restore_and_check(site, binaries, plan, progress)
+        restored_s = _restore_and_check(site, binaries, plan, parts, progress)
     except PostgresError as error:
+        if isinstance(error, NoSpaceError) or NO_SPACE.search(str(error)):
+            raise
         corrupt = _shows_corruption(error)
         with suppress(PostgresError):
             repository.annotate(plan.backup.label, DRILL_NOTE, str(error)[:300] if corrupt else UNFINISHED)
             if not corrupt:
-                progress.phase("verifying the repository")
-                list_repository(site, binaries, spec.listing, commit_times=False, verify_s=math.inf)
+                stanza = verified_backup(repository, listed.stanza, plan.backup, progress, again=True)
+                verified_wal(repository, stanza, listed.history, (plan.backup.start_lsn, plan.end_lsn), progress)
         raise
     restored = f"backup {plan.backup.label} ({size(plan.backup.size_bytes)}) was restored in {span(restored_s)}"
     notes = [f"{restored}, and pg_amcheck found no corruption"]
+    if len(parts) > 1:
+        notes.append(f"for lack of space, its databases were restored in {counted(len(parts), 'part')}")
+    if plan.end_lsn < end_lsn:
+        notes.append("there was no space to replay the WAL after the backup")
     if newer := unreplaced(listed.catalog.backups, listed.catalog.damage):
         notes.append(f"the newer {damage_in_words(newer)}")
     try:
@@ -74,26 +86,79 @@ def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Re
     return Result("; ".join(notes), "", restored_s, plan.backup.size_bytes)
 
 
-def _restore_and_check(site: Site, binaries: Binaries, plan: RestorePlan, progress: Progress) -> float:
-    """Check every table and B-tree index of a restored copy. Return the seconds that the restore took."""
-    began_s = time.monotonic()
+def _fitting(site: Site, plan: RestorePlan, contents: Contents) -> tuple[RestorePlan, list[Contents]]:
+    """Divide the databases among copies that fit on the disks. As a last resort, replay only the backup's own WAL."""
+    with suppress(NoSpaceError):
+        check_space(site, plan, contents, delta=False)
+        return plan, [contents]
+    with suppress(NoSpaceError):
+        return plan, _parts(site, plan, contents, plan.end_lsn - plan.backup.start_lsn)
+    end_lsn = plan.backup.stop_lsn + -plan.backup.stop_lsn % plan.segment_bytes
+    plan = replace(plan, target=Target("lsn", lsn=end_lsn), end_lsn=end_lsn)
     try:
-        replay = restore_files(site, binaries, plan, site.drill_dir, progress)
-        with replay.promoted(plan.timeline + 1):
-            restored_s = time.monotonic() - began_s
-            progress.phase("running pg_amcheck")
-            check_databases(binaries, replay.server)
-        replay.fork(plan.timeline + 1)
-    finally:
-        remove_copy(site.drill_dir)
+        return plan, _parts(site, plan, contents, plan.backup.stop_lsn - plan.backup.start_lsn)
+    except NoSpaceError as error:
+        raise NoSpaceError(f"{DRILL_TOO_LARGE}: even for one database at a time, {error}") from None
+
+
+def _parts(site: Site, plan: RestorePlan, contents: Contents, wal_bytes: int) -> list[Contents]:
+    def check(oids: Sequence[str]) -> None:
+        part = contents.only(oids)  # replay also writes the changed pages of the other databases
+        sizes = {at: min(count + wal_bytes, contents.sizes[at]) for at, count in part.sizes.items()}
+        check_space(site, plan, replace(part, sizes=sizes), delta=False)
+
+    groups: list[list[str]] = [[]]
+    for oid in sorted(contents.databases, key=lambda oid: -sum(contents.databases[oid].values())):
+        try:
+            check([*groups[-1], oid])
+            groups[-1].append(oid)
+        except NoSpaceError:
+            check([oid])
+            groups.append([oid])
+    check([])
+    return [contents.only(oids) for oids in groups]
+
+
+def _restore_and_check(
+    site: Site, binaries: Binaries, plan: RestorePlan, parts: Sequence[Contents], progress: Progress
+) -> float:
+    """Check every table and B-tree index in one of the copies. Return the seconds that the restores took."""
+    restored_s, checked = 0.0, set[str]()
+
+    def skips(replay: Replay, oid: str) -> bool:
+        if oid in checked or is_left_out(replay, oid):
+            return True
+        checked.add(oid)
+        return False
+
+    for part in parts:
+        began_s = time.monotonic()
+        try:
+            replay = restore_files(site, binaries, plan, site.drill_dir, progress, contents=part)
+            with replay.promoted(plan.timeline + 1):
+                restored_s += time.monotonic() - began_s
+                progress.phase("running pg_amcheck")
+                check_databases(binaries, replay.server, partial(skips, replay))
+                unchecked = [repr(name) for oid, name in _plain(replay.server).ask(_DATABASES) if oid not in checked]
+            replay.fork(plan.timeline + 1)
+        finally:
+            remove_copy(site.drill_dir)
+    if unchecked:
+        raise PostgresError(f"no part of the drill could open database {some(unchecked)}")
     return restored_s
 
 
-def check_databases(binaries: Binaries, server: Database) -> None:
+def _plain(server: Database) -> Database:
+    return replace(server, encoding="SQL_ASCII", settings=("zero_damaged_pages=off", "ignore_checksum_failure=off"))
+
+
+def check_databases(binaries: Binaries, server: Database, skips: Callable[[str], bool] = lambda _: False) -> None:
     """Check each database of a temporary copy, which this changes. Raise one error for all that fail."""
     failed = dict[str, PostgresError]()
-    server = replace(server, encoding="SQL_ASCII", settings=("zero_damaged_pages=off", "ignore_checksum_failure=off"))
+    server = _plain(server)
     for oid, stored in server.ask(_DATABASES):
+        if skips(oid):
+            continue
         name = stored if is_spellable(stored) else f"OID {oid}"
         server.ask("UPDATE pg_database SET datallowconn = true, datname = $2 WHERE oid = $1", oid, name)
         try:

@@ -1,4 +1,4 @@
-"""Remove backups, their WAL and retired stanzas, after the files that remain have been read."""
+"""Remove backups, their WAL and retired stanzas, after the backup that takes their place has been read."""
 
 import math
 import time
@@ -8,11 +8,12 @@ from appliance.cluster.backup.policy import DAY_S
 from appliance.cluster.backup.values import Backup
 from appliance.features.backup import windows
 from appliance.features.backup.errors import NO_SPACE
-from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED
-from appliance.features.backup.jobs.listing import Listed, expect_owner, list_repository, read_history
+from appliance.features.backup.jobs.archive_index import ArchiveIndex
+from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED, verified_backup, verified_wal
+from appliance.features.backup.jobs.listing import Listed, Reader, expect_owner, list_repository, read_history
 from appliance.features.backup.jobs.specs import Expire, Listing, Result, Site
 from appliance.features.backup.repository import Repository
-from appliance.features.backup.retention import ExpiryError, Retention
+from appliance.features.backup.retention import ExpiryError, Retention, successor
 from appliance.frozen import frozen, replace
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
@@ -47,11 +48,7 @@ def remove_expired(
 ) -> str:
     """Return what was removed. `free_space` also removes what interrupted backups and expiries have left."""
     repository = Repository(site, spec.listing.stanza)
-    listed = list_repository(site, binaries, spec.listing, commit_times=False)
-    plan = _plan(repository, spec, listed)
-    if plan.backups or plan.stanzas:
-        progress.phase("verifying the repository")
-        plan = _plan(repository, spec, list_repository(site, binaries, spec.listing, verify_s=math.inf))
+    plan, listed = _verified_plan(site, binaries, spec, progress)
     expect_owner(site, spec.listing)
     progress.phase("expiring old backups")
     for name in plan.stanzas:
@@ -70,9 +67,27 @@ def remove_expired(
             repository.expire(label)
     if labels or free_space or any(backup.finished_s < _cutoff_s(spec) for backup in listed.catalog.backups):
         repository.expire_wal()
-    if left := set(labels).intersection(repository.stored_sizes() if labels else ()):
+    if left := [label for label in labels if repository.stored_sizes(label)]:
         raise PostgresError(f"backup {min(left)} is still in the repository; repeat the same command")
     return plan.text
+
+
+def _verified_plan(site: Site, binaries: Binaries, spec: Expire, progress: Progress) -> tuple[_Plan, Listed]:
+    """Read what takes the place of the expiring backups. If that is damaged, choose again."""
+    stanza, read = None, set[tuple[Backup, int]]()
+    while True:
+        reader = Reader(
+            site, binaries, replace(spec.listing, damaged=None) if read else spec.listing, progress, stanza=stanza
+        )
+        listed, repository = reader.catalog(commit_times=bool(read)), reader.repository
+        plan, stanza = _plan(repository, spec, listed), listed.stanza
+        needed = successor(listed.catalog, plan.backups, math.inf if spec.label else _cutoff_s(spec))
+        if not (plan.backups or plan.stanzas) or needed is None or needed in read:
+            return plan, listed
+        backup, end_lsn = needed
+        stanza = verified_backup(repository, stanza, backup, progress)
+        stanza = verified_wal(repository, stanza, listed.history, (backup.start_lsn, end_lsn), progress)
+        read.add(needed)
 
 
 def after_unpinning(repository: Repository, spec: Expire, listed: Listed) -> str:
@@ -126,9 +141,9 @@ def _plan(repository: Repository, spec: Expire, listed: Listed, unpinned: str = 
 
 def _lost_timelines(repository: Repository, listed: Listed, removed: Sequence[Backup]) -> Iterator[str]:
     """Name the timelines whose commits beyond the cluster's history lose their oldest backup, as an undo needs it."""
-    names, histories = repository.archived(listed.stanza)
-    files, damaged = windows.numbered(names, listed.stanza.segment_bytes), {d.name for d in listed.catalog.damage}
-    others = {timeline for timeline, segment in files if listed.history.timeline_of(segment) != timeline}
+    index, damaged = ArchiveIndex(repository, listed.stanza), {d.name for d in listed.catalog.damage}
+    ends = ((timeline, segments[at]) for timeline, segments in index.segments().items() for at in (0, -1))
+    others, histories = {timeline for timeline, n in ends if listed.history.timeline_of(n) != timeline}, index.histories
     for timeline in sorted(others & {1, *histories}):
         history = read_history(repository, listed.stanza, Listing(repository.stanza, timeline, ()), histories)
         sound = (b for b in listed.catalog.backups if b.label not in damaged)

@@ -70,6 +70,13 @@ def needs_other_databases(replay: Replay, name: str) -> bool:
     if not replay.contents.excluded:
         return False
     ((_, oid, *_),) = _databases(replay, name)
+    return is_left_out(replay, oid)
+
+
+def is_left_out(replay: Replay, oid: str) -> bool:
+    """Return whether the copy has only zeros for this database, or had them for its template."""
+    if not replay.contents.excluded:
+        return False
     maps = (file for top in ("base", "pg_tblspc/*/*") for file in replay.copy.glob(f"{top}/{oid}/pg_filenode.map"))
     return oid in replay.contents.excluded or any(not any(file.read_bytes()) for file in maps)
 

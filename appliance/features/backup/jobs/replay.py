@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import field
 from datetime import datetime
 from pathlib import Path
 
@@ -111,6 +112,7 @@ class Replay:
     progress: Progress
     stays_open: bool = False
     """this is the copy of `backup open`, whose server and files outlive the job"""
+    settings: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def server(self) -> Database:
@@ -247,7 +249,7 @@ class Replay:
     ) -> Iterator[None]:
         include, log = self.copy / INCLUDE_FILE, self._file("postgres.log")
         kept = [line for line in (read_text(include) or "").splitlines() if not line.startswith("recovery_target")]
-        options = {**self._options(), **more}
+        options = {**self._options(), **self.settings, **more}
         # PostgreSQL accepts only one target, so those of postgresql.conf are cleared before it.
         goal = {**{name: "" for name in _TARGETS if name not in target}, **target}
         goal = {"recovery_target_timeline": str(self.plan.timeline), "recovery_target_action": "promote"} | goal
@@ -311,6 +313,8 @@ class Replay:
 
         self.progress.phase("replaying WAL")
         if not wait_until(process, poll, "recovery"):
+            if process.returncode < 0:
+                raise PostgresError(f"the server of the restored copy was killed by signal {-process.returncode}")
             raise PostgresError(f"recovery did not reach {target_in_words(self.plan.target)}: {self._reason()}")
 
     def _is_ready(self) -> bool:

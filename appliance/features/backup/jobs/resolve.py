@@ -3,11 +3,11 @@
 import math
 from pathlib import Path
 
-from appliance.cluster.backup.values import RestorePlan
+from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.features.backup import windows
 from appliance.features.backup.jobs import targets
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
-from appliance.features.backup.jobs.listing import Listed, list_repository
+from appliance.features.backup.jobs.listing import Reader
 from appliance.features.backup.jobs.points import last_point
 from appliance.features.backup.jobs.space import check_space
 from appliance.features.backup.jobs.specs import (
@@ -25,22 +25,22 @@ from appliance.postgres.datadir.swap import check_place
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 
-_LOCATE_LIMIT_S = 45.0
-"""The operator waits for the checks. A longer search of the WAL is left to the restore itself."""
+_LIST_LIMIT_S, _LOCATE_LIMIT_S = 30.0, 45.0
+"""The operator waits for the checks. A longer listing or search of the WAL is left to the restore itself."""
 
 
 def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
     """Check a restore without changing anything."""
     Repository(site).check_version(binaries.major)
     try:
-        listed = list_repository(site, binaries, spec.listing, commit_times=not spec.finds_point)
+        reader = Reader(site, binaries, spec.listing)
         if spec.finds_point:
-            wal = ArchivedWal(Repository(site, spec.listing.stanza), binaries, _LOCATE_LIMIT_S)
-            return Result(point=last_point(wal, listed.history, spec.target))
-        plan = windows.resolve(spec.listing.stanza, spec.target, listed.history, listed.catalog)
-        plan, reached = _located(site, binaries, plan, listed, current=spec.listing.forks is not None)
+            return Result(point=last_point(_wal(reader, binaries, _LOCATE_LIMIT_S), reader.history, spec.target))
+        plan, reached = _located(reader, binaries, spec.target, current=spec.listing.forks is not None)
     except TargetError as error:
         return Result(str(error), "restore.target")
+    if reader.timed_out:
+        reached = f"{reached}; the restore lists the rest of its WAL before it writes a file".removeprefix("; ")
     contents = Repository(site, plan.stanza).contents(plan.backup.label, spec.database or "")
     opened = read_opened(site) if spec.database is not None else None
     if (
@@ -49,7 +49,7 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
         and (spec.moves_copy or stop_lsn(plan) == stop_lsn(opened.plan))
     ):
         return Result("the open copy needs no further space", plan=plan, reached=reached)
-    note = listed.stanza.details[plan.backup.label].notes.get(CONFIG_NOTE, "")
+    note = reader.stanza.details[plan.backup.label].notes.get(CONFIG_NOTE, "")
     try:
         check_place(Path(site.data_dir))
         if spec.database is None:
@@ -67,15 +67,18 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
         return Result(str(error), "restore.space", plan=plan)
 
 
-def _located(
-    site: Site, binaries: Binaries, plan: RestorePlan, listed: Listed, *, current: bool
-) -> tuple[RestorePlan, str]:
+def _wal(reader: Reader, binaries: Binaries, limit_s: float) -> ArchivedWal:
+    wal = ArchivedWal(reader.repository, binaries, limit_s)
+    wal.stanza, wal.index = reader.stanza, reader.index
+    return wal
+
+
+def _located(reader: Reader, binaries: Binaries, target: Target, *, current: bool) -> tuple[RestorePlan, str]:
     """Return the plan with the position of its target, and a description of where it ends."""
+    plan, listed = reader.plan(target, _LIST_LIMIT_S)
     if plan.target.kind == "latest" and current:
         return plan, ""
-    limit_s = math.inf if targets.is_located(plan.target) else _LOCATE_LIMIT_S
-    wal = ArchivedWal(Repository(site, plan.stanza), binaries, limit_s)
-    wal.stanza = listed.stanza
+    wal = _wal(reader, binaries, math.inf if targets.is_located(plan.target) else _LOCATE_LIMIT_S)
     try:
         target = targets.locate(wal, plan, current=current)
     except TimeoutError:

@@ -11,6 +11,7 @@ from appliance.features.backup.jobs.detach import detach
 from appliance.features.backup.jobs.files import located, restore_files
 from appliance.features.backup.jobs.install import STAGED_FILE, remove_copy
 from appliance.features.backup.jobs.proof import prove
+from appliance.features.backup.jobs.resume import read_record, write_record
 from appliance.features.backup.jobs.specs import (
     CreateFirst,
     Result,
@@ -18,7 +19,6 @@ from appliance.features.backup.jobs.specs import (
     Stage,
 )
 from appliance.features.backup.recovery.open_copy import take_open_copy
-from appliance.features.backup.recovery.opened import read_opened
 from appliance.frozen import replace
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.datadir.incarnation import write_incarnation
@@ -37,11 +37,17 @@ def _recover(
     """Restore, replay and prove an unfinished copy for `place`. Return it, its fork, and what it contains."""
     plan = located(site, binaries, spec.plan, progress)
     timeline, delta = (spec.timeline, spec.delta) if isinstance(spec, Stage) else (plan.timeline + 1, False)
-    replay = restore_files(site, binaries, plan, place, progress, delta=delta)
-    with replay.promoted(timeline):
+    replay = restore_files(site, binaries, plan, place, progress, delta=delta, timeline=timeline)
+    record = read_record(place)
+    assert record is not None
+    with replay.restarted() if record.step == "promoted" else replay.promoted(timeline):
+        reached = record.reached or replay.last_commit()
+        if record.restarts and plan.backup.label in reached:  # an earlier attempt may have replayed it
+            reached = "the last commit restored precedes the point at which the restore continued"
+        write_record(place, replace(record, step="promoted", reached=reached))
         notes = prove(replay, allow_damage=spec.allow_damage)
         notes = detach(replay.server) + notes
-    return replay.copy, replay.fork(timeline), "; ".join([replay.last_commit(), *notes])
+    return replay.copy, replay.fork(timeline), "; ".join([reached, *notes])
 
 
 def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Result:
@@ -50,7 +56,8 @@ def stage(site: Site, binaries: Binaries, spec: Stage, progress: Progress) -> Re
     noted = json.loads(read_text(place / STAGED_FILE) or "{}")
     if noted.get("operation") == spec.operation:
         return Result(staged=from_json(Staged, noted["staged"]), reached=noted.get("reached", ""))
-    if not noted or spec.delta or read_opened(site):  # otherwise the files of an earlier restore are reused
+    remove_copy(site.drill_dir)  # of a task that this restore has cancelled
+    if place.exists() and (not noted or spec.delta):  # otherwise the files of an earlier restore are reused
         remove_copy(place)
     copy, fork, reached = take_open_copy(site, binaries, spec, progress) or _recover(
         site, binaries, spec, place, progress

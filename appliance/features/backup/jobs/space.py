@@ -1,7 +1,9 @@
 """Check that the disks have space for a restore."""
 
+import os
 import re
 import shutil
+import stat
 from collections import Counter
 from contextlib import suppress
 from pathlib import Path
@@ -12,8 +14,7 @@ from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import Contents
 from appliance.ha.model.storage import floor_bytes
 from appliance.postgres.config.include import INCLUDE_FILE
-from appliance.postgres.datadir.layout import entries_below
-from appliance.postgres.datadir.swap import location_of, new_copy
+from appliance.postgres.datadir.swap import discarded, is_offered, location_of, new_copy
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
 from appliance.words import size
@@ -24,29 +25,40 @@ _SPARE_FLOORS = 1.5
 """A restore leaves the running server enough space to accept writes."""
 
 
+class NoSpaceError(PostgresError):
+    """A disk has too little space for a restore."""
+
+
 def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: bool, reuses_copy: bool = False) -> str:
-    """Describe the space that a restore needs. Raise PostgresError if a disk has too little."""
+    """Describe the space that a restore needs. Raise NoSpaceError if a disk has too little."""
     data_dir = Path(site.data_dir).resolve()
     places = {oid: _existing(location_of(path)) for oid, path in contents.tablespaces.items()}
     places[""] = _existing(data_dir.parent)
     needs = [(places[oid], count) for oid, count in contents.sizes.items()]
-    wal_bytes = min(plan.end_lsn - plan.backup.start_lsn + 2 * plan.segment_bytes, replay_bytes(data_dir))
+    wal_bytes = min(
+        (plan.target.lsn or plan.end_lsn) - plan.backup.start_lsn + 2 * plan.segment_bytes, replay_bytes(data_dir)
+    )
     needs.append((_existing(Path(site.wal_dir)) if site.wal_dir else places[""], wal_bytes))
     needed, disks = Counter[int](), dict[int, Path]()
     for place, count in needs:
         device = place.stat().st_dev
         needed[device] += count
         disks.setdefault(device, place)
-    copies = [site.restored_dir] + [new_copy(data_dir)] * (not (data_dir / "PG_VERSION").exists())  # of a bootstrap
-    for reused in filter(Path.is_dir, [data_dir] * delta + copies * reuses_copy):
-        for top in (reused, *(link.resolve() for link in reused.glob("pg_tblspc/*"))):
+    # A restore reuses or removes these. The node's own copy may be a running clone, unless a restore has offered it.
+    copies = [site.restored_dir, new_copy(site.restored_dir), discarded(site.restored_dir), new_copy(site.drill_dir)]
+    copies += [new_copy(data_dir)] * (is_offered(data_dir) or not (data_dir / "PG_VERSION").exists())
+    for reused in filter(Path.is_dir, [data_dir, discarded(data_dir)] * delta + copies * reuses_copy):
+        # Other entries of a data directory, such as logs, stay.
+        tops = [reused / "base", *reused.glob("pg_tblspc/*/PG_*")]
+        tops += [reused / name for name in ("global", "pg_xact", "pg_multixact", "pg_commit_ts", "pg_wal")]
+        for top in filter(Path.is_dir, tops):
             needed[top.stat().st_dev] -= _size_bytes(top)
     shown = []
     for device, place in disks.items():
         free_bytes = available_bytes(place)
         shown.append(f"{size(max(0, needed[device]))} in {place}, where {size(free_bytes)} are available")
         if needed[device] > free_bytes:
-            raise PostgresError(f"the restore needs {shown[-1]}; free some space")
+            raise NoSpaceError(f"the restore needs {shown[-1]}; free some space")
     return f"the restore needs {'; '.join(shown)}"
 
 
@@ -72,7 +84,14 @@ def _existing(path: Path) -> Path:
 
 
 def _size_bytes(directory: Path) -> int:
-    try:
-        return sum(entry.stat(follow_symlinks=False).st_size for entry in entries_below(directory))
-    except FileNotFoundError:  # the running server removed a file
-        return _size_bytes(directory) if directory.exists() else 0
+    """Add up the files in one pass. A running server may remove some meanwhile."""
+    total = 0
+    with suppress(FileNotFoundError, PermissionError), os.scandir(directory) as entries:
+        for entry in entries:
+            with suppress(FileNotFoundError):
+                found = entry.stat(follow_symlinks=False)
+                # A database that a copy leaves out has files without blocks.
+                total += (
+                    _size_bytes(Path(entry)) if stat.S_ISDIR(found.st_mode) else found.st_size * bool(found.st_blocks)
+                )
+    return total

@@ -105,6 +105,10 @@ class Listing:
     known: Catalog | None = None
     highest_timeline: int = 0
     """that this site has assigned, if another site may write to the stanza"""
+    turn: int | None = None
+    """selects the part of `known` that is listed again; None for all of it"""
+    damaged: tuple[str, ...] | None = None
+    """the names with known damage; None to list the files of every backup again"""
 
 
 @frozen
@@ -206,6 +210,9 @@ class Install:
 @frozen
 class CleanUp:
     """Remove what restores and drills have left beside the data directory."""
+
+    open_copy: bool = False
+    """remove the copy of `backup open` instead"""
 
 
 @frozen

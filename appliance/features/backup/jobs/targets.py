@@ -4,6 +4,8 @@ PostgreSQL stops for a time only at the next commit, after it has replayed what 
 half of DROP DATABASE. So a time becomes the position of the last record that is known to precede it.
 """
 
+from array import array
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -144,7 +146,7 @@ def _branches(own: _Span) -> Iterator[_Span]:
     size = own.history.segment_bytes
     for history, segments in own.wal.timelines.items():
         start_lsn = _divergence(own.history, history)
-        if start_lsn is not None and (beyond := [segment for segment in segments if segment >= start_lsn // size]):
+        if start_lsn is not None and (beyond := segments[bisect_left(segments, start_lsn // size) :]):
             yield _Span(own.wal, history, beyond, start_lsn)
 
 
@@ -161,9 +163,12 @@ def _name(own: _Span, plan: RestorePlan) -> int:
     """Search all WAL since the oldest backup, or since the one that the operator named."""
     target, wal, size = plan.target, own.wal, plan.segment_bytes
     start_lsn = own.start_lsn if target.backup else min(backup.stop_lsn for backup in wal.stanza.backups)
-    stored = ((history.timeline, segment) for history, segments in wal.timelines.items() for segment in segments)
-    ours = sorted(n for timeline, n in stored if own.history.timeline_of(n) == timeline and n >= start_lsn // size)
-    ours = sorted({*ours, *range(own.start_lsn // size, max(ours, default=0))})  # a later gap may hide the name
+    ours = array("Q")
+    for history, stored in sorted(wal.timelines.items(), key=lambda each: each[0].timeline):
+        counted = own.history.segments_of(history.timeline, range(start_lsn // size, stored[-1] + 1))
+        ours.extend(stored[bisect_left(stored, counted.start) : bisect_left(stored, counted.stop)])
+    later = range(own.start_lsn // size, max(ours, default=-1) + 1)  # a gap there may hide the name
+    ours[bisect_left(ours, later.start) :] = array("Q", later)
     points: dict[tuple[int, int], tuple[History, int]] = {}
     try:
         for span in (replace(own, segments=ours, start_lsn=start_lsn), *(() if target.timeline else _branches(own))):

@@ -5,7 +5,7 @@ import time
 
 from appliance.cluster.lsn import format_lsn
 from appliance.features.backup import windows
-from appliance.features.backup.jobs.listing import list_repository
+from appliance.features.backup.jobs.listing import Reader
 from appliance.features.backup.jobs.specs import Result, Site, Verify
 from appliance.features.backup.soundness import damage_in_words
 from appliance.postgres.jobs.progress import Progress
@@ -20,7 +20,7 @@ def verify(site: Site, binaries: Binaries, spec: Verify, progress: Progress) -> 
     """Raise PostgresError for any damage or gap, even if a newer backup is sound."""
     began_s = time.monotonic()
     progress.phase("verifying the repository")
-    found = list_repository(site, binaries, spec.listing, verify_s=math.inf).catalog
+    found = Reader(site, binaries, spec.listing, progress, verify_s=math.inf).catalog().catalog
     faults = [damage_in_words(each) for each in found.damage]
     faults += (f"WAL from {format_lsn(gap.start_lsn)} to {format_lsn(gap.end_lsn)} is missing" for gap in found.gaps)
     usable = {each.name for each in found.damage} | {backup.label for backup in found.restorable}

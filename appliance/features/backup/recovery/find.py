@@ -10,7 +10,7 @@ from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
-from appliance.features.backup.jobs.listing import Listed, list_repository
+from appliance.features.backup.jobs.listing import Listed, Reader
 from appliance.features.backup.jobs.specs import Find, Result, Site
 from appliance.features.backup.jobs.targets import segment_at
 from appliance.features.backup.recovery.names import Names, Relation
@@ -34,7 +34,7 @@ _RELATION = """
 
 def find(site: Site, binaries: Binaries, spec: Find, progress: Progress) -> Result:
     progress.phase("reading the repository")
-    repository, listed = Repository(site, spec.listing.stanza), list_repository(site, binaries, spec.listing)
+    repository, listed = Repository(site, spec.listing.stanza), Reader(site, binaries, spec.listing, progress).catalog()
     since_s, until_s = spec.selection.since_s, spec.selection.until_s or math.inf
     windows = [w for w in listed.catalog.windows if since_s <= w.end_s and w.start_s <= until_s]
     if not windows:

@@ -8,7 +8,7 @@ from appliance.cluster.backup.commands import DiscardArtifacts
 from appliance.cluster.backup.values import Artifact
 from appliance.cluster.records import Operation, OperationKind, Order
 from appliance.features.backup.jobs.space import available_bytes
-from appliance.features.backup.jobs.specs import Site
+from appliance.features.backup.jobs.specs import CleanUp, Site
 from appliance.features.backup.recovery import opened
 from appliance.features.backup.recovery.outputs import new_output_dir
 from appliance.features.backup.recovery.staging import drop_staging
@@ -26,6 +26,7 @@ from appliance.status.snapshot import NodeSnapshot
 from appliance.words import size
 
 LOW_SPACE = "the disk is nearly full"
+_REMOVAL_LIMIT_S = 500.0
 _USE_THE_COPY = frozenset({OperationKind.OPEN, OperationKind.EXTRACT, OperationKind.RESTORE})
 
 
@@ -45,7 +46,10 @@ def tidy(context: Context, shown: NodeSnapshot, own: Operation | None) -> None:
         else:
             context.propose(DiscardArtifacts(each.operation, each.kind, Order("", reason, wall_time())))
     if not in_use and site.open_work_dir.exists() and all((a.kind, a.member) != ("copy", shown.node) for a in kept):
-        opened.remove(site)
+        try:
+            context.query(CleanUp(open_copy=True), _REMOVAL_LIMIT_S)  # its many files would keep this process busy
+        except (PostgresError, OSError):  # no job starts on a full disk
+            opened.remove(site)
         shutil.rmtree(site.open_work_dir, ignore_errors=True)
     if shown.seen.contact_s is not None and site.outputs_dir.exists():
         names = [each.operation for each in kept if each.member == shown.node] + ([own.id] if own else [])

@@ -14,6 +14,7 @@ from appliance.features.backup.jobs import targets
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
 from appliance.features.backup.jobs.detach import detach
 from appliance.features.backup.jobs.files import located, restore_files
+from appliance.features.backup.jobs.install import remove_copy
 from appliance.features.backup.jobs.proof import needs_other_databases, prove
 from appliance.features.backup.jobs.replay import NoHotStandbyError, Replay
 from appliance.features.backup.jobs.specs import Open, Result, Site, Stage
@@ -137,6 +138,7 @@ def take_open_copy(
     with replay.restarted() if found.timeline else replay.promoted(spec.timeline):
         notes = detach(replay.server)
     fork = replay.fork(spec.timeline)
+    remove_copy(site.restored_dir)
     beside(site.open_dir, "outside").rename(beside(site.restored_dir, "outside"))
     return (
         replay.copy.rename(new_copy(site.restored_dir)),

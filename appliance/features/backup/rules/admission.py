@@ -157,7 +157,7 @@ def _drill_command(request: DrillRequest, context: RequestContext) -> BeginTask:
 def _task_checks(request: Any, context: RequestContext) -> tuple[Check, ...]:
     """Check an expiry, a verification or the change of a pin."""
     member = expiry_member(context.state, context.reports)
-    work = "verify the repository before it removes a backup" if request.kind == "expire" else "read the repository"
+    work = "verify a remaining backup before it removes one" if request.kind == "expire" else "read the repository"
     where = f"will {work}" if member else "no data member is reporting"
     return (
         enabled_check(context, second=request.second),

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from appliance.cluster.backup.commands import BackupCommand
+from appliance.cluster.backup.commands import BackupCommand, NoteAssessedCatalog
 from appliance.cluster.backup.values import SECOND_SUFFIX, Catalog
 from appliance.cluster.commands import stamped
 from appliance.cluster.json_values import from_json
@@ -72,11 +72,13 @@ class Context:
         return found
 
     def query(self, spec: specs.Spec, limit_s: float) -> Result:
-        """Run a short job and wait for it. Raises PostgresError."""
+        """Run a short job and wait for it. A listing has `limit_s` for each step. Raises PostgresError."""
         name, until_s = f"query-{secrets.token_hex(4)}", time.monotonic() + limit_s
-        job = self.start(name, spec)
+        job, done_bytes = self.start(name, spec), None
         try:
             while (seen := job.look()).running:
+                if isinstance(spec, specs.ListRepository) and seen.done_bytes != done_bytes:
+                    done_bytes, until_s = seen.done_bytes, time.monotonic() + limit_s
                 if time.monotonic() > until_s:
                     raise PostgresError(f"the repository did not respond within {limit_s:g} s")
                 time.sleep(_POLL_S if seen.seconds < 2 else 10 * _POLL_S)
@@ -132,11 +134,16 @@ def listing_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Listin
         forks = (switch.switch_lsn for switch in switches if switch.timeline >= catalog.timeline)
         listed_lsn = min([catalog.archived_lsn, *forks]) if catalog.timeline >= state.backups.restored_timeline else 0
         settled_lsn = max([listed_lsn, *(gap.end_lsn for gap in catalog.gaps)])
+    known, checks = state.backups.catalog, (state.backups.last_verify, state.backups.last_drill)
+    trusted = known is not None and not any(each and not each.ok and each.ended_s > known.listed_s for each in checks)
+    assessed = state.format >= NoteAssessedCatalog.since_format
     return Listing(
         stanza=state.backups.stanza,
         timeline=current,
         forks=tuple(Position(switch.timeline, switch.switch_lsn) for switch in switches),
         settled_lsn=settled_lsn,
-        known=state.backups.catalog,
+        known=known,
+        turn=state.backups.version if trusted else None,
+        damaged=tuple(each.name for each in state.backups.damage) if assessed else None,
         highest_timeline=state.highest_timeline if state.backups.shared or state.site is not None else 0,
     )

@@ -1,6 +1,5 @@
 """Run this member's part of a backup, a drill or a restore as a job beside the control loop, and report the result."""
 
-import time
 from dataclasses import dataclass
 from functools import partial
 
@@ -8,7 +7,7 @@ from appliance.cluster.backup.commands import BackupCommand, EndTask, KeepArtifa
 from appliance.cluster.backup.values import SECOND_SUFFIX, Artifact, Attempt
 from appliance.cluster.integrity.copies import is_damaged_everywhere
 from appliance.cluster.records import RECOVERY_TASKS, Operation, OperationKind, Phase
-from appliance.features.backup.errors import for_second
+from appliance.features.backup.errors import KILLED, for_second
 from appliance.features.backup.host import prepare
 from appliance.features.backup.jobs import specs
 from appliance.features.backup.jobs.space import available_bytes, spare_bytes
@@ -24,6 +23,7 @@ from appliance.ha.model.observation import JobSeen
 from appliance.node.runtime.clock import boottime_s, wall_s
 from appliance.node.runtime.local_state import new_incarnation
 from appliance.postgres.datadir.layout import storage_links
+from appliance.postgres.datadir.swap import is_offered, new_copy
 from appliance.postgres.jobs.runner import Job
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import NodeSnapshot
@@ -32,6 +32,7 @@ _JOB = "task"
 _SERVER_LIMIT_S = 8.0
 _TRANSFER_LIMIT_S = 86400.0
 _COPY_KEPT_S = 3600.0
+_RESTARTS = 3
 _GRACE_S = 3.0
 """A backup fails when its primary stops. If that shows within this time, the next primary takes it again."""
 
@@ -49,6 +50,7 @@ class _Run:
     fetch_problem: str | None = None
     """None until the transfer has ended"""
     abandoned: bool = False
+    restarts: int = 0
     outcome: BackupCommand | None = None
     report_s: float = 0.0
     """when the outcome is proposed"""
@@ -67,6 +69,8 @@ class TaskRunner:
         self._adopted = Job.adopt(context.config.backup_dir / _JOB)
         self._leftovers = True
         """a restored copy may lie beside the data directory"""
+        self._restored_s = boottime_s()
+        """when a restore last ran here, or the node started"""
         self.progress: JobSeen | None = None
 
     @property
@@ -119,12 +123,13 @@ class TaskRunner:
         return run
 
     def _keeps_copy(self, shown: NodeSnapshot) -> bool:
-        """Return whether a restore has failed after its copy was finished. The next restore reuses the files."""
+        """Return whether a restore has failed, and left a copy with which the next one continues."""
         place, restores = self._context.site.restored_dir, OperationKind.RESTORE
+        place = new_copy(place) if is_offered(place) else place
         last = next((each for each in reversed(shown.state.operations) if each.kind is restores), None)
         if last is None or last.task is None or last.task.delta or not place.exists():
             return False
-        recent = abs(time.time() - place.stat().st_ctime) < _COPY_KEPT_S
+        recent = boottime_s() - self._restored_s < _COPY_KEPT_S
         has_space = all(map(available_bytes, (place, *storage_links(place))))
         return (last.phase, last.target) == (Phase.FAILED, shown.node) and recent and has_space
 
@@ -186,6 +191,32 @@ class TaskRunner:
                 run.job = self._context.start(_JOB, _recovery_spec(self._context.shown, operation))
             run.fetching = False
 
+    def _watch_copy(self, run: _Run, operation: Operation, job: Job) -> None:
+        """End a drill or a restore that fills the server's disk: replay can add more than its check foresees."""
+        restores = operation.kind is OperationKind.RESTORE
+        if not restores and operation.kind is not OperationKind.DRILL:
+            return
+        site, seen = self._context.site, job.look()
+        copy = new_copy(site.restored_dir if restores else site.drill_dir)
+        self._restored_s = boottime_s() if restores else self._restored_s
+        beside_server = seen.running and self._context.shown.seen.postmaster is not None and copy.exists()
+        if beside_server and seen.done_bytes and not all(map(available_bytes, (copy, *storage_links(copy)))):
+            job.kill()
+            run.job = None
+            self._fail(run, f"{keeper.LOW_SPACE}; free some space", seen.seconds)
+
+    def _restarts(self, run: _Run, error: str) -> bool:
+        """Continue a restore of which a process was killed, for example for lack of memory."""
+        assert run.operation is not None
+        if run.operation.kind is not OperationKind.RESTORE:
+            return False
+        Job.kill_leftovers(self._context.config.backup_dir / _JOB)
+        if run.restarts >= _RESTARTS or not KILLED.search(error):
+            return False
+        self._run = self._start(self._context.shown, run.operation, run.key)
+        self._run.restarts = run.restarts + 1
+        return True
+
     def _fetch(self, run: _Run, dump: Artifact) -> None:
         problem = "the transfer of the dump failed"
         try:
@@ -199,6 +230,8 @@ class TaskRunner:
     def _watch(self, run: _Run) -> None:
         if run.operation is not None and run.operation.kind in RECOVERY_TASKS:
             self._watch_recovery(run, run.operation)
+        elif run.operation is not None and run.job is not None:
+            self._watch_copy(run, run.operation, run.job)
         if run.job is not None:
             seen = run.job.look()
             if seen.running:
@@ -222,7 +255,7 @@ class TaskRunner:
                 run.outcome = _kept(self._context.shown, run.operation, self._context.result(_JOB))
             elif seen.ok:
                 run.outcome = _succeeded(run.operation, self._context.result(_JOB), self._context.shown.state.format)
-            else:
+            elif not self._restarts(run, seen.error or ""):
                 self._fail(run, seen.error or "no reason was given", seen.seconds)
         joint = self._context.shown.state.joint
         waits = isinstance(run.outcome, RestoreStaged) and joint and not joint.ended and joint.standing.waiting
