@@ -330,7 +330,8 @@ class Local:
     def replaced_kept_s(self):
         """A clone keeps nothing of what it replaces."""
 
-    def clone(self, state, source, *, keep_present, loss, usable):
+    def clone(self, state, source, *, keep_present, loss, usable, in_place):
+        assert not in_place, "the simulated disks have space for every copy"
         self._begin("clone", source)
 
     def rewind(self, state, source, timeline):

@@ -8,7 +8,7 @@ from appliance.cluster.lsn import format_lsn
 from appliance.features.backup import windows
 from appliance.features.backup.jobs.damage import noting_damage
 from appliance.features.backup.jobs.files import restore_files
-from appliance.features.backup.jobs.listing import list_repository
+from appliance.features.backup.jobs.listing import Reader
 from appliance.features.backup.jobs.specs import CreateStandby, Result, Site
 from appliance.frozen import replace
 from appliance.postgres.datadir import host_files
@@ -54,7 +54,7 @@ def _up_to_slot(site: Site, binaries: Binaries, spec: CreateStandby, label: str,
     end_lsn = 0
     stall = Stall(measure=lambda: end_lsn)
     while True:
-        listed = list_repository(site, binaries, spec.listing, commit_times=False)
+        listed = Reader(site, binaries, spec.listing).from_backup(Target(backup=label))
         end_lsn = max((window.end_lsn for window in listed.catalog.windows), default=0)
         target = Target("lsn", lsn=end_lsn, backup=label)
         plan = windows.resolve(spec.listing.stanza, target, listed.history, listed.catalog)
