@@ -27,6 +27,12 @@ class TargetError(ValueError):
     """The target cannot be restored. The message names the cause."""
 
 
+class GapError(TargetError):
+    def __init__(self, message: str, lsn: int) -> None:
+        super().__init__(message)
+        self.lsn = lsn
+
+
 @frozen
 class History:
     timeline: int
@@ -184,9 +190,10 @@ def _window(target: Target, found: Catalog) -> Window:
         asked = format_lsn(target.lsn)
     elif target.kind == "latest" and (written_lsn > last.end_lsn or found.open_gap is not None):
         end = format_lsn(last.end_lsn)
-        raise TargetError(
+        raise GapError(
             f"the WAL archive has a gap at {end}, so later commits cannot be restored; take a new backup, or restore"
-            f" up to the gap with --to-lsn {end} --timeline {found.timeline}"
+            f" up to the gap with --to-lsn {end} --timeline {found.timeline}",
+            last.end_lsn,
         )
     else:
         return last

@@ -13,6 +13,7 @@ import pytest
 
 from appliance.cluster.backup.values import SECOND_SUFFIX, Catalog, Target
 from appliance.features.backup.host import prepare, site_of
+from appliance.features.backup.jobs import resolve, specs
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.runtime.mirror import Mirror
 from appliance.guard.linux import PR_SET_CHILD_SUBREAPER, libc
@@ -198,3 +199,22 @@ def test_the_second_repository_gets_several_segments_at_once_also_from_the_first
     mirror.push_new()
     assert not mirror.alerts
     assert stored(root / "second") >= set(names)
+
+
+@pytest.mark.slow
+def test_latest_of_another_cluster_passes_only_a_hole_that_closes(archiving, root, monkeypatch):
+    archiving.back_up()
+    names = [archiving.switch() for _ in range(4)]
+    archiving.drain()
+    late, later = (next((root / "first").rglob(f"{name}-*")) for name in names[1::2])
+    away = late.rename(root / "away")
+    later.unlink()
+    monkeypatch.chdir(root)
+
+    def resolved(meanwhile):
+        monkeypatch.setattr(resolve, "time", SimpleNamespace(sleep=meanwhile))
+        spec = specs.Resolve(specs.Listing(STANZA), Target(), False)
+        return resolve.resolve(archiving.site, archiving.server.binaries, spec)
+
+    assert "has a gap" in resolved(lambda _: None).message
+    assert resolved(lambda _: away.rename(late)).plan.end_lsn == segment_start(names[3], SIZE)

@@ -1,6 +1,7 @@
 """The job that plans and checks a restore. The operator waits for it, so it imports no SQL client."""
 
 import math
+import time
 from pathlib import Path
 
 from appliance.cluster.backup.values import RestorePlan, Target
@@ -18,7 +19,7 @@ from appliance.features.backup.jobs.specs import (
 from appliance.features.backup.recovery.opened import read_opened, stop_lsn
 from appliance.features.backup.repository import Repository
 from appliance.features.backup.stored_config import CONFIG_NOTE
-from appliance.features.backup.windows import TargetError
+from appliance.features.backup.windows import GapError, TargetError
 from appliance.frozen import replace
 from appliance.postgres.datadir.layout import check_replaceable
 from appliance.postgres.datadir.swap import check_place
@@ -27,6 +28,8 @@ from appliance.postgres.util.errors import PostgresError
 
 _LIST_LIMIT_S, _LOCATE_LIMIT_S = 30.0, 45.0
 """The operator waits for the checks. A longer listing or search of the WAL is left to the restore itself."""
+_ARRIVAL_S = 5.0
+"""Another cluster may be pushing segments out of order. A hole that closes within this time was no gap."""
 
 
 def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
@@ -36,7 +39,17 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
         reader = Reader(site, binaries, spec.listing)
         if spec.finds_point:
             return Result(point=last_point(_wal(reader, binaries, _LOCATE_LIMIT_S), reader.history, spec.target))
-        plan, reached = _located(reader, binaries, spec.target, current=spec.listing.forks is not None)
+        current = spec.listing.forks is not None
+        try:
+            plan, reached = _located(reader, binaries, spec.target, current=current)
+        except GapError as gap:
+            if current:
+                raise
+            time.sleep(_ARRIVAL_S)
+            reader = Reader(site, binaries, replace(spec.listing, settled_lsn=gap.lsn))
+            plan, reached = _located(reader, binaries, spec.target, current=current)
+            if plan.end_lsn <= gap.lsn:
+                raise
     except TargetError as error:
         return Result(str(error), "restore.target")
     if reader.timed_out:

@@ -48,6 +48,7 @@ def test_r18_a_hole_is_a_gap_only_once_no_primary_will_fill_it():
 def test_r19_a_backlog_refuses_only_a_restore_that_needs_it(monkeypatch, code, target, accepted):
     monkeypatch.setattr(examine, "_flushed", lambda *_: Check(code, "pg1", False, "it is behind"))
     monkeypatch.setattr(examine, "_resolved", lambda *_: ("pg2", BackupAnswer(plan=PLAN), []))
+    monkeypatch.setattr(examine, "ways_back", lambda *_, **__: ())
     _, checks = examine.examine(RestoreRequest(target=target), shown(), None)
     assert all(check.ok for check in checks) is accepted
 
