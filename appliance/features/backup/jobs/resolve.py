@@ -39,17 +39,7 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
         reader = Reader(site, binaries, spec.listing)
         if spec.finds_point:
             return Result(point=last_point(_wal(reader, binaries, _LOCATE_LIMIT_S), reader.history, spec.target))
-        current = spec.listing.forks is not None
-        try:
-            plan, reached = _located(reader, binaries, spec.target, current=current)
-        except GapError as gap:
-            if current:
-                raise
-            time.sleep(_ARRIVAL_S)
-            reader = Reader(site, binaries, replace(spec.listing, settled_lsn=gap.lsn))
-            plan, reached = _located(reader, binaries, spec.target, current=current)
-            if plan.end_lsn <= gap.lsn:
-                raise
+        reader, plan, reached = _planned(reader, site, binaries, spec)
     except TargetError as error:
         return Result(str(error), "restore.target")
     if reader.timed_out:
@@ -78,6 +68,21 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
         )
     except PostgresError as error:
         return Result(str(error), "restore.space", plan=plan)
+
+
+def _planned(reader: Reader, site: Site, binaries: Binaries, spec: Resolve) -> tuple[Reader, RestorePlan, str]:
+    current = spec.listing.forks is not None
+    try:
+        plan, reached = _located(reader, binaries, spec.target, current=current)
+    except GapError as gap:
+        if current:
+            raise
+        time.sleep(_ARRIVAL_S)
+        reader = Reader(site, binaries, replace(spec.listing, settled_lsn=gap.lsn))
+        plan, reached = _located(reader, binaries, spec.target, current=current)
+        if plan.end_lsn <= gap.lsn:
+            raise
+    return reader, plan, reached
 
 
 def _wal(reader: Reader, binaries: Binaries, limit_s: float) -> ArchivedWal:
