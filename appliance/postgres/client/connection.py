@@ -4,7 +4,8 @@ import re
 import select
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from typing import Self
 
 from psycopg import pq
@@ -19,6 +20,7 @@ Deadline = float | Stall
 """A time of the monotonic clock, or the end of progress."""
 _ALL_TAKEN = re.compile("too many clients already|connection slots are reserved")
 _PLACE = re.compile(r"\$([1-9])")
+_reused = ContextVar[dict[str, "SqlConnection"] | None]("reused", default=None)
 _WAL_HEADER_BYTES = 25
 """https://www.postgresql.org/docs/current/protocol-replication.html#PROTOCOL-REPLICATION-XLOGDATA"""
 
@@ -32,9 +34,25 @@ def lacks_connection(error: PostgresError) -> bool:
     return bool(_ALL_TAKEN.search(text) or translated)
 
 
+@contextmanager
+def reusing_connections() -> Iterator[None]:
+    """Make `ask` log in only once in this thread. Enclose no long pause: the server may end an idle session."""
+    token = _reused.set(wires := dict[str, SqlConnection]())
+    try:
+        yield
+    finally:
+        _reused.reset(token)
+        for wire in wires.values():
+            wire.close()
+
+
 def ask(conninfo: str, sql: str, *, limit_s: float) -> list[Row]:
     """Run one query on a new connection."""
     until_s = time.monotonic() + limit_s
+    if (wires := _reused.get()) is not None:
+        if conninfo not in wires or wires[conninfo].closed:
+            wires[conninfo] = SqlConnection.connect_with_reserve(conninfo, until_s)
+        return wires[conninfo].ask(sql, (), until_s)
     wire = SqlConnection.connect_with_reserve(conninfo, until_s)
     try:
         return wire.ask(sql, (), until_s)

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn, parse_lsn
-from appliance.postgres.client.connection import ask
+from appliance.postgres.client.connection import ask, reusing_connections
 from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.settings import CONTROLLED, STANDBY_SIGNAL, directory_options, write_standby_signal
 from appliance.postgres.datadir.control import ControlData, ControlState, read_control
@@ -85,10 +85,11 @@ def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = la
         if control.state is not ControlState.SHUT_DOWN_IN_RECOVERY:
             raise PostgresError(f"{data_dir} is {control.state} after its recovery as a standby")
     progress.phase("waiting for the source's checkpoint")
-    timeline = _await_checkpoint(spec)
-    source = read_source(spec.source_database)
-    _check_tablespaces(source, data_dir, spec.binaries.major)
-    lineage = Lineage(without_empty(_source_history(spec, timeline)), timeline, control.wal_segment_bytes)
+    with reusing_connections():
+        timeline = _await_checkpoint(spec)
+        source = read_source(spec.source_database)
+        _check_tablespaces(source, data_dir, spec.binaries.major)
+        lineage = Lineage(without_empty(_source_history(spec, timeline)), timeline, control.wal_segment_bytes)
     if control.cleanly_shut_down:
         diverges: bool | None = not (_lacks_checkpoint(spec, control) and _is_ancestor(control, lineage))
     else:
@@ -130,14 +131,15 @@ def _discard_diverged(
     spec: Rewind, control: ControlData, source: Source, lineage: Lineage, progress: Progress, *, end_is_known: bool
 ) -> None:
     data_dir = spec.data_dir.resolve()
-    source_lsn = parse_lsn(ask(spec.source_database, SOURCE_LSN, limit_s=_ASK_LIMIT_S)[0][0] or "")
-    check_space(
-        spec.source_database,
-        data_dir,
-        2 * control.wal_segment_bytes,
-        lambda name: is_segment(name) and not lineage.used_bytes(name, source_lsn),
-    )
-    check_readable(spec.source_database)
+    with reusing_connections():
+        source_lsn = parse_lsn(ask(spec.source_database, SOURCE_LSN, limit_s=_ASK_LIMIT_S)[0][0] or "")
+        check_readable(spec.source_database)
+        check_space(
+            spec.source_database,
+            data_dir,
+            2 * control.wal_segment_bytes,
+            lambda name: is_segment(name) and not lineage.used_bytes(name, source_lsn),
+        )
     progress.phase("keeping diverged WAL")
     kept = _keep_wal(data_dir, control, lineage)
     if kept.report:

@@ -4,14 +4,12 @@ import shutil
 import time
 from collections import Counter
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 
-from appliance.postgres.client.connection import SqlConnection
+from appliance.postgres.client.connection import ask
 from appliance.postgres.datadir.layout import size_below
 from appliance.postgres.util.errors import PostgresError, RewindError
 
-_ASK_LIMIT_S = 10.0
 _ESTIMATE_LIMIT_S = 120.0
 """After this, the rewind goes on without an estimate."""
 _SIZES = """
@@ -46,9 +44,6 @@ def check_space(conninfo: str, data_dir: Path, spare_bytes: int, is_recycled: Ca
 
 def _source_sizes(conninfo: str) -> dict[str, int]:
     try:
-        with closing(SqlConnection.connect_with_reserve(conninfo, time.monotonic() + _ASK_LIMIT_S)) as wire:
-            return {
-                str(name): int(size or 0) for name, size in wire.ask(_SIZES, (), time.monotonic() + _ESTIMATE_LIMIT_S)
-            }
+        return {str(name): int(size or 0) for name, size in ask(conninfo, _SIZES, limit_s=_ESTIMATE_LIMIT_S)}
     except PostgresError:  # the source of a standby cluster may not grant pg_monitor
         return {}

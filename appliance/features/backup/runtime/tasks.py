@@ -1,5 +1,6 @@
 """Run this member's part of a backup, a drill or a restore as a job beside the control loop, and report the result."""
 
+import zlib
 from dataclasses import dataclass
 from functools import partial
 
@@ -83,7 +84,7 @@ class TaskRunner:
         if (job := self._adopted) is not None:
             if shown.seen.contact_s is None or not self._context.is_current(shown):
                 return  # the log may not have been replayed up to the job's operation yet
-            self._run, self._adopted = _Run(job.label, operation, job), None
+            self._run, self._adopted = _Run(key if job.label == self._label(key) else job.label, operation, job), None
         run = self._run
         if run is not None and run.key != key:
             run.abandoned = True
@@ -104,6 +105,12 @@ class TaskRunner:
         if self._context.is_current(shown):
             keeper.tidy(self._context, shown, operation)
 
+    def _label(self, key: tuple[object, ...]) -> tuple[object, ...]:
+        """A job is not adopted after node.yml has got another repository or data directory."""
+        config = self._context.config
+        places = config.backup and (config.backup.repository, config.backup.second), config.postgresql.data_dir
+        return *key, zlib.crc32(ascii(places).encode())
+
     def _start(self, shown: NodeSnapshot, operation: Operation, key: tuple[object, ...]) -> _Run:
         run = _Run(key, operation)
         try:
@@ -117,7 +124,7 @@ class TaskRunner:
                 run.job = self._context.start(_JOB, _recovery_spec(shown, operation))
             else:
                 run.job = self._context.start(_JOB, self._spec(of_repository(shown, second=second), operation))
-                run.job.make_adoptable(*key)
+                run.job.make_adoptable(*self._label(key))
         except (PostgresError, OSError) as error:
             self._fail(run, str(error), 0.0)
         return run
