@@ -6,7 +6,8 @@ stops early, the partial file hides WAL that was flushed and may have been ackno
 and a promotion fails because the last record is missing.
 """
 
-from collections import defaultdict
+import os
+from collections import Counter, defaultdict
 from pathlib import Path
 
 from appliance.postgres.util.files import sync_directory
@@ -22,9 +23,11 @@ def remove_shadows(wal_dir: Path) -> tuple[str, ...]:
     detected.
     """
     places: dict[str, list[int]] = defaultdict(list)
-    for path in wal_dir.iterdir():
-        if is_segment(path.name):
-            places[path.name[8:]].append(int(path.name[:8], 16))
+    names = os.listdir(wal_dir)
+    counts = Counter(name[8:] for name in names)
+    for name in names:
+        if counts[name[8:]] > 1 and is_segment(name):
+            places[name[8:]].append(int(name[:8], 16))
     removed = [name for place, timelines in places.items() for name in _shadows(wal_dir, place, sorted(timelines))]
     for name in removed:
         (wal_dir / name).unlink()

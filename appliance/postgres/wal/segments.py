@@ -1,8 +1,9 @@
 """List WAL segments and find the timeline on which the WAL ends, which PostgreSQL 15 does not report for a standby."""
 
+import os
 import re
 from bisect import bisect_left
-from collections import defaultdict
+from collections.abc import Callable
 from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn
@@ -86,7 +87,7 @@ def highest_timeline(wal_dir: Path) -> int:
 
 def segment_numbers(wal_dir: Path, segment_bytes: int) -> set[int]:
     """Return the segment numbers of all timelines: recovery and walsenders use any timeline in their history."""
-    return {segment_number(path.name, segment_bytes) for path in wal_dir.iterdir() if is_segment(path.name)}
+    return {segment_number(name, segment_bytes) for name in os.listdir(wal_dir) if is_segment(name)}
 
 
 def segment_number(name: str, segment_bytes: int) -> int:
@@ -121,9 +122,9 @@ def end_of_wal(wal_dir: Path, begin_lsn: int, segment_bytes: int) -> int:
     The result is rounded up to a whole page. If that segment is missing, return its start.
     """
     files, number = _by_number(wal_dir, segment_bytes), begin_lsn // segment_bytes
-    while any(_pages(path, (number + 1) * segment_bytes + 1) for path in files[number + 1]):
+    while any(_pages(path, (number + 1) * segment_bytes + 1) for path in files(number + 1)):
         number += 1
-    return max((_end(path) for path in files[number]), default=0) or number * segment_bytes
+    return max((_end(path) for path in files(number)), default=0) or number * segment_bytes
 
 
 def last_segment(wal_dir: Path, first: int, segment_bytes: int) -> int:
@@ -131,17 +132,17 @@ def last_segment(wal_dir: Path, first: int, segment_bytes: int) -> int:
     files = _by_number(wal_dir, segment_bytes)
 
     def is_unused(number: int) -> bool:
-        return not any(_pages(path, number * segment_bytes + 1) for path in files[number])
+        return not any(_pages(path, number * segment_bytes + 1) for path in files(number))
 
-    return first + bisect_left(range(first + 1, max(files, default=0) + 1), True, key=is_unused)
+    span = 1
+    while not is_unused(first + span):
+        span *= 2
+    return first + bisect_left(range(first + 1, first + span), True, key=is_unused)
 
 
-def _by_number(wal_dir: Path, segment_bytes: int) -> defaultdict[int, list[Path]]:
-    files = defaultdict[int, list[Path]](list)
-    for path in wal_dir.iterdir():
-        if is_segment(path.name):
-            files[segment_number(path.name, segment_bytes)].append(path)
-    return files
+def _by_number(wal_dir: Path, segment_bytes: int) -> Callable[[int], list[Path]]:
+    ending = WalFiles(wal_dir).ending
+    return lambda n: [wal_dir / name for name in ending(segment_name(0, n * segment_bytes + 1, segment_bytes)[8:])]
 
 
 def _end(path: Path) -> int:

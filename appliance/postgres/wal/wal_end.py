@@ -4,6 +4,7 @@ Positions are those that PostgreSQL reports as replayed: the aligned end of a re
 WAL switch. Layouts are in access/xlog_internal.h and access/xlogrecord.h.
 """
 
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -51,7 +52,7 @@ def last_record_end(wal_dir: Path, timeline: int, after_lsn: int, limit_lsn: int
 
 def last_record(wal_dir: Path, after_lsn: int, limit_lsn: int, segment_bytes: int) -> Position | None:
     """Return the last record's end in the newest timeline's files, or None. Checksums are not verified."""
-    newest = max((int(path.name[:8], 16) for path in wal_dir.iterdir() if is_segment(path.name)), default=0)
+    newest = int(max(filter(is_segment, os.listdir(wal_dir)), default="0")[:8], 16)
     lsn = last_record_end(wal_dir, newest, after_lsn, limit_lsn, segment_bytes)
     return Position(newest, lsn) if lsn and timeline_at(wal_dir, lsn, segment_bytes) == newest else None
 

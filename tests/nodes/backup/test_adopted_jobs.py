@@ -18,7 +18,7 @@ def jobs(node, directory):
 
 def await_job(cluster, node, directory):
     cluster.wait_until(
-        lambda: list(node.directory.glob(f"*/{directory}/process.json")) and jobs(node, directory),
+        lambda: (node.directory / directory / "process.json").exists() and jobs(node, directory),
         LIMIT_S,
         "a job runs",
     )
@@ -67,7 +67,7 @@ def test_a_backup_is_adopted(backed_up):
         primary.start()
         backed_up.wait_until(lambda: "backup running for" in str(primary.view()), LIMIT_S, "it reports the job")
     backed_up.wait_until(lambda: "done" in phases(primary, operation), LIMIT_S, "the backup is complete")
-    assert f'"pid": {pid},' in next(primary.directory.glob("*/backup/task/process.json")).read_text()
+    assert f'"pid": {pid},' in (primary.directory / "backup/task/process.json").read_text()
 
 
 def test_a_restore_is_adopted(backed_up):
