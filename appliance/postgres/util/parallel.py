@@ -1,9 +1,9 @@
-"""Overlap calls that mostly wait for a distant repository."""
+"""Run the independent parts of one job at the same time."""
 
 import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
-from concurrent.futures import Future, wait
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import TypeVar
 
 Item = TypeVar("Item")
@@ -36,3 +36,10 @@ def in_order(
             yield running[0][0], running.popleft()[1].result()
     finally:
         wait([future for _, future in running])
+
+
+def in_parallel(parts: Iterable[Callable[[], object]], at_once: int) -> None:
+    """Return when all have ended, so that no thread outlives the job. Raise the first one's exception."""
+    with ThreadPoolExecutor(at_once) as pool:
+        for future in [pool.submit(part) for part in parts]:
+            future.result()
