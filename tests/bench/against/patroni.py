@@ -27,7 +27,7 @@ ROWS = {
     "switchover-loaded": ("switchover under pgbench, writes stop", 3.0, 3.0),
     "command-loaded": ("switchover under pgbench, the command returns", None, None),
     "host-lost-loaded": ("primary's host lost under pgbench, writes stop", None, None),
-    "host-returned-loaded": ("the host that was lost under pgbench streams again", None, None),
+    "host-returned-loaded": ("the host that was lost under pgbench streams again", 2.0, 1.5),
     "form": ("empty hosts to two synchronous standbys", 1.5, None),
 }
 """By row: its description, and how many times better than Patroni it should be with calm and storming clients."""
