@@ -41,7 +41,7 @@ class Archiving(Outsider):
             f"[global]\nrepo1-path={self.repository}\nrepo1-bundle=y\ncompress-type=zst\nprocess-max=2\nexpire-auto=n\n"
             f"start-fast=y\nlock-path={home}/lock\nspool-path={home}/spool\nlog-level-file=off\nlog-timestamp=n\n{options}"
         )
-        as_postgres("initdb", "-D", self.data_dir, "-U", "postgres", "-k", "--no-sync", f"--wal-segsize={segment_mb}")
+        as_postgres("initdb", "-D", self.data_dir, "-Upostgres", "-EUTF8", "-k", "-N", f"--wal-segsize={segment_mb}")
         push = (
             f"{program} --config={self.site.config_file} --stanza={STANZA} --pg1-path={self.data_dir} archive-push %p"
         )
