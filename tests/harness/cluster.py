@@ -190,16 +190,19 @@ class Cluster:
         """
         nodes = list(self)
         sample = nodes[next(_polls) % len(nodes)].view()
-        if sample["verdict"] != "healthy":
+        if not self._is_healthy(sample):
             return None
         views = [node.view() for node in nodes]
         agreed = {(view["verdict"], view["primary"], view["epoch"], view["timeline"]) for view in views}
-        if len(agreed) != 1 or views[0]["verdict"] != "healthy" or views[0]["operation"] is not None:
+        if len(agreed) != 1 or not self._is_healthy(views[0]) or views[0]["operation"] is not None:
             return None
         primary = self[views[0]["primary"]]
         others = [m for m in views[0]["members"] if m["name"] != primary.name and m["role"] != "witness"]
         streaming = all(m["state"] == "streaming" for m in others) and self._waited_for(views[0]["sync"], others)
         return primary if streaming and all(node.writable() is (node is primary) for node in self.data()) else None
+
+    def _is_healthy(self, view: Document) -> bool:
+        return view["verdict"] == "healthy"
 
     def _waited_for(self, sync: Document, others: Sequence[Document]) -> bool:
         """By the defaults commits wait for any of all standbys, and no election asks for an older set (R8)."""

@@ -18,15 +18,21 @@ from tests.nodes.backup.rows import expect_everywhere, insert, now, rows
 from tests.nodes.test_missing_wal import write_and_remove_wal
 
 pytestmark = pytest.mark.timeout(400)
-DISK_MIB, FREE_MIB, BALLAST_ROWS = 400, 110, 15000
+DISK_MIB, FREE_MIB, BALLAST_ROWS = 440, 122, 15000
 LITTLE_WAL = {"max_wal_size": "8MB", "min_wal_size": "2MB", "wal_keep_size": "4MB", "wal_compression": "on"}
 BALLAST = "CREATE TABLE ballast WITH (fillfactor = 10) AS SELECT n, repeat('x', 500) FROM generate_series(1, {}) n"
 """One row for each page, so that it takes little WAL."""
 
 
+class SmallDisks(Cluster):
+    def _is_healthy(self, view):
+        """A disk of this size gets its warning when it is half full."""
+        return view["verdict"] == "healthy" or {each["code"] for each in view["problems"]} == {"storage.filling"}
+
+
 @pytest.fixture(scope="module")
 def on_disks():
-    with Cluster(settings={"postgresql": {"parameters": LITTLE_WAL}}, on_disk=True) as cluster:
+    with SmallDisks(settings={"postgresql": {"parameters": LITTLE_WAL}}, on_disk=True) as cluster:
         disks = {node.name: Disk(node.directory / "disk", DISK_MIB) for node in cluster}
         for node in cluster:
             node.data_dir = disks[node.name].place / "data"
@@ -81,6 +87,20 @@ def expect_real_histories(node, timeline):
     assert len(history) > 1
     for count, ancestor in enumerate(history):
         assert read_history(node.data_dir / "pg_wal", ancestor.timeline) == history[:count]
+
+
+def test_r19_after_a_restore_the_other_members_are_restored_by_delta(tight):
+    primary, (member, other) = tight.primary(), tight.standbys()
+    expected, moment = rows(primary), now(primary)
+    insert(primary)
+    run(primary, "restore", "--to", moment, "--delta", "--member", member.name, "--yes")
+    assert expect_sound(tight, expected) is member
+    for node in (primary, other):
+        assert "by delta" in node.logged("job.ended")[-1]["note"]
+    backups.settled(tight)
+    switch_over(tight, member, other)
+    assert expect_sound(tight, expected) is other
+    expect_real_histories(other, int(backups.switch_wal(other)[:8], 16))
 
 
 def test_r15_a_member_whose_slot_was_lost_fetches_the_wal_of_two_timelines_from_the_archive(tight):
@@ -160,17 +180,3 @@ def test_a_restore_is_refused_if_a_member_could_not_come_back(tight, on_disks):
     disk.empty()
     primary.order(BALLAST.format(BALLAST_ROWS))
     run(primary, "backup", "now")
-
-
-def test_r19_after_a_restore_the_other_members_are_restored_by_delta(tight):
-    primary, (member, other) = tight.primary(), tight.standbys()
-    expected, moment = rows(primary), now(primary)
-    insert(primary)
-    run(primary, "restore", "--to", moment, "--delta", "--member", member.name, "--yes")
-    assert expect_sound(tight, expected) is member
-    for node in (primary, other):
-        assert "by delta" in node.logged("job.ended")[-1]["note"]
-    backups.settled(tight)
-    switch_over(tight, member, other)
-    assert expect_sound(tight, expected) is other
-    expect_real_histories(other, int(backups.switch_wal(other)[:8], 16))
