@@ -24,7 +24,7 @@ from appliance.ha.model.rebuild import Way
 
 SILENT_LIMIT_S = 3.0
 """A standby starts streaming from a reachable upstream within milliseconds."""
-FETCH_LIMIT_S = 60.0
+FETCH_LIMIT_S = 120.0
 """An archive that has not delivered the next segment for this long is given up."""
 _HUNG_FETCH_S = 900.0
 """The same if replay does not show that it waits for WAL, because each attempt takes long to fail."""

@@ -128,7 +128,7 @@ def test_missing_wal_comes_from_the_archive_for_as_long_as_that_delivers():
     assert first.actions == (NoteFetching(), Follow("pg1"))
     seen = replace(seen, notes=with_way(seen.notes, first.actions[0], first.because))
     assert decide(present, seen, ENABLED) == replace(first, actions=(), rule="at_rest")
-    assert decide(present, replace(seen, fetch_idle_s=61.0), ENABLED).actions == (NoteNeedsClone(),)
+    assert decide(present, replace(seen, fetch_idle_s=121.0), ENABLED).actions == (NoteNeedsClone(),)
     assert decide(present, standby(notes=seen.notes), ENABLED).actions == (NoteFetching(needed=False),)
 
 
