@@ -48,6 +48,7 @@ def interrupt(server, spec, when):
     while not when():
         assert process.poll() is None, server.result()
         time.sleep(0.002)
+    process.kill()  # at once: the search for its children takes time
     Job.kill_leftovers(server.job_dir)
     process.wait()
 
