@@ -4,13 +4,13 @@ import math
 import re
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import islice
 from typing import NamedTuple, TypeVar
 
 from appliance.features.backup.repository import OnProgress, Repository, Stanza
 from appliance.features.backup.windows import History
+from appliance.postgres.util.parallel import in_order
 
 FOLDER_BYTES = 1 << 32
 AT_ONCE = 16
@@ -22,10 +22,7 @@ _Result = TypeVar("_Result")
 
 def in_parallel(work: Callable[[_Item], _Result], items: Iterable[_Item], count: int = AT_ONCE) -> Iterator[_Result]:
     """Yield the results in order, in constant memory."""
-    remaining = iter(items)
-    with ThreadPoolExecutor(count) as pool:
-        while batch := list(islice(remaining, 16 * count)):
-            yield from pool.map(work, batch)
+    return (result for _, result in in_order(work, items, count))
 
 
 class Folder(NamedTuple):

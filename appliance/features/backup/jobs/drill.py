@@ -123,7 +123,7 @@ def _restore_and_check(
     site: Site, binaries: Binaries, plan: RestorePlan, parts: Sequence[Contents], progress: Progress
 ) -> float:
     """Check every table and B-tree index in one of the copies. Return the seconds that the restores took."""
-    restored_s, checked = 0.0, set[str]()
+    restored_s, checked, unchecked = 0.0, set[str](), list[str]()
 
     def skips(replay: Replay, oid: str) -> bool:
         if oid in checked or is_left_out(replay, oid):
