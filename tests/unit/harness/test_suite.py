@@ -25,7 +25,7 @@ WITHOUT_CLUSTER = {
     *("R20", "R22", "R23", "R24", "R25", "R26", "R27", "R28", "R30", "R31"),
     *("upgrade", "reload", "tag", "add-member", "remove-member", "certificates"),
     *("bootstrap", "failover", "reinit", "maintenance", "schedule", "passwords", "transfer-leader"),
-    *("backup_verify", "pin", "unpin", "find", "open", "extract", "verify", "repair", "R29"),
+    *("backup_verify", "pin", "unpin", "find", "open", "extract", "verify", "repair", "R29", "R12a"),
 }
 """The gate tests these without node processes. Their areas test them on real clusters."""
 

@@ -82,7 +82,9 @@ def test_old_pgbackrest_variables_do_not_redirect_the_built_in_archive():
     state = replace(watching(), backups=replace(watching().backups, stanza="new"))
     policy = Policy(backup=replace(Policy().backup, enabled=True))
     found = archive_parameters(node(environment={"PGBACKREST_REPO1_PATH": "/old"}), state, policy, {})
-    assert found["archive_command"].startswith("/usr/bin/env --unset=PGBACKREST_REPO1_PATH pgbackrest ")
+    assert (
+        found["archive_command"].split(" %p ")[1].startswith("/usr/bin/env --unset=PGBACKREST_REPO1_PATH pgbackrest ")
+    )
 
 
 @pytest.mark.parametrize(

@@ -83,6 +83,7 @@ CASES = {
 }
 
 
+@pytest.mark.gate("R12a")
 @pytest.mark.parametrize(("present", "seen", "expected"), CASES.values(), ids=CASES)
 def test_r12a_the_cheapest_safe_way_is_chosen(present, seen, expected):
     decision = decide(present, seen, ENABLED)
