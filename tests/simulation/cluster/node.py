@@ -210,6 +210,7 @@ class Local:
     """`LocalPostgres`, and the monitor's orders, on the simulated server."""
 
     job = None
+    job_source = ""
     credentials = Credentials("replicates", "rewinds")
     admits = True
     room = Room()
@@ -228,7 +229,12 @@ class Local:
         return self.loaded
 
     def settle(self):
-        """An earlier process's job does not go on."""
+        self.job = self.host.job
+
+    def forget_job(self):
+        self.job = self.host.job = None
+
+    def kill_jobs(self):
         if self.host.job is not None:
             self.host.job.kill()
             self.host.job = None
@@ -623,8 +629,6 @@ class Node:
         self.alive = False
         self._probe.close()
         self.replica.end()
-        if self.local.job is not None:
-            self.local.job.kill()
 
     def wake(self):
         self._at(self.world.now_s + 0.0005)
