@@ -62,7 +62,7 @@ _appliance_names: >-
 # A node appends these to the data directory's name (docs/reference/files-and-ports.md).
 _appliance_data_suffixes: [.complete, .damaged-pages, .discarded, .diverged, .drill, .finished, .local, .lost,
                            .lost.json, .new, .open, .outputs, .outside, .parked, .rehearsal, .repair, .replaced,
-                           .restored, .rewinding, .tablespace, .upgrade]
+                           .restored, .rewinding, .tablespace, .trash, .upgrade]
 _appliance_wiped: >-
   {{ [appliance_data_dir] | product([''] + _appliance_data_suffixes) | map('join') | list + [appliance_state_dir] }}
 _appliance_installed: [/opt/pg-appliance, "{{ _appliance_etc }}"]
