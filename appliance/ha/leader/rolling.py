@@ -19,6 +19,7 @@ from appliance.ha.election.eligibility import describe, switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.switchover import begin_due
 from appliance.ha.leader.unclean_stop import kill_warning, step_warnings
+from appliance.ha.model.activity import STALL_LIMIT_S, Work
 from appliance.ha.model.checks import first_failed, refusal
 from appliance.ha.model.damage import NEEDS_SPACE
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -260,6 +261,9 @@ def _watch(rollout: Rollout, now: Situation, operation: Operation, step: Step) -
     if step.by_switchover:  # neither the switchover nor a rewind or copy after it is limited here
         late_s = 0.0 if seen is not None and seen.report.progress else min(late_s, now.leader.epoch_s)
     given = operation.wish is not None and operation.wish.timeout_s > 0
+    activity = seen.report.activity if seen is not None else None
+    if limit_s is not None and not given and activity is not None and activity.work is Work.CHECKPOINT:
+        limit_s += STALL_LIMIT_S  # the member waits that long for a hung checkpoint before it begins to stop
     # A former primary may need the new one's first checkpoint for its rewind.
     members = (step.member, now.state.primary or "") if step.by_switchover else (step.member,)
     if limit_s is None or standstill_s(now, late_s, () if given else members) <= limit_s:
