@@ -216,6 +216,7 @@ def _reinit(wish: requests.Reinit, context: RequestContext, cluster: ClusterAcce
 
 def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAccess) -> Examined:
     state, copy = context.state, context.state.backups.open_copy
+    until_s = time.monotonic() + requests.REPOSITORY_WAIT_S - _PROBE_LIMIT_S
     leads = wish.covers_groups(state) and not wish.share.relayed
     flushed = [replace(check, ok=True) for check in new_point(state, cluster)] if leads else []  # it allows an undo
     flushed += [_flushed(context, cluster), *([_flushed(context, cluster, second=True)] if wish.second else [])]
@@ -245,7 +246,7 @@ def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAcce
         *flushed,
         *checks,
         *_damaged(answer, allowed=wish.allow_damage),
-        *ways_back(answer.plan, member, context, cluster, allow_damage=wish.allow_damage),
+        *ways_back(answer.plan, member, context, cluster, allow_damage=wish.allow_damage, until_s=until_s),
         loss,
     )
 

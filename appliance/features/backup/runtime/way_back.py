@@ -1,11 +1,12 @@
 """Check before a restore that every other member can be rebuilt afterwards."""
 
+import time
 from collections.abc import Iterator
 
 from appliance.cluster.backup.restore import keeps_history
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.values import NodeRole
-from appliance.features.backup.rules.messages import ResolveTarget
+from appliance.features.backup.rules.messages import BackupAnswer, ResolveTarget
 from appliance.features.backup.runtime.context import ask
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
@@ -16,14 +17,19 @@ from appliance.ha.model.storage import floor_bytes
 from appliance.node.runtime.cluster_access import ClusterAccess
 
 _CODE = "restore.way_back"
-_ASK_LIMIT_S = 30.0
 _IN_PLACE_SINCE = 4
 
 
 def ways_back(
-    plan: RestorePlan, restorer: str, context: RequestContext, cluster: ClusterAccess, *, allow_damage: bool
+    plan: RestorePlan,
+    restorer: str,
+    context: RequestContext,
+    cluster: ClusterAccess,
+    *,
+    allow_damage: bool,
+    until_s: float,
 ) -> Iterator[Check]:
-    """Refuse only what is known to fail: a member that is offline must not prevent a restore."""
+    """Require that each reachable member can come back by itself. One that is offline must not prevent a restore."""
     state, tight = context.state, list[str]()
     others = {name: m for name, m in state.members.items() if name != restorer and m.role is not NodeRole.WITNESS}
     for name, member in sorted(others.items()):
@@ -34,20 +40,26 @@ def ways_back(
             yield _refusal(name, f"{blocked.message}; {blocked.hint}")
         elif not _has_room(seen.report, plan):
             tight.append(name)
-    delta = state.format >= _IN_PLACE_SINCE
     proven = state.primary and keeps_history(state) and plan.stanza == state.backups.stanza and not allow_damage
     target = replace(plan.target, kind="lsn", lsn=plan.target.lsn or plan.end_lsn, backup=plan.backup.label)
-    answers = ask(cluster, tuple(tight), ResolveTarget(plan.stanza, target, delta), _ASK_LIMIT_S) if tight else {}
-    for name, answer in answers.items():
-        if answer.code in {"restore.space", "restore.member"}:
-            yield _refusal(name, f"it could not be rebuilt: {answer.problem}")
-        elif answer.problem:
-            yield Check(_CODE, name, True, f"may have no space to be rebuilt, and was not checked: {answer.problem}")
-        elif proven and not why_needed(state, name):
-            yield Check(_CODE, name, True, "has no space for a second copy, so its data directory will be overwritten")
-        elif delta:
-            detail = f"has no space for a second copy, and may stay down until `appliance reinit {name} --in-place`"
-            yield Check(_CODE, name, True, detail)
+    in_place = {name: bool(proven) and not why_needed(state, name) for name in tight}
+    for delta in sorted(set(in_place.values())):
+        names, limit_s = tuple(name for name in tight if in_place[name] is delta), max(1.0, until_s - time.monotonic())
+        for name, answer in ask(cluster, names, ResolveTarget(plan.stanza, target, delta), limit_s).items():
+            if answer.problem:
+                yield _explained(name, answer, delta=delta, can_consent=state.format >= _IN_PLACE_SINCE)
+            elif delta:
+                detail = "has no space for a second copy, so its data directory will be overwritten"
+                yield Check(_CODE, name, True, detail)
+
+
+def _explained(name: str, answer: BackupAnswer, *, delta: bool, can_consent: bool) -> Check:
+    if answer.code == "restore.space" and not delta:
+        consent = f"; afterwards, end its maintenance and run `appliance reinit {name} --in-place`" * can_consent
+        return _refusal(name, f"a second copy does not fit, and its directory must stay: {answer.problem}", consent)
+    if answer.code in {"restore.space", "restore.member"}:
+        return _refusal(name, f"it could not be rebuilt: {answer.problem}")
+    return _refusal(name, f"its disk space could not be checked: {answer.problem}; try again")
 
 
 def _has_room(report: Report, plan: RestorePlan) -> bool:
@@ -57,5 +69,5 @@ def _has_room(report: Report, plan: RestorePlan) -> bool:
     return plan.backup.size_bytes <= min(spare, default=-1)
 
 
-def _refusal(name: str, problem: str) -> Check:
-    return Check(_CODE, name, False, f"{problem}, or restore without it after `appliance maintenance on {name}`")
+def _refusal(name: str, problem: str, then: str = "") -> Check:
+    return Check(_CODE, name, False, f"{problem}, or restore without it after `appliance maintenance on {name}`{then}")

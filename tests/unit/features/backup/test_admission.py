@@ -1,6 +1,7 @@
 """The checks of `backup now`, `backup drill` and `restore` that need no repository."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,12 +11,16 @@ from appliance.cluster.records import Config, Phase, Right
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.features.backup.rules.admission import BackupRequest, DrillRequest, RestoreRequest, candidates
+from appliance.features.backup.rules.messages import BackupAnswer
+from appliance.features.backup.runtime.way_back import ways_back
 from appliance.ha.admission.spec import RequestContext
+from appliance.ha.leader.backup_members import drill_member
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
 from appliance.ha.model.replicas import Replicas
 from appliance.ha.model.requests import Bootstrap, Pause
+from appliance.node.runtime.cluster_access import Unanswered
 from tests.unit.cluster.backups import CATALOG, NOW_S, ORDER, after, backup, enabled, restored, staging
 from tests.unit.cluster.building import AT, LSN, PLAN, REST, member, state, sync, vacant, with_members, working
 from tests.unit.ha.building import ALL, heard, report
@@ -80,6 +85,39 @@ def test_an_admitted_request_is_applied(wish, present):
 )
 def test_a_request_is_refused(wish, arguments, code):
     assert refusals(wish, *arguments) == [code]
+
+
+def with_free(**free_bytes):
+    return heard(*(report(name, storage=StorageSeen(PlaceSeen(free_bytes=n))) for name, n in free_bytes.items()))
+
+
+@pytest.mark.parametrize(
+    ("present", "responds", "ok", "words"),
+    [
+        (enabled(), True, True, "will be overwritten"),
+        (enabled(), False, False, "could not be checked"),
+        (enabled(vacant()), True, False, "reinit pg3 --in-place"),
+        (enabled(catalog=None), True, False, "reinit pg3 --in-place"),
+        (after(enabled(vacant()), SetMaintenance("pg3", REST)), False, True, "in maintenance"),
+    ],
+)
+def test_a_restore_needs_a_known_way_back_for_a_member_that_fits_only_in_place(present, responds, ok, words):
+    def ask_each(questions, _limit_s):
+        answer = BackupAnswer() if questions["pg3"].delta else BackupAnswer("too large", "restore.space")
+        return {"pg3": answer if responds else Unanswered("timed out")}
+
+    given = context(replace(present, format=4), with_free(pg1=1 << 50, pg3=0))
+    cluster = SimpleNamespace(ask_each=ask_each)
+    (check,) = ways_back(PLAN, "pg2", given, cluster, allow_damage=False, until_s=0.0)
+    assert (check.ok, words in check.detail) == (ok, True)
+
+
+@pytest.mark.parametrize(
+    ("pg1", "pg2", "pg3", "chosen"), [(1 << 50, 0, 1 << 49, "pg3"), (1 << 50, 0, 1, "pg1"), (2, 1, 0, "pg2")]
+)
+def test_a_drill_runs_on_the_primary_only_if_it_alone_has_space(pg1, pg2, pg3, chosen):
+    given = context(enabled(), with_free(pg1=pg1, pg2=pg2, pg3=pg3))
+    assert drill_member(given.state, given.reports, given.policy) == chosen
 
 
 def test_standbys_restore_first_and_the_one_with_more_space_before_the_other():
