@@ -57,11 +57,6 @@ def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progres
             from appliance.features.backup.jobs.backup import take_backup
 
             return take_backup(site, binaries, spec, progress)
-        case specs.CleanUp(open_copy=True):
-            from appliance.features.backup.recovery import opened
-
-            opened.remove(site)
-            return Result()
         case specs.Install() | specs.CleanUp():
             from appliance.features.backup.jobs.install import clean_up, install
 

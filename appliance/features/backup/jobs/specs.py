@@ -211,9 +211,6 @@ class Install:
 class CleanUp:
     """Remove what restores and drills have left beside the data directory."""
 
-    open_copy: bool = False
-    """remove the copy of `backup open` instead"""
-
 
 @frozen
 class CreateStandby:

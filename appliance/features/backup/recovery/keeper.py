@@ -3,12 +3,13 @@
 import shutil
 from collections.abc import Callable
 from functools import partial
+from subprocess import Popen
 
 from appliance.cluster.backup.commands import DiscardArtifacts
 from appliance.cluster.backup.values import Artifact
 from appliance.cluster.records import Operation, OperationKind, Order
 from appliance.features.backup.jobs.space import available_bytes
-from appliance.features.backup.jobs.specs import CleanUp, Site
+from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.recovery import opened
 from appliance.features.backup.recovery.outputs import new_output_dir
 from appliance.features.backup.recovery.staging import drop_staging
@@ -26,7 +27,6 @@ from appliance.status.snapshot import NodeSnapshot
 from appliance.words import size
 
 LOW_SPACE = "the disk is nearly full"
-_REMOVAL_LIMIT_S = 500.0
 _USE_THE_COPY = frozenset({OperationKind.OPEN, OperationKind.EXTRACT, OperationKind.RESTORE})
 
 
@@ -35,7 +35,28 @@ def lacks_space(site: Site) -> bool:
     return not all(map(available_bytes, (site.outputs_dir, *links)))
 
 
-def tidy(context: Context, shown: NodeSnapshot, own: Operation | None) -> None:
+class Removal:
+    """Removes the open copy in a child process, for as long as that takes."""
+
+    def __init__(self) -> None:
+        self._process: Popen[bytes] | None = None
+
+    @property
+    def running(self) -> bool:
+        return self._process is not None
+
+    def step(self, site: Site) -> None:
+        """Start the removal, or check on it. Raises PostgresError if it has failed; the next step tries again."""
+        if (process := self._process) is None:
+            self._process = opened.start_removal(site)
+        elif process.poll() is not None:
+            self._process, lines = None, process.communicate()[1].decode(errors="replace").splitlines()
+            if process.returncode:
+                raise PostgresError("the removal of the open copy", process.returncode, lines[-1:])
+            shutil.rmtree(site.open_work_dir, ignore_errors=True)
+
+
+def tidy(context: Context, shown: NodeSnapshot, own: Operation | None, removal: Removal) -> None:
     """`own` is the task that runs on this member. Called by the thread that starts it, with the same snapshot."""
     site, running = context.site, shown.state.running_task()
     in_use, kept = own is not None and own.kind in _USE_THE_COPY, list[Artifact]()
@@ -45,18 +66,15 @@ def tidy(context: Context, shown: NodeSnapshot, own: Operation | None) -> None:
             kept.append(each)
         else:
             context.propose(DiscardArtifacts(each.operation, each.kind, Order("", reason, wall_time())))
-    if not in_use and site.open_work_dir.exists() and all((a.kind, a.member) != ("copy", shown.node) for a in kept):
-        try:
-            context.query(CleanUp(open_copy=True), _REMOVAL_LIMIT_S)  # its many files would keep this process busy
-        except (PostgresError, OSError):  # no job starts on a full disk
-            opened.remove(site)
-        shutil.rmtree(site.open_work_dir, ignore_errors=True)
     if shown.seen.contact_s is not None and site.outputs_dir.exists():
         names = [each.operation for each in kept if each.member == shown.node] + ([own.id] if own else [])
         for directory in (
             set(site.outputs_dir.iterdir()) - set(map(site.output_dir, names)) if names else [site.outputs_dir]
         ):
             shutil.rmtree(directory, ignore_errors=True)
+    unused = not in_use and all((each.kind, each.member) != ("copy", shown.node) for each in kept)
+    if removal.running or (unused and site.open_work_dir.exists()):
+        removal.step(site)
 
 
 def _why_discarded(context: Context, shown: NodeSnapshot, artifact: Artifact) -> str:

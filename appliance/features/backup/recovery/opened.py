@@ -6,6 +6,8 @@ The copy is never synced, so it counts only while the server that its job starte
 import json
 import os
 import signal
+import subprocess
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -17,9 +19,10 @@ from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.windows import History
 from appliance.frozen import frozen
 from appliance.postgres.datadir.swap import new_copy
-from appliance.postgres.jobs.runner import Job
+from appliance.postgres.jobs.runner import Job, job_mark
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, write_atomically
+from appliance.postgres.util.subprocesses import environment
 
 _RECORD_FILE = "opened.json"
 
@@ -88,3 +91,17 @@ def remove(site: Site) -> None:
         stop(site, signal.SIGQUIT, 10.0)
     Job.kill_leftovers(site.open_work_dir)
     remove_copy(site.open_dir)
+
+
+def start_removal(site: Site) -> subprocess.Popen[bytes]:
+    """Run `remove` in a child, which any later `remove` kills. Unlike a job, it also starts on a full disk."""
+    return subprocess.Popen(
+        [sys.executable, "-P", "-m", __name__, json.dumps(to_json(site))],
+        stdin=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        env=environment({**job_mark(site.open_work_dir), "PYTHONPATH": str(Path(__file__).parents[4])}),
+    )
+
+
+if __name__ == "__main__":
+    remove(from_json(Site, json.loads(sys.argv[1])))

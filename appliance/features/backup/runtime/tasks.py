@@ -68,6 +68,7 @@ class TaskRunner:
         self._context = context
         self._run: _Run | None = None
         self._adopted = Job.adopt(context.config.backup_dir / _JOB)
+        self._removal = keeper.Removal()
         self._leftovers = True
         """a restored copy may lie beside the data directory"""
         self._restored_s = boottime_s()
@@ -76,7 +77,7 @@ class TaskRunner:
 
     @property
     def busy(self) -> bool:
-        return self._run is not None
+        return self._run is not None or self._removal.running
 
     def step(self) -> None:
         shown = self._context.shown
@@ -93,7 +94,8 @@ class TaskRunner:
             if run.job is not None:
                 run.job.kill()
             self._run = run = None
-        idle = run is None and self._context.is_current(shown)
+        waits = self._removal.running and (operation is None or operation.kind is not OperationKind.BACKUP)
+        idle = run is None and not waits and self._context.is_current(shown)
         if idle and operation is not None and _may_start(shown, operation):
             self._leftovers |= operation.kind is not OperationKind.BACKUP
             self._run = run = self._start(shown, operation, key)
@@ -103,7 +105,7 @@ class TaskRunner:
         if run is not None:
             self._watch(run)
         if self._context.is_current(shown):
-            keeper.tidy(self._context, shown, operation)
+            keeper.tidy(self._context, shown, operation, self._removal)
 
     def _label(self, key: tuple[object, ...]) -> tuple[object, ...]:
         """A job is not adopted after node.yml has got another repository or data directory."""
