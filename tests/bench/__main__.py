@@ -238,7 +238,7 @@ def limits() -> int:
 
 def _chosen(options: argparse.Namespace) -> Iterator[Result]:
     if options.against:
-        return patroni.against_patroni(options.only or patroni.NAMES, options.runs)
+        return patroni.against_patroni(options.only or patroni.NAMES, options.runs, brief=options.brief)
     if options.compare:
         return compare(options.compare, options.only, options.runs)
     return map(bounded, measure(options)) if options.mode == "quorum" else measure(options)
@@ -259,6 +259,7 @@ def main() -> int:
         "--compare", type=Path, metavar="PYTHON", help="alternate with the version that this interpreter has installed"
     )
     parser.add_argument("--against", choices=["patroni"], help=f"alternate with Patroni: {', '.join(patroni.NAMES)}")
+    parser.add_argument("--brief", action="store_true", help="with --against: no reconnect storm and no plain tools")
     options = parser.parse_args()
     if options.against and not set(options.only) <= set(patroni.NAMES):
         parser.error(f"--against patroni measures only {', '.join(patroni.NAMES)}")

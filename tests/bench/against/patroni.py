@@ -36,21 +36,21 @@ SCALE = 50
 IDLE_S = 60.0
 
 
-def against_patroni(names, runs):
+def against_patroni(names, runs, *, brief=False):
     if wanted := [EVENTS[name] for name in names if name in EVENTS]:
-        yield from _results(_take_turns(wanted, runs))
+        yield from _results(_take_turns(wanted, runs, brief=brief))
     if wanted := [LOADED[name] for name in names if name in LOADED]:
-        yield from _results(_take_turns(wanted, runs, load=True))
+        yield from _results(_take_turns(wanted, runs, brief=brief, load=True))
     if "form" in names:
         yield from _results(_formations(runs))
     if "idle" in names:
         yield from _idle()
 
 
-def _take_turns(wanted, runs, *, load=False):
+def _take_turns(wanted, runs, *, brief, load=False):
     parameters = {"shared_buffers": "1GB"} if load else {}
     with Appliance(parameters) as ours, Patroni(parameters) as theirs, ByHand(parameters) as bare:
-        systems = [ours, theirs, bare]
+        systems = [ours, theirs] if brief else [ours, theirs, bare]
         for system in systems:
             system.form()
             system.settle()
@@ -58,7 +58,7 @@ def _take_turns(wanted, runs, *, load=False):
                 events.fill(system, SCALE)
         for _ in range(runs):
             systems.reverse()
-            for clients, event, system in itertools.product((calm, storm), wanted, systems):
+            for clients, event, system in itertools.product([calm] if brief else [calm, storm], wanted, systems):
                 primary = {each: each.settle() for each in systems}[system]
                 with events.loaded(system) if load else nullcontext():
                     rows = event(system, primary, "-loaded" * load, clients)
@@ -78,7 +78,8 @@ def _results(measured):
         phases[row] += [split] if label == Appliance.label else []
     for row, by_system in times.items():
         result = _result(*row, by_system[Appliance.label], by_system[Patroni.label], "s", summary(phases[row]))
-        bare = f"; {ByHand.label} alone {statistics.median(by_system[ByHand.label]):.2f} s"
+        by_hand = by_system[ByHand.label]
+        bare = f"; {ByHand.label} alone {statistics.median(by_hand):.2f} s" if by_hand else ""
         yield replace(result, notes=result.notes + bare)
 
 

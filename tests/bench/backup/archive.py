@@ -11,6 +11,7 @@ from functools import partial
 from appliance.cluster.backup.values import Target
 from appliance.features.backup.host import wal_processes
 from appliance.postgres.config.credentials import Credentials
+from appliance.postgres.config.settings import server_argv
 from appliance.postgres.util.binaries import find
 from tests.bench.backup.speed import BATCH_MB, SEED, WAIT_S
 from tests.bench.result import Result, alternate, ratio
@@ -85,7 +86,9 @@ def _restore_rate(source: Archiving, megabytes: int, plain: list[str] | None) ->
         source.site.restored_dir.rename(copy.data_dir)
     else:
         subprocess.run([*plain, f"--pg1-path={copy.data_dir}", "restore"], check=True)
-        copy.start(wait=False)
+        argv = [*server_argv(copy.binaries, copy.data_dir, copy.settings), "--archive_mode=off"]
+        with (copy.root / "log").open("wb") as output:  # `start` would remove pgBackRest's restore_command
+            copy.process = subprocess.Popen(argv, stdout=output, stderr=output, start_new_session=True)
         while "ready to accept connections" not in (log := copy.log()):
             assert copy.process.poll() is None, log
             assert time.monotonic() < began_s + WAIT_S, log
