@@ -103,9 +103,16 @@ def test_tablespaces_and_a_wal_directory_are_restored_beside_the_running_server(
 
         run(node, "backup", "now")
         run(settled(cluster), "backup", "drill")
-        assert (set((node.directory / "space").rglob("*")), len(os.listdir(node.directory / "wal"))) == (set(files), 1)
+        assert set((node.directory / "space").rglob("*")) == set(files)
+        expect_wal_only_of(node, "", ".restored.new")  # the failed restore keeps its copy for the next one
         ((moment,),) = node.order("SELECT clock_timestamp()::text")
         node.order("INSERT INTO kept VALUES (2)")
         run(node, "restore", "--to", moment, "--yes")
         assert cluster.wait_whole().order("SELECT n FROM kept") == [(1,)]
         assert (node.data_dir / "pg_wal").resolve().parent == node.directory / "wal"
+        expect_wal_only_of(node, "", ".replaced")
+
+
+def expect_wal_only_of(node, *suffixes):
+    linked = {os.path.realpath(f"{node.data_dir}{suffix}/pg_wal") for suffix in suffixes}
+    assert set(map(str, (node.directory / "wal").iterdir())) == linked

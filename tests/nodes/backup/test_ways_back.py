@@ -89,6 +89,27 @@ def expect_real_histories(node, timeline):
         assert read_history(node.data_dir / "pg_wal", ancestor.timeline) == history[:count]
 
 
+def test_r12a_a_member_without_two_other_copies_waits_for_consent(tight):
+    """This comes first: after a restore or a drill, the backup counts as the second copy."""
+    primary, (member, other) = tight.primary(), tight.standbys()
+    run(primary, "pause", "--yes")
+    os.kill(other.postmaster, signal.SIGINT)
+    tight.wait_until(lambda: "--in-place" in _dry_reinit(primary, member), LIMIT_S, "a reinit is refused", 1.0)
+    assert member.jobs() == []
+    run(primary, "resume", "--yes")
+    tight.wait_whole(LIMIT_S)
+    member.order("SELECT pg_promote(false)")
+    consent = f"appliance reinit {member.name} --in-place"
+    tight.wait_until(lambda: consent in str(primary.view()), LIMIT_S, "the finding names the command")
+    assert (member.data_dir / "global" / "pg_control").exists()
+    run(primary, *consent.split()[1:], "--yes")
+    expect_sound(tight, rows(primary))
+
+
+def _dry_reinit(primary, member):
+    return str(primary.post("reinits", {"member": member.name}, dry_run="true").body)
+
+
 def test_r19_after_a_restore_the_other_members_are_restored_by_delta(tight):
     primary, (member, other) = tight.primary(), tight.standbys()
     expected, moment = rows(primary), now(primary)
@@ -145,24 +166,12 @@ def test_r12a_a_reinit_overwrites_the_directory_and_survives_a_kill_in_each_phas
     assert from_member or (table.stat().st_ino, "by delta" in member.logged("job.ended")[-1]["note"]) == (inode, True)
 
 
-def test_r12a_a_member_without_two_other_copies_waits_for_consent(tight):
-    primary, (member, other) = tight.primary(), tight.standbys()
-    run(primary, "pause", "--yes")
-    os.kill(other.postmaster, signal.SIGINT)
-    tight.wait_until(lambda: "--in-place" in _dry_reinit(primary, member), LIMIT_S, "a reinit is refused", 1.0)
-    assert member.jobs() == []
-    run(primary, "resume", "--yes")
-    tight.wait_whole(LIMIT_S)
-    member.order("SELECT pg_promote(false)")
-    consent = f"appliance reinit {member.name} --in-place"
-    tight.wait_until(lambda: consent in str(primary.view()), LIMIT_S, "the finding names the command")
-    assert (member.data_dir / "global" / "pg_control").exists()
-    run(primary, *consent.split()[1:], "--yes")
+def test_a_drill_that_fits_nowhere_says_so_and_then_runs_on_the_member_with_space(tight, on_disks):
+    primary, other = tight.primary(), tight.standbys()[-1]
+    assert "no drill fits on the disk" in run(primary, "backup", "drill", code=1)
+    on_disks[1][other.name].empty()
+    tight.wait_until(lambda: primary.command("backup", "drill").returncode == 0, LIMIT_S, "a drill passes")
     expect_sound(tight, rows(primary))
-
-
-def _dry_reinit(primary, member):
-    return str(primary.post("reinits", {"member": member.name}, dry_run="true").body)
 
 
 def test_a_restore_is_refused_if_a_member_could_not_come_back(tight, on_disks):
