@@ -20,7 +20,7 @@ _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")
 
 
-def in_parallel(work: Callable[[_Item], _Result], items: Iterable[_Item], count: int = AT_ONCE) -> Iterator[_Result]:
+def parallel_map(work: Callable[[_Item], _Result], items: Iterable[_Item], count: int = AT_ONCE) -> Iterator[_Result]:
     """Yield the results in order, in constant memory."""
     return (result for _, result in in_order(work, items, count))
 
@@ -74,7 +74,7 @@ class ArchiveIndex:
                 self._add([folder], self._list(folder.name))
 
         wanted = sorted(set(folders) - self._sound.keys(), reverse=True)
-        for done, _ in enumerate(in_parallel(read, wanted), 1):
+        for done, _ in enumerate(parallel_map(read, wanted), 1):
             on_progress(done * FOLDER_BYTES, len(wanted) * FOLDER_BYTES)
         return self._sound.keys() >= set(wanted)
 

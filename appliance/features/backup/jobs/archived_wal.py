@@ -14,7 +14,7 @@ from pathlib import Path
 
 from appliance.cluster.lsn import parse_lsn
 from appliance.cluster.values import Position
-from appliance.features.backup.jobs.archive_index import ArchiveIndex, in_parallel
+from appliance.features.backup.jobs.archive_index import ArchiveIndex, parallel_map
 from appliance.features.backup.repository import Repository, Stanza
 from appliance.features.backup.windows import History
 from appliance.frozen import frozen
@@ -88,7 +88,7 @@ class ArchivedWal:
             return History(timeline, forks, self.stanza.segment_bytes)
 
         own = self.index.segments()
-        return dict(zip(in_parallel(history, own), own.values(), strict=True))
+        return dict(zip(parallel_map(history, own), own.values(), strict=True))
 
     def _moments(self, history: History, segment: int) -> list[Moment]:
         records = self.records(history, segment, "Transaction")

@@ -9,7 +9,7 @@ from functools import partial
 
 from appliance.features.backup.compression import decompressed
 from appliance.features.backup.errors import BAD_CONTENT
-from appliance.features.backup.jobs.archive_index import in_parallel
+from appliance.features.backup.jobs.archive_index import parallel_map
 from appliance.features.backup.repository import OnProgress, Repository, Stanza
 from appliance.postgres.util.errors import PostgresError
 
@@ -32,7 +32,7 @@ def backup_fault(repository: Repository, label: str, on_progress: OnProgress) ->
     def is_sound(name: str) -> bool:
         return name in sizes and matches(repository.stored(label, name), parts[name])
 
-    for name, sound in zip(parts, in_parallel(is_sound, parts, repository.processes), strict=True):
+    for name, sound in zip(parts, parallel_map(is_sound, parts, repository.processes), strict=True):
         if not sound:
             return f"its file {name} is missing or corrupt"
         on_progress(done_bytes := done_bytes + sizes[name], total_bytes)

@@ -12,7 +12,7 @@ from functools import partial
 from appliance.cluster.backup.policy import DAY_S
 from appliance.cluster.backup.values import Backup, Damage, RestorePlan
 from appliance.features.backup.errors import BAD_CONTENT
-from appliance.features.backup.jobs.archive_index import in_parallel
+from appliance.features.backup.jobs.archive_index import parallel_map
 from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import FILES_NOTE, MANIFEST, WAL_NOTE, Repository, Stanza
 from appliance.features.backup.windows import History
@@ -36,7 +36,7 @@ def damaged_backups(repository: Repository, stanza: Stanza, labels: Collection[s
     def fault(backup: Backup) -> tuple[str, str]:
         return backup.label, _incomplete(repository.stored_sizes(backup.label), backup.stored_bytes)
 
-    faults = dict(in_parallel(fault, (each for each in stanza.backups if each.label in labels), _LISTED_AT_ONCE))
+    faults = dict(parallel_map(fault, (each for each in stanza.backups if each.label in labels), _LISTED_AT_ONCE))
     own = dict[str, Damage]()
     for backup in stanza.backups:
         label, details = backup.label, stanza.details[backup.label]
@@ -94,7 +94,7 @@ def verified_wal(
         range(span[0] // each_bytes, -(-span[1] // each_bytes)),
         partial(is_sound_segment, repository, stanza),
     )
-    for done, sound in enumerate(in_parallel(check, map(history.file_of, numbers), repository.processes)):
+    for done, sound in enumerate(parallel_map(check, map(history.file_of, numbers), repository.processes)):
         progress.bytes(done * each_bytes, len(numbers) * each_bytes)
         if not sound:
             damaged.add(history.file_of(numbers[done]))

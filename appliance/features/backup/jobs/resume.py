@@ -15,7 +15,7 @@ from typing import Literal
 
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.json_values import from_json, to_json
-from appliance.features.backup.jobs.archive_index import in_parallel
+from appliance.features.backup.jobs.archive_index import parallel_map
 from appliance.features.backup.repository import Repository
 from appliance.frozen import frozen, replace
 from appliance.postgres.datadir.control import read_control
@@ -155,5 +155,5 @@ class Journal:
                     json.dumps(e) + "\n" for e in files if f"{e[1].removeprefix('pg_data/')};" not in done
                 )
                 others.seek(0)
-                for done_bytes in accumulate(in_parallel(check, map(json.loads, others), self._repository.processes)):
+                for done_bytes in accumulate(parallel_map(check, map(json.loads, others), self._repository.processes)):
                     on_checked(done_bytes)
