@@ -64,7 +64,6 @@ from appliance.ha.model.predicates import (
     strange,
     wait_after_failed_checkpoint,
 )
-from appliance.ha.model.rebuild import Way
 from appliance.ha.model.reports import NOT_ARCHIVED_BYTES
 from appliance.ha.slots import agent as logical
 from appliance.ha.slots import physical as slots
@@ -403,7 +402,7 @@ def _at_rest(state: ClusterState, seen: Observation) -> str:
             if state.bootstrap
             else "waiting for `appliance bootstrap`"
         )
-    if seen.notes.way is Way.ARCHIVE and seen.postmaster is not None and upstream.source(state, seen):
+    if upstream.needs_archive(seen) and seen.postmaster is not None and upstream.source(state, seen):
         return seen.notes.way_reason
     if seen.instance is None:
         return "waiting for PostgreSQL to respond" if seen.postmaster else startup.why_stopped(seen)

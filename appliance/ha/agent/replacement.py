@@ -20,6 +20,7 @@ RESTORES_BEFORE_CLONE = 3
 REPORTS_WAIT_S = 5.0
 """After a promotion, the other members have reported the new timeline by then."""
 _SHUTDOWN_RECORD_BYTES = 256
+_SHORT_REPLAY_BYTES = 1 << 30
 
 
 def replacement(state: ClusterState, seen: Observation, policy: Policy, donor: str, *, claimed: bool) -> Decision:
@@ -64,6 +65,9 @@ def _worth_keeping(state: ClusterState, seen: Observation) -> str:
         return ""
     if seen.notes.clone_optional or state.turn(seen.me.name, OperationKind.REINIT) is not None:
         return "the reinit was requested without --in-place"
+    backups, archived_lsn = restorable(state), seen.archived.lsn if seen.archived is not None else 0
+    if backups and archived_lsn - backups[-1].start_lsn > max(backups[-1].size_bytes, _SHORT_REPLAY_BYTES):
+        return "the WAL since the newest backup is larger than that backup"
     replaced = seen.directory.was_primary and seen.directory.timeline < state.backups.restored_timeline
     return "it was the primary before a restore" if replaced else ""
 

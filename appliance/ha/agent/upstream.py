@@ -148,6 +148,15 @@ def may_fetch(state: ClusterState, policy: Policy) -> bool:
     return policy.backup.enabled and bool(state.backups.stanza) and state.standby is None
 
 
+def needs_archive(seen: Observation) -> bool:
+    """Return whether a fetching standby still lacks WAL that the primary has removed.
+
+    PostgreSQL turns to streaming only when restore_command fails, which it never does for a delayed standby.
+    """
+    arrived = seen.instance is not None and 0 < seen.source_oldest_lsn <= seen.instance.lsn
+    return seen.notes.way is Way.ARCHIVE and not arrived
+
+
 def _waits_at(seen: Observation) -> int | None:
     """Return the end of WAL of a standby that cannot continue without more; None if it can, or if that is unknown.
 

@@ -17,6 +17,7 @@ from appliance.ha.model.archiving import ARCHIVE_SLOT
 from appliance.ha.model.links import FEEDBACK_SLOT, SITE_SLOT
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import may_complete_archive, me, wait_after_failed_checkpoint
+from appliance.ha.model.rebuild import Way
 from appliance.ha.model.reports import Report, ReportSeen, SlotSeen
 from appliance.ha.model.storage import MIB, YIELD_FLOORS, hoards, least_room, slot_share_bytes, wal_floors
 from appliance.ha.slots.actions import AdvanceSlots, ClearSlotXmin, CreateSlots, DropSlots, PinCatalog
@@ -52,7 +53,7 @@ def keep_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
 def advance_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Advance idle slots. PostgreSQL advances only slots in use, so an idle one would retain WAL indefinitely."""
     instance = seen.instance
-    if instance is None or not instance.gets_wal:
+    if instance is None or not (instance.gets_wal or seen.notes.way is Way.ARCHIVE):
         return None
     if behind := _behind(state, seen, _wanted(state, seen, policy) - seen.logical.listed):
         return Decision(f"advancing slots {_names(name for name, _ in behind)}", (AdvanceSlots(behind),))

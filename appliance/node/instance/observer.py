@@ -14,7 +14,7 @@ from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits, standby_admits
 from appliance.ha.agent.page_repair import READY_FILE, STAGED_DIRECTORY
 from appliance.ha.agent.stop import with_peers
-from appliance.ha.agent.upstream import SILENT_LIMIT_S
+from appliance.ha.agent.upstream import SILENT_LIMIT_S, needs_archive
 from appliance.ha.election.cascade import donor, streaming_addresses
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.links import UNLINKED, Linked
@@ -33,7 +33,6 @@ from appliance.ha.model.observation import (
     PostmasterSeen,
 )
 from appliance.ha.model.predicates import primary_report
-from appliance.ha.model.rebuild import Way
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.storage import AWAY_S, may_hang, refusing, successors
 from appliance.ha.model.upgrade import UpgradeSeen, UpgradeStep
@@ -299,7 +298,7 @@ class Observer:
             seen = self._estimator.with_unlogged(seen, self.health.unlogged_bytes)
         self._local.admits, self._local.configuration.failed_start = admits(state, seen), seen.failed_start
         self._local.standby_admits = standby_admits(state, seen)
-        self._local.fetches_wal = seen.notes.way is Way.ARCHIVE
+        self._local.fetches_wal = needs_archive(seen)
         seen = self._with_settings(self._rebuild.observe(state, seen, reports, now_s), state, policy)
         if control is not None:
             self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))

@@ -6,9 +6,10 @@ from pathlib import Path
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.agent.restore import is_given_up
+from appliance.ha.agent.upstream import needs_archive
 from appliance.ha.model.copies import sound_members
 from appliance.ha.model.observation import Observation
-from appliance.ha.model.rebuild import RebuildSeen, Way
+from appliance.ha.model.rebuild import RebuildSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.node.instance.watches.wal import WalWatch
 from appliance.postgres.util.binaries import Binaries
@@ -32,7 +33,7 @@ class RebuildWatch:
         if self._ready_s is not None:
             copies = sound_members(state, reports, seen.me.name)
             seen = replace(seen, rebuild=RebuildSeen(copies, end, self.wal.problem, now_s - self._ready_s))
-        if seen.notes.way is not Way.ARCHIVE or state.election is not None:
+        if not needs_archive(seen) or state.election is not None:
             self._fetched = None
             return seen
         lsn = seen.instance.replayed_lsn if seen.instance is not None else seen.directory.wal_end_lsn or 0

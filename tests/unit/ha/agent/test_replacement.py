@@ -12,6 +12,7 @@ from appliance.ha.agent.alerts import alerts
 from appliance.ha.agent.damaged_copy import after_failure, with_way
 from appliance.ha.agent.decide import decide
 from appliance.ha.agent.replacement import replacement
+from appliance.ha.agent.upstream import needs_archive
 from appliance.ha.agent.votes import cast_vote
 from appliance.ha.model.actions import Clone, Follow, NoteFetching, NoteNeedsClone, StopMode, StopPostgres
 from appliance.ha.model.archiving import Archived
@@ -20,8 +21,21 @@ from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Notes
 from appliance.ha.model.rebuild import RebuildSeen, Way
 from appliance.ha.model.restore_actions import RestoreStandby
+from appliance.ha.slots.actions import AdvanceSlots
 from tests.unit.cluster.building import BACKUP, LSN, STANZA, SWITCH, state, vacant
-from tests.unit.ha.building import ALL, LEAVING, POLICY, heard, instance, report, standby, stopped, turn, voter
+from tests.unit.ha.building import (
+    ALL,
+    LEAVING,
+    POLICY,
+    heard,
+    instance,
+    report,
+    slots_of,
+    standby,
+    stopped,
+    turn,
+    voter,
+)
 
 ENABLED = replace(POLICY, backup=replace(POLICY.backup, enabled=True))
 CATALOG = Catalog(2, 0.0, LSN, (BACKUP,), (Window(0.0, 1.0, BACKUP.stop_lsn, LSN),))
@@ -51,6 +65,8 @@ def requested(before, source="", **request):
 RESTORED = backed_up(restored_timeline=2, replaced_end=DIVERGED)
 CASES = {
     "backup": (backed_up(), waiting(), DELTA),
+    "long replay": (backed_up(), replace(waiting(), archived=Archived(2, 1 << 42)), BESIDE),
+    "long replay, no space": (backed_up(), replace(waiting(TIGHT), archived=Archived(2, 1 << 42)), DELTA),
     "no backup": (LEAVING, waiting(), BESIDE),
     "no backup, no space": (LEAVING, waiting(TIGHT), IN_PLACE),
     "gap": (backed_up(catalog=WITH_GAP), waiting(), BESIDE),
@@ -131,6 +147,21 @@ def test_missing_wal_comes_from_the_archive_for_as_long_as_that_delivers():
     assert decide(present, seen, ENABLED) == replace(first, actions=(), rule="at_rest")
     assert decide(present, replace(seen, fetch_idle_s=121.0), ENABLED).actions == (NoteNeedsClone(),)
     assert decide(present, standby(notes=seen.notes), ENABLED).actions == (NoteFetching(needed=False),)
+
+
+def fetching(oldest_lsn, **changes):
+    seen = standby(instance=instance(streaming=False, replay_waits=False, **changes), source_oldest_lsn=oldest_lsn)
+    return replace(seen, notes=replace(seen.notes, way=Way.ARCHIVE))
+
+
+def test_the_archive_is_left_as_soon_as_the_primary_has_the_next_wal():
+    assert [needs_archive(fetching(oldest_lsn)) for oldest_lsn in (0, LSN + 1, LSN)] == [True, True, False]
+
+
+def test_the_slots_of_a_fetching_standby_do_not_retain_the_fetched_wal():
+    (slot,) = slots_of("pg1")
+    seen = fetching(LSN + 1, idle_slots=frozenset({slot}), slot_wal={slot: 1 << 25}, redo_lsn=LSN)
+    assert decide(backed_up(state()), seen, ENABLED).actions == (AdvanceSlots(((slot, LSN),)),)
 
 
 def test_r6_a_standby_does_not_vote_while_its_restore_command_may_run():
