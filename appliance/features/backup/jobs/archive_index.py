@@ -3,6 +3,7 @@
 import math
 import re
 import time
+from array import array
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
@@ -106,15 +107,15 @@ class ArchiveIndex:
         return sorted(islice(names, _DAMAGED_NAMED))
 
     def segments(self) -> dict[int, Sequence[int]]:
-        """Return each timeline's segment numbers. Those of a long one include its gaps, which fail when read."""
+        """Return each timeline's segment numbers. Unless it is fully listed, they include its gaps."""
         timelines: dict[int, list[Folder]] = {}
         for folder in self.folders:
             timelines.setdefault(folder.timeline, []).append(folder)
         self.load(each for folders in timelines.values() for each in (folders[0], folders[-1]))
         found: dict[int, Sequence[int]] = {}
         for timeline, folders in sorted(timelines.items()):
-            if len(folders) <= AT_ONCE and self._sound.keys() >= set(folders):
-                found[timeline] = [number for each in folders for number in self._segments_in(each)]
+            if self._sound.keys() >= set(folders):
+                found[timeline] = array("Q", (number for each in folders for number in self._segments_in(each)))
             else:
                 first = min(self._segments_in(folders[0]), default=folders[1].start_lsn // self._size)
                 last = max(self._segments_in(folders[-1]), default=folders[-2].end_lsn // self._size - 1)

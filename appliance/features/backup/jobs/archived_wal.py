@@ -90,6 +90,12 @@ class ArchivedWal:
         own = self.index.segments()
         return dict(zip(parallel_map(history, own), own.values(), strict=True))
 
+    def list_all(self) -> None:
+        """Leave every gap out of `timelines`. That takes little time beside reading all segments."""
+        if not self.index.load(self.index.folders, lambda *_: self._on_read(), self._until_s):
+            raise TimeoutError
+        vars(self).pop("timelines", None)
+
     def _moments(self, history: History, segment: int) -> list[Moment]:
         records = self.records(history, segment, "Transaction")
         if any(segment - fork.lsn // history.segment_bytes in {0, 1} for fork in history.forks):

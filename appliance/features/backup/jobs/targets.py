@@ -163,6 +163,8 @@ def _name(own: _Span, plan: RestorePlan) -> int:
     """Search all WAL since the oldest backup, or since the one that the operator named."""
     target, wal, size = plan.target, own.wal, plan.segment_bytes
     start_lsn = own.start_lsn if target.backup else min(backup.stop_lsn for backup in wal.stanza.backups)
+    if not target.backup:
+        wal.list_all()  # a gap before the newest window must not end the search
     ours = array("Q")
     for history, stored in sorted(wal.timelines.items(), key=lambda each: each[0].timeline):
         counted = own.history.segments_of(history.timeline, range(start_lsn // size, stored[-1] + 1))

@@ -42,6 +42,7 @@ def test_the_index_has_the_ranges_of_a_complete_listing(seed):
     segments = index.segments()
     assert all(n in segments[line] for line, n in sound)
     index.load(index.folders)
+    assert [(line, n) for line, numbers in index.segments().items() for n in numbers] == sound
     assert set(windows.numbered(index.damaged(), SIZE)) == files.keys() - set(sound)
 
 

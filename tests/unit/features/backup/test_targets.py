@@ -24,6 +24,7 @@ class Archive:
 
     def __init__(self, records, last=None):
         self.stanza, self.damaged, self.read = SimpleNamespace(backups=(FIRST,)), set(), set()
+        self.gaps = set()
         self.records = {History(1, (), SIZE): records}
         self.timelines = {History(1, (), SIZE): list(range(1, (last or max(records) // SIZE) + 1))}
 
@@ -42,6 +43,9 @@ class Archive:
 
     def moments(self, history, segment):
         return [Moment(lsn, value) for lsn, value in self._in(history, segment) if not isinstance(value, str)]
+
+    def list_all(self):
+        self.timelines = {history: [n for n in own if n not in self.gaps] for history, own in self.timelines.items()}
 
     def read_ahead(self, history, segments, arriving_lsn):
         return segments
@@ -135,3 +139,10 @@ def test_the_newest_timeline_is_not_the_latest_if_an_older_one_went_on():
     stray = Archive({1100: 10, 3100: 90}).fork(1, 1200, {1300: 20})
     assert stray.locate("latest", current=False) == {(2, 2000), (1, 3101)}
     assert restored().locate("latest", current=False) == 0
+
+
+def test_a_name_is_found_despite_a_gap_before_its_window():
+    archive = Archive({1100: 10, 5200: "a", 6100: 20})
+    archive.gaps = archive.damaged = {2}
+    plan = RestorePlan("shop", Target("name", name="a"), replace(FIRST, stop_lsn=4050), 1, (), 7 * SIZE, SIZE)
+    assert locate(archive, plan).lsn == 5201
