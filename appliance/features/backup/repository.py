@@ -215,8 +215,7 @@ class Repository:
     @property
     def processes(self) -> int:
         """The operator's limit for work that moves data."""
-        found = re.search(r"^process-max=(\d+)", read_text(self._config_file) or "", re.MULTILINE)
-        return int(found[1]) if found else 1
+        return int(self._options().get("process-max", 1))  # that of [global], which is the last section
 
     def _sizes(self, folder: str) -> dict[str, int]:
         entries = self._json("repo-ls", folder, "--recurse", "--sort=none")
@@ -270,7 +269,8 @@ class Repository:
     def stored_segment(self, stanza: Stanza, name: str) -> tuple[str, bytes]:
         """Return the name and the compressed content of a segment's file; nothing if it is missing or damaged."""
         folder = f"archive/{self.stanza}/{stanza.archive_id}/{name[:16]}"
-        for file in self._run("repo-ls", folder, f"--filter=^{name}-").split()[:1]:
+        files = self._run("repo-ls", folder, f"--filter=^{name}-").split()
+        for file in list(filter(_SEGMENT_FILE.fullmatch, files))[:1]:  # a killed push leaves a temporary file
             try:
                 return file, self._call("repo-get", f"{folder}/{file}")
             except PostgresError as error:
@@ -346,7 +346,11 @@ class Repository:
         self._run("stanza-create", self._stanza, *self._local(1))
 
     def push(self, file: Path) -> None:
-        self._run("archive-push", self._stanza, str(file))
+        """Store a WAL file. On a path, all writers of one name share its temporary file, so they take turns (R18)."""
+        options, lock = self._options(), ""
+        if "repo1-type" not in options and "repo1-path" in options:
+            lock = f"{options['repo1-path']}/archive/{self.stanza}/push-{file.name[-1]}.lock"
+        self._call("archive-push", self._stanza, str(file), lock=lock)
 
     def back_up(self, spec: TakeBackup, on_progress: OnProgress) -> None:
         """Take a backup. It waits for its WAL for as long as the archiver gets closer to it."""
@@ -491,11 +495,14 @@ class Repository:
     def _run(self, command: str, *arguments: str, text: str = "", limit_s: float | None = None) -> str:
         return self._call(command, *arguments, text=text, limit_s=limit_s).decode(errors="replace")
 
-    def _call(self, command: str, *arguments: str, text: str = "", limit_s: float | None = None) -> bytes:
+    def _call(
+        self, command: str, *arguments: str, text: str = "", limit_s: float | None = None, lock: str = ""
+    ) -> bytes:
         """Return the command's output. Its log goes to stderr, so that no warning can pass for output."""
         if limit_s and limit_s <= QUICK_LIMIT_S and command != "stop":  # it retries before it names a network error
             arguments = (*arguments, "--io-timeout=2")
         argv = self._with_session(command, "--log-level-console=off", "--log-level-stderr=warn", *arguments)
+        argv = ["flock", "--no-fork", lock, *argv] if lock else argv
         try:
             done = capture(argv, text.encode(), limit_s or Stall(limit_s=_LIMIT_S))
         except subprocess.TimeoutExpired as error:

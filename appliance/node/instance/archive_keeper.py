@@ -26,6 +26,7 @@ from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.client.status_query import ServerStatus
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, remove_durably, write_atomically, write_if_changed
+from appliance.postgres.wal.archive_spool import end_pushes
 from appliance.postgres.wal.archive_status import ArchiveStatus, archived_lsn, inherited_segments, segments_from
 from appliance.postgres.wal.fork_segments import keep_fork_segments
 from appliance.postgres.wal.segments import is_segment
@@ -107,6 +108,8 @@ class ArchiveKeeper:
             assert self._inputs is not None
             stopped, self._stopped = self._stopped, None
             try:
+                if stopped is not None and self._inputs.seen.postmaster is None:
+                    end_pushes(self._wal_dir.parent)
                 if stopped is not None:
                     self.step(stopped)
                 self.step(self._inputs)

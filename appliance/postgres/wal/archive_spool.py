@@ -41,10 +41,19 @@ def prefetch_dir(data_dir: Path) -> Path:
 
 
 def prefetching(get: Sequence[str], data_dir: Path, queue_bytes: int) -> str:
-    """Return `archive-get` with prefetch, for a shell. After an error, the caller must try without prefetch."""
+    """Return `archive-get` with prefetch, for a shell. After an error, the caller must try without prefetch.
+
+    It fails unless the segment follows the last one requested. Recovery repeats some and goes back to its redo point,
+    and pgBackRest would then wait for workers that fetch other segments.
+    """
     places = (f"--{name}-path={prefetch_dir(data_dir)}" for name in ("spool", "lock"))
     limits = f"--archive-timeout={_PREFETCH_WAIT_S}", f"--archive-get-queue-max={min(queue_bytes, _PREFETCH_BYTES)}"
-    return shlex.join((*get, "--archive-async", *places, *limits))
+    return (
+        f"ahead() {{ case $1 in *.*) return 2 ;; esac; spool={shlex.quote(str(prefetch_dir(data_dir)))} due=; "
+        'read -r due 2>/dev/null <"$spool/due" || mkdir -p "$spool"; low=$((0x${1#????????????????})); '
+        'echo "${1%????????}$((low + 1))" >"$spool/due"; [ "$due" = "${1%????????}$low" ] || return 2; '
+        f'{shlex.join((*get, "--archive-async", *places, *limits))} "$@"; }}; ahead'
+    )
 
 
 def adopted_workers(postmaster: int, command: str) -> list[int]:
@@ -53,20 +62,32 @@ def adopted_workers(postmaster: int, command: str) -> list[int]:
     return [each for pid in detached for each in (pid, *descendants(pid))]
 
 
-def _workers(spool: Path) -> list[int]:
-    pids = (int(name) for name in os.listdir("/proc") if name.isdecimal())
-    return [each for pid in pids if f" --spool-path={spool} " in title(pid) for each in (pid, *descendants(pid))]
+def _is_transfer(command: str, words: Sequence[str]) -> bool:
+    """The shell of restore_command has the same words, and PostgreSQL stops if that is killed."""
+    return all(word in command for word in words) and command.split()[1] != "-c"
+
+
+def _kill_transfers(*words: str) -> None:
+    for _ in range(_KILL_ROUNDS):
+        pids = (int(name) for name in os.listdir("/proc") if name.isdecimal())
+        found = [pid for pid in pids if _is_transfer(title(pid), words)]
+        if not found:
+            return
+        for pid in [each for top in found for each in (top, *descendants(top))]:
+            with suppress(OSError):
+                os.kill(pid, signal.SIGKILL)
+        time.sleep(0.02)
+
+
+def end_pushes(data_dir: Path) -> None:
+    """Kill the workers of a server that has stopped. They outlive it if its guard died, or if it had none."""
+    if os.path.exists(data_dir / SPOOL):
+        _kill_transfers(f" --pg1-path={data_dir} ", " archive-push:")
 
 
 def end_prefetch(data_dir: Path) -> None:
     """Kill the processes that prefetch WAL, and remove their files."""
     if not os.path.exists(spool := prefetch_dir(data_dir)):
         return
-    for _ in range(_KILL_ROUNDS):
-        if not (left := _workers(spool)):
-            break
-        for pid in left:
-            with suppress(OSError):
-                os.kill(pid, signal.SIGKILL)
-        time.sleep(0.02)
+    _kill_transfers(f" --spool-path={spool} ")
     shutil.rmtree(spool, ignore_errors=True)

@@ -7,6 +7,7 @@ import subprocess
 import threading
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -20,6 +21,8 @@ from appliance.guard.linux import PR_SET_CHILD_SUBREAPER, libc
 from appliance.ha.model.activity import Work
 from appliance.node.instance.archive_settings import restore_command
 from appliance.node.instance.watches.activity import _workers
+from appliance.postgres.util.parallel import in_parallel
+from appliance.postgres.util.process_io import title
 from appliance.postgres.wal.archive_reader import run_command
 from appliance.postgres.wal.archive_spool import SPOOL, adopted_workers, end_prefetch, prefetch_dir
 from appliance.postgres.wal.archive_status import segment_start
@@ -149,13 +152,41 @@ def test_the_restore_command_prefetches_and_tells_a_missing_file_from_an_error(a
 
     assert not get(names[0])
     assert (data_dir / "pg_wal/RECOVERYXLOG").read_bytes() == (data_dir / "pg_wal" / names[0]).read_bytes()
-    archiving.server.until(lambda _: {file.name for file in prefetch_dir(data_dir).rglob("*")} >= set(names[1:]))
-    assert get("7" * 16 + "0" * 8) == "exit code 1"
+    assert not any(map(get, (names[0], names[3], names[0])))
+    assert not (prefetch_dir(data_dir) / "archive").exists(), "a request out of turn starts no workers"
+    assert not get(names[1])
+    archiving.server.until(lambda _: {file.name for file in prefetch_dir(data_dir).rglob("*")} >= set(names[2:]))
+    assert [get(f"{'7' * 16}{number:08X}") for number in range(2)] == ["exit code 1"] * 2
     end_prefetch(data_dir)
     assert not prefetch_dir(data_dir).exists()
     next((root / "first").rglob(f"{names[2]}-*")).write_bytes(b"damaged" * 9)
+    assert not get(names[1])
     assert get(names[2]) not in {"", "exit code 1"}
     end_prefetch(data_dir)
+
+
+@pytest.mark.slow
+def test_the_end_of_a_prefetch_spares_the_shell_of_a_running_restore_command(archiving):
+    data_dir = archiving.server.data_dir
+    prefetch_dir(data_dir).mkdir(parents=True)
+    command = f"read line; exit 0; {restore_command(archiving.config, STATE, POLICY)}"
+    with subprocess.Popen(["sh", "-c", command], stdin=subprocess.PIPE) as shell:
+        archiving.server.until(lambda _: "--spool-path" in title(shell.pid))
+        end_prefetch(data_dir)
+    assert shell.returncode == 0
+
+
+@pytest.mark.slow
+def test_r18_members_that_fill_a_gap_at_once_store_sound_files(archiving, root):
+    repository, wal_dir = Repository(archiving.site, STANZA), archiving.server.data_dir / "pg_wal"
+    archiving.server.sql("CREATE TABLE public.t AS SELECT gen_random_uuid() FROM generate_series(1, 150000)")
+    names = sorted(file.stem for file in wal_dir.glob("archive_status/*.ready"))
+    for name in names:
+        in_parallel([partial(repository.push, wal_dir / name)] * 4, 4)
+    next((root / "first").rglob(f"{names[0]}-*")).with_name(f"{names[0]}-{'0' * 40}.zst.pgbackrest.tmp").touch()
+    stanza = replace(repository.describe(), segment_bytes=SIZE)
+    assert [name for name in names if repository.segment(stanza, name) != (wal_dir / name).read_bytes()] == []
+    assert repository.processes == archiving.config.backup.processes
 
 
 @pytest.mark.slow
