@@ -4,7 +4,6 @@ Positions are those that PostgreSQL reports as replayed: the aligned end of a re
 WAL switch. Layouts are in access/xlog_internal.h and access/xlogrecord.h.
 """
 
-import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +15,7 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import run
+from appliance.postgres.wal.listing import WalFiles
 from appliance.postgres.wal.pages import opened
 from appliance.postgres.wal.segments import files_at, is_segment, segment_name, timeline_at, waldump_range
 from appliance.postgres.wal.timeline_history import begins_at, read_history, real_histories
@@ -52,7 +52,12 @@ def last_record_end(wal_dir: Path, timeline: int, after_lsn: int, limit_lsn: int
 
 def last_record(wal_dir: Path, after_lsn: int, limit_lsn: int, segment_bytes: int) -> Position | None:
     """Return the last record's end in the newest timeline's files, or None. Checksums are not verified."""
-    newest = int(max(filter(is_segment, os.listdir(wal_dir)), default="0")[:8], 16)
+    files = WalFiles(wal_dir)
+    newest = int(max(filter(is_segment, files.names), default="0")[:8], 16)
+    if not files.complete:  # a timeline that the listed part lacks has a file at its fork, or at the end
+        forks = (begins_at(read_history(wal_dir, number)) + 1 for number in real_histories(wal_dir, newest))
+        found = (path for lsn in (limit_lsn, *forks) for path in files_at(wal_dir, lsn, segment_bytes))
+        newest = max([newest, *(int(path.name[:8], 16) for path in found)])
     lsn = last_record_end(wal_dir, newest, after_lsn, limit_lsn, segment_bytes)
     return Position(newest, lsn) if lsn and timeline_at(wal_dir, lsn, segment_bytes) == newest else None
 

@@ -8,16 +8,20 @@ from random import Random
 
 import pytest
 
-from appliance.cluster.lsn import format_lsn
+from appliance.cluster.lsn import format_lsn, parse_lsn
+from appliance.cluster.values import Position
 from appliance.node.instance import archive_keeper
 from appliance.node.instance.archive_keeper import ArchiveKeeper, Inputs
+from appliance.node.instance.watches.rebuild import RebuildWatch
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.wal import listing
 from appliance.postgres.wal.archive_status import segment_start
 from appliance.postgres.wal.segments import files_at, oldest_lsn, segment_name, timeline_at
 from appliance.postgres.wal.timeline_history import real_histories
+from appliance.postgres.wal.wal_end import last_record
 from tests.unit.cluster.building import state
 from tests.unit.ha import building
+from tests.unit.ha.agent.test_replacement import fetching
 from tests.unit.node.building import Clock
 
 SIZE = 1 << 24
@@ -157,3 +161,24 @@ def test_r18_a_refused_segment_blocks_no_other_and_becomes_a_gap(primary, root, 
     primary.until(lambda seen: step(seen).archived.lsn > segment_start(newer, size))
     assert {names[0], names[2]} <= set(os.listdir(archive))
     assert [(alert.code, alert.message[-24:]) for alert in keeper.alerts] == [("archive.gap", names[1])]
+
+
+def test_a_fetching_standby_reports_other_errors_than_the_removed_wal(tmp_path):
+    watch, errors = RebuildWatch(None, tmp_path), ("requested WAL segment 1 has already been removed", "no space")
+    seen = (watch.observe(state(), replace(fetching(1 << 40), trouble=error), {}, 1.0) for error in errors)
+    assert [each.trouble for each in seen] == ["", "no space"]
+
+
+@pytest.mark.slow
+def test_the_last_record_is_found_without_listing_a_large_directory(primary, monkeypatch):
+    wal_dir, lsn = primary.data_dir / "pg_wal", parse_lsn(primary.value("SELECT pg_create_restore_point('end')"))
+    primary.sql("CHECKPOINT")
+    size = int(primary.value("SELECT pg_size_bytes(current_setting('wal_segment_size'))"))
+    for number in range(1000, 1100):
+        (wal_dir / name_of(number)).touch()
+    with monkeypatch.context() as patch:
+        patch.delattr("os.listdir")
+        assert last_record(wal_dir, 0, lsn, size) == Position(1, lsn)
+        (wal_dir / "00000002.history").write_text(f"1\t{format_lsn(lsn - 8)}\tpromoted\n")
+        (wal_dir / segment_name(2, lsn, size)).touch()
+        assert last_record(wal_dir, 0, lsn, size) is None

@@ -39,4 +39,5 @@ class RebuildWatch:
         lsn = seen.instance.replayed_lsn if seen.instance is not None else seen.directory.wal_end_lsn or 0
         if self._fetched is None or lsn > self._fetched[0]:
             self._fetched = lsn, now_s
-        return replace(seen, fetch_idle_s=now_s - self._fetched[1])
+        trouble = "" if "has already been removed" in seen.trouble else seen.trouble  # the operator has nothing to fix
+        return replace(seen, fetch_idle_s=now_s - self._fetched[1], trouble=trouble)
