@@ -55,7 +55,7 @@ def last_record(wal_dir: Path, after_lsn: int, limit_lsn: int, segment_bytes: in
     files = WalFiles(wal_dir)
     newest = int(max(filter(is_segment, files.names), default="0")[:8], 16)
     if not files.complete:  # a timeline that the listed part lacks has a file at its fork, or at the end
-        forks = (begins_at(read_history(wal_dir, number)) + 1 for number in real_histories(wal_dir, newest))
+        forks = ((begins_at(read_history(wal_dir, n)) or 0) + 1 for n in real_histories(wal_dir, newest))
         found = (path for lsn in (limit_lsn, *forks) for path in files_at(wal_dir, lsn, segment_bytes))
         newest = max([newest, *(int(path.name[:8], 16) for path in found)])
     lsn = last_record_end(wal_dir, newest, after_lsn, limit_lsn, segment_bytes)
