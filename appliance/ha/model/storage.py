@@ -280,7 +280,8 @@ def least_room(storage: StorageSeen | None) -> str:
         return "free disk space is unknown"
     _, name, place = min(known, key=lambda found: (not is_filling(found[2]), found[0]))
     minimum = f"{_FLOOR_INODES} inodes" if _lacks_inodes(place) else f"{floor_bytes(place.total_bytes or 0) // MIB} MiB"
-    return f"{free_room(name, place)} (writes are refused below {minimum})"
+    sooner = ", and while it fills this fast" * (runs_out(place) and (_floors(place) or 0) >= 1)
+    return f"{free_room(name, place)} (writes are refused below {minimum}{sooner})"
 
 
 def free_room(name: str, place: PlaceSeen) -> str:
