@@ -13,13 +13,15 @@ from tests.nodes.backup.recovering import await_clean, document
 
 pytestmark = pytest.mark.timeout(600)
 SLOW = """
-    CREATE OR REPLACE FUNCTION held() RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
+    CREATE OR REPLACE FUNCTION held(int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
         WHILE current_database() <> 'postgres' AND EXISTS (SELECT FROM pg_roles WHERE rolname = 'hold') LOOP
             PERFORM pg_sleep(0.1);
         END LOOP;
         RETURN true;
     END $$;
-    CREATE TABLE IF NOT EXISTS slow (n int CHECK (held())); TRUNCATE slow; INSERT INTO slow VALUES (1), (2);
+    CREATE OR REPLACE FUNCTION indexed(int) RETURNS bool IMMUTABLE RETURN held($1);
+    CREATE TABLE IF NOT EXISTS slow (n int); CREATE INDEX IF NOT EXISTS holds ON slow (indexed(n));
+    TRUNCATE slow; INSERT INTO slow VALUES (1), (2);
     DROP ROLE IF EXISTS hold; CREATE ROLE hold
 """
 """A load of this table waits while the role `hold` exists."""
