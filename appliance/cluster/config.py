@@ -70,6 +70,7 @@ class Policy:
     synchronous_mode: str = "quorum"
     synchronous_mode_strict: bool = False
     synchronous_node_count: int = 1
+    commit_wait: str = "off"
     maximum_lag_on_syncnode_bytes: int | None = None
     """None: any streaming standby can be synchronous, whatever its lag"""
     fencing: str = "quorum"
@@ -191,6 +192,7 @@ _TOP: Mapping[str, tuple[str, read.Reader]] = {
     "synchronous_mode": ("synchronous_mode", read.choice("off", "on", "quorum")),
     "synchronous_mode_strict": ("synchronous_mode_strict", read.flag),
     "synchronous_node_count": ("synchronous_node_count", read.count),
+    "commit_wait": ("commit_wait", read.choice("auto", "required", "off")),
     "maximum_lag_on_syncnode": ("maximum_lag_on_syncnode_bytes", read.lag),
     "zones": ("zones", read.zones),
     "synchronous_cross_site": ("synchronous_cross_site", read.choice("any", "prefer_remote", "prefer_local")),
@@ -324,7 +326,7 @@ def needing_format_3(document: Mapping[str, object]) -> str | None:
 
 def needing_format_4(document: Mapping[str, object]) -> str | None:
     """Return the first setting that a replica of format 3 would refuse."""
-    return next((key for key, _ in _settings(document) if key == "postgresql.parameters_tuned"), None)
+    return next((key for key, _ in _settings(document) if key in {"postgresql.parameters_tuned", "commit_wait"}), None)
 
 
 def _slots(document: Mapping[str, object]) -> Mapping[str, object]:

@@ -20,6 +20,7 @@ NAMES = (
     "declared",
     "prewarm",
     "integrity",
+    "commit_wait",
 )
 FEATURES: tuple[Feature, ...] = tuple(import_module(f"{__package__}.{name}.feature").FEATURE for name in NAMES)
 MESSAGES: Mapping[str, tuple[Feature, Reference]] = {

@@ -68,6 +68,8 @@ class SyncView:
     """the running primary reports that its commits wait for this set"""
     exceptions: tuple[str, ...] = ()
     """roles, databases and subscriptions whose synchronous_commit does not wait for a standby's disk"""
+    commit_wait: bool = False
+    """the running primary reports that a cancel or a termination does not end this wait"""
 
 
 @frozen
@@ -320,7 +322,8 @@ def _sync(present: CurrentStatus) -> SyncView:
     members = tuple(sorted(wanted.members))
     found = durability.reported(present)
     checked = (durability.verified(present), found.exceptions if found is not None and wanted.k else ())
-    return SyncView(present.policy.synchronous_mode, wanted.k, members, settled, wanted.failsafe, *checked)
+    mode, commit_wait = present.policy.synchronous_mode, durability.has_commit_wait(present)
+    return SyncView(mode, wanted.k, members, settled, wanted.failsafe, *checked, commit_wait)
 
 
 def _raft(published: NodeSnapshot) -> RaftSummary:

@@ -26,6 +26,12 @@ def undermined(present: CurrentStatus) -> bool:
     return found is not None and (bool(found.problem) or not found.waits or not members.isdisjoint(found.impersonated))
 
 
+def has_commit_wait(present: CurrentStatus) -> bool:
+    seen = present.heard().get(present.state.primary or "")
+    found = seen.report.commit_wait if seen is not None and seen.report.in_recovery is False else None
+    return found is not None and bool(found.in_force)
+
+
 def claim(present: CurrentStatus) -> str:
     """Return the end of the summary line, after "commits"."""
     wanted, found = present.state.sync_now.wanted, reported(present)

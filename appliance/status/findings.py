@@ -220,7 +220,7 @@ def _no_sync_standby(present: CurrentStatus, name: str) -> Iterator[Finding]:
         hint = (
             "restore a standby, or run `appliance config set synchronous_mode_strict=false` to allow"
             " unreplicated commits"
-        )
+        ) + "; a cancel or a termination does not release them" * durability.has_commit_wait(present)
         yield Finding("sync.blocked", "critical", name, message, hint)
 
 

@@ -23,6 +23,7 @@ from appliance.cli.client.demo_layout import (
 )
 from appliance.cli.demo.backups import obstacle
 from appliance.cli.demo.citus import citus_bin_dir
+from appliance.cli.demo.commit_wait import provide_module
 from appliance.cli.demo.place import become_run_user, prepare
 from appliance.cli.demo.ports import Ports
 from appliance.cli.demo.processes import noted, own_command
@@ -63,7 +64,9 @@ def foreground(directory: str, asked: Asked) -> int:
     prepare(place)
     become_run_user(place)
     with contextlib.closing(Ports()) as ports:
-        _supervise(_layout(place, asked, ports), asked.timeout_s, default=default)
+        layout = _layout(place, asked, ports)
+        provide_module(place, citus=bool(layout.workers))
+        _supervise(layout, asked.timeout_s, default=default)
     say(sys.stderr, f"stopped; the data is in {place}: `demo up` starts it again, `demo down` removes it")
     return Code.DONE
 

@@ -225,7 +225,8 @@ def _durability(sync: Mapping[str, Any]) -> str:
         return "asynchronous: a failover loses commits that no standby has received"
     if not sync["members"]:
         return "no synchronous standby: automatic failover is not possible"
-    return f"commits wait for {sync['k']} of {', '.join(sync['members'])}"
+    cancelled = {True: ", even if cancelled", False: ", unless cancelled", None: ""}[sync.get("commit_wait")]
+    return f"commits wait for {sync['k']} of {', '.join(sync['members'])}{cancelled}"
 
 
 def _vouching(view: Document) -> str:

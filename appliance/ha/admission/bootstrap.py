@@ -88,6 +88,8 @@ def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> B
     document = dict(request.document)
     if context.state.format >= 3 and isinstance(given := document.get("integrity", {}), Mapping):
         document["integrity"] = {"verify": WEEKLY, **given}
+    if context.state.format >= 4:
+        document.setdefault("commit_wait", "auto")
     begin = BeginBootstrap(request.cluster, request.node, document, context.id, order=context.order)
     restore = BootstrapDamaged if request.allow_damage else BootstrapFromBackup
     return begin if request.plan is None else restore(begin, request.plan)

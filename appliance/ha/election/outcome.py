@@ -13,7 +13,7 @@ NO_DATA_LOST, NO_COMMIT_LOST = "no data lost", "no acknowledged commit lost"
 _HEADLINES = (_SWITCHOVER, _FAILOVER, _REELECTION, _PROMOTION)
 
 
-def summary(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:
+def summary(state: ClusterState, winner: Vote, votes: tuple[Vote, ...], commit_wait_epoch: int) -> str:
     """Say how the primary changes in the open election, why, and what may be lost.
 
     The election's reason is included verbatim, because nodes count crashes by searching the history for `CRASHED`.
@@ -26,6 +26,8 @@ def summary(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:
         why = f" (site {state.site.term.cause})" if state.site is not None else ""
         return f"{_PROMOTION} {winner.node}{why}, with the source's WAL up to {data_loss.shown(winner.position)}"
     loss = _loss(state, held, winner, votes)
+    if loss == NO_COMMIT_LOST and commit_wait_epoch != held.epoch:  # R5b
+        loss += ", unless a cancel or a termination ended its wait for a standby"
     if winner.node == held.node:
         return f"{_REELECTION} {held.node}: {election.reason}; {loss}"
     if operation is None or operation.kind is not OperationKind.SWITCHOVER:

@@ -152,7 +152,7 @@ def appoint(now: Situation) -> Plan | None:
     if missing and not needless and now.leader.election_s <= _votes_wait_s(state, missing):
         return Plan(f"election {election.number}: waiting for the votes of {', '.join(sorted(missing))}")
     notes = f"{for_want_of_room(now, choice)}{for_its_clock(now, choice)}{in_vain(now.leader)}"
-    summary = outcome.summary(state, choice, votes)
+    summary = outcome.summary(state, choice, votes, now.commit_wait_epoch)
     previous = state.appointment.node if state.appointment is not None else ""
     # After an accepted loss, a member that is ahead of the winner must be rebuilt before it can be synchronous.
     followers = {v.node for v in votes if v.position <= choice.position}

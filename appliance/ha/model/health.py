@@ -36,6 +36,8 @@ class Health:
     """rounded down to millions, as is the next one"""
     multixact_age: int | None = None
     no_checksums: bool = False
+    interrupted_waits: int = 0
+    """the waits for a standby that PostgreSQL has logged as cancelled since this node process started"""
 
 
 def fault_subjects(health: Health | None) -> frozenset[str]:

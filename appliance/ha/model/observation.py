@@ -11,6 +11,7 @@ from appliance.frozen import frozen
 from appliance.ha.model.activity import Activity, StopEstimate
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
+from appliance.ha.model.commit_wait import CommitWait
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.health import Health
 from appliance.ha.model.links import UNLINKED, Linked
@@ -608,6 +609,7 @@ class Observation:
     """None: archiving is off, or nothing is known"""
     keeps_unarchived: bool = False
     """archive_mode is `on`, so only a primary archives"""
+    commit_wait: CommitWait | None = None
     copy_bytes: int | None = None
     """the space that a new copy of the data directory needs; None: unknown"""
     alerts: tuple[Alert, ...] = ()

@@ -16,6 +16,7 @@ from appliance.ha.model.activity import Activity, StopEstimate
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.citus import CitusReport, HoldSeen
+from appliance.ha.model.commit_wait import CommitWait
 from appliance.ha.model.declared import DeclaredReport
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.health import Health
@@ -256,6 +257,8 @@ class Report:
     """the shutdown checkpoint, if it was written before that"""
     copy_bytes: int | None = None
     """the size of its data without WAL and tablespaces; None: unknown"""
+    commit_wait: CommitWait | None = None
+    """None: its PostgreSQL has not answered yet, or its release is older than 0.4.0"""
 
     @property
     def replay_backlog_bytes(self) -> int:

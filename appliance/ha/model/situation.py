@@ -31,6 +31,8 @@ class Situation:
     wrote_at: str = ""
     """as `wall_time`: when a primary was last known to accept writes"""
     linked: Linked = UNLINKED
+    commit_wait_epoch: int = 0
+    """from the primary's last known report; for the history, and not read by any rule"""
 
 
 @frozen

@@ -413,7 +413,7 @@ class ControlLoop:
         shown = published(self._config, done, self._heard(view.state, taken_s), status, self._shown)
         writable_s = writable_age_s(view.state, policy, shown.reports)
         self._meter = counted(self._meter, began_s, taken_s, writable_s=writable_s)
-        self._coordinator.saw_writes(writable_s)
+        self._coordinator.saw_writes(writable_s, shown.reports.get(view.state.primary or ""))
         with contained("the status samples", self.defects.record):
             return replace(shown, meter=self._meter, recent=self._sampler.see(shown))
         return replace(shown, meter=self._meter)

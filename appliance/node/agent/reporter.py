@@ -195,4 +195,5 @@ def _urgent_fields(report: Report) -> tuple[object, ...]:
         report.site,
         report.config_version,
         report.pending,
+        report.commit_wait,
     )

@@ -17,6 +17,7 @@ from appliance.node.health.damage import Damage, cleared_s
 from appliance.node.health.databases import GONE, Database, examine, unusable
 from appliance.node.health.logins import TOO_MANY_CONNECTIONS, Logins
 from appliance.node.health.reference import Reference
+from appliance.node.health.server_log import ServerLog, interrupted_waits
 from appliance.node.health.subscriptions import subscription_alerts
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
@@ -72,6 +73,7 @@ class Checker:
         self._reference = Reference(config.state_dir / "sort_orders.json")
         self._damage = Damage(config.name, config.state_dir / "damage", self._data_dir, log_file)
         self._server, self._logins = Server(0, 0, leads=False), Logins(monitor, clock)
+        self._log, self._interrupted = ServerLog(self._data_dir, log_file), 0
         self._facts: dict[str, Any] = {}
         self._server_due_s = self._round_due_s = 0.0
         self._turn, self._urgent = deque[str](), dict[str, None]()
@@ -141,6 +143,7 @@ class Checker:
         self._server_due_s = self._clock() + _SERVER_S * bool(self._facts)
         with suppress(OSError):  # the probe reports a broken disk
             self._damaged = self._damage.faults(failures)
+            self._interrupted += interrupted_waits(self._log)
 
     def _list(self, names: set[str]) -> None:
         added = sorted(names.difference(self._turn))
@@ -194,6 +197,7 @@ class Checker:
             faults=faults,
             reference=self._reference.values if self._server.leads else {},
             no_checksums=facts.get("no_checksums", False),
+            interrupted_waits=self._interrupted,
             xid_age=xid_age,
             multixact_age=multixact_age,
         )

@@ -1,7 +1,5 @@
 """Notice damaged pages that PostgreSQL has met, and remember them: a crash resets its counters."""
 
-import csv
-import json
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -12,12 +10,10 @@ from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.model.damage import NOTICED
 from appliance.ha.model.health import Fault, Health
+from appliance.node.health.server_log import CORRUPT_STATES, ServerLog, entries
 from appliance.postgres.util.files import read_text, write_atomically
 from appliance.words import counted
 
-_READ_LIMIT_BYTES = 1 << 20
-_STATES = ("XX001", "XX002")
-_LEVEL = re.compile(r"^(?!\t)(.*?)\b([A-Z]{3,9}\d?):  (?:(\w{5}): )?(.*)", re.MULTILINE)
 _CORRUPTION = re.compile(
     r"invalid page in block \d+ of relation [\w/\"]+|could not read blocks? [\d.]+ in file [\w/.\"]+: (read only|Input)"
     r"|index \".{1,63}\" contains (unexpected zero|corrupted) page|compressed \w* ?data is corrupt"
@@ -62,15 +58,15 @@ def with_known_damage(health: Health, state: ClusterState, member: str) -> Healt
 class Damage:
     def __init__(self, member: str, record: Path, data_dir: Path, log_file: Path) -> None:
         self._member, self._record, self._data_dir, self._log_file = member, record, data_dir, log_file
-        self._read_to: dict[Path, int] = {}
+        self._log = ServerLog(data_dir, log_file)
         self._directory = ""
 
     def faults(self, checksum_failures: Sequence[str]) -> list[Fault]:
         """`checksum_failures`: the databases that count some. The record ends with its data directory."""
         directory = str(self._data_dir.stat().st_ino)
         if directory != self._directory:  # the log so far may be about the previous one
-            self._directory, self._read_to = directory, {}
-        logged = next(iter(list(self._logged())), "")
+            self._directory, self._log = directory, ServerLog(self._data_dir, self._log_file)
+        logged = next(iter([each for news in self._log.news() for each in corruption_in(*news)]), "")
         recorded_for, _, evidence = (read_text(self._record) or "").partition(" ")
         if recorded_for != directory:
             self._record.unlink(missing_ok=True)
@@ -85,37 +81,10 @@ class Damage:
         fault = Fault("data.damaged", f"damage {self._member}", f"{NOTICED} ({evidence})", hint)
         return [fault] if evidence else []
 
-    def _logged(self) -> Iterator[str]:
-        listed = (read_text(self._data_dir / "current_logfiles") or "").splitlines()
-        files = {self._data_dir / line.partition(" ")[2]: line.partition(" ")[0] for line in listed if "\0" not in line}
-        before, self._read_to = self._read_to, {}
-        for file, form in (files or {self._log_file: "stderr"}).items():
-            with suppress(OSError), file.open("rb") as log:
-                self._read_to[file] = size = log.seek(0, 2)
-                start = before.get(file, 0 if before else size)
-                start = start if start <= size else 0
-                is_cut = log.seek(max(start, size - _READ_LIMIT_BYTES)) > start
-                text = log.read(size - log.tell()).decode(errors="replace")
-                yield from corruption_in(text.partition("\n")[2] if is_cut else text, form)
-
 
 def corruption_in(log: str, form: str) -> Iterator[str]:
     """Describe each corruption error. Statements and values that only quote one do not count."""
-    for level, state, message in _entries(log, form) if "ERROR" in log or "FATAL" in log or "PANIC" in log else ():
+    for level, state, message in entries(log, form) if "ERROR" in log or "FATAL" in log or "PANIC" in log else ():
         known = _CORRUPTION.match(message)
-        if level in {"ERROR", "FATAL", "PANIC"} and (known or state in _STATES):
+        if level in {"ERROR", "FATAL", "PANIC"} and (known or state in CORRUPT_STATES):
             yield known[0] if known else f"SQLSTATE {state} in the log"
-
-
-def _entries(log: str, form: str) -> Iterator[tuple[str, str, str]]:
-    if form == "csvlog":
-        with suppress(csv.Error):
-            yield from ((row[11], row[12], row[13]) for row in csv.reader(log.splitlines(keepends=True)) if row[13:])
-    elif form == "jsonlog":
-        for line in log.split("\n"):
-            with suppress(ValueError, KeyError, TypeError):
-                entry = json.loads(line)
-                yield entry["error_severity"], entry["state_code"], entry["message"]
-    else:
-        for prefix, level, state, message in _LEVEL.findall(log):
-            yield level, state or next((each for each in _STATES if each in prefix), ""), message

@@ -11,6 +11,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.zones.policy import SECTION as ZONE_FAILOVER
 from appliance.frozen import replace
 from appliance.ha.election.fitness import holds_gate
+from appliance.ha.model.commit_wait import with_requirement
 from appliance.ha.model.health import Health, fault_subjects
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.reports import ReportSeen
@@ -54,7 +55,7 @@ class HealthWatch:
         now_s, result = boottime_s(), self._checker.result
         current, stuck = result.pid == pid, now_s - self._began_s > _STEP_LIMIT_S
         health = result.health if current and not stuck else replace(result.health, checked=False)
-        health = with_known_damage(health, state, seen.me.name)
+        health = with_requirement(with_known_damage(health, state, seen.me.name), seen.commit_wait, policy.commit_wait)
         runs = pid and major and state.initialised and not state.frozen and seen.stopping_s is None
         # Clients wait for an election, and a restarted node needs its CPU time for the first lease renewal.
         if runs and seen.contact_s is not None and not (current and state.election is not None):

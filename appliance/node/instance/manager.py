@@ -33,6 +33,7 @@ from appliance.ha.slots.sites import with_feedback
 from appliance.node.instance.archive_keeper import ArchiveKeeper
 from appliance.node.instance.archive_settings import archive_parameters, restore_command
 from appliance.node.instance.citus_access import Access
+from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.configuration import Configuration
 from appliance.node.instance.sessions import end_clients
 from appliance.node.instance.wal_reserve import keep_wal_reserve, release_wal_reserve
@@ -135,6 +136,7 @@ class LocalPostgres:
         self.logical = LogicalWatch(config.name, self.data_dir, binaries, monitor)
         self.source = SourceWatch(config, binaries.major)
         self.citus = Access(config)
+        self.commit_wait = CommitWaitModule()
         self.started_detached = False
         """The standby was started without an upstream, and has been given none since (R6)."""
         self._started_s: float | None = None
@@ -439,6 +441,7 @@ class LocalPostgres:
         """
         release_wal_reserve(self.data_dir)
         remove_durably(self.data_dir / STANDBY_SIGNAL)
+        self.commit_wait.forget_primary()
         self._prepare_start(state, policy)
         self.start(self.settings(state, policy, ""), deadline, None)
         return self._needs_logical(policy)
@@ -480,9 +483,10 @@ class LocalPostgres:
         remove_stale_lock(self.data_dir, settings.socket)
         remove_shadows(self.data_dir / "pg_wal")
         self.log_begin = self.log_file.stat().st_size if self.log_file.exists() else 0
+        env = {**server_environment(), "PGDATA": str(self.data_dir)}  # as pg_ctl does, for archive scripts
         self._guard.start_postgres(
             server_argv(self.binaries, self.data_dir, settings, floor),
-            env={**server_environment(), "PGDATA": str(self.data_dir)},  # as pg_ctl does, for archive scripts
+            env=self.commit_wait.environment(env, self.binaries, self.configuration.failed_start),
             data_dir=self.data_dir,
             log_file=self.log_file,
             deadline=deadline,

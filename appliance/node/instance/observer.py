@@ -372,6 +372,10 @@ class Observer:
         answer, durability = self.answer, self._durability
         idle = answer is not None and state.election is None and not may_hang(seen.storage)
         durability.observe(answer if idle else None, policy, now_s)
+        commit_wait, held = self._local.commit_wait, state.appointment
+        commit_wait.wanted = policy.commit_wait != "off"
+        if answer is not None and not may_hang(seen.storage):
+            commit_wait.observe(answer, self._local.binaries, held.epoch if held and held.node == self.me.name else 0)
         standbys = streaming_addresses(state, reports) if state.primary == self.me.name else {}
         self._readiness.observe(now_s, standbys, idle=idle and seen.job is None)
         self._archive_mode = self._archive_mode if answer is None else answer.archive_mode
@@ -383,6 +387,7 @@ class Observer:
             seen,
             foreign_senders=foreign,
             durability=durability.seen and replace(durability.seen, impersonated=impersonated),
+            commit_wait=commit_wait.seen,
             weak_subscriptions=durability.weak_subscriptions,
             pinned_slots=self._xmin.due(answer, now_s),
             recent_crashes=self._crashes.count(
@@ -433,7 +438,9 @@ class Observer:
             return seen
         changed = self._settings.differ(state, policy, seen, self.answer)
         instance = seen.instance and replace(
-            seen.instance, pending=self._settings.pending, config_version=self._settings.config_version
+            seen.instance,
+            pending={**self._settings.pending, **self._local.commit_wait.pending},
+            config_version=self._settings.config_version,
         )
         return replace(seen, settings_changed=changed, instance=instance)
 

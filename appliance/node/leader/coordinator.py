@@ -159,6 +159,7 @@ class Coordinator:
         self._change_reason = ""
         self._noted_s = 0.0
         self._wrote_s = 0.0
+        self._commit_wait_epoch = 0
         self._proposed: Future[Outcome] | None = None
         self._said = ""
         self._settled_index = 0
@@ -375,15 +376,17 @@ class Coordinator:
         heard_at = wall_time(primary.age_s) if primary is not None else ""
         own = reports.get(consensus.name)
         ahead_s = own.clock.wall_ahead_s if own is not None and own.clock is not None else 0.0
-        self.saw_writes(writable_age_s(state, policy, reports))
+        self.saw_writes(writable_age_s(state, policy, reports), primary)
         wrote_at = wall_time(now_s - self._wrote_s) if self._wrote_s else ""
         times = (wall_time(), heard_at, wall_s() - ahead_s, wrote_at)
-        return Situation(state, reports, leader, policy, *times, linked)
+        return Situation(state, reports, leader, policy, *times, linked, self._commit_wait_epoch)
 
-    def saw_writes(self, age_s: float | None) -> None:
+    def saw_writes(self, age_s: float | None, primary: ReportSeen | None = None) -> None:
         """Record when the primary last accepted writes. Followers do too, as the leader may fail with the primary."""
         if age_s is not None:
             self._wrote_s = max(self._wrote_s, boottime_s() - age_s)
+        if primary is not None:
+            self._commit_wait_epoch = primary.report.commit_wait.epoch if primary.report.commit_wait else 0
 
     def _waits_s(self, view: View[ClusterState], now_s: float) -> Mapping[str, float]:
         """Return each operation's waiting time, which restarts with every term and with any progress."""

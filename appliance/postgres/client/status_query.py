@@ -7,6 +7,7 @@ from typing import Any
 
 from appliance.cluster.lsn import parse_lsn
 from appliance.frozen import frozen
+from appliance.postgres.config import commit_wait
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.pending_restart import FixedParameter
 from appliance.postgres.config.settings import (
@@ -37,7 +38,7 @@ FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender') AND 
 """The sessions that a closed connection gate (R5a) would reject. A session has no user name during authentication."""
 CONNECTING = "connecting"
 """pg_stat_wal_receiver omits a WAL receiver until it has connected, but that one can still confirm commits (R6)."""
-_NAMES = ", ".join(f"'{name}'" for name in ON_COMMAND_LINE)
+_NAMES = ", ".join(f"'{name}'" for name in (*ON_COMMAND_LINE, commit_wait.PARAMETER))
 
 LOOK = f"""
 SELECT row_to_json(seen) FROM (

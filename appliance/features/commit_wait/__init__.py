@@ -1,0 +1,1 @@
+"""Build, test and report the module that keeps a commit waiting for its standby."""

@@ -1,0 +1,73 @@
+"""Compile the module for one PostgreSQL installation. It is installed only after its trial."""
+
+import hashlib
+import os
+import re
+import shlex
+import shutil
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+
+from appliance.postgres.config.commit_wait import build_record, check_works, fingerprint, module_path
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.subprocesses import run
+
+SOURCE = Path(__file__).with_name("commit_wait.c")
+_FLAGS = ("-shared", "-fPIC", "-O2", "-Wall", "-D_GNU_SOURCE", "-fno-strict-aliasing", "-fwrapv", "-Wl,-z,now")
+_LIMIT_S = 300.0
+
+
+def build(
+    binaries: Binaries, directory: Path | None = None, *, headers: Path | None = None, download: bool = False
+) -> tuple[Path, bool]:
+    """Return the module, and whether it had to be built. Raises PostgresError or OSError."""
+    module, source = module_path(binaries.major, directory), hashlib.sha256(SOURCE.read_bytes()).hexdigest()
+    with suppress(OSError):
+        if build_record(module) == [source, fingerprint(binaries, module)]:
+            return module, False
+    if re.search(r"[\s:$]", str(module)):
+        raise PostgresError(f"{module.parent}: the module's path cannot contain a space, a colon or a dollar sign")
+    compiler = shlex.split(os.environ.get("CC", "")) or [shutil.which("cc") or "gcc"]
+    if shutil.which(compiler[0]) is None:
+        raise PostgresError(f"the C compiler {compiler[0]} is missing; install gcc and libc6-dev (on EL, glibc-devel)")
+    if not module.parent.exists():
+        module.parent.mkdir(parents=True, exist_ok=True)
+        module.parent.chmod(0o755)
+    with tempfile.TemporaryDirectory(dir=module.parent, prefix=".build-") as name:
+        work, new = Path(name), Path(name, module.name)
+        work.chmod(0o755)
+        include = _headers(binaries, headers, work if download else None)
+        run([*compiler, *_FLAGS, "-isystem", str(include), "-o", str(new), str(SOURCE)], limit_s=_LIMIT_S)
+        new.chmod(0o755)
+        check_works(binaries, new)
+        record = new.with_suffix(".tested")
+        record.write_text(f"{source}\n{fingerprint(binaries, new)}\n")
+        record.chmod(0o644)
+        for file in (record, new):
+            with file.open("rb") as written:
+                os.fsync(written.fileno())
+            file.replace(module.with_name(file.name))  # a running server keeps the old file
+    return module, True
+
+
+def _headers(binaries: Binaries, given: Path | None, download_to: Path | None) -> Path:
+    found, package = given, f"postgresql-server-dev-{binaries.major}"
+    with suppress(PostgresError):
+        found = given or Path(run([binaries.tool("pg_config"), "--includedir-server"], limit_s=_LIMIT_S).strip())
+    if found is not None and (found / "postgres.h").exists():
+        return found
+    if given is not None or download_to is None or shutil.which("apt-get") is None:
+        raise PostgresError(
+            f"the server headers of PostgreSQL {binaries.major} are missing{f' in {found}' if found else ''}; install"
+            f" {package} (on EL, postgresql{binaries.major}-devel), or pass --download-headers on Debian and Ubuntu"
+        )
+    try:
+        run(["env", "-C", str(download_to), "apt-get", "download", package], limit_s=_LIMIT_S)
+    except PostgresError as error:
+        raise PostgresError(
+            f"cannot download {package}; install it, or run `apt-get update`", None, error.lines
+        ) from None
+    run(["dpkg-deb", "-x", *map(str, download_to.glob("*.deb")), str(download_to)], limit_s=_LIMIT_S)
+    return download_to / f"usr/include/postgresql/{binaries.major}/server"

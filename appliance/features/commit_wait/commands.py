@@ -1,0 +1,51 @@
+"""`appliance commit-wait build`."""
+
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import say
+
+app = typer.Typer(help="Keep cancelled commits waiting for their standby.", no_args_is_help=True)
+
+
+@app.command()
+def build(
+    bin_dir: Annotated[
+        Path | None,
+        typer.Option(metavar="DIR", help="Build for these PostgreSQL programs. Default: each installed version."),
+    ] = None,
+    headers: Annotated[Path | None, typer.Option(metavar="DIR", help="Find postgres.h in this directory.")] = None,
+    download_headers: Annotated[
+        bool, typer.Option("--download-headers", help="Fetch missing headers with apt, without installing them.")
+    ] = False,
+    out: Annotated[
+        Path | None, typer.Option(metavar="DIR", help="Write the module here, to copy it to other hosts.")
+    ] = None,
+) -> int:
+    """Compile, test and install the commit wait module on this host.
+
+    Run this as root on each data node. PostgreSQL loads the module at its next start, unless `commit_wait` is off.
+    """
+    from appliance.features.commit_wait.build import build as build_module
+    from appliance.postgres.util.binaries import MAJORS, find, find_major
+    from appliance.postgres.util.errors import PostgresError
+
+    directories, problems = list[Path | None](), []
+    for major in () if bin_dir else MAJORS:
+        with suppress(PostgresError):
+            directories.append(find_major(major, None, {}).directory)
+    for directory in directories or [bin_dir and bin_dir.absolute()]:
+        try:
+            binaries = find(directory)
+            module, built = build_module(binaries, out, headers=headers, download=download_headers)
+            say(sys.stdout, f"PostgreSQL {binaries.version}: {module} is {'built' if built else 'up to date'}")
+        except (OSError, ValueError, PostgresError) as error:
+            problems.append(f"{error}{'; run this as root, or pass --out' * isinstance(error, PermissionError)}")
+    if problems:
+        raise CommandError(Code.FAILED, "cannot build the commit wait module", list(dict.fromkeys(problems)))
+    return Code.DONE

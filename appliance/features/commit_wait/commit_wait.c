@@ -1,0 +1,140 @@
+/*
+ * Keep a commit waiting for its synchronous standbys after a cancel or a termination (R5b, decision 0070).
+ *
+ * SyncRepWaitForLSN() raises a warning before it leaves the queue of waiting commits. The log hook continues the wait
+ * there, while the transaction is still invisible and holds its locks.
+ */
+#include "postgres.h"
+
+#include <unistd.h>
+
+#include "access/xact.h"
+#include "fmgr.h"
+#include "miscadmin.h"
+#include "replication/syncrep.h"
+#include "storage/ipc.h"
+#include "storage/latch.h"
+#include "storage/pmsignal.h"
+#include "storage/proc.h"
+#include "tcop/utility.h"
+#include "utils/guc.h"
+#include "utils/wait_event.h"
+
+PG_MODULE_MAGIC;
+PGDLLEXPORT void _PG_init(void);
+
+#if PG_VERSION_NUM >= 190000
+#define LOG_LEVEL log_min_messages[MyBackendType]
+#else
+#define LOG_LEVEL log_min_messages
+#endif
+
+static emit_log_hook_type next_log_hook;
+static ProcessUtility_hook_type next_utility_hook;
+static bool interruptible;
+static int	saved_level;		/* log_min_messages while it is lowered, otherwise 0 */
+static char own_path[MAXPGPATH];
+
+static void
+on_message(ErrorData *message)
+{
+	if (message->elevel == WARNING && !interruptible && message->funcname &&
+		strcmp(message->funcname, "SyncRepWaitForLSN") == 0)
+	{
+		for (ResetLatch(MyLatch); MyProc->syncRepState == SYNC_REP_WAITING; ResetLatch(MyLatch))
+			if (WaitLatch(MyLatch, WL_LATCH_SET | WL_POSTMASTER_DEATH, -1, WAIT_EVENT_SYNC_REP) & WL_POSTMASTER_DEATH)
+				_exit(2);		/* a regular exit would make the transaction visible */
+		SetLatch(MyLatch);
+		QueryCancelPending = false; /* a repeated cancel must not report a committed transaction as failed */
+		message->output_to_client = message->output_to_server = false;
+	}
+	else if (message->elevel == WARNING && saved_level)
+		message->output_to_server = false;
+	else if (next_log_hook)
+		next_log_hook(message);
+}
+
+/* The log hook sees only what is logged. For the server's log, LOG ranks above WARNING. */
+static void
+log_warnings(void)
+{
+	if (LOG_LEVEL > WARNING || LOG_LEVEL == LOG)
+	{
+		saved_level = LOG_LEVEL;
+		LOG_LEVEL = WARNING;
+	}
+}
+
+static void
+on_transaction(XactEvent event, void *unused)
+{
+	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
+	{
+		/* The postmaster's death ends all waits without a warning, so this transaction may have read their rows. */
+		if (IsUnderPostmaster && !proc_exit_inprogress && !PostmasterIsAliveInternal())
+			ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("cannot commit, because the postmaster has exited"));
+		log_warnings();
+	}
+	else if (saved_level)
+	{
+		LOG_LEVEL = saved_level;
+		saved_level = 0;
+	}
+}
+
+/* These two statements wait before their own transaction's callbacks run. */
+static void
+on_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityContext context, ParamListInfo parameters,
+		   QueryEnvironment *environment, DestReceiver *receiver, QueryCompletion *completion)
+{
+	TransactionStmt *statement = (TransactionStmt *) plan->utilityStmt;
+
+	if (IsA(statement, TransactionStmt) && !IsSubTransaction() &&
+		(statement->kind == TRANS_STMT_COMMIT_PREPARED || statement->kind == TRANS_STMT_ROLLBACK_PREPARED))
+		log_warnings();
+	next_utility_hook(plan, text, read_only, context, parameters, environment, receiver, completion);
+}
+
+/* No file, role or database can turn the wait off, so a loaded module is in force. */
+static bool
+check_interruptible(bool *value, void **extra, GucSource source)
+{
+	return !*value || source == PGC_S_CLIENT;
+}
+
+void
+_PG_init(void)
+{
+	DefineCustomBoolVariable("appliance.interruptible_commit",
+							 "Lets a cancel end this superuser connection's wait for a synchronous standby.", NULL,
+							 &interruptible, false, PGC_SU_BACKEND, 0, check_interruptible, NULL, NULL);
+	next_log_hook = emit_log_hook;
+	emit_log_hook = on_message;
+	next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = on_utility;
+	RegisterXactCallback(on_transaction, NULL);
+	ereport(LOG, errmsg("pg-appliance: the commit wait module is loaded"));
+}
+
+static void
+load_self(void)
+{
+	load_file(own_path, false);
+}
+
+/*
+ * The node names this file first in LD_PRELOAD. PostgreSQL then checks and loads it like any module, after
+ * shared_preload_libraries. Programs that the server runs must not inherit it.
+ */
+__attribute__((constructor)) static void
+on_preload(void)
+{
+	const char *list = getenv("LD_PRELOAD");
+	int			length = list ? strcspn(list, ":") : 0;
+
+	if (list && length < MAXPGPATH && strstr(memcpy(own_path, list, length), "/appliance_commit_wait-"))
+	{
+		setenv("LD_PRELOAD", list + length + (list[length] == ':'), 1);
+		shmem_startup_hook = load_self;
+	}
+}

@@ -1,0 +1,54 @@
+"""The commit wait in `status`, `doctor` and `/metrics`."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from appliance.ha.model.commit_wait import HINT, NOT_INSTALLED, CommitWait
+from appliance.status.current import CurrentStatus
+from appliance.status.snapshot import Finding
+from appliance.words import counted
+
+if TYPE_CHECKING:
+    from appliance.api.http.prometheus import Page
+
+
+def _reported(present: CurrentStatus) -> Iterator[tuple[str, CommitWait, int]]:
+    for name, seen in sorted(present.heard().items()):
+        if (found := seen.report.commit_wait) is not None:
+            yield name, found, seen.report.health.interrupted_waits if seen.report.health else 0
+
+
+def _hint(present: CurrentStatus) -> str:
+    return "run `appliance config set commit_wait=auto`; " * (present.policy.commit_wait == "off") + HINT
+
+
+def notices(present: CurrentStatus) -> Iterator[Finding]:
+    members = list(_reported(present))
+    is_used = any(found.in_force for _, found, _ in members)
+    for name, found, count in members:
+        if count and not found.in_force:
+            message = (
+                f"{name}: at least {counted(count, 'commit')} became visible without a standby's confirmation, after a"
+                " cancel or a termination; a failover can lose such commits"
+            )
+            yield Finding("commit_wait.interrupted", "advice", name, message, _hint(present))
+        if found.problem and (is_used or found.problem != NOT_INSTALLED):
+            effect = "ends with the next restart" if found.in_force else "is not in force"
+            yield Finding(
+                "commit_wait.unusable", "advice", name, f"{name}: commit wait {effect}: {found.problem}", HINT
+            )
+
+
+def checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    members = list(_reported(present))
+    if members and present.state.format >= 4 and present.policy.synchronous_mode != "off":
+        without = ", ".join(name for name, found, _ in members if not found.in_force)
+        risk = f"on {without}, a cancelled commit succeeds without a standby, and a failover can lose it"
+        yield "commit_wait.in_force", not without, risk if without else "cancelled commits keep waiting", _hint(present)
+
+
+def metrics(page: "Page", present: CurrentStatus) -> None:
+    own = ((found.in_force, count) for name, found, count in _reported(present) if name == present.me)
+    in_force, count = next(own, (None, None))
+    page.gauge("appliance_commit_wait", "1 if this member's cancelled commits keep waiting for a standby.", in_force)
+    page.gauge("appliance_interrupted_commits", "Interrupted waits for a standby since the node started.", count)

@@ -1,0 +1,66 @@
+"""Follow PostgreSQL's log, wherever and in whichever format it is written."""
+
+import csv
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from appliance.postgres.util.files import read_text
+
+CORRUPT_STATES = ("XX001", "XX002")
+_READ_LIMIT_BYTES = 1 << 20
+_LEVEL = re.compile(r"^(?!\t)(.*?)\b([A-Z]{3,9}\d?):  (?:(\w{5}): )?(.*)", re.MULTILINE)
+_INTERRUPTED = re.compile("canceling (the )?wait for synchronous replication")
+
+
+class ServerLog:
+    def __init__(self, data_dir: Path, log_file: Path) -> None:
+        self._data_dir, self._log_file = data_dir, log_file
+        self._read_to: dict[tuple[Path, str], int] = {}
+
+    def news(self) -> Iterator[tuple[str, str]]:
+        """Yield the text and format of what was logged since the last call, also before a rotation."""
+        listed = (read_text(self._data_dir / "current_logfiles") or "").splitlines()
+        files = [
+            (self._data_dir / line.partition(" ")[2], line.partition(" ")[0]) for line in listed if "\0" not in line
+        ]
+        current, before, self._read_to = files or [(self._log_file, "stderr")], self._read_to, {}
+        for file, form in dict.fromkeys((*before, *current)):
+            with suppress(OSError), file.open("rb") as log:
+                size = log.seek(0, 2)
+                if (file, form) in current:
+                    self._read_to[file, form] = size
+                start = before.get((file, form), 0 if before else size)
+                start = start if start <= size else 0
+                is_cut = log.seek(max(start, size - _READ_LIMIT_BYTES)) > start
+                text = log.read(size - log.tell()).decode(errors="replace")
+                yield text.partition("\n")[2] if is_cut else text, form
+
+
+def interrupted_waits(log: ServerLog) -> int:
+    """Count the new warnings about commits that stopped waiting for a standby. Each format has all of them."""
+    counts = Counter(
+        form
+        for text, form in log.news()
+        if _INTERRUPTED.search(text)
+        for level, _, message in entries(text, form)
+        if level == "WARNING" and _INTERRUPTED.match(message)
+    )
+    return max(counts.values(), default=0)
+
+
+def entries(log: str, form: str) -> Iterator[tuple[str, str, str]]:
+    if form == "csvlog":
+        with suppress(csv.Error):
+            yield from ((row[11], row[12], row[13]) for row in csv.reader(log.splitlines(keepends=True)) if row[13:])
+    elif form == "jsonlog":
+        for line in log.split("\n"):
+            with suppress(ValueError, KeyError, TypeError):
+                entry = json.loads(line)
+                yield entry["error_severity"], entry["state_code"], entry["message"]
+    else:
+        for prefix, level, state, message in _LEVEL.findall(log):
+            yield level, state or next((each for each in CORRUPT_STATES if each in prefix), ""), message

@@ -1,0 +1,69 @@
+"""Find the commit wait module and pass it to a postmaster (R5b).
+
+No configuration file names it, so nothing else that opens a data directory or its backup needs it (decision 0070).
+"""
+
+import hashlib
+import os
+import sys
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+
+from appliance.postgres.config.settings import server_environment
+from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text
+from appliance.postgres.util.subprocesses import run
+
+PARAMETER = "appliance.interruptible_commit"
+"""pg_settings lists it only while the module is loaded."""
+VARIABLE = "APPLIANCE_COMMIT_WAIT_DIR"
+_PACKAGED = Path(sys.prefix, "lib", "pg-appliance")
+_LOAD_LIMIT_S, _TRIAL_LIMIT_S = 2.0, 300.0
+_CHECK_MODE_SINCE = 15
+
+
+def module_path(major: int, directory: Path | None = None) -> Path:
+    directory = directory or Path(os.environ.get(VARIABLE) or "/usr/local/lib/pg-appliance")
+    return directory.absolute() / f"appliance_commit_wait-{major}.so"
+
+
+def find_module(major: int) -> Path | None:
+    return next(filter(os.path.exists, (module_path(major), module_path(major, _PACKAGED))), None)
+
+
+def preloaded(environment: Mapping[str, str], module: Path) -> dict[str, str]:
+    return {**environment, "LD_PRELOAD": f"{module}:{environment.get('LD_PRELOAD', '')}"}
+
+
+def fingerprint(binaries: Binaries, module: Path) -> str:
+    """Identify the module together with this build of PostgreSQL. Raises OSError."""
+    server = os.stat(binaries.tool("postgres"))
+    return f"{hashlib.sha256(module.read_bytes()).hexdigest()}-{server.st_size}-{int(server.st_mtime)}"
+
+
+def build_record(module: Path) -> list[str]:
+    """Return the digest of its source and the fingerprint that has passed the trial."""
+    return (read_text(module.with_suffix(".tested")) or "").split()
+
+
+def check_loads(binaries: Binaries, module: Path) -> None:
+    """Start PostgreSQL with the module up to its shared memory, as initdb's probes do. Raises PostgresError."""
+    mode = ["--check"] if binaries.major >= _CHECK_MODE_SINCE else ["--boot", "-x0"]
+    with tempfile.TemporaryDirectory() as directory:
+        for name in ("pg_notify", "pg_dynshmem"):
+            Path(directory, name).mkdir()
+        Path(directory, "PG_VERSION").write_text(f"{binaries.major}\n")
+        Path(directory, "postgresql.conf").write_text("shared_buffers = 1MB\nmax_connections = 10\n")
+        argv, env = [binaries.tool("postgres"), *mode, "-F", "-D", directory], preloaded(server_environment(), module)
+        output = run(argv, limit_s=_LOAD_LIMIT_S, with_errors=True, env=env)
+    if "commit wait module is loaded" not in output:
+        raise PostgresError("PostgreSQL does not load the module", None, output.splitlines())
+
+
+def check_works(binaries: Binaries, module: Path) -> None:
+    """Interrupt commits on a scratch server. The child process cleans up even if the caller is killed."""
+    argv = [sys.executable, "-P", "-m", "appliance.features.commit_wait.trial", str(binaries.directory), str(module)]
+    if problem := run(argv, limit_s=_TRIAL_LIMIT_S).strip():
+        raise PostgresError(problem)
