@@ -13,7 +13,7 @@
       ansible.builtin.include_role:
         name: pg_appliance.cluster.node
         tasks_from: "{{ step }}"
-      loop: [guard, release, outdated]
+      loop: [guard, release, commit_wait, outdated]
       loop_control:
         loop_var: step
 

@@ -81,6 +81,11 @@
         name: pg_appliance.cluster.postgres
         tasks_from: new_major
 
+    - name: Provide the commit wait module
+      ansible.builtin.import_role:
+        name: pg_appliance.cluster.node
+        tasks_from: commit_wait
+
 # The operation continues if this run is interrupted.
 - name: Upgrade PostgreSQL, or finish or roll back the upgrade
   hosts: nodes_asked

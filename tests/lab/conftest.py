@@ -49,6 +49,7 @@ def hosts(pytestconfig):
             "appliance_replica_vip": REPLICA_VIP,
             "appliance_pgbouncer": True,
             "appliance_haproxy": True,
+            "appliance_commit_wait_builder": "n1",
             "appliance_firewall": True,
             "appliance_postgres_memory_mb": 1024,
             "appliance_config": {"postgresql": {"parameters": {"max_connections": 120}}},

@@ -31,6 +31,8 @@ appliance_context_name: ""
 
 # PostgreSQL
 appliance_postgres_version: 0
+appliance_commit_wait_build: true
+appliance_commit_wait_builder: ""
 appliance_postgres_pgdg: false
 appliance_postgres_own_repository: false
 appliance_postgres_packages: []

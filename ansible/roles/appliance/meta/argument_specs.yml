@@ -118,6 +118,16 @@ argument_specs:
           distribution's are installed from PGDG. For an existing cluster, it must be the version that the cluster runs.
         type: int
         default: 0
+      appliance_commit_wait_build:
+        description: Install a C compiler and build the commit wait module. A failure only prints a warning.
+        type: bool
+        default: true
+      appliance_commit_wait_builder:
+        description: >-
+          The data node that builds the module for all hosts, which then need no compiler. They must have the same
+          system and PostgreSQL version. If empty, each host builds its own.
+        type: str
+        default: ""
       appliance_postgres_pgdg:
         description: Always install PostgreSQL from the PGDG repository.
         type: bool

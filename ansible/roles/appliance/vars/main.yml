@@ -65,7 +65,7 @@ _appliance_data_suffixes: [.complete, .damaged-pages, .discarded, .diverged, .dr
                            .restored, .rewinding, .tablespace, .trash, .upgrade]
 _appliance_wiped: >-
   {{ [appliance_data_dir] | product([''] + _appliance_data_suffixes) | map('join') | list + [appliance_state_dir] }}
-_appliance_installed: [/opt/pg-appliance, "{{ _appliance_etc }}"]
+_appliance_installed: [/opt/pg-appliance, /usr/local/lib/pg-appliance, "{{ _appliance_etc }}"]
 _appliance_removed: "{{ _appliance_wiped + _appliance_installed }}"
 _appliance_backup: "{{ _appliance_backup_repository | length > 0 }}"
 _appliance_backup_enabled: "{{ _appliance_backup and appliance_config.backup.enabled | d(true) | bool }}"

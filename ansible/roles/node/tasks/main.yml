@@ -2,6 +2,9 @@
 - name: Install the release
   ansible.builtin.import_tasks: release.yml
 
+- name: Provide the commit wait module
+  ansible.builtin.import_tasks: commit_wait.yml
+
 - name: Create the postgres user on a witness, which has no PostgreSQL packages
   ansible.builtin.user:
     name: postgres

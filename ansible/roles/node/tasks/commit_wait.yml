@@ -1,0 +1,58 @@
+---
+# A failure only warns, because the cluster runs without the module. Releases before 0.4.0 lack the command.
+- name: Provide the commit wait module
+  when:
+    - _appliance_data and appliance_commit_wait_build | bool and not ansible_check_mode
+  vars:
+    node_builder: "{{ appliance_commit_wait_builder or inventory_hostname }}"
+    node_build_program: >-
+      {{ node_release.path ~ '/bin/appliance' if node_release.path is defined else _appliance_program }}
+    node_module: /usr/local/lib/pg-appliance/appliance_commit_wait-{{ _appliance_major }}
+  block:
+    - name: Install a C compiler
+      ansible.builtin.include_role:
+        name: pg_appliance.cluster.common
+        tasks_from: packages
+      vars:
+        common_packages:
+          - gcc
+          - "{{ 'libc6-dev' if _appliance_debian else 'postgresql' ~ _appliance_major ~ '-devel' }}"
+      when: node_builder == inventory_hostname
+
+    - name: Build the commit wait module
+      ansible.builtin.command: >-
+        {{ node_build_program }} commit-wait build --download-headers --bin-dir {{ _appliance_bin_dir }}
+      register: node_built
+      changed_when: node_built.stdout is search('is built')
+      failed_when: node_built.rc not in [0, 2]
+      when: node_builder == inventory_hostname
+      throttle: "{{ _appliance_throttle }}"
+
+    - name: Copy the module from the host that built it
+      when: node_builder != inventory_hostname
+      block:
+        - name: Read the module and its test record
+          ansible.builtin.slurp:
+            src: "{{ node_module }}.{{ item }}"
+          delegate_to: "{{ node_builder }}"
+          loop: [tested, so]
+          register: node_module_files
+
+        # The copy module would treat the content as text.
+        - name: Install the module and its test record
+          ansible.builtin.shell:
+            cmd: >-
+              set -e; umask 022; file={{ item.source | quote }}; mkdir -p "${file%/*}"; base64 -d >"$file.$$";
+              if cmp -s "$file.$$" "$file"; then rm "$file.$$"; else mv "$file.$$" "$file"; echo changed; fi
+            stdin: "{{ item.content }}"
+          loop: "{{ node_module_files.results }}"
+          loop_control:
+            label: "{{ item.source }}"
+          register: node_copied
+          changed_when: node_copied.stdout == 'changed'
+  rescue:
+    - name: Warn that the commit wait module is missing
+      ansible.builtin.debug:
+        msg: >-
+          WARNING: without the commit wait module, a failover can lose a cancelled commit:
+          {{ ansible_failed_result.stderr | d(ansible_failed_result.msg | d(''), true) }}
