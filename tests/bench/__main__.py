@@ -26,6 +26,7 @@ disk space for each run, and five times more. `backlog` compares failover with a
 disks; it needs root, four times that much memory and eight times that much disk space. `admission` requests 20
 switchovers at full write speed. `release` compares failover times and idle cost with the last release.
 `tune` compares pgbench with and without `config tune`; each run takes about two minutes.
+`commit-wait` compares pgbench and failovers with and without that module.
 """
 
 import argparse
@@ -56,6 +57,7 @@ from tests.bench.backup.window import window
 from tests.bench.bounds import bounded
 from tests.bench.citus import citus
 from tests.bench.citus_points import citus_points
+from tests.bench.commit_wait import commit_wait
 from tests.bench.compare import compare, release
 from tests.bench.databases import databases
 from tests.bench.dirty import dirty
@@ -104,6 +106,7 @@ ON_REQUEST = (
     "routes",
     "prewarm",
     "tune",
+    "commit-wait",
     "growth",
     "upgrade",
     "zones",
@@ -176,6 +179,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         planning,
         prewarm,
         tune,
+        commit_wait,
         growth,
         upgrade,
         zones,

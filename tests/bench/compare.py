@@ -49,16 +49,20 @@ def _compare_events(python: Path, names: Sequence[str], runs: int) -> Iterator[R
     with Cluster() as ours, Cluster() as theirs:
         for node in theirs:
             node.installation = Installation(python.absolute())
-        clusters, times = [ours.up(), theirs.up()], defaultdict(list)
-        for run in range(runs):
-            clusters.reverse()
-            for name, cluster in ((name, cluster) for name in names for cluster in clusters):
-                ours.wait_whole()
-                theirs.wait_whole()
-                time.sleep(1.0 + run / runs * Policy().renew_interval_s)  # detection depends on the last renewal
-                seen = EVENTS[name][0](cluster)
-                seen.audit.expect_no_loss()
-                for row, seconds in seen.times.items():
-                    times[row, cluster].append(seconds)
+        yield from compare_clusters(ours.up(), theirs.up(), names, runs)
+
+
+def compare_clusters(ours, theirs, names, runs):
+    clusters, times = [ours, theirs], defaultdict(list)
+    for run in range(runs):
+        clusters.reverse()
+        for name, cluster in ((name, cluster) for name in names for cluster in clusters):
+            ours.wait_whole()
+            theirs.wait_whole()
+            time.sleep(1.0 + run / runs * Policy().renew_interval_s)  # detection depends on the last renewal
+            seen = EVENTS[name][0](cluster)
+            seen.audit.expect_no_loss()
+            for row, seconds in seen.times.items():
+                times[row, cluster].append(seconds)
     for row, what in (row for name in names for row in EVENTS[name][1].items()):
         yield ratio(row, what, times[row, ours], times[row, theirs])

@@ -13,7 +13,7 @@ def tune(runs, scale=100, seconds=40):
     """One run takes about two minutes. One node has the machine to itself, as a member would."""
     with Cluster(size=1, on_disk=True) as cluster:
         cluster.up()
-        _pgbench(cluster, "-i", "-q", "-I", "dtGvp", "-s", str(scale))
+        pgbench_output(cluster, "-i", "-q", "-I", "dtGvp", "-s", str(scale))
         untuned, tuned = alternate([partial(_measure, cluster, seconds, tuned=each) for each in (False, True)], runs)
     for at, (name, unit) in enumerate((("rate", "transactions per second"), ("WAL", "bytes per transaction"))):
         ours, theirs = ([run[at] for run in side] for side in (tuned, untuned))
@@ -32,12 +32,15 @@ def _measure(cluster, seconds, *, tuned):
     cluster.wait_whole()
     assert (node.order("SHOW shared_buffers")[0][0] != "128MB") == tuned
     position = lambda: int(node.order("SELECT pg_current_wal_lsn() - '0/0'")[0][0])  # noqa: E731
-    before, output = position(), _pgbench(cluster, "-n", "-M", "prepared", "-c", "8", "-j", "2", "-T", str(seconds))
+    before, output = (
+        position(),
+        pgbench_output(cluster, "-n", "-M", "prepared", "-c", "8", "-j", "2", "-T", str(seconds)),
+    )
     count = int(re.search(r"actually processed: (\d+)", output)[1])
     return float(re.search(r"tps = (\S+)", output)[1]), (position() - before) / count
 
 
-def _pgbench(cluster, *words):
+def pgbench_output(cluster, *words):
     with pgbench(cluster, *words) as process:
         output = process.communicate()[0]
     assert process.returncode == 0, output

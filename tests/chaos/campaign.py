@@ -17,7 +17,7 @@ from random import Random
 from appliance.cli.term.exits import Code
 from tests.chaos.catalog import FUNCTIONS, GROUPS, select, usable
 from tests.chaos.checks import CALM_S, OFF, Contents, Verdict, Window, check, longest_gap_s
-from tests.chaos.clients import Clients, Lists, Role, appends, inserts, loads, reads, transfers
+from tests.chaos.clients import Clients, Lists, Role, appends, inserts, loads, reads, retried_inserts, transfers
 from tests.chaos.faults import FAULTS, OPERATIONS, Fault
 from tests.chaos.field import BEFORE, HEAL_LIMIT_S, SLOW_S, Field, keep_logs
 from tests.chaos.ledger import Kind, Operation, acknowledged, read
@@ -61,7 +61,7 @@ class Tally:
     read_and_gone: int = 0
     shown_and_gone: int = 0
     cancelled: int = 0
-    """commits of which PostgreSQL said that their wait for a standby was cancelled; they are among the unknown"""
+    """writes for which the client sent a cancel request"""
     appointed: dict[int, str] = field(default_factory=dict)
     """by epoch: switchover, failover or a primary elected again, as the cluster's history names it"""
     node_restarts: int = 0
@@ -83,7 +83,7 @@ class Tally:
         self.lost += verdict.lost
         self.read_and_gone += verdict.read_and_gone
         self.shown_and_gone += verdict.shown_and_gone
-        self.cancelled += sum(each.why.startswith("canceling") for each in writes)
+        self.cancelled += sum(each.cancelled for each in writes)
         self.gaps_s += [round(longest_gap_s(operations, window), 3) for window in windows]
 
 
@@ -350,7 +350,7 @@ class Campaign:
         rng = Random(self.plan.seed)
         roles = [
             Role("insert", everywhere, inserts(tables), 0.01, outside),
-            Role("impatient", everywhere, inserts(tables), 0.03, outside, impatient=True),
+            Role("impatient", everywhere, retried_inserts(tables), 0.03, outside, impatient=True, limit_s=1.5),
             Role("load", everywhere, loads(tables), 1.0, outside),
             *(Role(f"bank-{i}", everywhere, transfers(tables, Random(rng.random())), 0.02, outside) for i in (1, 2)),
             *(Role(f"append-{i}", everywhere, appends(tables, lists), 0.02, outside) for i in (1, 2)),

@@ -60,7 +60,7 @@ class Verdict:
     read_and_gone: int
     """items of lists that a reader or a later append saw, and that are not there: never acknowledged ones may go"""
     shown_and_gone: int
-    """of these, those that a primary showed, though nobody had cancelled the wait for a standby (R5a)"""
+    """of these, those that a primary showed (R5a, R5b)"""
 
 
 def check(operations: Sequence[Operation], contents: Contents, windows: Sequence[Window], mode: str) -> Verdict:
@@ -185,9 +185,7 @@ def _read_and_gone(operations: Sequence[Operation], contents: Contents) -> set[i
 
 
 def _shown(operations: Sequence[Operation]) -> set[int]:
-    """What a primary showed, but for commits whose wait was ended: PostgreSQL shows those at once."""
-    ended = {each.id for each in operations if any(words in each.why for words in ("canceling", "terminating"))}
-    return {item for each in acknowledged(operations) if each.timeline for item in each.items} - ended
+    return {item for each in acknowledged(operations) if each.timeline for item in each.items}
 
 
 def told(what: str, found: Sequence[object]) -> Iterator[str]:

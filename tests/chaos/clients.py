@@ -1,8 +1,7 @@
 """Clients that write and read all the time, and tell the ledger what came of each operation.
 
-One of three: acknowledged, failed, unknown. PostgreSQL answers success to a commit whose wait for a standby was
-cancelled, with a WARNING that it is only there locally: that one is unknown. So is every connection that ends under an
-operation.
+One of three: acknowledged, failed, unknown. A success counts as acknowledged also with a warning, as it does for an
+application. An operation whose connection ends is unknown.
 """
 
 import itertools
@@ -26,7 +25,7 @@ from tests.chaos.tables import Tables
 OPERATION_LIMIT_S = 12.0
 """A client gives its connection up then: a server that is stopped would let it wait for ever."""
 IMPATIENCE_S = 0.4
-"""An impatient client cancels an operation then, and with it the wait for a standby."""
+"""An impatient client cancels an operation then."""
 WATCH_EACH_S = 0.05
 CANCEL_LIMIT_S = 2.0
 JOIN_LIMIT_S = 60.0
@@ -42,6 +41,7 @@ class Request:
 
     statement: str
     operation: Operation
+    repeatable: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +55,7 @@ class Role:
     enter: Callable[[], None]
     """moves its thread to its host"""
     impatient: bool = False
+    limit_s: float = OPERATION_LIMIT_S
     again_s: float = 0.2
     """before it connects again: to ask a node, with TLS and SCRAM, takes the processor that it needs to come back"""
 
@@ -63,6 +64,12 @@ def inserts(tables: Tables) -> Iterator[Request]:
     while True:
         id_ = next(ids)
         yield Request(tables.insert(id_), _blank(Kind.INSERT, id_))
+
+
+def retried_inserts(tables: Tables) -> Iterator[Request]:
+    while True:
+        id_ = next(ids)
+        yield Request(tables.insert_once(id_), _blank(Kind.INSERT, id_), repeatable=True)
 
 
 def loads(tables: Tables) -> Iterator[Request]:
@@ -118,6 +125,8 @@ class Client:
         self._warnings: list[str] = []
         self._connection: psycopg.Connection | None = None
         self._begun_s: float | None = None
+        self._cancelled = False
+        self._retry: Request | None = None
         self._thread = threading.Thread(target=self._run, name=role.name, daemon=True)
         self.died = ""
         """of what; a client that is no more writes nothing that could be lost"""
@@ -139,9 +148,10 @@ class Client:
             return
         took_s = time.monotonic() - begun_s
         with suppress(psycopg.Error, OSError):
-            if took_s > OPERATION_LIMIT_S:
+            if took_s > self.role.limit_s:
                 _hang_up(connection)
             elif self.role.impatient and took_s > IMPATIENCE_S:
+                self._cancelled = True
                 connection.cancel_safe(timeout=CANCEL_LIMIT_S)
 
     def _run(self) -> None:
@@ -174,11 +184,17 @@ class Client:
     def _operations(self, connection: psycopg.Connection) -> Iterator[Operation]:
         """Until it is told to stop, or the connection has ended."""
         while not self._over.is_set() and not connection.closed:
-            yield self.attempt(connection, next(self.role.requests))
+            request = self._retry or next(self.role.requests)
+            result = self.attempt(connection, request)
+            result = replace(result, begun_s=request.operation.begun_s or result.begun_s)  # any attempt may count
+            repeats = request.repeatable and result.outcome is not Outcome.ACKNOWLEDGED
+            self._retry = replace(request, operation=result) if repeats else None
+            yield replace(result, outcome=Outcome.UNKNOWN) if self._retry else result
             self._over.wait(self.role.pause_s)
 
     def attempt(self, connection: psycopg.Connection, request: Request) -> Operation:
         self._warnings.clear()
+        self._cancelled = False
         begun_s = time.monotonic()
         self._connection, self._begun_s = connection, begun_s
         try:
@@ -189,7 +205,9 @@ class Client:
         finally:
             self._begun_s = None
         self.acknowledged += found.outcome is Outcome.ACKNOWLEDGED
-        return replace(found, client=self.role.name, begun_s=begun_s, ended_s=time.monotonic())
+        return replace(
+            found, client=self.role.name, begun_s=begun_s, ended_s=time.monotonic(), cancelled=self._cancelled
+        )
 
 
 class Clients:
@@ -244,8 +262,7 @@ def _blank(kind: Kind, id_: int) -> Operation:
 def _answered(operation: Operation, answer: tuple[Any, ...] | None, warnings: list[str]) -> Operation:
     assert answer is not None
     node, timeline, *rest = answer
-    outcome = Outcome.UNKNOWN if warnings else Outcome.ACKNOWLEDGED
-    found = replace(operation, outcome=outcome, node=node, timeline=timeline, why="; ".join(warnings))
+    found = replace(operation, outcome=Outcome.ACKNOWLEDGED, node=node, timeline=timeline, why="; ".join(warnings))
     if rest:
         found = replace(found, items=tuple(rest[0]))
     return replace(found, total=rest[1]) if len(rest) > 1 else found

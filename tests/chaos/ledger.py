@@ -19,7 +19,7 @@ class Outcome(StrEnum):
     FAILED = "failed"
     """It has changed nothing, and never will."""
     UNKNOWN = "unknown"
-    """It may be there, and may be lost: the connection ended, or the wait for a standby was cancelled."""
+    """It may be there, and may be lost: the connection ended, or the client will repeat it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +46,8 @@ class Operation:
     """of a read: the sum of all accounts"""
     why: str = ""
     """the server's or the library's words, unless it was acknowledged"""
+    cancelled: bool = False
+    """the client has sent a cancel request"""
 
 
 def line(operation: Operation) -> str:

@@ -36,6 +36,10 @@ class Tables:
     def insert(self, id_: int) -> str:
         return f"INSERT INTO {self.schema}.inserts VALUES ({id_}) RETURNING {_WHO}, {_TIMELINE}"
 
+    def insert_once(self, id_: int) -> str:
+        insert = f"INSERT INTO {self.schema}.inserts VALUES ({id_}) ON CONFLICT DO NOTHING"
+        return f"WITH inserted AS ({insert}) SELECT {_WHO}, {_TIMELINE}"
+
     def transfer(self, id_: int, moved: tuple[int, int, int]) -> str:
         source, target, amount = moved
         return f"""

@@ -17,6 +17,7 @@ import psycopg
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.harness import commit_wait
 from tests.harness.installation import UNDER_TEST
 from tests.harness.places import WORKER, give
 from tests.harness.processes import alive, kill_all, processes_of, send
@@ -97,7 +98,7 @@ class Node:
             self._process = subprocess.Popen(
                 [*self._enter(), *limited, *self.installation.command, "node", "--config", str(self.config_file)],
                 cwd="/",
-                env={**self.installation.environment, **self.environment},
+                env={**commit_wait.environment(), **self.installation.environment, **self.environment},
                 stdin=subprocess.DEVNULL,
                 stdout=log if stdout is None else stdout,
                 stderr=log,

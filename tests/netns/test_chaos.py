@@ -55,8 +55,7 @@ def test_restores_to_random_moments_match_the_ledger_after_faults_during_backups
     assert campaign.tally.backups.restores_verified >= 4
 
 
-def test_a_commit_whose_wait_for_a_standby_was_cancelled_is_not_acknowledged(tmp_path):
-    """PostgreSQL answers it with success and a WARNING."""
+def test_a_cancelled_commit_is_acknowledged_only_after_its_wait(tmp_path):
     tables = Tables("impatient")
     with Field(3, "quorum") as field:
         primary, enter = field.cluster.primary(), field.network.enter()
@@ -69,8 +68,8 @@ def test_a_commit_whose_wait_for_a_standby_was_cancelled_is_not_acknowledged(tmp
             time.sleep(4 * IMPATIENCE_S)
             go_on(stopped)
         contents = tables.contents(field.wait_whole(20))
-    cancelled = [each for each in read(tmp_path / "ledger") if each.why.startswith("canceling wait for synchronous")]
+    cancelled = [each for each in read(tmp_path / "ledger") if each.cancelled]
     assert cancelled, "nobody waited"
-    assert {each.outcome for each in cancelled} == {Outcome.UNKNOWN}
+    assert {(each.outcome, each.why) for each in cancelled} == {(Outcome.ACKNOWLEDGED, "")}
     assert all(contents.has(each) for each in cancelled), "nothing else happened, so they are there"
     assert all(each.ended_s - each.begun_s > IMPATIENCE_S for each in cancelled)

@@ -132,6 +132,9 @@ AREAS = {
         "netns/drivers/test_debezium.py",
     ),
     "drivers": ("netns/drivers", "nodes/test_pooled_clients.py"),
+    "commit-wait": tuple(
+        f"{each}/test_commit_wait.py" for each in ("model", "postgres/instance", "nodes", "netns/drivers")
+    ),
     "upgrade": (
         "unit/features/upgrade",
         "model/test_upgrade.py",

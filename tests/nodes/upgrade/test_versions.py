@@ -73,6 +73,7 @@ def test_upgrade_under_load_then_failover_rewind_and_finish(old, new):
             assert [node.order("SHOW work_mem")[0][0] for node in (standby, primary)] == ["7MB", "4MB"]
             assert [problem["code"] for problem in primary.view()["problems"]] == ["upgrade.unfinished"]
             assert (primary.view()["sync"]["members"], kept.postmaster) == (["n1"], None)
+            cluster.wait_until(lambda: primary.view()["sync"]["commit_wait"], 30, "the new version has its module")
 
             primary.lose_host_diverged()
             cluster.wait_until(standby.writable, 30, "the upgraded standby takes over")

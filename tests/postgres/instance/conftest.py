@@ -158,7 +158,7 @@ class Member:
         upstream = source.conninfo(REPLICATION_ROLE, self) if source else ""
         self.settings = replace(self.settings, primary_conninfo=upstream, primary_slot_name=slot if source else "")
 
-    def start(self, *, standby: bool = False, wait: bool = True) -> None:
+    def start(self, *, standby: bool = False, wait: bool = True, environment=()) -> None:
         floor: ControlData | None = None
         if standby:
             remove_placeholders_above_real(self.data_dir / "pg_wal")
@@ -168,7 +168,7 @@ class Member:
         with (self.root / "log").open("ab") as log:
             self.process = subprocess.Popen(
                 server_argv(self.binaries, self.data_dir, self.settings, floor),
-                env=server_environment(),
+                env=server_environment() | dict(environment),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

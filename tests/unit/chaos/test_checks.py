@@ -147,9 +147,9 @@ def test_what_a_reader_saw_and_is_gone_is_counted():
     assert (verdict.violations, verdict.read_and_gone, verdict.shown_and_gone) == ((), 1, 0)
 
 
-def test_what_a_primary_showed_and_is_gone_is_counted_unless_somebody_had_ended_the_wait():
+def test_what_a_primary_showed_and_is_gone_is_counted_even_after_a_cancel():
     reader = operation(Kind.READ, 5, 0, 1, 3, total=TOTAL, key="l", items=(1, 2))
-    for why, shown in (("server closed the connection", 1), ("canceling wait for synchronous replication", 0)):
+    for why, shown in (("server closed the connection", 1), ("canceling wait for synchronous replication", 1)):
         lost = append(2, 0, 1, (), outcome=Outcome.UNKNOWN, why=why)
         assert found([reader, append(1, 0, 1, (1,)), lost], listed(1)).shown_and_gone == shown
 

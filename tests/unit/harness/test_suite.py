@@ -25,7 +25,7 @@ WITHOUT_CLUSTER = {
     *("R20", "R22", "R23", "R24", "R25", "R26", "R27", "R28", "R30", "R31"),
     *("upgrade", "reload", "tag", "add-member", "remove-member", "certificates"),
     *("bootstrap", "failover", "reinit", "maintenance", "schedule", "passwords", "transfer-leader"),
-    *("backup_verify", "pin", "unpin", "find", "open", "extract", "verify", "repair", "R29", "R12a"),
+    *("backup_verify", "pin", "unpin", "find", "open", "extract", "verify", "repair", "R29", "R12a", "R5b"),
 }
 """The gate tests these without node processes. Their areas test them on real clusters."""
 
@@ -51,7 +51,7 @@ def test_an_area_runs_each_of_its_files_once(area):
 def test_the_manual_lists_each_stage_and_area(heading, names):
     section = (REPOSITORY / "docs/internals/testing.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     cells = re.findall(r"^\|(.*?)\|", section, re.MULTILINE)
-    assert sorted(re.findall(r"`(\w+)`", "".join(cells))) == sorted(names)
+    assert sorted(re.findall(r"`([\w-]+)`", "".join(cells))) == sorted(names)
 
 
 def test_each_stage_of_all_can_be_started_alone():

@@ -35,7 +35,8 @@ def applied(present, command):
 
 def seen(present, *votes):
     reports = heard(*(report(v.node, primary=False, streaming=False, vote=v) for v in votes))
-    return situation(present, reports, read_policy(present.config.document), election_s=6.0)
+    now = situation(present, reports, read_policy(present.config.document), election_s=6.0)
+    return replace(now, commit_wait_epoch=4)
 
 
 def electing(present, lease_end):
@@ -116,6 +117,12 @@ def test_a_clean_shutdown_is_not_enough_if_the_winner_lacks_its_end():
 
 def test_a_synchronous_failover_loses_no_acknowledged_commit():
     assert reason(contested()) == "Failover from pg1 to pg2: pg1 is silent; no acknowledged commit lost"
+
+
+@pytest.mark.parametrize("epoch", [0, 3])
+def test_r5b_a_failover_has_a_reservation_unless_that_primary_reported_the_module(epoch):
+    (command,) = appoint(replace(seen(contested(), vote("pg2"), vote("pg3")), commit_wait_epoch=epoch)).commands
+    assert command.reason.endswith("lost, unless a cancel or a termination ended its wait for a standby")
 
 
 def test_a_crash_is_quoted_verbatim():

@@ -1,0 +1,51 @@
+"""Build the commit wait module for the tests' servers, so that clusters run as the playbooks install them."""
+
+import fcntl
+import os
+import subprocess
+import sys
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from unittest.mock import patch
+
+from appliance.features.commit_wait.build import build
+from appliance.postgres.config.commit_wait import VARIABLE
+from appliance.postgres.util.binaries import find
+from appliance.postgres.util.errors import PostgresError
+from tests.suite import servers
+
+DIRECTORY = Path(sys.prefix, "commit-wait")
+
+
+def environment():
+    """Return the variable by which nodes find the modules. The tests of the module fail if it cannot be built."""
+    named = f"{os.environ.get(servers.VARIABLE, '')}:{os.environ.get(servers.CITUS, '')}".split(":")
+    installed = (each.with_name("bin") for each in sorted(Path(sys.prefix).glob("postgresql-*/complete")))
+    _try_to_build((*map(Path, filter(None, named)), *installed, None))
+    return {VARIABLE: str(DIRECTORY)}
+
+
+@cache
+def _try_to_build(directories):
+    with suppress(OSError, PostgresError):
+        build_all(directories)
+
+
+def build_all(directories):
+    """Compile with warnings as errors. The caller may have given up root, except for its saved user ID."""
+    users = os.getresuid()
+    os.setresuid(*[users[2]] * 3)
+    try:
+        with Path(sys.prefix, "commit-wait.lock").open("w") as lock, patch.dict(os.environ, CC="cc -Werror"):
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            for binaries in {each.major: each for each in map(find, directories)}.values():
+                try:
+                    build(binaries, DIRECTORY, download=True)
+                except PostgresError as error:
+                    if "apt-get" not in str(error):
+                        raise
+                    subprocess.run(["apt-get", "-qq", "update"], check=False)
+                    build(binaries, DIRECTORY, download=True)
+    finally:
+        os.setresuid(*users)
