@@ -215,7 +215,9 @@ def _no_sync_standby(present: CurrentStatus, name: str) -> Iterator[Finding]:
             " tagged nosync or nofailover"
         )
         yield Finding("sync.alone", "degraded", name, message, hint)
-    if wanted.blocked:
+    seen = present.heard().get(name)  # in strict mode, the last standby stays in the set when it fails
+    absent = seen is not None and wanted.members.isdisjoint(sender.member for sender in seen.report.senders)
+    if wanted.blocked or (present.policy.synchronous_mode_strict and wanted.k and absent):
         message = f"commits on {name} are blocked: synchronous_mode_strict is on and there is no synchronous standby"
         hint = (
             "restore a standby, or run `appliance config set synchronous_mode_strict=false` to allow"
