@@ -1,8 +1,10 @@
 """Every member comes back on disks that are 70% full, where no second copy fits (R12a, R15)."""
 
 import os
+import re
 import shutil
 import signal
+import time
 
 import pytest
 
@@ -20,8 +22,14 @@ from tests.nodes.test_missing_wal import write_and_remove_wal
 pytestmark = pytest.mark.timeout(400)
 DISK_MIB, FREE_MIB, BALLAST_ROWS = 440, 122, 15000
 LITTLE_WAL = {"max_wal_size": "8MB", "min_wal_size": "2MB", "wal_keep_size": "4MB", "wal_compression": "on"}
-BALLAST = "CREATE TABLE ballast WITH (fillfactor = 10) AS SELECT n, repeat('x', 500) FROM generate_series(1, {}) n"
-"""One row for each page, so that it takes little WAL."""
+
+
+def add_ballast(primary, count=BALLAST_ROWS, database="postgres"):
+    """Write one row for each page, which takes little WAL. At full speed the node would end it, to save the disk."""
+    primary.order("CREATE TABLE ballast (n int, body text) WITH (fillfactor = 10)", database)
+    for _ in range(count // 1000):
+        primary.order("INSERT INTO ballast SELECT n, repeat('x', 500) FROM generate_series(1, 1000) n", database)
+        time.sleep(0.3)
 
 
 class SmallDisks(Cluster):
@@ -41,7 +49,7 @@ def on_disks():
         backups.with_backups(cluster)
         primary = backups.up(cluster)
         primary.order("CREATE TABLE kept (n int PRIMARY KEY)")
-        primary.order(BALLAST.format(BALLAST_ROWS))
+        add_ballast(primary)
         run(primary, "backup", "now")
         yield cluster, disks
 
@@ -166,14 +174,6 @@ def test_r12a_a_reinit_overwrites_the_directory_and_survives_a_kill_in_each_phas
     assert from_member or (table.stat().st_ino, "by delta" in member.logged("job.ended")[-1]["note"]) == (inode, True)
 
 
-def test_a_drill_that_fits_nowhere_says_so_and_then_runs_on_the_member_with_space(tight, on_disks):
-    primary, other = tight.primary(), tight.standbys()[-1]
-    assert "no drill fits on the disk" in run(primary, "backup", "drill", code=1)
-    on_disks[1][other.name].empty()
-    tight.wait_until(lambda: primary.command("backup", "drill").returncode == 0, LIMIT_S, "a drill passes")
-    expect_sound(tight, rows(primary))
-
-
 def test_a_restore_is_refused_if_a_member_could_not_come_back(tight, on_disks):
     primary, (member, full) = tight.primary(), tight.standbys()
     disk = on_disks[1][full.name]
@@ -187,5 +187,21 @@ def test_a_restore_is_refused_if_a_member_could_not_come_back(tight, on_disks):
     assert f"appliance maintenance on {full.name}" in run(primary, *words, code=4)
     assert not any(node.logged("action.done", action="StopPostgres") for node in tight)
     disk.empty()
-    primary.order(BALLAST.format(BALLAST_ROWS))
+    add_ballast(primary)
     run(primary, "backup", "now")
+
+
+def test_a_drill_needs_space_for_only_one_database(tight, on_disks):
+    """This comes last, because it replaces the ballast."""
+    primary = tight.primary()
+    assert "no drill fits on the disk" in run(primary, "backup", "drill", code=1)
+    primary.order("DROP TABLE ballast")
+    for name in ("d1", "d2", "d3", "d4"):
+        primary.order(f"CREATE DATABASE {name}")
+        add_ballast(primary, 1000, name)
+    run(primary, "backup", "now")
+    for disk in on_disks[1].values():
+        disk.empty()
+        disk.fill(FREE_MIB)
+    assert re.search(r"no corruption.* in \d parts", " ".join(run(primary, "backup", "drill").split()))
+    expect_everywhere(tight, rows(tight.wait_whole(LIMIT_S)))
