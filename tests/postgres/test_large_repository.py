@@ -114,6 +114,17 @@ def test_a_backup_does_not_expire_in_favour_of_a_damaged_one(place, damaged):
     assert (server.repository / "backup" / STANZA / first).exists()
 
 
+@pytest.mark.slow
+def test_a_backup_from_the_middle_stays_if_the_wal_before_it_is_damaged(place):
+    server = Archiving(place)
+    server.back_up()
+    overwrite(next(server.archive.glob(f"*/{server.flush()}-*")))
+    middle, _ = server.back_up(), server.back_up()
+    with pytest.raises(PostgresError, match="is damaged, so more would be lost"):
+        server.run(specs.Expire(LISTING, 14, label=middle))
+    assert "can no longer be restored" in server.run(specs.Expire(LISTING, 14, label=middle)).message
+
+
 @pytest.mark.parametrize("delta", [False, True])
 def test_a_restore_that_is_killed_while_it_copies_keeps_its_files(place, delta):
     server = Archiving(place)

@@ -74,7 +74,7 @@ def remove_expired(
 
 def _verified_plan(site: Site, binaries: Binaries, spec: Expire, progress: Progress) -> tuple[_Plan, Listed]:
     """Read what takes the place of the expiring backups. If that is damaged, choose again."""
-    stanza, read = None, set[tuple[Backup, int]]()
+    stanza, read, known = None, set[tuple[Backup, int]](), None
     while True:
         reader = Reader(
             site, binaries, replace(spec.listing, damaged=None) if read else spec.listing, progress, stanza=stanza
@@ -82,6 +82,14 @@ def _verified_plan(site: Site, binaries: Binaries, spec: Expire, progress: Progr
         listed, repository = reader.catalog(commit_times=bool(read)), reader.repository
         plan, stanza = _plan(repository, spec, listed), listed.stanza
         needed = successor(listed.catalog, plan.backups, math.inf if spec.label else _cutoff_s(spec))
+        damaged = {each.name for each in listed.catalog.damage}
+        if known is not None and damaged - known:
+            lost = "more would be lost; check with --dry-run, and repeat the command"
+            raise ExpiryError(f"{min(damaged - known)} is damaged, so {lost}")
+        removed_s = min((backup.finished_s for backup in plan.backups), default=0)
+        if spec.label and needed in read and listed.catalog.restorable[0].finished_s < removed_s:
+            # An older backup and the WAL after it take over the period of a backup from the middle.
+            needed, known = successor(listed.catalog, plan.backups, removed_s), damaged
         if not (plan.backups or plan.stanzas) or needed is None or needed in read:
             return plan, listed
         backup, end_lsn = needed
