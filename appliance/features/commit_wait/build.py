@@ -38,8 +38,9 @@ def build(
     with tempfile.TemporaryDirectory(dir=module.parent, prefix=".build-") as name:
         work, new = Path(name), Path(name, module.name)
         work.chmod(0o755)
-        include = _headers(binaries, headers, work if download else None)
-        run([*compiler, *_FLAGS, "-isystem", str(include), "-o", str(new), str(SOURCE)], limit_s=_LIMIT_S)
+        include = ("-isystem", str(_headers(binaries, headers, work if download else None)), "-idirafter", name)
+        (work / "xlocale.h").touch()  # glibc 2.26 has removed it, but a PostgreSQL built on an older one includes it
+        run([*compiler, *_FLAGS, *include, "-o", str(new), str(SOURCE)], limit_s=_LIMIT_S)
         new.chmod(0o755)
         check_works(binaries, new)
         record = new.with_suffix(".tested")

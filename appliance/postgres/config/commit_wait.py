@@ -48,7 +48,7 @@ def build_record(module: Path) -> list[str]:
     return (read_text(module.with_suffix(".tested")) or "").split()
 
 
-def check_loads(binaries: Binaries, module: Path) -> None:
+def check_loads(binaries: Binaries, module: Path, limit_s: float = _LOAD_LIMIT_S) -> None:
     """Start PostgreSQL with the module up to its shared memory, as initdb's probes do. Raises PostgresError."""
     mode = ["--check"] if binaries.major >= _CHECK_MODE_SINCE else ["--boot", "-x0"]
     with tempfile.TemporaryDirectory() as directory:
@@ -57,7 +57,7 @@ def check_loads(binaries: Binaries, module: Path) -> None:
         Path(directory, "PG_VERSION").write_text(f"{binaries.major}\n")
         Path(directory, "postgresql.conf").write_text("shared_buffers = 1MB\nmax_connections = 10\n")
         argv, env = [binaries.tool("postgres"), *mode, "-F", "-D", directory], preloaded(server_environment(), module)
-        output = run(argv, limit_s=_LOAD_LIMIT_S, with_errors=True, env=env)
+        output = run(argv, limit_s=limit_s, with_errors=True, env=env)
     if "commit wait module is loaded" not in output:
         raise PostgresError("PostgreSQL does not load the module", None, output.splitlines())
 
