@@ -91,6 +91,9 @@ def _losses(before: Policy, policy: Policy) -> Iterator[Check]:
     for name in sorted({*before.slots, *before.logical.declared} - {*policy.slots, *policy.logical.declared}):
         detail = f"DROPS slots.{name} once it is idle; its consumer loses what it has not received"
         yield Check("config.gives_up", "", True, detail)
+    if before.commit_wait != policy.commit_wait == "off":
+        detail = "STOPS commit_wait at the next restart; a failover can then lose a cancelled commit"
+        yield Check("config.gives_up", "", True, detail)
     was, now = before.backup, policy.backup
     if was.enabled and not now.enabled:
         yield Check("config.gives_up", "", True, "STOPS backups and WAL archiving; later commits cannot be restored")
