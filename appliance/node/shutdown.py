@@ -97,6 +97,8 @@ def stop_everything(node: Shutdown) -> None:
     _checkpoint(node)
     node.loop.prepares_end = False
     node.wait(LEAVE_LIMIT_S, lambda: not _is_synchronous_standby(node) and not node.pooler_paused())
+    if _is_synchronous_standby(node):
+        _await_primary(node)  # its shutdown cannot finish with unconfirmed commits (R5b)
     _transfer_raft_leadership(node)
     if _stop_postgres(node):
         _release_lease(node)

@@ -6,15 +6,16 @@
  */
 #include "postgres.h"
 
+#include <poll.h>
 #include <unistd.h>
 
 #include "access/xact.h"
 #include "fmgr.h"
 #include "miscadmin.h"
+#include "postmaster/postmaster.h"
 #include "replication/syncrep.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
-#include "storage/pmsignal.h"
 #include "storage/proc.h"
 #include "tcop/utility.h"
 #include "utils/guc.h"
@@ -65,13 +66,25 @@ log_warnings(void)
 	}
 }
 
+/* PostmasterIsAlive() learns of it later than a waiting commit does, and a read() would lock the pipe for all sessions. */
+static bool
+postmaster_died(void)
+{
+	struct pollfd watch = {postmaster_alive_fds[POSTMASTER_FD_WATCH], POLLIN, 0};
+
+	return IsUnderPostmaster && poll(&watch, 1, 0) > 0;
+}
+
 static void
 on_transaction(XactEvent event, void *unused)
 {
+	/* This callback runs first. That of Citus would finish the unconfirmed commit on the workers. */
+	if (event == XACT_EVENT_COMMIT && ProcDiePending && postmaster_died())
+		_exit(2);
 	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
 	{
 		/* The postmaster's death ends all waits without a warning, so this transaction may have read their rows. */
-		if (IsUnderPostmaster && !proc_exit_inprogress && !PostmasterIsAliveInternal())
+		if (!proc_exit_inprogress && postmaster_died())
 			ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("cannot commit, because the postmaster has exited"));
 		log_warnings();
 	}

@@ -106,6 +106,8 @@ def why_kill(state: ClusterState, seen: Observation, policy: Policy) -> str:
         if min(stalled_s, seen.shut_down_s) > BLOCKED_S or (late and not must_be_clean and _is_delivered(state, seen)):
             return "it waited for a standby or the archive after its shutdown checkpoint"
         return ""
+    if activity is not None and activity.lacks_standby and not activity.busy and stalled_s > BLOCKED_S:
+        return "its last commits had no standby to confirm them"
     harmless = not must_be_clean and (not primary or (state.synchronous and _can_be_replaced(state, seen)))
     limit_s = BLOCKED_S if harmless and not (activity is not None and activity.busy) else STALL_LIMIT_S
     if primary and policy.stop_timeout_set:

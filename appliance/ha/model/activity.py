@@ -40,6 +40,8 @@ class Activity:
     """one of its processes runs or waits for a disk"""
     awaits_wal: bool = False
     """since its last progress, the startup process may have waited for more WAL"""
+    lacks_standby: bool = False
+    """a shutdown waits for commits (R5b) and has no walsender; it accepts neither connections nor a reload"""
 
     @property
     def left_s(self) -> float | None:

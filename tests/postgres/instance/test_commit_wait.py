@@ -1,5 +1,6 @@
 """The commit wait module on each PostgreSQL version, its build, and the node's choice to load it (R5b)."""
 
+import itertools
 import os
 import shutil
 import signal
@@ -13,13 +14,15 @@ from appliance.ha.model.commit_wait import NOT_INSTALLED, CommitWait
 from appliance.ha.model.observation import FailedStart
 from appliance.node.health.server_log import ServerLog, interrupted_waits
 from appliance.node.instance.commit_wait import CommitWaitModule
+from appliance.node.instance.watches.activity import ActivityWatch
 from appliance.postgres.config import commit_wait
 from appliance.postgres.config.settings import NOBODY
 from appliance.postgres.util.errors import PostgresError
 from tests.harness import commit_wait as built
 from tests.harness.processes import alive
-from tests.postgres.instance.commits import INSERT, Commit, checkpointed, load, table, wait_for
+from tests.postgres.instance.commits import INSERT, Commit, checkpointed, load, process_of, stopped, table, wait_for
 from tests.postgres.instance.test_synchronous_waits import Client, waiting_client
+from tests.unit.ha.building import primary
 
 ROWS = "SELECT count(*) FROM public.t"
 
@@ -89,6 +92,39 @@ def test_waiting_commits_end_with_the_postmaster_and_no_reader_succeeds(alone, n
         assert isinstance(client.ended().error, psycopg.OperationalError)
         wait_for(lambda client=client: not alive(int(client.pid)))
     assert "recalcitrant" not in alone.log()
+
+
+def test_the_postmasters_death_triggers_no_work_that_follows_a_commit(alone):
+    """Such as Citus's commit on the workers, or here the removal of a file."""
+    Client(alone, "-c synchronous_commit=local", "CREATE TABLE public.dropped AS SELECT 1").ended()
+    file = alone.data_dir / alone.value("SELECT pg_relation_filepath('public.dropped')")
+    client = waiting_client(alone, "", "DROP TABLE public.dropped")
+    os.kill(alone.process.pid, signal.SIGKILL)
+    wait_for(lambda: not alive(int(client.pid)))
+    assert file.stat().st_size
+
+
+@pytest.mark.slow
+def test_a_shutdown_with_waiting_commits_progresses_with_its_walsenders(alone, copies):
+    standby, watch = copies("pg2"), ActivityWatch(alone.data_dir)
+    standby.follow(alone)
+    standby.start(standby=True)
+    standby.until(lambda seen: seen.streaming)
+    times = itertools.count()
+
+    def activity():
+        return watch.observe(primary(stopping_s=1.0), alone.process.pid, next(times), None, 0)
+
+    with stopped(process_of(alone, "walsender")):
+        waiting_client(alone, "", "SELECT pg_logical_emit_message(true, '', repeat('x', 2000000))")
+        end = alone.value("SELECT pg_current_wal_flush_lsn()")
+        alone.process.send_signal(signal.SIGINT)
+        wait_for(lambda: activity().stalled_s > 50)
+    wait_for(lambda: standby.sql(f"SELECT WHERE pg_last_wal_receive_lsn() >= '{end}'"))
+    assert (activity().stalled_s, activity().lacks_standby) == (0, False)
+    standby.stop()
+    wait_for(lambda: activity().lacks_standby)
+    alone.stop(signal.SIGQUIT)
 
 
 def test_interrupted_waits_are_counted_without_the_module(copies):

@@ -19,7 +19,7 @@ from appliance.status.snapshot import OperatorAnswer
 from raft import Members
 from raft.members import Member
 from tests.unit.cluster.building import LSN, state, sync, synchronous
-from tests.unit.ha.building import operation
+from tests.unit.ha.building import heard, operation, report, standby
 
 from .building import Consensus, Guard, Said
 
@@ -182,6 +182,20 @@ def test_r8_a_synchronous_standby_stops_when_no_commit_waits_for_it_any_more(tmp
     assert node.end() == ["down", "job ends"]
     assert node.story.index("down") > node.story.index("round") + 1
     assert node.request is None
+
+
+def test_a_synchronous_standby_outlasts_a_primary_that_also_shuts_down(tmp_path, monkeypatch):
+    def primary_stops(node):
+        node.story.append("primary down")
+        node.loop.snapshot = None
+
+    monkeypatch.setattr(shutdown, "LEAVE_LIMIT_S", -1.0)
+    monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
+    rounds = [*[lambda node: None] * 9, primary_stops]
+    node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=standby())
+
+    assert node.end() == ["primary down", "down", "job ends"]
 
 
 def test_the_raft_leadership_goes_to_another_host_than_the_primarys_before_postgresql_stops(tmp_path):

@@ -19,6 +19,7 @@ _GAP_S = 5.0
 _OLDEST = 48
 """The auxiliary processes start before the backends."""
 _KIND = re.compile(r": (startup|checkpointer|archiver|logger|walsender)(?: |$)")
+_COMMIT_WAITS = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+ *$")
 _TRANSFERS = {"archiver": "archive-push", "startup": "archive-get"}
 _SEGMENT = re.compile(r": startup +(?:recovering|waiting for) ([0-9A-F]{24})")
 
@@ -34,6 +35,7 @@ class _Run:
     stalled_s: float = 0.0
     observed: bool = False
     awaits_wal: bool = False
+    lacks_standby: bool = False
     lsn: int | None = None
     processes: dict[int, ProcessIo] = field(default_factory=dict)
     first: set[int] = field(default_factory=set)
@@ -94,6 +96,8 @@ class ActivityWatch:
                 run.lsn, run.total_bytes = instance.replayed_lsn, instance.lsn - instance.replayed_lsn or None
         if now_s - run.sampled_s >= _SAMPLE_S:
             titles = _workers(work, pid, shut_down=seen.shut_down_s is not None)
+            senders = _awaited_senders(pid, titles)
+            titles, run.lacks_standby = titles | (senders or {}), senders == {}
             advanced = _sample(run, titles) | (work is Work.RECOVERY and self._recovers(run, titles, segment_bytes))
             run.stalled_s = 0.0 if advanced else run.stalled_s + min(_GAP_S, now_s - run.sampled_s)
             run.awaits_wal = not advanced and (run.awaits_wal or _awaits_wal(run, titles))
@@ -101,8 +105,8 @@ class ActivityWatch:
         if work in {Work.RECOVERY, Work.REPLAY} and not run.observed:
             return None
         busy = any(each.state in "RD" for each in run.processes.values())
-        seconds = round(now_s - run.began_s, 1)
-        return Activity(work, seconds, round(run.stalled_s, 1), run.done_bytes, run.total_bytes, busy, run.awaits_wal)
+        times = round(now_s - run.began_s, 1), round(run.stalled_s, 1)
+        return Activity(work, *times, run.done_bytes, run.total_bytes, busy, run.awaits_wal, run.lacks_standby)
 
     def _recovers(self, run: _Run, titles: dict[int, str], segment_bytes: int) -> bool:
         """Follow the segment that the startup process names in its title."""
@@ -152,6 +156,13 @@ def _workers(work: Work, postmaster: int, *, shut_down: bool) -> dict[int, str]:
     return chosen | dict.fromkeys(
         (*commands, *(pid for name in awaited for pid in adopted_workers(postmaster, name))), ""
     )
+
+
+def _awaited_senders(postmaster: int, workers: dict[int, str]) -> dict[int, str] | None:
+    """Return the walsenders' titles if one of the workers is a commit that waits for a standby (R5b)."""
+    if not any(map(_COMMIT_WAITS.search, workers.values())):
+        return None
+    return {pid: text for pid in children(postmaster) if ": walsender " in (text := title(pid))}
 
 
 def _sample(run: _Run, titles: dict[int, str]) -> bool:

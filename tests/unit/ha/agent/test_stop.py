@@ -56,6 +56,12 @@ def test_a_blocked_shutdown_is_ended_early_only_where_that_costs_nothing(present
     assert f"for {limit_s} s" in why_kill(present, stopping(member, limit_s + 0.1, successors=successors), POLICY)
 
 
+@pytest.mark.parametrize(("stalled_s", "busy", "killed"), [(5.1, False, True), (5.0, False, False), (5.1, True, False)])
+def test_a_shutdown_does_not_wait_for_a_standby_that_cannot_connect(stalled_s, busy, killed):
+    seen = stopping(primary, stalled_s, busy=busy, successors=())
+    assert bool(why_kill(RESTART, replace(seen, activity=replace(seen.activity, lacks_standby=True)), POLICY)) == killed
+
+
 def test_a_new_node_process_takes_over_the_shutdown_of_a_standby():
     assert decide(state(), stopping(standby, stopping_s=None), POLICY).actions == (StopPostgres(StopMode.FAST),)
 
