@@ -48,7 +48,8 @@ def _without_primary(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> 
         return "manual", "no failover, because the cluster is paused"
     if takes_over(present, left):
         if state.synchronous and not durability.undermined(present):
-            return "lossless", "automatic failover without data loss"
+            reservation = "" if durability.has_commit_wait(present) else ", except for cancelled commits"
+            return "lossless", f"automatic failover without data loss{reservation}"
         return "lossy", "automatic failover, which loses the commits that no other zone has received"
     positions = [Position(s.report.timeline, s.report.lsn) for n, s in left.items() if excluded(state, n) is None]
     if not positions:

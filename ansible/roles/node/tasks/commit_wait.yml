@@ -24,7 +24,7 @@
         {{ node_build_program }} commit-wait build --download-headers --bin-dir {{ _appliance_bin_dir }}
       register: node_built
       changed_when: node_built.stdout is search('is built')
-      failed_when: node_built.rc not in [0, 2]
+      failed_when: node_built.rc != 0
       when: node_builder == inventory_hostname
       throttle: "{{ _appliance_throttle }}"
 
