@@ -22,7 +22,11 @@ def planning(runs: int, segments: int = 1_000_000) -> Iterator[Result]:
         for server, count in zip(servers, (segments, 1000), strict=True):
             server.back_up()
             server.skip_wal(count)
+            folders = sorted(server.archive.glob("0*"))[1:-1]  # the backup would list them, which takes minutes
+            hidden = [folder.rename(server.directory / folder.name) for folder in folders]
             server.back_up()
+            for folder in hidden:
+                folder.rename(server.archive / folder.name)
         time.sleep(2)  # a window starts a second after its backup
         moment_s = time.time()
         for server in servers:
