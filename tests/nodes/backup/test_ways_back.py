@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+import subprocess
 import signal
 import time
 
@@ -158,7 +159,7 @@ def test_r12a_a_reinit_overwrites_the_directory_and_survives_a_kill_in_each_phas
     (member.data_dir / "server.key").write_text("local")
     shutil.chown(member.data_dir / "server.key", "postgres")
     table = member.data_dir / primary.order("SELECT pg_relation_filepath('ballast')")[0][0]
-    told, inode = member.directory / "job" / TOLD_FILE, table.stat().st_ino
+    told, inode = member.directory / "job" / TOLD_FILE, identity(table)
     told.unlink(missing_ok=True)
     answer = primary.post("reinits", {"member": member.name, "from": primary.name * from_member})
     assert answer.status == 202, answer.body
@@ -171,8 +172,12 @@ def test_r12a_a_reinit_overwrites_the_directory_and_survives_a_kill_in_each_phas
     tight.wait_until(lambda: primary.get(f"operations/{answer.body['id']}")["phase"] == "done", 20, "it has ended")
     assert (member.data_dir / "server.key").read_text() == "local"
     assert "a second copy does not fit" in reasons(member, "Clone" if from_member else "RestoreStandby")
-    notes = [line["note"] for line in member.logged("job.ended", failed=False)]  # none if the last kill came late
-    assert from_member or (table.stat().st_ino, all("by delta" in note for note in notes[-1:])) == (inode, True)
+    assert (identity(table) == inode) != from_member
+
+
+def identity(file):
+    """A new file may get the same inode, but not the same birth time."""
+    return subprocess.check_output(["stat", "--format=%i %w", file])
 
 
 def test_a_restore_is_refused_if_a_member_could_not_come_back(tight, on_disks):
