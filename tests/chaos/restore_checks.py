@@ -58,6 +58,20 @@ def _covered(start_lsn: int, end_lsn: int, ranges: Sequence[tuple[int, int]]) ->
     return start_lsn >= end_lsn
 
 
+def steady_spans(windows: Sequence[Span], offsets: Sequence[tuple[float, float]]) -> list[Span]:
+    """Leave out the times around each step of this machine's clock. `offsets` has times and the clock's offset then."""
+    spans = list(windows)
+    for (before_s, old_s), (after_s, new_s) in pairwise(offsets):
+        if abs(new_s - old_s) > MARGIN_S / 2:
+            repeated_s = max(0.0, old_s - new_s)
+            cut = (
+                ((start, min(end, before_s - repeated_s)), (max(start, after_s + repeated_s), end))
+                for start, end in spans
+            )
+            spans = [(start, end) for parts in cut for start, end in parts if start < end]
+    return spans
+
+
 def moments(rng: Random, windows: Sequence[Span], run: Span, count: int) -> list[float]:
     """Divide the restorable time of the run into equal parts, and pick one moment in each, in ascending order."""
     spans = [(max(start, run[0]), min(end, run[1])) for start, end in windows if start < run[1] and run[0] < end]

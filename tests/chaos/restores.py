@@ -1,6 +1,7 @@
 """The end of a run with backups: restore to random moments with the product's commands, and compare with the ledger."""
 
 import json
+import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -13,7 +14,7 @@ from appliance.cluster.lsn import parse_lsn
 from tests.chaos.checks import Contents
 from tests.chaos.field import HEAL_LIMIT_S, Field, keep_logs
 from tests.chaos.ledger import read
-from tests.chaos.restore_checks import Span, check_archive, check_restored, moments
+from tests.chaos.restore_checks import Span, check_archive, check_restored, moments, steady_spans
 from tests.chaos.tables import Tables
 from tests.harness.backups import backups, with_repository
 from tests.harness.cluster import START_LIMIT_S, Cluster
@@ -51,14 +52,19 @@ class Restores:
     def __init__(self, field: Field, tally: BackupTally, kept: Path, say: Callable[[str], None]) -> None:
         self._field, self._tally, self._kept, self._say = field, tally, kept, say
         self._begun_s = time.time()
-        self._offset_s = _clock_offset_s()
+        self._offsets, self._ended = [(self._begun_s, _clock_offset_s())], threading.Event()
+        threading.Thread(target=self._follow_clock, daemon=True).start()
         self._stanza = backups(field.cluster.primary())["stanza"]
         self.segments: list[Segment] = []
+
+    def _follow_clock(self) -> None:
+        while not self._ended.wait(0.5):
+            self._offsets.append((time.time(), _clock_offset_s()))
 
     def verify(self, rng: Random) -> list[str]:
         """Return the violations. The last restore is in place, and replaces the cluster's data."""
         run = (self._begun_s, time.time())
-        assert abs(_clock_offset_s() - self._offset_s) < 0.0005, "this machine's clock was stepped during the run"
+        self._ended.set()
         view = self._listed(run)
         self._tally.taken, self._tally.gaps = len(view["backups"]), len(view["gaps"])
         (self._kept / "backups.json").write_text(json.dumps(view, indent=1))
@@ -69,7 +75,7 @@ class Restores:
         self._tally.pushed_in_parallel = len(self._field.pushed_in_parallel)
         if self._field.bursts >= ENOUGH_BURSTS and not self._tally.pushed_in_parallel:
             return ["no burst of WAL was archived in parallel"]
-        windows = [(window["start_s"], window["end_s"]) for window in view["windows"]]
+        windows = steady_spans([(window["start_s"], window["end_s"]) for window in view["windows"]], self._offsets)
         chosen = moments(rng, windows, run, LEAST_RESTORES + int((run[1] - run[0]) / RESTORE_EVERY_S))
         for moment_s in chosen:
             # The last one starts from the oldest backup, so that replay proves the archive to be unbroken.
@@ -125,7 +131,7 @@ class Restores:
 
     def _compare(self, nodes: list[Node], words: tuple[str, ...], moment_s: float) -> list[str]:
         what, violations = f"{' '.join(words)} --to {_utc(moment_s)}", []
-        ledger_s, rows = moment_s - self._offset_s, 0
+        ledger_s, rows = moment_s - max(each for each in self._offsets if each[0] <= moment_s)[1], 0
         for segment in self.segments:
             operations, tables = read(segment.ledger), segment.tables
             for node in nodes:

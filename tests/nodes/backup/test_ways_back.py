@@ -3,8 +3,8 @@
 import os
 import re
 import shutil
-import subprocess
 import signal
+import subprocess
 import time
 
 import pytest

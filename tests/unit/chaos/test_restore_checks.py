@@ -7,7 +7,7 @@ import pytest
 
 from tests.chaos.checks import ACCOUNTS, BALANCE, Contents
 from tests.chaos.ledger import Kind, Operation, Outcome
-from tests.chaos.restore_checks import check_archive, check_restored, moments
+from tests.chaos.restore_checks import check_archive, check_restored, moments, steady_spans
 
 MOMENT_S = 10.0
 BEFORE, ACROSS, AFTER, GIVEN_UP = 1, 2, 3, 4
@@ -80,3 +80,8 @@ def test_moments_are_spread_over_the_restorable_part_of_the_run(seed):
     first, second, third = moments(Random(seed), [(0, 50), (90, 120), (160, 300)], RUN, 3)
     assert 100 <= first < 120
     assert 160 <= second < 180 <= third < 200
+
+
+def test_no_moment_lies_in_a_step_of_the_clock():
+    offsets = [(0, 0), (10, 0), (16, 5), (50, 5), (48, 2), (90, 2)]
+    assert steady_spans([(0, 100)], offsets) == [(0, 10), (16, 47), (51, 100)]
