@@ -33,6 +33,7 @@ def test_what_is_wrong_is_said_in_a_line_and_a_check_touches_nothing(hosts):
 def test_one_run_makes_a_healthy_cluster_and_a_second_one_changes_nothing(lab, installed, record_property):
     assert "main: healthy · can lose 1 node" in installed.said
     assert lab.healthy().sql("SHOW max_connections; SHOW shared_buffers").split() == ["120", "256MB"]
+    assert [line for line in installed.said.splitlines() if "without the commit wait module" in line] == []
     assert [host.sql("SHOW appliance.interruptible_commit").strip() for host in lab] == ["off"] * 3
     assert lab.healthy().view()["sync"]["commit_wait"]
     again = lab.play("site")

@@ -2,7 +2,7 @@
 - name: Install missing packages
   when: common_packages | difference(common_host.packages | d([]) + common_installed | d([])) | length > 0
   # In check mode, a new host has no package lists yet.
-  ignore_errors: "{{ ansible_check_mode }}"
+  ignore_errors: "{{ ansible_check_mode or common_optional | d(false) }}"
   block:
     # For a package that depends on libpq5, apt would update everything of the same source, including a running server.
     - name: Configure apt to leave PostgreSQL at its installed version

@@ -1,6 +1,8 @@
 ---
 # A failure only warns, because the cluster runs without the module. Releases before 0.4.0 lack the command.
-- name: Provide the commit wait module
+# A rescue would not do: with any_errors_fatal, it removes hosts from the play.
+- name: Provide the commit wait module  # noqa: ignore-errors
+  ignore_errors: true
   when:
     - _appliance_data and appliance_commit_wait_build | bool and not ansible_check_mode
   vars:
@@ -10,10 +12,11 @@
     node_module: /usr/local/lib/pg-appliance/appliance_commit_wait-{{ _appliance_major }}
   block:
     - name: Install a C compiler
-      ansible.builtin.include_role:
+      ansible.builtin.import_role:
         name: pg_appliance.cluster.common
         tasks_from: packages
       vars:
+        common_optional: true
         common_packages:
           - gcc
           - "{{ 'libc6-dev' if _appliance_debian else 'postgresql' ~ _appliance_major ~ '-devel' }}"
@@ -24,7 +27,6 @@
         {{ node_build_program }} commit-wait build --download-headers --bin-dir {{ _appliance_bin_dir }}
       register: node_built
       changed_when: node_built.stdout is search('is built')
-      failed_when: node_built.rc != 0
       when: node_builder == inventory_hostname
       throttle: "{{ _appliance_throttle }}"
 
@@ -45,14 +47,15 @@
               set -e; umask 022; file={{ item.source | quote }}; mkdir -p "${file%/*}"; base64 -d >"$file.$$";
               if cmp -s "$file.$$" "$file"; then rm "$file.$$"; else mv "$file.$$" "$file"; echo changed; fi
             stdin: "{{ item.content }}"
-          loop: "{{ node_module_files.results }}"
+          loop: "{{ node_module_files.results | d([]) | selectattr('content', 'defined') }}"
           loop_control:
             label: "{{ item.source }}"
           register: node_copied
           changed_when: node_copied.stdout == 'changed'
-  rescue:
+
     - name: Warn that the commit wait module is missing
       ansible.builtin.debug:
         msg: >-
           WARNING: without the commit wait module, a failover can lose a cancelled commit:
-          {{ ansible_failed_result.stderr | d(ansible_failed_result.msg | d(''), true) }}
+          {{ node_built.stderr | d('it cannot be copied from ' ~ node_builder) }}
+      when: node_built is failed or node_module_files is failed or node_copied is failed
