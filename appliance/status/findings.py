@@ -216,7 +216,8 @@ def _no_sync_standby(present: CurrentStatus, name: str) -> Iterator[Finding]:
         )
         yield Finding("sync.alone", "degraded", name, message, hint)
     seen = present.heard().get(name)  # in strict mode, the last standby stays in the set when it fails
-    absent = seen is not None and wanted.members.isdisjoint(sender.member for sender in seen.report.senders)
+    streaming = {member for member, each in present.heard().items() if each.report.streaming}
+    absent = seen is not None and wanted.members.isdisjoint(streaming | {each.member for each in seen.report.senders})
     if wanted.blocked or (present.policy.synchronous_mode_strict and wanted.k and absent):
         message = f"commits on {name} are blocked: synchronous_mode_strict is on and there is no synchronous standby"
         hint = (

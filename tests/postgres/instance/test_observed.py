@@ -20,6 +20,7 @@ from appliance.ha.model.observation import Notes, PlaceSeen, StorageSeen
 from appliance.ha.model.source import NO_SOURCE
 from appliance.ha.model.storage import Room
 from appliance.node.instance.archive_keeper import ArchiveKeeper
+from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.configuration import Configuration
 from appliance.node.instance.observer import LOOK_LIMIT_S, Observer
 from appliance.node.instance.pending_actions import PendingActions
@@ -67,6 +68,7 @@ def observed(primary, probe=None):
         config=config,
         logical=LogicalWatch(ME.name, primary.data_dir, primary.binaries, primary.monitor),
         log_begin=0,
+        commit_wait=CommitWaitModule(),
         monitor=primary.monitor,
         data_dir=primary.data_dir,
         binaries=primary.binaries,

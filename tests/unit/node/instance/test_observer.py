@@ -19,6 +19,7 @@ from appliance.ha.model.source import NO_SOURCE
 from appliance.ha.model.storage import Room
 from appliance.node.instance import observer as module
 from appliance.node.instance.archive_keeper import ArchiveKeeper
+from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.configuration import Configuration
 from appliance.node.instance.convert import directory_seen, identified, instance_seen, upstream_address
 from appliance.node.instance.observer import Observer
@@ -163,6 +164,7 @@ def nothing_there(directory):
         binaries=None,
         log_file=directory / "log",
         log_begin=0,
+        commit_wait=CommitWaitModule(),
         logical=SimpleNamespace(observe=lambda *_: NO_LOGICAL, inputs=()),
         monitor=SimpleNamespace(
             checkpointing=False,
