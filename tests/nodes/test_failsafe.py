@@ -15,7 +15,7 @@ from tests.harness.ledger import Ledger, expect_same_everywhere
 
 ROLES = {"n2": "learner", "n3": "witness", "n4": "witness"}
 VOUCHING = {"mode": "quorum", "k": 1, "members": ["n2"], "settled": True, "failsafe": True}
-VOUCHING |= {"verified": True, "exceptions": []}
+VOUCHING |= {"verified": True, "exceptions": [], "commit_wait": True}
 CONFIG = {
     "bootstrap": {
         "config": {"ttl": f"{TTL_S:g}s", "failsafe_mode": True},

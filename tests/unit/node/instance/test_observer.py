@@ -196,7 +196,8 @@ def nothing_there(directory):
 def test_r6_positions_hold_when_the_look_before_showed_that_no_more_wal_comes(tmp_path):
     """A look takes time: its positions may be older than the end of a receiver that it does not show any more."""
     local = nothing_there(tmp_path)
-    for question in ("look_at_loaded", "settings_differ", "certificate", "refuses_reload", "pending"):
+    local.pending = lambda *_: {}
+    for question in ("look_at_loaded", "settings_differ", "certificate", "refuses_reload"):
         setattr(local, question, lambda *_: None)
     observer = Observer(primary().me, local, PendingActions())
     runs = replace(STATUS, postmaster=Postmaster(99, 0.0, tmp_path))
