@@ -90,7 +90,7 @@ def test_a_primary_whose_disk_hangs_stays_while_nobody_could_take_over():
         postmaster, epoch = old.postmaster, old.view()["epoch"]
         assert cluster["n2"].end(signal.SIGINT) == 0
         alone = {"mode": "quorum", "k": 0, "members": [], "settled": True, "failsafe": False}
-        alone |= {"verified": False, "exceptions": []}
+        alone |= {"verified": False, "exceptions": [], "commit_wait": True}
         cluster.wait_until(lambda: old.view()["sync"] == alone, 10, "nobody is waited for, and nothing is to be loaded")
         with disk.frozen():
             cluster.wait_until(lambda: "storage.stalled" in problems(old), 10, "the status says so")
