@@ -78,7 +78,8 @@
           - /etc/appliance-firewall{{ _appliance_suffix }}.nft
           - /etc/logrotate.d/{{ _appliance_unit }}
         rules: [/etc/udev/rules.d/60-appliance-watchdog.rules]
-        shared: [/etc/sysctl.d/30-appliance.conf, /usr/local/bin/appliance, /usr/local/lib/pg-appliance, /opt/pg-appliance]
+        shared: [/etc/sysctl.d/30-appliance.conf, /usr/local/bin/appliance, /usr/local/lib/pg-appliance,
+                 /opt/pg-appliance]
       notify: Reload systemd
 
     - name: Remove the cluster's context from the controller

@@ -2,7 +2,7 @@
 - name: Install missing packages
   when: common_packages | difference(common_host.packages | d([]) + common_installed | d([])) | length > 0
   # In check mode, a new host has no package lists yet.
-  ignore_errors: "{{ ansible_check_mode or common_optional | d(false) }}"
+  ignore_errors: "{{ ansible_check_mode }}"
   block:
     # For a package that depends on libpq5, apt would update everything of the same source, including a running server.
     - name: Configure apt to leave PostgreSQL at its installed version
@@ -22,15 +22,20 @@
         policy_rc_d: 101
       environment:
         APT_CONFIG: "{{ '' if ansible_check_mode else '/run/pg-appliance-apt.conf' }}"
+      register: common_apt
+      ignore_errors: "{{ ansible_check_mode or common_optional | d(false) }}"
       when: _appliance_debian
       throttle: "{{ _appliance_throttle }}"
 
     - name: "Install with dnf: {{ common_packages | join(', ') }}"
       ansible.builtin.dnf:
         name: "{{ common_packages }}"
+      register: common_dnf
+      ignore_errors: "{{ ansible_check_mode or common_optional | d(false) }}"
       when: not _appliance_debian
       throttle: "{{ _appliance_throttle }}"
 
     - name: Record the installed packages for later roles
       ansible.builtin.set_fact:
         common_installed: "{{ common_installed | d([]) + common_packages }}"
+      when: common_apt is not failed and common_dnf is not failed

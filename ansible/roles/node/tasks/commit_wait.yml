@@ -1,8 +1,7 @@
 ---
 # A failure only warns, because the cluster runs without the module. Releases before 0.4.0 lack the command.
 # A rescue would not do: with any_errors_fatal, it removes hosts from the play.
-- name: Provide the commit wait module  # noqa: ignore-errors
-  ignore_errors: true
+- name: Provide the commit wait module
   when:
     - _appliance_data and appliance_commit_wait_build | bool and not ansible_check_mode
   vars:
@@ -26,6 +25,7 @@
       ansible.builtin.command: >-
         {{ node_build_program }} commit-wait build --download-headers --bin-dir {{ _appliance_bin_dir }}
       register: node_built
+      ignore_errors: true
       changed_when: node_built.stdout is search('is built')
       when: node_builder == inventory_hostname
       throttle: "{{ _appliance_throttle }}"
@@ -39,6 +39,7 @@
           delegate_to: "{{ node_builder }}"
           loop: [tested, so]
           register: node_module_files
+          ignore_errors: true
 
         # The copy module would treat the content as text.
         - name: Install the module and its test record
@@ -51,6 +52,7 @@
           loop_control:
             label: "{{ item.source }}"
           register: node_copied
+          ignore_errors: true
           changed_when: node_copied.stdout == 'changed'
 
     - name: Warn that the commit wait module is missing
