@@ -17,6 +17,7 @@ from appliance.postgres.util.subprocesses import run
 SOURCE = Path(__file__).with_name("commit_wait.c")
 _FLAGS = ("-shared", "-fPIC", "-O2", "-Wall", "-D_GNU_SOURCE", "-fno-strict-aliasing", "-fwrapv", "-Wl,-z,now")
 _LIMIT_S = 300.0
+"""Bounds the compilation of one file and the download of one package; neither grows with the database."""
 
 
 def build(

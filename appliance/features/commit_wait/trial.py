@@ -26,7 +26,7 @@ _WAITS = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 def trial(binaries: Binaries, module: Path, data_dir: Path) -> None:
     check_loads(binaries, module, _LIMIT_S)
     run([binaries.tool("initdb"), "-N", "-U", SUPERUSER, "-A", "trust", "-D", str(data_dir)], limit_s=_LIMIT_S)
-    (data_dir / "postgresql.conf").write_text("synchronous_standby_names = nobody\nshared_buffers = 1MB\n")
+    (data_dir / "postgresql.conf").write_text("synchronous_standby_names = absent\nshared_buffers = 1MB\n")
     argv = [binaries.tool("postgres"), "-F", "-D", str(data_dir), "-h", "", "-k", str(data_dir)]
     with (data_dir / "log").open("wb") as log:
         server = subprocess.Popen(argv, stdout=log, stderr=log, env=preloaded(server_environment(), module))
