@@ -6,16 +6,12 @@ Distributions fix advisories without raising the version, so one that the packag
 import gzip
 import os
 import re
-import socket
-import struct
-import time
 import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 
-from appliance.postgres.client.connection import SqlConnection
-from appliance.postgres.client.conninfo import keywords
+from appliance.node.routing.console import Console
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
 from appliance.status.snapshot import HostCheck
@@ -26,13 +22,11 @@ _CHANGELOG = Path("/usr/share/doc/pgbouncer/changelog.Debian.gz")
 
 
 def pgbouncer_checks(socket_dir: Path, port: int) -> tuple[HostCheck, ...]:
-    conninfo = keywords({"host": str(socket_dir), "port": str(port), "user": "pgbouncer", "dbname": "pgbouncer"})
-    until_s = time.monotonic() + _LIMIT_S
     try:
-        with closing(SqlConnection.connect(conninfo, until_s, plain=True)) as console:
-            banner = "".join(row[0] or "" for row in console.ask("SHOW VERSION", (), until_s))
-            settings = {row[0] or "": row[1] or "" for row in console.ask("SHOW CONFIG", (), until_s)}
-            return tuple(evaluate(banner, settings, _package_changelog(console)))
+        with closing(Console(socket_dir, port)) as console:
+            banner = "".join(row["version"] for row in console.run("SHOW VERSION"))
+            settings = {row["key"]: row["value"] for row in console.run("SHOW CONFIG")}
+            return tuple(evaluate(banner, settings, _package_changelog(console.pid)))
     except PostgresError as error:
         return (_unknown(str(error)),)
 
@@ -86,11 +80,9 @@ def _advisories(version: tuple[int, ...], settings: Mapping[str, str]) -> Iterat
             yield f"CVE-{number}"
 
 
-def _package_changelog(console: SqlConnection) -> str:
+def _package_changelog(pid: int) -> str:
     """Return nothing unless the process runs the installed package's file. After an update, it runs a deleted one."""
     with suppress(OSError, EOFError, zlib.error, PostgresError):
-        with socket.fromfd(console.fileno(), socket.AF_UNIX, socket.SOCK_STREAM) as peer:
-            pid, _, _ = struct.unpack("3i", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
         if (program := os.readlink(f"/proc/{pid}/exe")) in _PACKAGED:
             if _CHANGELOG.exists():
                 return gzip.decompress(_CHANGELOG.read_bytes()).decode(errors="replace")
