@@ -13,6 +13,7 @@ from tests.harness import backups, commit_wait
 from tests.harness.cluster import Cluster
 from tests.harness.findings import await_finding
 from tests.harness.operating import do, shown
+from tests.harness.upgrades import UpgradeCluster
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -68,6 +69,15 @@ def test_a_backup_is_restored_on_a_host_without_the_module():
         backups.run(node, "restore", "--latest", "--yes")
         await_state(cluster, cluster.primary(), in_force=False)
         assert node.order("TABLE kept") == [(1,)]
+
+
+def test_a_major_upgrade_names_a_missing_module_before_writes_stop():
+    with UpgradeCluster(17, 18, 1) as cluster:
+        (modules_of(cluster["n1"]) / "appliance_commit_wait-18.so").unlink()
+        primary = cluster.up().primary()
+        assert "PostgreSQL 18 has no commit wait module" in cluster.upgrade("--dry-run", "--keep-back", "none")
+        do(primary, "config", "set", "commit_wait=required")
+        assert "PostgreSQL 18 has no commit wait module" in cluster.upgrade("--keep-back", "none", code=4)
 
 
 def test_strict_mode_names_the_way_out_and_the_node_can_stop():

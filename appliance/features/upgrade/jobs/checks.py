@@ -18,6 +18,7 @@ from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.features.upgrade.rules.messages import UpgradeChecked
 from appliance.frozen import replace
 from appliance.ha.model.checks import Check
+from appliance.postgres.config import commit_wait
 from appliance.postgres.config.check_values import refused_values
 from appliance.postgres.config.repair import refused_line
 from appliance.postgres.config.settings import SUPERUSER, write_settings
@@ -51,7 +52,7 @@ WHERE relkind = 'r' AND oid < 16384 AND relname <> 'pg_largeobject'
 
 def check(spec: UpgradeSpec, progress: Progress) -> UpgradeChecked:
     server, checks = own_server(spec), list[Check]()
-    stages = [_layout(spec), _space(spec, server), _archive(spec, server)]
+    stages = [_layout(spec), _space(spec, server), _archive(spec, server), _commit_wait(spec)]
     stages += [_replication(spec, server), _citus(spec, server)] if spec.member == spec.plan.primary else []
     stages += [keep_current_checks(spec, server)] if spec.keep_current else []
     for stage in (*stages, _trial(spec, server, progress)):
@@ -128,6 +129,15 @@ def _archive(spec: UpgradeSpec, server: Server) -> _Found:
     if os.path.basename(found[name]) not in {"", "true"} and wanted[name] == found[name]:
         remedy = f"give the new version its own archive with --set postgresql.parameters.{name}=..."
         yield "upgrade.archive", False, f"{name} would mix the WAL of both versions; {remedy}"
+
+
+def _commit_wait(spec: UpgradeSpec) -> _Found:
+    mode, major = read_policy(spec.plan.document).commit_wait, spec.new.major
+    is_used = mode == "required" or (mode == "auto" and commit_wait.find_module(spec.old.major))
+    if is_used and not commit_wait.find_module(major):
+        risk = f"PostgreSQL {major} has no commit wait module, so a failover could lose cancelled commits"
+        remedy = f"run `appliance commit-wait build --bin-dir {spec.new.directory}` as root"
+        yield "upgrade.programs", mode != "required", f"{risk}; {remedy}"
 
 
 def _replication(spec: UpgradeSpec, server: Server) -> _Found:
