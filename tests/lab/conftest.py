@@ -62,6 +62,10 @@ def hosts(pytestconfig):
 @pytest.fixture(scope="module")
 def own_lab():
     """Provide empty hosts to a module that would leave the shared lab unusable."""
+    yield from empty_hosts()
+
+
+def empty_hosts():
     if os.geteuid() != 0 or not all(map(shutil.which, ("mmdebstrap", "systemd-nspawn"))):
         pytest.skip("the lab needs root, and the packages of tests/packages.txt")
     with built(prepared=True, name="own") as lab:  # the shared lab may still exist
