@@ -128,13 +128,14 @@ def render():
 
 
 def _shared(root):
-    """Return the form and the help text of each common parameter."""
+    """Return the form and the help text of each common parameter. A form gets its most frequent text."""
     users = defaultdict(set)
     for word, top in root.commands.items():
         for _, command in walk(top):
             for parameter in command.params:
                 users[_form(parameter), parameter.help].add(word)
-    return sorted(key for key, words in users.items() if len(words) >= SHARED_FROM)
+    frequent = sorted((key for key in users if len(users[key]) >= SHARED_FROM), key=lambda key: len(users[key]))
+    return sorted(dict(frequent).items())
 
 
 def _sections(commands, shared):
