@@ -95,6 +95,8 @@ class Rewind:
     """The data directory ID, written once the directory is a standby's again (R13)."""
     restore_command: str = ""
     """Fetches WAL that this member or the source no longer has. It exits with code 1 for a missing file."""
+    may_start_server: bool = True
+    """A node process before 0.4.0 kills a job's postmaster. It starts this job once pip has replaced its files."""
 
 
 @frozen
@@ -144,4 +146,6 @@ def encode(spec: Spec) -> str:
 def decode(text: str) -> Spec:
     document = json.loads(text)
     values = {name: _READERS[name](value) if name in _READERS else value for name, value in document["spec"].items()}
-    return _KINDS[document["kind"]](**values)
+    if (kind := _KINDS[document["kind"]]) is Rewind:
+        values.setdefault("may_start_server", False)
+    return kind(**values)

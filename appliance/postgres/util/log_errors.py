@@ -31,7 +31,12 @@ _EARLY = re.compile(r"postgres: (.*)")
 """A message that the postmaster prints before logging is set up."""
 _OF_A_CLIENT = re.compile(r"\S@\S* $")
 """The log prefix of a client session: our log_line_prefix has user@database just before the level."""
-_USUAL = (*_REDIRECTED, "database system was ", "specified neither primary_conninfo nor restore_command")
+_USUAL = (
+    *_REDIRECTED,
+    "database system was ",
+    "specified neither primary_conninfo nor restore_command",
+    'could not write external PID file ""',
+)
 """Harmless messages with an alarming hint, logged at every start of a standby or after a crash."""
 
 
