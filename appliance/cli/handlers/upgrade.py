@@ -1,7 +1,7 @@
 """`appliance upgrade check`: run with the version to be deployed, against a cluster on an older or newer one."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 
 from appliance import __version__
@@ -14,26 +14,36 @@ from appliance.cli.term.output import Format, Table, emit
 from appliance.cluster.state import FORMAT
 from appliance.ha.model.checks import Check
 
+_DORMANT = {"scheduled", "done", "failed", "cancelled"}
+_INTERRUPTIBLE = {"backup", "drill", "expire", "backup_verify", "pin", "unpin", "find", "open", "verify"}
+"""They change no member, and a schedule can start most of them in the middle of a rolling upgrade."""
+
 
 def check(output: Format) -> int:
     target = find_target()
     for file in target.configs:
         load(file)  # this version must be able to parse it
-    found = [asdict(one) for one in checks(Client(target.endpoints).cluster(), __version__, FORMAT)]
+    client = Client(target.endpoints)
+    view, operations = client.cluster(), client.read("/api/v1/operations")["operations"]
+    found = [asdict(one) for one in checks(view, operations, __version__, FORMAT)]
     ok = all(one["ok"] for one in found)
     table = Table(["CHECK", "MEMBER", "OK", "DETAIL"], [list(map(str, one.values())) for one in found])
     emit({"version": __version__, "ok": ok, "checks": found}, table, output, text=check_lines(found))
     return Code.DONE if ok else Code.REFUSED
 
 
-def checks(view: Document, version: str, known_format: int) -> Iterator[Check]:
+def checks(view: Document, operations: Sequence[Document], version: str, known_format: int) -> Iterator[Check]:
     used = view.get("format", 1)
     detail = f"the cluster uses state format {used}; {version} supports up to format {known_format}"
     yield Check("upgrade.format", "", used <= known_format, detail)
     yield Check("upgrade.spare", "", view["can_lose"] > 0 or view["verdict"] == "healthy", view["summary"])
-    busy = view["operation"]
-    detail = f"{busy['kind']} {busy['id']} is in progress" if busy else "no operation is in progress"
-    yield Check("upgrade.idle", "", not busy, detail)
+    running = [each for each in operations if each["phase"] not in _DORMANT]
+    for each in running:
+        ok = each["kind"] in _INTERRUPTIBLE
+        advice = "a restart may interrupt it" if ok else f"see `appliance operations wait {each['id']}`"
+        yield Check("upgrade.idle", "", ok, f"{each['kind']} {each['id']} is in progress; {advice}")
+    if not running:
+        yield Check("upgrade.idle", "", True, "no operation is in progress")
     for member in view["members"]:
         near = _compatible(member["version"], version)
         advice = "" if near else f"; {version} is compatible only with earlier versions and the next minor one"
