@@ -87,4 +87,4 @@ def writing(lab, conninfos, *, may_fail=False):
     there = set(map(int, primary.sql("SELECT id FROM ledger").split()))
     for writer in writers:
         assert not writer.acknowledged.keys() - there, "acknowledged rows are lost"
-        assert may_fail or not writer.errors, writer.errors[:5]
+        assert may_fail or not writer.errors, f"{writer.errors[:5]}\n{primary.run('appliance history')}"
