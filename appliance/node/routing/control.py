@@ -59,6 +59,11 @@ class Control(Console):
         """
         self.await_pools(lambda pool: pool["sv_login"] == "0", LOGIN_LIMIT_S)
 
+    def stop_logins(self) -> None:
+        """Await the logins, and let no pool that has a server connection begin another until the next RELOAD."""
+        self.run("SET default_pool_size = 1")
+        self.await_logins()
+
     def await_pools(self, reached: Callable[[Row], bool], limit_s: float) -> bool:
         until_s = time.monotonic() + limit_s
         while not (done := all(map(reached, self.pools()))) and time.monotonic() < until_s:

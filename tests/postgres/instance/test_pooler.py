@@ -14,6 +14,7 @@ import pytest
 from appliance.cli.handlers.proxies import _pgbouncer
 from appliance.config.model import NodeConfig
 from appliance.node.routing import console
+from appliance.node.routing.control import Control
 from appliance.node.routing.pgbouncer_version import version_of
 from appliance.node.routing.pooler import DATABASES, LISTEN, Pooler
 from appliance.node.routing.targets import NOWHERE, Destination
@@ -326,3 +327,16 @@ def test_progress_extends_only_the_default_pause_timeout(site, monkeypatch, is_s
     assert (site.pooler.paused, wait_limit_s()) == ((False, 120) if is_set else (True, 0))
     site.recovers()
     site.until(lambda: wait_limit_s() == 120, "PgBouncer's own limit is back")
+
+
+def test_no_login_begins_between_the_wait_for_logins_and_the_reload(site):
+    with closing(Control(site.bouncer.directory, site.bouncer.port)) as control, psycopg.connect(site.dsn()) as busy:
+        control.stop_logins()
+        busy.execute("SELECT 1")
+        wait_until(lambda: [each["user"] for each in control.servers()].count("app") == 1, 20, "one connection is left")
+        with ThreadPoolExecutor() as pool, psycopg.connect(site.dsn("any")) as second:
+            query = pool.submit(second.execute, "SELECT 2")
+            wait_until(lambda: any(int(each["maxwait"]) for each in control.pools()), 20, "the second client waits")
+            assert "new" not in control.server_states()
+            control.run("RELOAD")
+            assert query.result(20).fetchone() == (2,)

@@ -110,14 +110,14 @@ class Endpoint:
         # A login to a lost server never ends, and each moment without the pause sends it more transactions.
         is_orderly = last is not None and not route.lost & set(last.servers)
         if (left_s := route.paused_until_s - time.monotonic()) > 0:
-            if route.draining or (self.name == READS and is_orderly):
-                control.await_logins()
+            if not control.paused and (route.draining or (self.name == READS and is_orderly)):
+                self._stop_logins()
             self._pause(route, left_s)
         files = files_of(self.name, route, self._options, self.version, own)
         outdated = last is not None and (last.settings, last.refuses_writes) != (route.settings, route.refuses_writes)
         if files != self._loaded or outdated:
             if is_orderly:
-                control.await_logins()
+                self._stop_logins() if moves or outdated else control.await_logins()
             self._reload(files, reconnect=outdated and not moves, is_new=own != self._local.accepted)
         if left_s <= 0 and (last is None or control.timer is not None):
             if control.paused:
@@ -129,6 +129,10 @@ class Endpoint:
             control.follow_read_only(route.refuses_writes, (each.name for each in control.databases()))
         if left_s <= 0 or self.name == READS:
             control.close_servers(lambda server: self._is_lost(route, server))
+
+    def _stop_logins(self) -> None:
+        self._loaded = {}  # forces the reload that allows them again
+        self._control.stop_logins()
 
     def _pause(self, route: Route, left_s: float) -> None:
         control = self._control
