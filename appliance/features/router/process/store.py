@@ -65,14 +65,15 @@ def load(directory: Path, token: Token | None) -> Stored:
     """Prefer the stored members to those of the same token, which may all have been replaced."""
     new = None if token is None else Stored(token, os.urandom(8).hex(), token.cluster, Directory(token.sites))
     try:
-        stored: Stored = from_json(Stored, json.loads((directory / FILE).read_bytes()))
+        match document := json.loads((directory / FILE).read_bytes()):
+            case {"format": int(number)} if number > _FORMAT:
+                raise RouterError(f"{directory / FILE} is from a later release; install that, or use another --dir", 2)
+        stored: Stored = from_json(Stored, document)
     except (FileNotFoundError, ValueError, RecursionError) as error:
         if new is not None:
             return new
         problem = "does not exist" if isinstance(error, OSError) else "is damaged"
         raise RouterError(f"{directory / FILE} {problem}; pass a token", 2) from None
-    if stored.format > _FORMAT:
-        raise RouterError(f"{directory / FILE} is from a later release; install that, or use another --dir", 2)
     return stored if new is None or token == stored.token else replace(new, instance=stored.instance)
 
 

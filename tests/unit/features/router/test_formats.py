@@ -25,6 +25,12 @@ def test_the_stored_file_opens_with_its_token(tmp_path):
     expect_whole(to_json(store.load(tmp_path, token.decode(RECORDED["token"]))), RECORDED["router.json"])
 
 
+def test_a_later_format_is_not_replaced_as_damaged(tmp_path):
+    (tmp_path / "router.json").write_text('{"format": 2}')
+    with pytest.raises(store.RouterError, match="from a later release"):
+        store.load(tmp_path, token.decode(RECORDED["token"]))
+
+
 def test_a_running_router_can_pass_its_options_to_this_version():
     expect_whole(to_json(from_json(store.Options, RECORDED["options"])), RECORDED["options"])
 
