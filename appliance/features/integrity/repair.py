@@ -242,6 +242,11 @@ class _Repair:
         named = better[0] if better and set(others) <= set(state.integrity.damaged) else ""
         if undecided and not named and set(others) <= set(state.integrity.unfit):
             raise PostgresError(f"no standby can take over, because {dispute_in_words(state)}: {NAME_A_SOURCE}")
+        if others and not named and set(others) <= set(state.integrity.unfit):
+            raise PostgresError(
+                f"no standby can take over from {session.leader}, because {damage_in_words(state, others)}; accept the"
+                f" primary's version with `appliance repair --source {session.leader}`, or drop or rebuild the relation"
+            )
         session.wait(session.request(requests.Switchover(named, session.leader, allow_unfit=bool(named))))
 
     def _write(self, member: str, plan: Plan, horizon_lsn: int, last: Barrier) -> None:

@@ -265,12 +265,30 @@ def test_a_page_that_changes_or_goes_during_the_repair_is_not_overwritten(trio):
     victims.expect_sound()
 
 
-def test_a_page_that_is_damaged_everywhere_is_left_alone_and_the_others_are_repaired(trio):
+def damage_everywhere(trio, primary):
+    if trio.primary != primary:
+        trio.switch_over(primary)
     victims = Victims(trio)
     path = victims.paths[0]
     for block, (member, kind) in enumerate(zip(NAMES, ("flip", "flip", "stale"), strict=True), 1):
         victims.damage(member, path, kind, 0)
         victims.damage(member, path, "zero", block)
+    return victims, path
+
+
+def test_a_primary_with_the_only_readable_version_stays_until_it_is_named_as_the_source(trio):
+    victims, _ = damage_everywhere(trio, "pg3")
+    trio.run("verify")
+    result = trio.run("repair")
+    assert (result.ok, trio.primary) == (False, "pg3")
+    assert "`appliance repair --source pg3`" in result.message
+    expect_ok(trio.run("repair", source="pg3"))
+    victims.drop()
+    expect_ok(trio.run("verify"))
+
+
+def test_a_page_that_is_damaged_everywhere_is_left_alone_and_the_others_are_repaired(trio):
+    victims, path = damage_everywhere(trio, "pg1")
     before = [(trio.data(member) / path).read_bytes()[:PAGE] for member in NAMES]
     trio.run("verify")
     result = trio.run("repair")
