@@ -19,6 +19,8 @@ from appliance.cluster.records import PAGE_CHECKS, REPOSITORY_TASKS, JoinToken
 from appliance.cluster.slots.values import LogicalSlots, SlotSpec
 from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import Appointment, Bootstrap, NodeRole, Position, Timeline
+from appliance.features.integrity.rules import RepairPages
+from appliance.ha.model import requests
 from appliance.node.runtime.state_machine import ClusterMachine
 from tests.compatibility.releases import RELEASES
 from tests.unit.cluster import adoptions, backups, citus, format_3, format_4, sites, standbys, upgrades, zones
@@ -60,6 +62,8 @@ STARTS = (
     backups.restored(),
     state(logical_slots=LogicalSlots(adoptions=1, reset={"cdc": SlotSpec("app", "pgoutput")})),
 )
+STORED_REQUESTS = (requests.Switchover, requests.Restart, requests.Reinit, RepairPages)
+"""`request_of` decodes them from an operation."""
 WALK_BYTES, SEEDS = 100, 4000
 ADDED_IN = {
     "backup": 2,
@@ -78,6 +82,10 @@ def shapes(number):
     for name, kind in THIS.commands.items():
         if THIS.format_of(name) <= number:
             _describe(kind, found)
+    for kind in STORED_REQUESTS if number >= 4 else ():
+        described = {}
+        _describe(kind, described)
+        found |= {f"{name} in a request": shape for name, shape in described.items()}
     found["OperationKind"] = [kind for kind in found["OperationKind"] if ADDED_IN.get(kind, 1) <= number]
     keys = sorted(key for key in KNOWN_KEYS if _since(key) <= number)
     return {"types": dict(sorted(found.items())), "configuration": keys}
