@@ -13,7 +13,7 @@ options:
   wait_for:
     description:
       - V(members) waits until there is a quorum and every Raft peer has registered as a member.
-      - V(whole) protects the quorum. It waits until every member is up, standbys stream, and no operation is running.
+      - V(whole) protects the quorum. It waits until every member is up, standbys stream, and the primary is settled.
       - V(routed) also waits for virtual IPs and PgBouncer, and warns about each remaining problem.
       - V(citus) waits for the members, and until the primary has set up Citus.
       - V(registered) also waits until the coordinator has current rows for this Citus group.
