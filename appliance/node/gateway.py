@@ -186,8 +186,8 @@ class NodeGateway:
 
     def host(self) -> tuple[HostCheck, ...]:
         from appliance.node.diagnostics.host_checks import host_checks, ports_check, setup_checks
-        from appliance.node.diagnostics.pgbouncer_checks import pgbouncer_checks
         from appliance.node.diagnostics.production_checks import production_checks
+        from appliance.node.routing.pgbouncer_checks import pgbouncer_checks
 
         checks = (
             *host_checks(self._replica.status()),

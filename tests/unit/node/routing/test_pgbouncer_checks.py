@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from appliance.node.diagnostics.pgbouncer_checks import evaluate, pgbouncer_checks
+from appliance.node.routing.pgbouncer_checks import evaluate, pgbouncer_checks
 
 BACKPORTS = "* CVE-2026-6664, CVE-2026-6665, CVE-2026-6668, CVE-2026-6669 and CVE-2026-19888"
 
