@@ -244,8 +244,9 @@ class _Repair:
             raise PostgresError(f"no standby can take over, because {dispute_in_words(state)}: {NAME_A_SOURCE}")
         if others and not named and set(others) <= set(state.integrity.unfit):
             raise PostgresError(
-                f"no standby can take over from {session.leader}, because {damage_in_words(state, others)}; accept the"
-                f" primary's version with `appliance repair --source {session.leader}`, or drop or rebuild the relation"
+                f"no standby can take over from {session.leader}, because {damage_in_words(state, others)}. The"
+                " primary's version may be outdated: compare it with a backup (`appliance backup extract --help`)"
+                f" before you accept it with `appliance repair --source {session.leader}`"
             )
         session.wait(session.request(requests.Switchover(named, session.leader, allow_unfit=bool(named))))
 

@@ -281,6 +281,7 @@ def test_a_primary_with_the_only_readable_version_stays_until_it_is_named_as_the
     trio.run("verify")
     result = trio.run("repair")
     assert (result.ok, trio.primary) == (False, "pg3")
+    assert "may be outdated" in result.message
     assert "`appliance repair --source pg3`" in result.message
     expect_ok(trio.run("repair", source="pg3"))
     victims.drop()
