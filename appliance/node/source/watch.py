@@ -49,6 +49,7 @@ class SourceWatch:
         self._peer_authorities = ""
         self.address = ""
         """The server that the standby leader is to stream from."""
+        self._surveyed = False
         self.alerts: tuple[Alert, ...] = ()
         self._key: object = None
         """What the next result must have been asked under. An earlier one says nothing about the present."""
@@ -92,6 +93,8 @@ class SourceWatch:
             ready = standby.adopted and leader is not None and not leader.wants_rebuild
             astray = self._is_astray(state, seen, leader.source if leader is not None else None)
             return SourceSeen(may_copy=ready, may_rewind=may_rewind, astray=astray)
+        if not self._surveyed and seen.instance is not None and seen.instance.streaming:
+            self.address = seen.instance.upstream  # chosen before the node process restarted
         asked = self._question(state, standby, seen, segment_bytes)
         own_timeline = asked.own.timeline if asked.own is not None else 0
         self._collect((state.config.version, state.epoch, standby, asked.known, own_timeline, asked.streaming), seen)
@@ -177,6 +180,7 @@ class SourceWatch:
         if asked_under != key:
             return
         self._result = result = future.result()
+        self._surveyed = True
         self._problem, instance, server = result.problem, seen.instance, result.server
         self._lag_bytes = max(0, server.lsn - instance.lsn) if server and server.lsn and instance else None
         receives = instance is not None and (instance.streaming or (instance.restoring and not result.problem))

@@ -195,6 +195,19 @@ def test_daily_operations_work_without_a_primary(source):
         assert wait_following(cluster, origin) is stays
 
 
+def test_a_restart_of_the_leaders_node_process_keeps_the_stream(source):
+    origin, receiver = source["n1"], "SELECT pid FROM pg_stat_wal_receiver"
+    with StandbyCluster(address([origin])) as cluster:
+        first = wait_following(cluster.up(), origin)
+        before = first.sql(receiver)
+        first.end(signal.SIGKILL)
+        first.mark_log()
+        first.start()
+        cluster.wait_until(lambda: first.logged("decision.changed", rule="at_rest"), 30, "the leader has settled")
+        write(origin)
+        assert wait_following(cluster, origin).sql(receiver) == before
+
+
 def test_a_manually_promoted_member_is_stopped_and_cloned(source):
     origin = source["n1"]
     with StandbyCluster(address([origin])) as cluster:
