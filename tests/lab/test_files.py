@@ -175,6 +175,22 @@ def test_a_standby_cluster_is_ready_while_it_follows_its_source(load):
     assert [status.cli.running_major(each) for each in (view(seen), view(published()), {})] == [15, 15, 0]
 
 
+@pytest.mark.parametrize(
+    ("kind", "phase", "without", "waits"),
+    [
+        ("restore", "running", "", True),
+        ("restore", "failed", "", False),
+        ("repair", "running", "pg2", True),
+        ("reinit", "running", "pg1", True),
+        ("reinit", "running", "pg2", False),
+        ("backup", "running", "", False),
+    ],
+)
+def test_the_health_wait_includes_operations_that_replace_data(load, kind, phase, without, waits):
+    operation = {"id": "1", "kind": kind, "phase": phase, "steps": [{"member": "pg2"}]}
+    assert list(load("status").running_work([operation], without)) == [f"{kind} 1 is in progress"] * waits
+
+
 def test_backups_are_not_enabled_on_a_standby_cluster(load, monkeypatch):
     backup, module, command = load("backup"), Mock(check_mode=False), Mock(return_value=(0, view(following()), ""))
     module.exit_json.side_effect = SystemExit

@@ -14,6 +14,7 @@ options:
     description:
       - V(members) waits until there is a quorum and every Raft peer has registered as a member.
       - V(whole) protects the quorum. It waits until every member is up, standbys stream, and the primary is settled.
+        No restore, reinit or repair may be running.
       - V(routed) also waits for virtual IPs and PgBouncer, and warns about each remaining problem.
       - V(citus) waits for the members, and until the primary has set up Citus.
       - V(registered) also waits until the coordinator has current rows for this Citus group.
@@ -76,6 +77,15 @@ def missing(view, wait_for, without):
         yield from (problem["message"] for problem in view["problems"] if problem["code"] == "routing.failed")
 
 
+def running_work(operations, without):
+    """Members can look healthy between the steps of these operations."""
+    for each in operations:
+        running = each["phase"] not in {"scheduled", "done", "failed", "cancelled"}
+        ignored = each["kind"] == "reinit" and {step["member"] for step in each["steps"]} == {without}
+        if running and each["kind"] in {"restore", "reinit", "repair"} and not ignored:
+            yield f"{each['kind']} {each['id']} is in progress"
+
+
 def _missing_for_citus(view, *, registered):
     if not (citus := view.get("citus")):
         yield "the cluster configuration has no section citus"
@@ -135,6 +145,9 @@ def main():
         _, view, stderr = cli.run(module, "status")
         reasons = list(missing(view, wait_for, module.params["without"])) if view else [stderr]
         reasons += _missing_for_service(module, view) if view else ()
+        if wait_for in {"whole", "routed"} and not reasons:
+            code, operations, stderr = cli.run(module, "operations", "list")
+            reasons += [stderr] if code else running_work(operations, module.params["without"])
         if wait_for == "nothing" or not reasons:
             break
         if module.params["since_progress"] and view and view.get("progressing"):
