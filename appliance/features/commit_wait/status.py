@@ -43,7 +43,7 @@ def checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
     members = list(_reported(present))
     if members and present.state.format >= 4 and present.policy.synchronous_mode != "off":
         without = ", ".join(name for name, found, _ in members if not found.in_force)
-        risk = f"on {without}, a cancelled commit succeeds without a standby, and a failover can lose it"
+        risk = f"{without}: a cancelled commit succeeds without a standby, and a failover can lose it"
         yield "commit_wait.in_force", not without, risk if without else "cancelled commits keep waiting", _hint(present)
 
 
