@@ -23,6 +23,7 @@ from appliance.ha.election.sync_selection import wanted_next
 from appliance.ha.leader.unclean_stop import with_kill
 from appliance.ha.model.predicates import free_timeline
 from appliance.ha.model.situation import Plan, Situation, in_vain, reported_position, silence_s
+from appliance.ha.model.upgrade import STOP_REASON
 
 VOTES_WAIT_S = 1.0
 """How long to wait for the vote of a member that is known to be up, before the best available vote wins."""
@@ -169,6 +170,8 @@ def _votes_wait_s(state: ClusterState, missing: set[str]) -> float:
     held = state.last_primary
     if held is None:
         return TARGET_WAIT_S  # no rule proves that the votes so far include the standby cluster's latest WAL
+    if held.node in missing and state.election is not None and state.election.reason.startswith(f"{STOP_REASON}: "):
+        return TARGET_WAIT_S  # pg_upgrade has added WAL there, which a standby cluster may receive from it
     crashed_only = missing <= {held.node}
     return 0.0 if state.synchronous and crashed_only else VOTES_WAIT_S
 

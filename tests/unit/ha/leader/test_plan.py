@@ -307,6 +307,17 @@ def test_the_appointment_carries_all_votes_the_next_timeline_and_the_reason():
     assert command == Appoint(5, "pg2", (vote("pg2"), vote("pg3", LSN - 1)), 3, ASYNCHRONOUS, reason, AT)
 
 
+def test_after_a_failed_upgrade_the_old_primarys_vote_is_awaited():
+    stopped = synchronous(lease=LeaseStatus.RELEASED, lease_over="upgrade: pg1 stopped cleanly")
+    reports = voted(vote("pg2"), vote("pg3")) | heard(report("pg1"))
+    (opening,) = commands(situation(stopped, ALL))
+    electing = replace(stopped, epoch=5, election=Election(5, opening.reason))
+
+    assert "waiting for the votes of pg1" in plan(situation(electing, reports, election_s=TARGET_WAIT_S)).because
+    assert commands(situation(electing, reports, election_s=TARGET_WAIT_S + 0.01))[0].node == "pg2"
+    assert commands(situation(electing, reports | voted(vote("pg1", LSN + 8))))[0].node == "pg1"
+
+
 def test_a_known_live_voter_is_waited_for_but_not_for_long():
     reports = voted(vote("pg2")) | heard(report("pg3"))
 
