@@ -19,7 +19,8 @@ PAUSE_S = 0.005
 WRITERS = 2
 _TABLE = "CREATE TABLE IF NOT EXISTS ledger (id bigint PRIMARY KEY, node text NOT NULL, timeline integer NOT NULL)"
 _TIMELINE = "('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::integer"
-_INSERT = f"INSERT INTO ledger VALUES (%s, current_setting('cluster_name'), {_TIMELINE}) RETURNING node, timeline"
+_INSERT = f"""INSERT INTO ledger VALUES (%s, current_setting('cluster_name'), {_TIMELINE})
+    RETURNING node, timeline, current_setting('server_version_num')::integer / 10000"""
 _ids = itertools.count(time.time_ns() // 1_000_000)
 
 
@@ -31,6 +32,8 @@ class Row(NamedTuple):
     timeline: int
     sent_s: float
     acked_s: float
+    major: int = 0
+    """A major upgrade starts again at timeline 1."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,14 +46,14 @@ class Audit:
 
     def conflicts(self) -> list[str]:
         """Rows of an older epoch that were sent after a newer one had acknowledged its first."""
-        first: dict[int, float] = {}
+        first: dict[tuple[int, int], float] = {}
         for row in self.acknowledged:
-            first.setdefault(row.timeline, row.acked_s)
+            first.setdefault((row.major, row.timeline), row.acked_s)
         return [
             f"{row} was sent {row.sent_s - opened_s:.3f} s after timeline {newer} had acknowledged"
             for row in self.acknowledged
-            for newer, opened_s in first.items()
-            if newer > row.timeline and row.sent_s > opened_s
+            for (major, newer), opened_s in first.items()
+            if major == row.major and newer > row.timeline and row.sent_s > opened_s
         ]
 
     def longest_gap_s(self) -> float:
@@ -169,8 +172,8 @@ class Ledger:
     def _commits(self, connection: psycopg.Connection) -> Iterator[Row]:
         while not self._over.is_set():
             id_, sent_s = next(_ids), time.monotonic()
-            node, timeline = connection.execute(_INSERT, (id_,)).fetchone()
-            yield Row(id_, node, timeline, sent_s, time.monotonic())
+            node, timeline, major = connection.execute(_INSERT, (id_,)).fetchone()
+            yield Row(id_, node, timeline, sent_s, time.monotonic(), major)
             self._over.wait(self._pause_s)
 
 
