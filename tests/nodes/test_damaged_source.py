@@ -3,7 +3,7 @@
 import pytest
 
 from tests.harness.cluster import Cluster
-from tests.harness.findings import await_finding
+from tests.harness.findings import findings
 from tests.harness.operating import do
 
 pytestmark = pytest.mark.timeout(300)
@@ -32,7 +32,8 @@ def test_reinit_takes_an_intact_source_or_fails_and_starts_the_old_data():
         assert failed.returncode == 1, failed
         assert f"no intact copy from {primary.name} or {other.name}" in failed.stderr
         assert name in failed.stderr
-        assert await_finding(cluster, primary, "data.damaged")["member"] == other.name
+        damaged = lambda: {finding["member"] for finding in findings(primary, "data.damaged")}  # noqa: E731
+        cluster.wait_until(lambda: damaged() == {primary.name, other.name}, 60, "both sources are reported")
         codes = lambda: {problem["code"] for problem in primary.view()["problems"]}  # noqa: E731
         cluster.wait_until(lambda: codes() == {"data.damaged"}, 60, "the member streams again")
         assert member.order("SELECT count(*) FROM public.t") == [(2000,)]

@@ -169,7 +169,7 @@ def test_a_bootstrap_restores_again_only_for_another_target_or_after_its_program
 
     def bootstrap(spec, target):
         def fill(data_dir):
-            shutil.copytree(template.data_dir, swap.new_copy(data_dir))
+            shutil.copytree(template.data_dir, swap.begin_copy(data_dir))
             restored.append(target)
             return target
 
