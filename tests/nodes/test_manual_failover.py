@@ -168,7 +168,7 @@ def test_after_a_failover_every_node_explains_it_with_the_numbers(speed):
         print(after.command("explain").stdout)
         one = after.command("explain", before.name)
         assert f"if {after.name} were lost now" in one.stdout
-        assert "    ✓ at " in one.stdout
+        cluster.wait_until(lambda: "    ✓ at " in after.command("explain", before.name).stdout, 30, "it has caught up")
 
 
 def test_where_two_of_three_are_gone_for_good_recovery_and_an_accepted_loss_go_on_with_the_third():

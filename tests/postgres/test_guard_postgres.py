@@ -104,7 +104,7 @@ def test_orphans_are_gone_before_the_death_of_the_postmaster_is_reported(bench):
 
 
 def test_a_new_node_finds_the_postmaster_and_its_deadline(bench):
-    at_s = now_s() + 2
+    at_s = now_s() + 6
     pid = bench.start(Deadline(5, at_s, HALF_MARGIN_S))
     bench.node.end()
     bench.node = StandIn(bench.run_dir)

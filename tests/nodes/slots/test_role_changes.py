@@ -231,14 +231,16 @@ def drop_table_and_move_on(cluster, primary):
 
 @pytest.mark.parametrize("major", [16, 18])
 def test_vacuum_on_a_new_primary_spares_the_copy_of_an_offline_member(major):
-    with LogicalCluster(major) as cluster, Feeder(cluster.up()) as feeder, Receiver(cluster).create():
-        old, new, offline = wait_ready(cluster, "receiver"), cluster["n2"], cluster["n3"]
-        offline.lose_host()
+    """No writer connects during the promotion, because its session would ignore the protection (R21)."""
+    with LogicalCluster(major) as cluster, Receiver(cluster.up()).create():
+        with Feeder(cluster):
+            old, new, offline = wait_ready(cluster, "receiver"), cluster["n2"], cluster["n3"]
+            offline.lose_host()
         do(old, "switchover", "--to", new.name)
-        feeder.wait_for_writes()
-        drop_table_and_move_on(cluster, new)
-        expect_spared(cluster, new, offline)
-        wait_ready(cluster, "receiver")
+        with Feeder(cluster):
+            drop_table_and_move_on(cluster, new)
+            expect_spared(cluster, new, offline)
+            wait_ready(cluster, "receiver")
 
 
 def test_a_new_primary_spares_an_older_copy_of_which_the_raft_leader_has_no_report():
