@@ -81,11 +81,15 @@ class Lag:
 
     def __init__(self) -> None:
         self._last: dict[str, tuple[str, int, int]] = {}
+        self._working: dict[str, str] = {}
         self._backlog = BacklogMeter()
         self.bytes_per_s = 0
 
     def measure_bytes(self, server: Server) -> int | None:
-        """Return None unless each slot has confirmed all WAL of the last call, or has advanced on one connection."""
+        """Return None unless each slot has caught up or advanced on its present connection.
+
+        A large transaction confirms nothing until its end. `wal_sender_timeout` ends the connection of a hung worker.
+        """
         slots = {name: (pid, parse_lsn(at), parse_lsn(end)) for name, pid, at, end in server.ask(sql.SLOTS)}
         last, self._last = slots | self._last, slots
         if slots:
@@ -95,8 +99,10 @@ class Lag:
             self.bytes_per_s = self._backlog.advance(least_lsn, now_s).bytes_per_s
         for name, (pid, confirmed_lsn, _) in slots.items():
             last_pid, last_lsn, last_end_lsn = last[name]
-            if not pid or not (confirmed_lsn >= last_end_lsn or (pid == last_pid and confirmed_lsn > last_lsn)):
-                return None
+            if pid and (confirmed_lsn >= last_end_lsn or (pid == last_pid and confirmed_lsn > last_lsn)):
+                self._working[name] = pid
+        if any(self._working.get(name) != pid for name, (pid, _, _) in slots.items()):
+            return None
         return max((max(0, end_lsn - confirmed_lsn) for _, confirmed_lsn, end_lsn in slots.values()), default=None)
 
 
