@@ -32,8 +32,8 @@ def receive_left_s(report: Report, behind_bytes: int) -> float:
 
 
 def catch_up_bytes(bytes_per_s: int) -> float:
-    """Return the largest backlog that a planned change accepts at this rate; 0 means that it is unknown."""
-    return max(_SMALL_BYTES, CATCH_UP_LIMIT_S * bytes_per_s) if bytes_per_s else REPLAY_LIMIT_BYTES
+    """Return the largest backlog that a lossless rollback accepts. A low rate may only mean that little is written."""
+    return max(REPLAY_LIMIT_BYTES, CATCH_UP_LIMIT_S * bytes_per_s)
 
 
 def _needed_s(left_bytes: int, bytes_per_s: int) -> float:
