@@ -14,6 +14,7 @@ from appliance.postgres.config.commit_wait import VARIABLE
 from appliance.postgres.util.binaries import find
 from appliance.postgres.util.errors import PostgresError
 from tests.suite import servers
+from tests.suite.debian import CACHE
 
 DIRECTORY = Path(sys.prefix, "commit-wait")
 
@@ -22,7 +23,8 @@ def environment():
     """Return the variable by which nodes find the modules. The tests of the module fail if it cannot be built."""
     named = f"{os.environ.get(servers.VARIABLE, '')}:{os.environ.get(servers.CITUS, '')}".split(":")
     installed = (each.with_name("bin") for each in sorted(Path(sys.prefix).glob("postgresql-*/complete")))
-    _try_to_build((*map(Path, filter(None, named)), *installed, None))
+    newest = (each.parent / f"usr/lib/postgresql/{servers.NEWEST}/bin" for each in CACHE.glob("newest-postgres/built"))
+    _try_to_build((*map(Path, filter(None, named)), *installed, None, *newest))
     return {VARIABLE: str(DIRECTORY)}
 
 
