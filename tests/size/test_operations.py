@@ -4,6 +4,7 @@ import signal
 import time
 
 import pytest
+from psycopg.errors import QueryCanceled
 
 from tests.chaos.field import alternating
 from tests.harness import backups
@@ -38,6 +39,27 @@ def test_switchover(start, delay, settings):
     large.slow_down(delay)
     large.run("switchover", "--to", "n2")
     assert [name for name, _ in finish(large, delay).epochs()] == ["n1", "n2"]
+
+
+def test_an_asynchronous_primary_commits_during_a_restartpoint_that_began_before_its_promotion(start):
+    large = start(**ASYNCHRONOUS)
+    new = large.cluster["n2"]
+
+    def names():
+        return new.order("SHOW synchronous_standby_names")[0][0]
+
+    large.slow[new].set(Delay.CHECKPOINT, LIMIT_S)
+    large.checkpoint()
+    with pytest.raises(QueryCanceled):
+        new.order("SET statement_timeout = 500; CHECKPOINT")
+    large.wait(lambda: "restartpoint starting" in large.log(new), "the restartpoint has started")
+    large.run("switchover", "--to", "n2")
+    large.wait(lambda: "n3" in names(), "a standby may confirm commits")
+    large.ledger.wait_for_writes(LIMIT_S)
+    assert "restartpoint complete" not in large.log(new).rpartition("restartpoint starting")[2]
+    large.slow[new].reset()
+    large.wait(lambda: not names(), "commits wait for no standby")
+    large.finish()
 
 
 def test_switchover_when_checkpoints_never_get_shorter(start):

@@ -37,6 +37,18 @@ def waits_for(state: ClusterState, node: str, *, in_recovery: bool) -> SyncSet |
     return loaded.wanted
 
 
+def interim_set(state: ClusterState, node: str, instance: InstanceSeen | None) -> SyncSet | None:
+    """Return the set that releases an asynchronous primary's commits while its checkpointer keeps them waiting (T7).
+
+    With the empty set, no standby could confirm them. R8 (b) covers every member after an asynchronous period.
+    """
+    loaded = to_load(state, node)
+    if loaded is None or not loaded.wanted.asynchronous or instance is None or instance.in_recovery:
+        return None
+    streaming = frozenset(sender.member for sender in instance.senders if sender.streaming)
+    return SyncSet(1, streaming) if streaming else None
+
+
 def settle_sync(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Finalize the newest set once all four steps of R8 have been observed, in order. Writes never wait for this."""
     held, instance = may_resume(state, seen), seen.instance

@@ -156,6 +156,7 @@ class LocalPostgres:
         self.standby_admits = True
         """The same for a start as a standby (R21)."""
         self.fetches_wal = False
+        self.interim_set: SyncSet | None = None
         """Set by each observation: whether the standby takes missing WAL from the backup repository (R15)."""
         self.job: Job | None = None
         self.job_source = ""
@@ -232,6 +233,9 @@ class LocalPostgres:
             # PostgreSQL would stop after an exit code above 125, as for a missing program.
             fetch = restore_command(self.config, state, policy)
             restore = fetch and archive.filtered(f"{fetch} || exit 1", state.appointment.timeline)
+        awaited = waits_for(state, self.config.name, in_recovery=in_recovery)
+        if awaited is not None and awaited.asynchronous:
+            awaited = self.interim_set or awaited
         settings = Settings(
             cluster_name=self.config.name,
             port=section.port,
@@ -243,7 +247,7 @@ class LocalPostgres:
             primary_conninfo=self._conninfo(state, upstream) if upstream else "",
             primary_slot_name=slot_name(self.config.name) if upstream else "",
             restore_command=restore,
-            synchronous_standby_names=_names(waits_for(state, self.config.name, in_recovery=in_recovery), state),
+            synchronous_standby_names=_names(awaited, state),
             sync_version=sync.version if sync is not None else NOT_APPOINTED,
             config_version=state.config.version if self.configuration.last_good.parameters is None else 0,
             votes=self._may_win(state) and state.standby_leader is None,

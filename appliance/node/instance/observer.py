@@ -14,6 +14,7 @@ from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits, standby_admits
 from appliance.ha.agent.page_repair import READY_FILE, STAGED_DIRECTORY
 from appliance.ha.agent.stop import with_peers
+from appliance.ha.agent.sync_apply import interim_set
 from appliance.ha.agent.upstream import SILENT_LIMIT_S, needs_archive
 from appliance.ha.election.cascade import donor, streaming_addresses
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -371,7 +372,10 @@ class Observer:
     ) -> Observation:
         answer, durability = self.answer, self._durability
         idle = answer is not None and state.election is None and not may_hang(seen.storage)
-        durability.observe(answer if idle else None, policy, now_s)
+        interim = interim_set(state, self.me.name, seen.instance)
+        durability.observe(answer if idle else None, policy, now_s, has_interim=interim is not None)
+        if answer is not None or seen.postmaster is None:
+            self._local.interim_set = interim if durability.checkpointer_late else None
         commit_wait, held = self._local.commit_wait, state.appointment
         commit_wait.wanted = policy.commit_wait != "off"
         if answer is not None and not may_hang(seen.storage):

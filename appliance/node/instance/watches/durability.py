@@ -5,6 +5,7 @@ from contextlib import suppress
 from appliance.cluster.config import Policy
 from appliance.ha.model.observation import Alert, Durability
 from appliance.postgres.client import durability
+from appliance.postgres.client.commit_probe import MARKER
 from appliance.postgres.client.monitor import ASIDE_LIMIT_S, Monitor
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.config.settings import NOBODY
@@ -15,12 +16,18 @@ QUIET_S = 0.7
 """A failover is a quick series of reloads, and then a standby connects. Checks wait for its end."""
 _VALID_S = 10.0
 _WAITS = """SELECT DISTINCT wait_event_type FROM pg_stat_get_activity(NULL)
-WHERE (wait_event_type, wait_event) IN (('IPC', 'SyncRep'), ('Activity', 'CheckpointerMain'))"""
+WHERE (wait_event_type, wait_event) = ('IPC', 'SyncRep')
+  OR wait_event IN ('CheckpointerMain', 'CheckpointWriteDelay')"""
 _HELD = Alert(
     "sync.checkpoint",
     "commits are blocked: PostgreSQL keeps waiting for a synchronous standby until its running checkpoint ends",
     "wait for the checkpoint, or bring a synchronous standby back",
     critical=True,
+)
+_INTERIM = Alert(
+    "sync.checkpoint",
+    "commits wait for one standby, although synchronous_mode is off, until PostgreSQL's running checkpoint ends",
+    "wait for the checkpoint, and keep a standby running",
 )
 
 
@@ -35,6 +42,8 @@ class DurabilityWatch:
         self._exceptions: tuple[str, ...] | None = None
         self._applied: object = None
         """the settings under which the checkpointer was last seen idle"""
+        self.checkpointer_late = False
+        """commits waited although the set was empty, and the checkpointer has been busy since"""
         self.alerts: tuple[Alert, ...] = ()
         self.problem = ""
         self.seen: Durability | None = None
@@ -42,17 +51,21 @@ class DurabilityWatch:
         self.weak_subscriptions: tuple[tuple[str, str], ...] = ()
         """Set only by the observation that has just found them."""
 
-    def observe(self, answer: Answer | None, policy: Policy, now_s: float) -> None:
+    def observe(self, answer: Answer | None, policy: Policy, now_s: float, *, has_interim: bool) -> None:
         self.weak_subscriptions = ()
         if answer is not None:
             loaded = (answer.postmaster_start_time, answer.conf_load_time, answer.in_recovery, policy.synchronous_mode)
             if loaded != self._loaded[0]:
                 self._loaded, self._tried_s = (loaded, now_s), now_s + QUIET_S - CHECK_S
             if answer.in_recovery:
-                self._exceptions = None
+                self._exceptions, self.checkpointer_late = None, False
             if now_s - self._tried_s >= CHECK_S:
                 self._check(loaded, now_s, primary=not answer.in_recovery)
-                self.alerts = (_HELD,) if not answer.synchronous_standby_names and self._still_waits(loaded) else ()
+                if answer.synchronous_standby_names:
+                    alert, late = _INTERIM, self.checkpointer_late and has_interim and self._still_busy()
+                else:
+                    alert, late = _HELD, self._still_waits(loaded)
+                self.alerts, self.checkpointer_late = (alert,) if late else (), late
             names = answer.synchronous_standby_names
             waits = answer.sync_version > 0 and names not in {"", NOBODY}
             self.seen = None if self._exceptions is None else Durability(waits, self.problem, self._exceptions)
@@ -67,6 +80,15 @@ class DurabilityWatch:
             self._applied = loaded if "Activity" in waits else self._applied
             return waits == {"IPC"}
         return False
+
+    def _still_busy(self) -> bool:
+        with suppress(PostgresError):
+            waits = {kind for (kind,) in self._monitor.execute(_WAITS, limit_s=ASIDE_LIMIT_S)}
+            if waits == {"IPC"}:
+                # Only a standby's next reply releases the commits that already waited.
+                self._monitor.execute(MARKER, limit_s=ASIDE_LIMIT_S)
+            return waits <= {"IPC"}
+        return True
 
     def _check(self, loaded: object, now_s: float, *, primary: bool) -> None:
         self._tried_s = now_s

@@ -52,6 +52,7 @@ class SettingsWatch:
             self._local.parameters,
             self._local.room,
             self._local.admits,
+            self._local.interim_set,
             self._local.fetches_wal and state.appointment,
             self._local.logical.inputs,
             state.logical_slots,
