@@ -4,6 +4,7 @@ import math
 import os
 import subprocess
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -32,7 +33,7 @@ from appliance.ha.model.reports import ReportSeen
 from appliance.ha.slots.physical import release_wal
 from appliance.node.instance.watches.disk import FillRate, QueuedWrite
 from appliance.node.instance.watches.fillers import FillerWatch
-from appliance.node.instance.watches.lag import BacklogMeter
+from appliance.node.instance.watches.lag import BacklogMeter, LagWatch
 from appliance.status.current import CurrentStatus
 from appliance.status.findings import findings
 from tests.unit.api.building import TAKEN_S, published
@@ -240,3 +241,13 @@ def test_a_standby_that_has_failed_on_a_full_disk_waits_for_space():
     for seen in (replace(full, storage=disk(48 * MB)), replace(full, failed_start=None)):
         assert decide(state(), seen, POLICY).actions == (StartStandby("pg1"),)
     assert start_standby(vacant(), full, POLICY).actions == (StartStandby(""),)
+
+
+@pytest.mark.parametrize(("received", "replayed_all"), [([8192], True), ([8200], False), ([8200, 16384], False)])
+def test_replay_that_shows_a_wait_for_wal_is_behind_once_a_whole_record_has_arrived(received, replayed_all):
+    watch = LagWatch(monitor=None)
+    answer = SimpleNamespace(postmaster_start_time=1, apply_delay_s=0.0, replay_paused=False, replay_delayed=False)
+    for size in received:
+        seen = standby(instance=instance(lsn=LSN + size, received_lsn=LSN + size, replay_waits=True))
+        lag = watch.observe(running(), seen, answer, {}, 0.0)
+    assert lag.replayed_all is replayed_all

@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 
+from appliance.cluster.progress import is_record_end
 from appliance.cluster.state import ClusterState
 from appliance.ha.model.lag import KEEPS_UP_S, LAG_LIMIT_S
 from appliance.ha.model.observation import Backlog, Lag, Observation
@@ -79,6 +80,7 @@ class LagWatch:
         self._server: object = None
         self._receive, self._replay = BacklogMeter(), BacklogMeter()
         self._archive = BacklogMeter()
+        self._record_end_lsn = 0
         self._blocker = (-math.inf, "")
         self._complete_s, self._observed_s = -math.inf, 0.0
 
@@ -100,9 +102,13 @@ class LagWatch:
         if instance is None or answer is None or not instance.in_recovery:
             return None
         if (server := (answer.postmaster_start_time, instance.timeline)) != self._server:
-            self._server, self._replay = server, BacklogMeter()
+            self._server, self._replay, self._record_end_lsn = server, BacklogMeter(), 0
+        if is_record_end(instance.lsn):
+            self._record_end_lsn = instance.lsn
+        # A startup process that hangs while it waits for WAL keeps showing that wait.
+        waits = instance.replay_waits and instance.replayed_lsn >= self._record_end_lsn
         # The received WAL may end inside a record, whose rest an idle primary sends much later.
-        replayed_all = instance.replayed_lsn >= instance.lsn or (instance.replay_waits and instance.streaming)
+        replayed_all = instance.replayed_lsn >= instance.lsn or (waits and instance.streaming)
         replayed_lsn = instance.lsn if replayed_all else instance.replayed_lsn
         self._replay.extend(instance.lsn, now_s)
         receive, replay = self._receive.advance(instance.lsn, now_s), self._replay.advance(replayed_lsn, now_s)
