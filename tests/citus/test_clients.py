@@ -95,7 +95,7 @@ def test_a_shard_is_split_by_logical_replication(pair):
         "INSERT INTO tenants SELECT generate_series(1, 100)",
         "SELECT isolate_tenant_to_new_shard('tenants', 7, shard_transfer_mode => 'force_logical')",
     ):
-        with psycopg.connect(output(pair.primary(0), "dsn"), autocommit=True) as connection:
+        with psycopg.connect(output(pair.primary(0), "dsn", "--via", "pgbouncer"), autocommit=True) as connection:
             connection.execute(statement)
     shards = "SELECT count(*) FROM pg_dist_shard WHERE logicalrelid = 'tenants'::regclass"
     assert pair.primary(0).order(shards, database=APPLICATION) == [(3,)]

@@ -249,5 +249,5 @@ def test_replay_that_shows_a_wait_for_wal_is_behind_once_a_whole_record_has_arri
     answer = SimpleNamespace(postmaster_start_time=1, apply_delay_s=0.0, replay_paused=False, replay_delayed=False)
     for size in received:
         seen = standby(instance=instance(lsn=LSN + size, received_lsn=LSN + size, replay_waits=True))
-        lag = watch.observe(running(), seen, answer, {}, 0.0)
+        lag = watch.observe(state(), seen, answer, {}, 0.0)
     assert lag.replayed_all is replayed_all
