@@ -36,5 +36,5 @@ def test_a_citus_demo_from_up_to_down(directory, monkeypatch):  # noqa: F811
     do("demo", "load", "--seconds", 1, "--dir", directory)
 
     do("demo", "down", "--dir", directory)
-    assert not directory.exists()
+    assert not directory.exists(), list(directory.rglob("*"))
     assert not processes_below(directory)
