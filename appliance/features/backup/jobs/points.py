@@ -1,6 +1,8 @@
 """Find the last consistent point of all Citus groups in the coordinator's archive (R27)."""
 
 import math
+from bisect import bisect_left
+from contextlib import suppress
 
 from appliance.cluster.backup.values import Target
 from appliance.cluster.citus.points import ARCHIVE_LIMIT_S, ConsistentPoint, recorded_points
@@ -14,7 +16,8 @@ def last_point(wal: ArchivedWal, current: History, target: Target) -> Consistent
     until_s = target.unix_s if target.kind == "time" else math.inf
     any_history, problem = target.kind == "time" and not target.timeline, "the archive has none"
     try:
-        for history, segments in sorted(wal.timelines.items(), key=lambda each: -each[0].timeline):
+        for history in timelines_until(wal, until_s + ARCHIVE_LIMIT_S)[::-1]:
+            segments = wal.timelines[history]
             if not any_history and not current.contains(history.timeline, 0):
                 continue
             start_lsn = history.forks[-1].lsn if history.forks else 0
@@ -35,3 +38,17 @@ def last_point(wal: ArchivedWal, current: History, target: Target) -> Consistent
     except TimeoutError:
         problem = "there is none nearby, so name an earlier time"
     raise TargetError(f"cannot find a consistent point of all Citus groups up to {target_in_words(target)}: {problem}")
+
+
+def timelines_until(wal: ArchivedWal, unix_s: float) -> list[History]:
+    """Return the timelines that may have begun by that time, oldest first, without reading each of the later ones."""
+
+    def is_later(history: History) -> bool:
+        start_lsn = history.forks[-1].lsn if history.forks else 0
+        moments = (each for segment in wal.timelines[history][:2] for each in wal.moments(history, segment))
+        with suppress(UnreadableError):
+            return any(each.lsn >= start_lsn and each.unix_s > unix_s for each in moments)
+        return False
+
+    histories = sorted(wal.timelines, key=lambda each: each.timeline)
+    return histories if math.isinf(unix_s) else histories[: bisect_left(histories, True, key=is_later) + 1]
