@@ -183,6 +183,9 @@ def test_a_standby_cluster_is_ready_while_it_follows_its_source(load):
         ("repair", "running", "pg2", True),
         ("reinit", "running", "pg1", True),
         ("reinit", "running", "pg2", False),
+        ("extract", "running", "", True),
+        ("restart", "running", "", True),
+        ("restart", "scheduled", "", False),
         ("backup", "running", "", False),
     ],
 )

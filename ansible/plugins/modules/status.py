@@ -14,7 +14,7 @@ options:
     description:
       - V(members) waits until there is a quorum and every Raft peer has registered as a member.
       - V(whole) protects the quorum. It waits until every member is up, standbys stream, and the primary is settled.
-        No restore, reinit or repair may be running.
+        No restore, reinit, repair, extract or restart may be running.
       - V(routed) also waits for virtual IPs and PgBouncer, and warns about each remaining problem.
       - V(citus) waits for the members, and until the primary has set up Citus.
       - V(registered) also waits until the coordinator has current rows for this Citus group.
@@ -82,7 +82,7 @@ def running_work(operations, without):
     for each in operations:
         running = each["phase"] not in {"scheduled", "done", "failed", "cancelled"}
         ignored = each["kind"] == "reinit" and {step["member"] for step in each["steps"]} == {without}
-        if running and each["kind"] in {"restore", "reinit", "repair"} and not ignored:
+        if running and each["kind"] in {"restore", "reinit", "repair", "extract", "restart"} and not ignored:
             yield f"{each['kind']} {each['id']} is in progress"
 
 
