@@ -155,8 +155,8 @@ class LocalPostgres:
         """Set by each observation: whether applications may connect (R5a)."""
         self.standby_admits = True
         """The same for a start as a standby (R21)."""
-        self.fetches_wal = False
         self.interim_set: SyncSet | None = None
+        self.fetches_wal = False
         """Set by each observation: whether the standby takes missing WAL from the backup repository (R15)."""
         self.job: Job | None = None
         self.job_source = ""

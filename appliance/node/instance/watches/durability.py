@@ -26,8 +26,8 @@ _HELD = Alert(
 )
 _INTERIM = Alert(
     "sync.checkpoint",
-    "commits wait for one standby, although synchronous_mode is off, until PostgreSQL's running checkpoint ends",
-    "wait for the checkpoint, and keep a standby running",
+    "commits wait for one standby, although synchronous_mode is off, until PostgreSQL's checkpoints are on schedule",
+    "keep a standby running, and raise max_wal_size if this lasts",
 )
 
 
@@ -61,12 +61,13 @@ class DurabilityWatch:
                 self._exceptions, self.checkpointer_late = None, False
             if now_s - self._tried_s >= CHECK_S:
                 self._check(loaded, now_s, primary=not answer.in_recovery)
-                if answer.synchronous_standby_names:
-                    alert, late = _INTERIM, self.checkpointer_late and has_interim and self._still_busy()
-                else:
-                    alert, late = _HELD, self._still_waits(loaded)
-                self.alerts, self.checkpointer_late = (alert,) if late else (), late
+                if not answer.synchronous_standby_names:
+                    self.checkpointer_late = self._still_waits(loaded)
+                elif self.checkpointer_late:
+                    self.checkpointer_late = policy.synchronous_mode == "off" and self._still_busy()
             names = answer.synchronous_standby_names
+            late = self.checkpointer_late and (not names or policy.synchronous_mode == "off")
+            self.alerts = (_INTERIM if names and has_interim else _HELD,) if late else ()
             waits = answer.sync_version > 0 and names not in {"", NOBODY}
             self.seen = None if self._exceptions is None else Durability(waits, self.problem, self._exceptions)
         if now_s - self._verified_s > _VALID_S:
