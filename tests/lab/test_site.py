@@ -91,7 +91,9 @@ def test_every_way_leads_to_the_right_member_and_none_to_raft(lab):
 def test_the_unit_is_sound_and_hardened_and_only_helpers_have_capabilities(lab, record_property):
     host = lab.healthy()
     assert host.run("systemd-analyze verify appliance.service pgbouncer.service appliance-firewall.service 2>&1") == ""
-    record_property("figure", host.run("systemd-analyze security --threshold=30 appliance").splitlines()[-1])
+    record_property("figure", host.run("systemd-analyze security --threshold=31 appliance").splitlines()[-1])
+    allowed = set(host.run("systemctl show -P SystemCallFilter appliance").split())
+    assert allowed & set(host.run("systemd-analyze syscall-filter @debug").split()) == {"pidfd_getfd"}
     assert "Emission" in host.sql("SET jit_above_cost = 0; EXPLAIN ANALYZE SELECT sum(relpages + 1) FROM pg_class")
     able = "for p in $(pgrep -u postgres); do grep -qs '^CapPrm.*[1-9]' /proc/$p/status && ps -o args= $p; done; true"
     found = host.run(able).splitlines()
