@@ -46,6 +46,7 @@ ARCHIVE_TIMEOUT = "5s"
 BACKUP_LIMIT_S = 15.0 + 30.0 + 60.0 + HEAL_LIMIT_S
 """A failed backup is retried after 15 s, and the pause doubles. The faults of one round can fail three attempts."""
 SLOW_TO_CLEAR_S = {
+    "storage.filling": 120.0,  # on these small disks, a new copy's growing pg_wal is enough for the forecast
     "primary.crash_loop": CRASH_WINDOW_S,
     **dict.fromkeys(("backup.failed", "backup.none", "backup.gap"), BACKUP_LIMIT_S),
 }
