@@ -10,13 +10,25 @@ from appliance.features.backup.jobs.archived_wal import ArchivedWal, UnreadableE
 from appliance.features.backup.jobs.targets import segment_at
 from appliance.features.backup.windows import History, TargetError, target_in_words
 
+_RECENT_S = 120.0
+"""A point is recorded every minute. If the one found is older, a clock that ran ahead may have hidden a timeline."""
+
 
 def last_point(wal: ArchivedWal, current: History, target: Target) -> ConsistentPoint:
     """A time without a timeline means the data that were in use then, also on a history that was given up."""
     until_s = target.unix_s if target.kind == "time" else math.inf
+    likely, every = timelines_until(wal, until_s + ARCHIVE_LIMIT_S), timelines_until(wal, math.inf)
+    with suppress(TargetError):
+        if likely != every and (point := _search(wal, likely, current, target)).unix_ms / 1000 >= until_s - _RECENT_S:
+            return point
+    return _search(wal, every, current, target)
+
+
+def _search(wal: ArchivedWal, histories: list[History], current: History, target: Target) -> ConsistentPoint:
+    until_s = target.unix_s if target.kind == "time" else math.inf
     any_history, problem = target.kind == "time" and not target.timeline, "the archive has none"
     try:
-        for history in timelines_until(wal, until_s + ARCHIVE_LIMIT_S)[::-1]:
+        for history in histories[::-1]:
             segments = wal.timelines[history]
             if not any_history and not current.contains(history.timeline, 0):
                 continue
@@ -46,7 +58,7 @@ def timelines_until(wal: ArchivedWal, unix_s: float) -> list[History]:
     def is_later(history: History) -> bool:
         start_lsn = history.forks[-1].lsn if history.forks else 0
         moments = (each for segment in wal.timelines[history][:2] for each in wal.moments(history, segment))
-        with suppress(UnreadableError):
+        with suppress(UnreadableError, TimeoutError):
             return any(each.lsn >= start_lsn and each.unix_s > unix_s for each in moments)
         return False
 
