@@ -22,6 +22,7 @@ from appliance.ha.election.ranking import (
 from appliance.ha.election.sync_selection import wanted_next
 from appliance.ha.leader.unclean_stop import with_kill
 from appliance.ha.model.predicates import free_timeline
+from appliance.ha.model.reports import FRESH_S
 from appliance.ha.model.situation import Plan, Situation, in_vain, reported_position, silence_s
 from appliance.ha.model.upgrade import STOP_REASON
 
@@ -143,7 +144,7 @@ def appoint(now: Situation) -> Plan | None:
     if election is None:
         return None
     votes, choice = best(now)
-    missing = awaited(now) - {v.node for v in counted_votes(now)}
+    missing = (awaited(now) | _undoing_upgrade(now)) - {v.node for v in counted_votes(now)}
     if choice is None:
         why = why_no_winner(now, votes)
         return Plan(f"election {election.number}: {why}", no_winner=why)
@@ -163,6 +164,12 @@ def appoint(now: Situation) -> Plan | None:
     timeline, reason = free_timeline(state, now.reports), with_kill(now, choice, f"{summary}{notes}")
     command = Appoint(election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
     return Plan(f"{summary}; election {election.number}: {outcome.tally(state, choice, votes)}{notes}", (command,))
+
+
+def _undoing_upgrade(now: Situation) -> set[str]:
+    """Return the old primary while it undoes pg_upgrade. It reports no data until it has its control file back."""
+    live = (seen.report for seen in now.reports.values() if seen.age_s <= FRESH_S)
+    return {report.node for report in live if report.upgrade is not None and report.upgrade.converts}
 
 
 def _votes_wait_s(state: ClusterState, missing: set[str]) -> float:

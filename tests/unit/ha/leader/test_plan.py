@@ -47,6 +47,7 @@ from appliance.ha.model.logical_slots import Readiness
 from appliance.ha.model.observation import Notes, WatchdogSeen
 from appliance.ha.model.reports import FRESH_S, LeaderSeen
 from appliance.ha.model.situation import Plan
+from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen, UpgradeStep
 from tests.unit.cluster import adoptions, backups, joints, sites, standbys, upgrades
 from tests.unit.cluster.building import (
     LSN,
@@ -307,9 +308,13 @@ def test_the_appointment_carries_all_votes_the_next_timeline_and_the_reason():
     assert command == Appoint(5, "pg2", (vote("pg2"), vote("pg3", LSN - 1)), 3, ASYNCHRONOUS, reason, AT)
 
 
-def test_after_a_failed_upgrade_the_old_primarys_vote_is_awaited():
+LINKED = {"incarnation": "", "upgrade": UpgradeSeen(UpgradeRecord(1, begun=frozenset({UpgradeStep.CONVERT})))}
+
+
+@pytest.mark.parametrize("directory", [{}, LINKED], ids=["intact", "without its control file"])
+def test_after_a_failed_upgrade_the_old_primarys_vote_is_awaited(directory):
     stopped = synchronous(lease=LeaseStatus.RELEASED, lease_over="upgrade: pg1 stopped cleanly")
-    reports = voted(vote("pg2"), vote("pg3")) | heard(report("pg1"))
+    reports = voted(vote("pg2"), vote("pg3")) | heard(report("pg1", **directory))
     (opening,) = commands(situation(stopped, ALL))
     electing = replace(stopped, epoch=5, election=Election(5, opening.reason))
 
