@@ -33,7 +33,8 @@ def _replace(now: Situation, leader: str) -> Plan | None:
     if now.leader.leading_s <= limit_s:
         return None  # the first reports are still arriving
     able = [name for name in leader_candidates(now.state, now.reports) if name != leader]
-    if seen is None or seen.age_s > limit_s or seen.report.ending:
+    # A start of the node process takes about as long as failure_timeout, and PostgreSQL streams meanwhile.
+    if seen is None or seen.age_s > (now.policy.ttl_s if seen.report.restarting else limit_s) or seen.report.ending:
         # Without a usable copy, any member can fetch one from the source.
         return _name(now, next(iter(able or _reporting(now, leader)), ""), f"{leader} is unreachable or stopping")
     report, member = seen.report, now.state.members[leader]

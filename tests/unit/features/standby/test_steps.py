@@ -106,6 +106,13 @@ def test_the_member_with_the_most_wal_replaces_a_failed_standby_leader(leader):
     assert not planned(replace(following(), pause=REST), leader)
 
 
+def test_a_standby_leader_that_announced_a_restart_gets_the_ttl():
+    ttl_s = read_policy(following().config.document).ttl_s
+    assert planned(following(), leading(ttl_s))
+    assert not planned(following(), leading(ttl_s, restarting=True))
+    assert planned(following(), leading(ttl_s + 0.1, restarting=True))
+
+
 def test_an_unreachable_source_changes_no_leader():
     assert not planned(following(), leading(streaming=False))
 
