@@ -33,14 +33,8 @@ LOOK_S = 0.1
 _STATUS_EVERY_S = 1.0
 _PRINT_EVERY_S = 10.0
 """Without a terminal, lines replace the progress bar."""
-_NO_WRITES = {
-    "primary.opening",
-    "primary.silent",
-    "primary.not_writable",
-    "primary.gated",
-    "sync.blocked",
-    "sync.checkpoint",
-}
+_NO_WRITES = {"primary.opening", "primary.silent", "primary.not_writable", "primary.gated", "sync.blocked"}
+_NO_WRITES_IF_CRITICAL = {"storage.full", "sync.checkpoint"}
 
 
 @frozen
@@ -115,9 +109,13 @@ def _why_no_writes(view: Document) -> str:
     sync = view["sync"]
     streaming = sum(each["state"] == "streaming" for each in view["members"] if each["name"] in sync["members"])
     waiting = "too few synchronous standbys are streaming" if streaming < sync["k"] else ""
-    full = {"code": "storage.full", "severity": "critical", "member": view["primary"]}.items()
-    blocking = (each for each in view["problems"] if each["code"] in _NO_WRITES or full <= each.items())
-    return next((str(each["message"]) for each in blocking), waiting)
+    return next((str(each["message"]) for each in view["problems"] if _blocks_writes(each, view["primary"])), waiting)
+
+
+def _blocks_writes(problem: Document, primary: str) -> bool:
+    if problem["code"] in _NO_WRITES_IF_CRITICAL:
+        return (problem["severity"], problem["member"]) == ("critical", primary)
+    return problem["code"] in _NO_WRITES
 
 
 def wait(operation: str, timeout_s: float, output: Format) -> int:

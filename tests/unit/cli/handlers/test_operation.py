@@ -98,6 +98,13 @@ def test_a_promotion_without_writes_is_no_success(appliance, walking, config, mo
     assert (found.code, found.out, reason in found.err) == (5, "", True)
 
 
+@pytest.mark.parametrize(("severity", "reason"), [("critical", "commits wait"), ("degraded", "")])
+def test_a_late_checkpoint_stops_writes_only_if_no_standby_confirms_them(severity, reason):
+    problem = {"code": "sync.checkpoint", "severity": severity, "member": "pg1", "message": "commits wait"}
+    view = {"primary": "pg1", "sync": {"k": 0, "members": []}, "members": [], "problems": [problem]}
+    assert change._why_no_writes(view) == reason
+
+
 def test_json_is_the_operation(appliance, walking, config):
     found = appliance("switchover", "--to", "pg2", "--yes", "--config", config, "-o", "json")
 
