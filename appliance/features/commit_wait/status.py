@@ -40,11 +40,12 @@ def notices(present: CurrentStatus) -> Iterator[Finding]:
 
 
 def checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
-    members = list(_reported(present))
-    if members and present.state.format >= 4 and present.policy.synchronous_mode != "off":
-        without = ", ".join(name for name, found, _ in members if not found.in_force)
-        risk = f"{without}: a cancelled commit succeeds without a standby, and a failover can lose it"
-        yield "commit_wait.in_force", not without, risk if without else "cancelled commits keep waiting", _hint(present)
+    """Check this member alone, because `doctor` asks each one."""
+    own = next((found for name, found, _ in _reported(present) if name == present.me), None)
+    if own is not None and present.state.format >= 4 and present.policy.synchronous_mode != "off":
+        risk = "a cancelled commit succeeds without a standby, and a failover can lose it"
+        detail = "cancelled commits keep waiting" if own.in_force else risk
+        yield "commit_wait.in_force", bool(own.in_force), detail, _hint(present)
 
 
 def metrics(page: "Page", present: CurrentStatus) -> None:
