@@ -61,6 +61,12 @@ def is_primary(shown: NodeSnapshot) -> bool:
     return promoted and shown.state.primary == shown.node
 
 
+def _is_provisional(catalog: Catalog, listing: Listing, *, moved: bool) -> bool:
+    """Return whether the last window is about to grow. On a new timeline, it lacks the segment of the fork at first."""
+    before_fork = bool(listing.forks) and catalog.archived_lsn <= listing.forks[-1].lsn
+    return catalog.open_gap is not None or catalog.timeline != listing.timeline or (moved and before_fork)
+
+
 class ArchiveWatch:
     """`step` runs on one thread, which may wait for the repository. The other methods are callable from any thread."""
 
@@ -135,9 +141,7 @@ class ArchiveWatch:
         # A task may have found damage.
         occasion = (backups.stanza, listing.timeline, backups.last_backup, backups.last_verify, failed[-1:])
         moved = listing.settled_lsn != self._listed[1]
-        unsettled = (
-            catalog is None or self._problem or catalog.open_gap is not None or catalog.timeline != listing.timeline
-        )
+        unsettled = catalog is None or self._problem or _is_provisional(catalog, listing, moved=moved)
         self._unsettled_s = self._unsettled_s if unsettled and occasion == self._listed[0] else now_s
         soon_s = min(max(_RETRY_S, (now_s - self._unsettled_s) / 4), LIST_EVERY_S)
         every_s = soon_s if unsettled else LIST_EVERY_S if moved else IDLE_LIST_EVERY_S

@@ -7,9 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from appliance.cluster.backup.values import Gap, Target
+from appliance.cluster.backup.values import Catalog, Gap, Target
+from appliance.cluster.values import Position
 from appliance.features.backup import windows
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
+from appliance.features.backup.jobs.specs import Listing
 from appliance.features.backup.rules.admission import RestoreRequest
 from appliance.features.backup.rules.messages import BackupAnswer
 from appliance.features.backup.runtime import archive, examine
@@ -98,3 +100,11 @@ def test_the_memory_for_a_replay_respects_a_containers_limit(tmp_path):
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_text(text)
         assert spare_memory_bytes(tmp_path) == spare
+
+
+@pytest.mark.parametrize(
+    ("past_fork_bytes", "moved", "soon"), [(0, True, True), (0, False, False), (SIZE, True, False)]
+)
+def test_a_new_timeline_is_listed_again_soon_until_its_window_includes_the_fork(past_fork_bytes, moved, soon):
+    listing = Listing("shop", 2, (Position(1, 3 * SIZE + 8),))
+    assert archive._is_provisional(Catalog(2, 0.0, 3 * SIZE + past_fork_bytes), listing, moved=moved) is soon
