@@ -192,6 +192,7 @@ def test_a_standby_cluster_is_ready_while_it_follows_its_source(load):
 def test_the_health_wait_includes_operations_that_replace_data(load, kind, phase, without, waits):
     operation = {"id": "1", "kind": kind, "phase": phase, "steps": [{"member": "pg2"}]}
     assert list(load("status").running_work([operation], without)) == [f"{kind} 1 is in progress"] * waits
+    assert any(load("status").running_work([operation], without, "routed")) is (waits and kind == "restore")
 
 
 def test_backups_are_not_enabled_on_a_standby_cluster(load, monkeypatch):

@@ -16,6 +16,7 @@ options:
       - V(whole) protects the quorum. It waits until every member is up, standbys stream, and the primary is settled.
         No restore, reinit, repair, extract or restart may be running.
       - V(routed) also waits for virtual IPs and PgBouncer, and warns about each remaining problem.
+        Of those operations, it waits only for a restore.
       - V(citus) waits for the members, and until the primary has set up Citus.
       - V(registered) also waits until the coordinator has current rows for this Citus group.
     type: str
@@ -77,12 +78,13 @@ def missing(view, wait_for, without):
         yield from (problem["message"] for problem in view["problems"] if problem["code"] == "routing.failed")
 
 
-def running_work(operations, without):
-    """Members can look healthy between the steps of these operations."""
+def running_work(operations, without, wait_for="whole"):
+    """Members can look healthy between the steps of these operations. Only a restore keeps clients out."""
+    kinds = {"restore", "reinit", "repair", "extract", "restart"} if wait_for == "whole" else {"restore"}
     for each in operations:
         running = each["phase"] not in {"scheduled", "done", "failed", "cancelled"}
         ignored = each["kind"] == "reinit" and {step["member"] for step in each["steps"]} == {without}
-        if running and each["kind"] in {"restore", "reinit", "repair", "extract", "restart"} and not ignored:
+        if running and each["kind"] in kinds and not ignored:
             yield f"{each['kind']} {each['id']} is in progress"
 
 
@@ -147,7 +149,7 @@ def main():
         reasons += _missing_for_service(module, view) if view else ()
         if wait_for in {"whole", "routed"} and not reasons:
             code, operations, stderr = cli.run(module, "operations", "list")
-            reasons += [stderr] if code else running_work(operations, module.params["without"])
+            reasons += [stderr] if code else running_work(operations, module.params["without"], wait_for)
         if wait_for == "nothing" or not reasons:
             break
         if module.params["since_progress"] and view and view.get("progressing"):
