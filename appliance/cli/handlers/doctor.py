@@ -145,7 +145,7 @@ def finding_lines(found: Sequence[Found], *, everything: bool = False) -> list[s
             lines.append(f"    {remedy}")
     advice = sum(severity == "advice" for severity, _, _ in entries)
     passed = sum(finding["severity"] == "ok" for finding in found)
-    totals = [counted(sum(severity not in {"ok", "advice"} for severity, _, _ in entries), "problem")]
+    totals = [counted(sum(len(each) for key, each in entries.items() if key[0] not in {"ok", "advice"}), "problem")]
     totals += [counted(advice, "suggestion")] if advice else []
     totals += [f"{counted(passed, 'check')} passed{'' if everything else ' (--all lists them)'}"] if passed else []
     return [*lines, ", ".join(totals)]

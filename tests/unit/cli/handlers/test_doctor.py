@@ -46,6 +46,6 @@ def test_problems_come_first_and_each_entry_appears_once():
 
     assert finding_lines(found) == [
         *("✗ no primary", "    wait", "! pg1: 1% free", "  pg2: 2% free", "    free space"),
-        *("· pg1, pg2: no watchdog", "    add one", "2 problems, 1 suggestion, 2 checks passed (--all lists them)"),
+        *("· pg1, pg2: no watchdog", "    add one", "3 problems, 1 suggestion, 2 checks passed (--all lists them)"),
     ]
     assert finding_lines(found, everything=True)[-2] == "✓ pg1, pg2: in time"
