@@ -63,7 +63,7 @@ def is_primary(shown: NodeSnapshot) -> bool:
 
 def _is_provisional(catalog: Catalog, listing: Listing, *, moved: bool) -> bool:
     """Return whether the last window is about to grow. On a new timeline, it lacks the segment of the fork at first."""
-    before_fork = bool(listing.forks) and catalog.archived_lsn <= listing.forks[-1].lsn
+    before_fork = any(catalog.archived_lsn <= fork.lsn for fork in listing.forks or ())
     return catalog.open_gap is not None or catalog.timeline != listing.timeline or (moved and before_fork)
 
 
