@@ -51,7 +51,7 @@ from appliance.cluster.values import (
 from appliance.cluster.zones.values import Zones
 from appliance.frozen import frozen
 
-FORMAT = 4
+FORMAT = 5
 """The highest log and state format that this release supports. `ClusterState.format` is the one in use
 (docs/decisions/0013)."""
 
