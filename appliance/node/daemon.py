@@ -238,14 +238,14 @@ class _Node:
         self._coordinator.linked, handler.linked = site_lease.planned, site_lease.linked
         handler.serving = self._features.serving
         self._upgrade = UpgradeSteps(config, self._features.call, self._events, wake)
-        self._validator = validator = ConfigValidator(config, self._binaries, lambda: local.parameters)
+        self._validator = validator = ConfigValidator(config, self._binaries, lambda: local.desired.parameters)
         self._router = Router(config, vips, self._binaries, self._replica, self._events)
         self._passwords = PasswordSync(local, self._replica, self._events)
         self._peer_handler = PeerHandler(
             self._coordinator,
             handler,
             self._join_server,
-            lambda: local.credentials,
+            lambda: local.passwords.credentials,
             failsafe,
             validator,
             self._replica,
@@ -379,7 +379,7 @@ class _Node:
             self._replica.stop()
             if self._stop_signal == signal.SIGINT:
                 self._features.kill_leftovers(adoptable=True)
-                self._local.kill_jobs()
+                self._local.jobs.kill_all()
             self._guard.close()
             if self._probe is not None:
                 self._probe.close()

@@ -82,7 +82,9 @@ class DeclaredService(Service):
     def observe(self, shown: NodeSnapshot) -> None:
         self._track_unlogged(self._previous or shown, shown)
         self._previous = shown
-        for name, password in self._local.credentials.roles.items() if self._local.credentials else ():
+        for name, password in (
+            self._local.passwords.credentials.roles.items() if self._local.passwords.credentials else ()
+        ):
             role = shown.policy.roles.get(name)
             if shown.state.standby is not None or role is None or role.password != GENERATED:
                 self._doubtful[name] = password
@@ -96,11 +98,13 @@ class DeclaredService(Service):
         if (inputs := self._inputs_of(shown)) is None:
             self._report = self._last_inputs = None
         else:
-            yield Job("round", partial(self._run, shown, inputs, self._local.credentials), _ROUND_LIMIT_S, inputs)
+            yield Job(
+                "round", partial(self._run, shown, inputs, self._local.passwords.credentials), _ROUND_LIMIT_S, inputs
+            )
 
     def _inputs_of(self, shown: NodeSnapshot) -> _Inputs | None:
         """Return None unless this member is to apply the declarations now."""
-        state, policy, credentials = shown.state, shown.policy, self._local.credentials
+        state, policy, credentials = shown.state, shown.policy, self._local.passwords.credentials
         if not (policy.roles or policy.databases) or state.appointment is None or credentials is None:
             return None
         present = CurrentStatus(shown, 0.0)
@@ -166,11 +170,11 @@ class DeclaredService(Service):
 
     def _store_passwords(self, work: Round) -> None:
         """Add the new ones, and forget those that are verified to be gone. The other members fetch the result."""
-        credentials = self._local.credentials
+        credentials = self._local.passwords.credentials
         assert credentials is not None
         kept = {name: password for name, password in credentials.roles.items() if name not in work.password_removed}
         kept |= {name: new_password() for name in work.without_password}
         if kept != credentials.roles and not work.lacking:
             rotated = Credentials.load(self._local.config.credentials_file)  # by `passwords rotate`, a moment ago
             is_newer = rotated is not None and rotated.rotated_at > credentials.rotated_at
-            self._local.take_newer(rotated if is_newer else replace(credentials, roles=kept).stamped())
+            self._local.passwords.take_newer(rotated if is_newer else replace(credentials, roles=kept).stamped())

@@ -136,15 +136,13 @@ class IntegrityService(Service):
 def _write_pages(_action: WritePages, context: ActionContext) -> bool:
     local = context.local
     spec = {"kind": "write", "data_dir": str(local.data_dir), "bin_dir": str(local.binaries.directory)}
-    local.launch("repair", MODULE, json.dumps(spec))
+    local.jobs.launch("repair", MODULE, json.dumps(spec))
     return True
 
 
 def _abandon(_action: AbandonPages, context: ActionContext) -> bool:
     """A job that hangs in a write must end before PostgreSQL starts."""
-    if (job := context.local.job) is not None:
-        job.kill()
-        context.local.job = job if job.look().running else None
+    context.local.jobs.abandon()
     return True
 
 

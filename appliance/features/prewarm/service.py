@@ -46,7 +46,7 @@ class PrewarmService(Service):
         if databases and state.primary == me.name:
             blocks.dump(self._monitor, databases, failures)
         elif databases and state.primary is not None:
-            source, began_s = self.node.local.database_of(state, state.primary), boottime_s()
+            source, began_s = self.node.local.connections.database_of(state, state.primary), boottime_s()
             count = blocks.load(self._monitor, databases, source, is_current, failures)
             self.node.events.emit("prewarm.loaded", blocks=count, seconds=round(boottime_s() - began_s, 3))
         if failures:

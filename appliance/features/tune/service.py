@@ -34,7 +34,7 @@ class TuneService(Service):
         if not state.initialised:
             return Survey(measured)
         database = Database(str(section.socket_dir), section.port, major, local.monitor.database)
-        return server.survey(database, measured, local.log_file, {name.lower() for name in local.parameters})
+        return server.survey(database, measured, local.log_file, {name.lower() for name in local.desired.parameters})
 
 
 @cache

@@ -20,7 +20,7 @@ def _reload(action: Reload, context: ActionContext) -> bool:
 
 
 def _discard_lost(_action: DiscardLost, context: ActionContext) -> bool:
-    context.local.discard_lost()
+    context.local.builder.discard_lost()
     return True
 
 

@@ -6,7 +6,7 @@ and safe to leave half done. A failure is logged once, until its message changes
 
 import math
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import assert_never
@@ -195,14 +195,14 @@ class Executor:
                 self._stop(mode)
                 self.note_stop(action)
             case EndStray(pid):
-                self._local.end_stray(pid)
+                self._local.server.end_stray(pid)
             case StartPrimary(epoch):
                 self._obey(epoch)
                 self._obey_sync(state)
-                self._log_kept_settings(self._local.start_primary(state, policy, self._deadline(epoch, policy)))
+                self._log_kept_settings(self._local.server.start_primary(state, policy, self._deadline(epoch, policy)))
             case StartStandby(source):
                 self._obey(state.appointment.epoch if source and state.appointment else 0)
-                self._log_kept_settings(self._local.start_standby(state, policy, source))
+                self._log_kept_settings(self._local.server.start_standby(state, policy, source))
             case Follow(source):
                 self._follow(source, state, policy)
             case EndApplications():
@@ -233,38 +233,39 @@ class Executor:
             case NoteNeedsClone(needed):
                 self._notes.write(damaged_copy.marked(self._notes.value, state, seen, needed=needed))
             case NoteFetching(needed):
-                self._local.fetches_wal = needed
+                desired = self._local.desired
+                desired.use_conditions(replace(desired.conditions, fetches_wal=needed))
             case BeginNotes(recovery, keep):
                 self._begin_notes(recovery, keep=keep)
             case MarkDirectory(incarnation, recovery):
                 write_incarnation(self._local.data_dir, Incarnation(incarnation, recovery))
             case Initialise():
-                self._local.initialise(state, policy)
+                self._local.builder.initialise(state, policy)
             case Clone(source, in_place):
-                self._local.job_source = source
+                self._local.jobs.note_clone_source(source)
                 # Use the age of the files only: a restart of this process must not reset it.
-                kept = keeps_present(state, seen, self._local.replaced_kept_s() or 0.0)
+                kept = keeps_present(state, seen, self._local.builder.replaced_kept_s() or 0.0)
                 loss = automatic_loss(state, seen)
                 return self._with_credentials(
                     source,
-                    lambda: self._local.clone(
+                    lambda: self._local.builder.clone(
                         state, source, keep_present=kept, loss=loss, usable=seen.notes.clone_optional, in_place=in_place
                     ),
                     refresh=True,
                 )
             case Rewind(source, timeline):
-                return self._with_credentials(source, lambda: self._local.rewind(state, source, timeline))
+                return self._with_credentials(source, lambda: self._local.builder.rewind(state, source, timeline))
             case FinishJob():
                 self._finish_job(seen)
             case DiscardReplaced():
-                self._local.discard_replaced()
+                self._local.builder.discard_replaced()
             case ForgetIncarnation():
                 self._keep_ownership(state, seen)
                 forget_incarnation(self._local.data_dir)
             case RenewIncarnation():
                 write_incarnation(self._local.data_dir, new_incarnation(state.recovery.number))
             case SettleHistory(timeline):
-                return self._local.settle_history(timeline)
+                return self._local.server.settle_history(timeline)
             case ShowSync(version):
                 return self._show_sync(version)
             case ProbeCommit():
@@ -272,8 +273,8 @@ class Executor:
             case MarkWal(version, first):
                 self._mark_wal(version, first=first)
             case MendRoles():
-                assert self._local.credentials is not None
-                self._local.monitor.mend_roles(self._local.credentials)
+                assert self._local.passwords.credentials is not None
+                self._local.monitor.mend_roles(self._local.passwords.credentials)
             case EndSenders(members):
                 for member in members:
                     self._local.monitor.end_walsenders(standby_names(state).get(member, member))
@@ -281,9 +282,9 @@ class Executor:
                 for pid in pids:
                     self._local.monitor.end_walsender(pid)
             case EndReceiver(pid, resume):
-                self._local.end_receiver(pid, resume=resume)
+                self._local.server.end_receiver(pid, resume=resume)
             case SynchronizeSubscriptions(subscriptions):
-                self._local.synchronize_subscriptions(subscriptions, self.between)
+                self._synchronize_subscriptions(subscriptions)
             case Disarm(epoch):
                 self._notes.write(replace(self._notes.value, unguarded_epoch=epoch))
                 self._guard.set_deadline(None)
@@ -302,13 +303,25 @@ class Executor:
                 assert_never(action)
         return True
 
+    def _synchronize_subscriptions(self, subscriptions: Iterable[tuple[str, str]]) -> None:
+        """Try each subscription, given by database and name. Then raise PostgresError for those that failed."""
+        failures = []
+        for database, name in subscriptions:
+            try:
+                self._local.monitor.synchronize_subscription(database, name)
+            except PostgresError as error:
+                failures.append(f"subscription {name} in database {database}: {error}")
+            self.between()
+        if failures:
+            raise PostgresError("; ".join(failures))
+
     def _log_kept_settings(self, slots: tuple[str, ...]) -> None:
         if slots:
             self._events.emit("settings.kept", "warning", parameters="wal_level = logical", slots=", ".join(slots))
 
     def note_stop(self, action: StopPostgres) -> None:
         """Record that PostgreSQL was signalled."""
-        self._local.logical.end_consumers_soon()
+        self._local.installation.logical.end_consumers_soon()
         if action.cause and self._pending_actions.kill_s is None:
             self._events.emit("postgres.killed", "warning", because=action.cause)
         self._pending_actions.stopping(action, boottime_s())
@@ -381,11 +394,11 @@ class Executor:
         self._obey(epoch)
         if seen.instance is not None:
             if not seen.instance.admits:
-                self._local.end_clients()  # R5a
-            self._local.promote(seen.instance.timeline, timeline, self._deadline(epoch, policy))
+                self._local.server.end_clients()  # R5a
+            self._local.server.promote(seen.instance.timeline, timeline, self._deadline(epoch, policy))
         else:
             assert seen.wal_end is not None
-            self._local.promote_without_sql(seen.wal_end.timeline, timeline, self._deadline(epoch, policy))
+            self._local.server.promote_without_sql(seen.wal_end.timeline, timeline, self._deadline(epoch, policy))
         self._pending_actions.promote_s = boottime_s()
 
     def _follow(self, source: str, state: ClusterState, policy: Policy) -> None:
@@ -394,7 +407,7 @@ class Executor:
         self._apply_settings(source, state, policy)
 
     def _apply_settings(self, source: str, state: ClusterState, policy: Policy) -> None:
-        if taken_back := self._local.apply_settings(state, policy, source):
+        if taken_back := self._local.files.apply_settings(state, policy, source):
             self._events.emit("settings.taken_back", "warning", parameters=", ".join(taken_back))
 
     def _propose(self, command: Command, state: ClusterState) -> bool:
@@ -443,7 +456,7 @@ class Executor:
 
         A base backup always requests them (`refresh`), because the local ones may be from an abandoned bootstrap.
         """
-        if source == SOURCE or (self._local.credentials is not None and not refresh):
+        if source == SOURCE or (self._local.passwords.credentials is not None and not refresh):
             begin()
             return True
         if self._asked is None:
@@ -458,8 +471,8 @@ class Executor:
         except (ReplicaError, MessageError) as error:
             raise ValueError(f"could not fetch the passwords from {source}: {error}") from error
         if isinstance(answer, CredentialsAnswer) and answer.credentials:
-            self._local.keep_credentials(Credentials.from_json(answer.credentials))
-        elif self._local.credentials is None:
+            self._local.passwords.keep(Credentials.from_json(answer.credentials))
+        elif self._local.passwords.credentials is None:
             raise ValueError(f"{source} does not have the passwords yet")
         begin()
         return True
@@ -474,7 +487,9 @@ class Executor:
             self._notes.write(replace(damaged_copy.unmarked(notes), rewinds_failed=0))
         elif job.kind == "clone":
             has_data = seen.directory.kind is DirectoryKind.CLUSTER
-            self._notes.write(damaged_copy.after_failure(notes, self._local.job_source, job.error, has_data=has_data))
+            self._notes.write(
+                damaged_copy.after_failure(notes, self._local.jobs.clone_source, job.error, has_data=has_data)
+            )
         elif job.kind == "rewind":
             # An unreachable source is not this directory's fault, so a rewind is tried with the next primary too.
             failed = notes.rewinds_failed + (0 if job.source_away else 1)
@@ -489,5 +504,4 @@ class Executor:
             note=job.note,
             seconds=round(job.took_s, 3),
         )
-        self._local.job_error = job.error if job.failed and job.kind != "discard" else ""
-        self._local.forget_job()
+        self._local.jobs.finish(job.error if job.failed and job.kind != "discard" else "")

@@ -223,7 +223,7 @@ class ControlLoop:
             if self._executor.run(decision, view.state, seen, policy) and decision.rule not in IDLE_RULE_NAMES:
                 self._done_s = boottime_s()
         if not seen.directory.stray_pid and (seen.adoption is None or view.state.initialised):
-            self._local.keep_reserves(seen.storage)
+            self._local.reserves.renew(seen.storage, self._local.desired.conditions.failed_start)
         self._failsafe.tell(view.state, seen, policy)
         coordinating = self._coordinator.step(view, policy)
         report = self._tell(view, policy, seen, made)
@@ -268,7 +268,7 @@ class ControlLoop:
 
     def processes(self, seen: Observation, helpers: tuple[int, ...]) -> Processes:
         """Return the threads and processes that a change of primary waits for."""
-        guard, instance, job = self._keeper.guard_status, seen.instance, self._local.job
+        guard, instance, job = self._keeper.guard_status, seen.instance, self._local.jobs.current
         postmaster = guard.postmaster.pid if guard and guard.postmaster else 0
         if instance is not None:
             helpers += (self._local.monitor.backend_pid, instance.receiver_pid, *(s.pid for s in instance.senders))
@@ -337,8 +337,8 @@ class ControlLoop:
 
     def end_job(self) -> None:
         """Kill the running job, which must not outlive a node that is shutting down."""
-        if self._local.job is not None:
-            self._local.job.kill()
+        if self._local.jobs.current is not None:
+            self._local.jobs.current.kill()
 
     def wait(self, limit_s: float) -> None:
         """Wait at most `limit_s` for an event that needs an iteration. Routine lease renewals are handled meanwhile."""
@@ -350,7 +350,7 @@ class ControlLoop:
     def _only_answered(self, until_s: float) -> bool:
         """Wait for an event, and return whether the Raft leader's response was the only one."""
         ready = select.poll()
-        descriptors = (self._alarm.descriptor, self._guard.fileno(), self._local.fileno_of_job())
+        descriptors = (self._alarm.descriptor, self._guard.fileno(), self._local.jobs.fileno())
         for descriptor in (self._answers.descriptor, *descriptors):
             if descriptor is not None:
                 ready.register(descriptor, select.POLLIN)

@@ -28,16 +28,16 @@ class PasswordSync:
 
     @property
     def rotated_at(self) -> str:
-        return "" if self._local.credentials is None else self._local.credentials.rotated_at
+        return "" if self._local.passwords.credentials is None else self._local.passwords.credentials.rotated_at
 
     def see(self, shown: NodeSnapshot) -> None:
         if self._asked is not None and self._asked.done():
             asked, self._asked = self._asked, None
             try:
-                self._local.take_newer(Credentials.from_json(decode(asked.result()).credentials))
+                self._local.passwords.take_newer(Credentials.from_json(decode(asked.result()).credentials))
             except (ReplicaError, MessageError, ValueError, OSError) as error:
                 self._events.emit("action.failed", "warning", error=f"could not fetch the new passwords: {error}")
-        if self._local.credentials is None or shown.taken_s < self._again_s or follows(shown.state):
+        if self._local.passwords.credentials is None or shown.taken_s < self._again_s or follows(shown.state):
             return  # each member of a standby site takes the primary site's, which may be older ones
         fresh = (seen.report for seen in shown.reports.values() if seen.age_s <= shown.policy.failure_timeout_s)
         newest, holder = max(((report.passwords_at, report.node) for report in fresh), default=("", ""))

@@ -10,6 +10,7 @@ from threading import Thread
 
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
+from appliance.cluster.values import NodeRole
 from appliance.config.errors import ConfigProblem
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
@@ -63,11 +64,12 @@ class Reloader:
             return
         config, credentials = found
         try:
-            self._local.take_newer(credentials)
+            self._local.passwords.take_newer(credentials)
         except OSError as error:
             self._found.put(f"could not store the new passwords: {error}")
             return
-        self._local.parameters, self._taken = config.postgresql.parameters, True
+        self._local.desired.use_parameters(config.postgresql.parameters)
+        self._taken = True
         observer.me, observer.file_problem = replace(observer.me, tags=config.tags.announced), ""
         waiting = sorted(key for key, value in _needing_restart(config).items() if value != self._began_with[key])
         self._events.emit("node.reloaded", "warning" if waiting else "info", needs_restart=waiting)
@@ -75,7 +77,8 @@ class Reloader:
     def _read(self, found: SimpleQueue[_Found], state: ClusterState, policy: Policy) -> None:
         try:
             config = NodeConfig.load(self._path)
-            self._local.check_parameters(config.postgresql.parameters, state, policy)
+            if self._local.config.role is not NodeRole.WITNESS:
+                self._local.desired.check_parameters(config.postgresql.parameters, state, policy)
             found.put((config, Credentials.load(config.credentials_file)))
         except (ConfigProblem, SettingsError, PostgresError, OSError) as error:
             found.put(f"{self._path.name} was not reloaded: {'; '.join(str(error).splitlines())}")

@@ -1,5 +1,6 @@
 """Perform the slot actions on the local PostgreSQL."""
 
+from appliance.cluster.standby.values import SOURCE
 from appliance.ha.slots.actions import (
     AdvanceSlots,
     ClearSlotXmin,
@@ -13,6 +14,7 @@ from appliance.ha.slots.actions import (
 from appliance.ha.slots.physical import owners
 from appliance.node.agent.action_context import ActionContext, Handlers
 from appliance.node.runtime.clock import boottime_s
+from appliance.postgres.datadir.directory import inspect
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.log_errors import plain
 
@@ -56,7 +58,7 @@ def _clear_xmin(action: ClearSlotXmin, context: ActionContext) -> bool:
 def _pin(action: PinCatalog, context: ActionContext) -> bool:
     """Do not raise: the promotion must be recorded in any case."""
     try:
-        context.local.logical.pin(action)
+        context.local.installation.logical.pin(action)
     except PostgresError as error:
         context.events.emit("action.failed", "warning", error=f"PinCatalog: {error}")
         return False
@@ -64,18 +66,27 @@ def _pin(action: PinCatalog, context: ActionContext) -> bool:
 
 
 def _prepare(action: PrepareSlots, context: ActionContext) -> bool:
-    context.local.logical.prepare(action, context.keep_lease)
+    context.local.installation.logical.prepare(action, context.keep_lease)
     return True
 
 
 def _fetch(_: FetchSlots, context: ActionContext) -> bool:
-    context.local.fetch_slots(context.state)
+    local = context.local
+    control = inspect(local.data_dir, local.binaries, afresh=True).control
+    site = local.installation.logical.site
+
+    def conninfo_of(member: str) -> str:
+        if member == SOURCE and site is not None:
+            return local.installation.source.login.conninfo(site.address, database=True)
+        return local.connections.database_of(context.state, member)
+
+    local.installation.logical.fetch(conninfo_of, control)
     return True
 
 
 def _place(_: PlaceSlots, context: ActionContext) -> bool:
-    parameters = context.local.settings(context.state, context.policy, "").parameters
-    context.local.logical.place(parameters, len(owners(context.state, context.policy)))
+    parameters = context.local.desired.settings(context.state, context.policy, "").parameters
+    context.local.installation.logical.place(parameters, len(owners(context.state, context.policy)))
     return True
 
 

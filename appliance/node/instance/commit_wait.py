@@ -34,6 +34,9 @@ class CommitWaitModule:
         """The fingerprint at the last start; None if another node process started the server."""
         self._checked_s = self._tried_s = -math.inf
 
+    def configure(self, *, wanted: bool) -> None:
+        self.wanted = wanted
+
     def environment(self, base: dict[str, str], binaries: Binaries, failed: FailedStart | None) -> dict[str, str]:
         """Return the environment for a start. It cannot wait for a running trial, so a load check stands in."""
         self._loaded = ""

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from appliance.cluster import durability
 from appliance.cluster.config import Policy
-from appliance.ha.model.observation import Alert, FailedStart
+from appliance.ha.model.observation import Alert
 from appliance.postgres.config.include import INCLUDE_FILE
 from appliance.postgres.config.last_good import LAST_START_FILE, LastGood
 from appliance.postgres.config.repair import disable, refused_line
@@ -23,8 +23,6 @@ class Configuration:
         self._refused: dict[tuple[str, str], str] = {}
         """By name and value: why this PostgreSQL cannot load a parameter."""
         self.last_good = LastGood(state_dir / LAST_START_FILE, data_dir)
-        self.failed_start: FailedStart | None = None
-        """Set by each observation."""
         self.repaired_files: frozenset[Path] = frozenset()
 
     def usable(self, policy: Policy, parameters: Mapping[str, str]) -> Mapping[str, str]:

@@ -35,12 +35,13 @@ from appliance.ha.model.observation import (
 )
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen
+from appliance.ha.model.source import SourceSeen
 from appliance.ha.model.storage import AWAY_S, may_hang, refusing, successors
 from appliance.ha.model.upgrade import UpgradeSeen, UpgradeStep
 from appliance.ha.slots.physical import needed_from
 from appliance.node.health.watch import HealthWatch
 from appliance.node.instance import watchdog
-from appliance.node.instance.archive_keeper import Inputs, archiving_disabled
+from appliance.node.instance.archive_keeper import ArchiveKeeper, Inputs, archiving_disabled
 from appliance.node.instance.convert import (
     directory_seen,
     identified,
@@ -49,6 +50,7 @@ from appliance.node.instance.convert import (
     started_at,
     upstream_address,
 )
+from appliance.node.instance.desired_settings import Conditions
 from appliance.node.instance.manager import LocalPostgres
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.probe_client import ProbeClient
@@ -70,7 +72,7 @@ from appliance.node.instance.watches.stop_estimate import StopEstimator
 from appliance.node.instance.watches.upkeep import CrashWatch, XminWatch
 from appliance.node.instance.watches.wal import WalWatch
 from appliance.node.runtime.clock import boottime_s, wall_time
-from appliance.postgres.client.monitor import ORDER_LIMIT_S
+from appliance.postgres.client.monitor import ORDER_LIMIT_S, Monitor
 from appliance.postgres.client.status_query import CONNECTING
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.config.settings import needed
@@ -142,7 +144,9 @@ class Observer:
         self._durability = DurabilityWatch(local.monitor)
         self._lag, self._fillers = LagWatch(local.monitor), FillerWatch()
         self._adoption = AdoptionWatch(local.config, local.monitor)
-        self._archive, self._archive_mode = local.archive_keeper(), "off"
+        own_session = Monitor(local.config.postgresql.socket_dir, local.config.postgresql.port)
+        self._archive = ArchiveKeeper(local.config.state_dir, local.data_dir, own_session)
+        self._archive_mode = "off"
         self.upgrade: Callable[[ClusterState], UpgradeSeen | None] = lambda _: None
         """Set by the node. It may change the programs of `local`."""
         self.linked: Callable[[ClusterState, Observation, Mapping[str, ReportSeen]], Linked] = lambda *_: UNLINKED
@@ -177,7 +181,12 @@ class Observer:
         )
         self._detached = instance is not None and not (instance.receiver_running or instance.upstream)
         if not adopting and (not self._changing_primary(state, now_s) or instance is None):
-            self._faults.look(instance, self._local.credentials, now_s, self._local.configuration.repaired_files)
+            self._faults.look(
+                instance,
+                self._local.passwords.credentials,
+                now_s,
+                self._local.installation.configuration.repaired_files,
+            )
         refuses = postmaster is not None and self._local.monitor.refusal != ""
         stopped = postmaster is None and self._pending_actions.stop_s is not None and directory.shut_down
         if instance is not None or not state.initialised or refuses or state.frozen or stopped:
@@ -207,13 +216,14 @@ class Observer:
             # A postmaster is stalled at most as long as it has run. After a crash, the probe still finds its PID file.
             age_s = max(0.0, now_s - postmaster.started_at_s) if postmaster is not None else 0.0
             storage = replace(storage, door_stalled_s=min(storage.door_stalled_s, age_s))
-        self._local.room = refusing(instance, self._local.room, storage)
+        before = self._local.desired.conditions
+        self._local.desired.use_conditions(replace(before, room=refusing(instance, before.room, storage)))
         if may_hang(storage):
             self._replay.reset()
         else:
             directory = self._from_files(state, directory, instance, now_s, runs=postmaster is not None)
             directory = self._checked(state, directory, found.control, instance, reports if postmaster is None else {})
-        told, primary = self._local.told, primary_report(state, reports)
+        told, primary = self._local.files.told, primary_report(state, reports)
         seen = Observation(
             me=self.me,
             directory=directory,
@@ -264,7 +274,7 @@ class Observer:
             successors=successors(state, reports, policy, self.me.name),
             adoption=self._adoption.seen(state, self.answer, reports),
             upgrade=upgrade,
-            lost=self._local.lost(),
+            lost=self._local.builder.lost(),
         )
         seen = self._pending_actions.with_stop(self._with_activity(seen, found.control, now_s), now_s)
         seen = with_peers(seen, state, reports, self._activity.reached_lsn)
@@ -289,17 +299,17 @@ class Observer:
         """Add the observations that concern only a server which runs with the appliance's settings."""
         seen = self._with_wal_end(self._with_upkeep(seen, state, policy, reports, now_s), state, now_s)
         seen = replace(seen, linked=self.linked(state, seen, reports))
-        seen = replace(seen, logical=self._local.logical.observe(state, policy, seen, self.answer, reports))
+        seen = replace(
+            seen, logical=self._local.installation.logical.observe(state, policy, seen, self.answer, reports)
+        )
         segment_bytes = control.wal_segment_bytes if control is not None else 0
-        source = self._local.observe_source(state, policy, seen, reports, segment_bytes)
+        source = self._observe_source(state, policy, seen, reports, segment_bytes)
         seen = replace(seen, source=source)
         if self.health is not None:
             major = self._local.binaries.major if self.answer is not None or self._local.monitor.refusal else 0
             seen = self.health.observe(seen, state, policy, reports, self._pid, major)
             seen = self._estimator.with_unlogged(seen, self.health.unlogged_bytes)
-        self._local.admits, self._local.configuration.failed_start = admits(state, seen), seen.failed_start
-        self._local.standby_admits = standby_admits(state, seen)
-        self._local.fetches_wal = needs_archive(seen)
+        self._local.desired.use_conditions(self._conditions(state, seen))
         seen = self._with_settings(self._rebuild.observe(state, seen, reports, now_s), state, policy)
         if control is not None:
             self._archive.see(Inputs(state, seen, reports, self._archive_mode, control.wal_segment_bytes))
@@ -308,7 +318,7 @@ class Observer:
             self._faults,
             self._archive,
             self._readiness,
-            self._local.source,
+            self._local.installation.source,
             self.health,
             self._durability,
         )
@@ -322,6 +332,39 @@ class Observer:
             ),
             alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)),
         )
+
+    def _conditions(self, state: ClusterState, seen: Observation) -> Conditions:
+        before = self._local.desired.conditions
+        if self.answer is None and seen.postmaster is not None:
+            interim = before.interim_set
+        elif self._durability.checkpointer_late:
+            interim = interim_set(state, self.me.name, seen.instance)
+        else:
+            interim = None
+        return Conditions(
+            room=before.room,
+            admits=admits(state, seen),
+            standby_admits=standby_admits(state, seen),
+            interim_set=interim,
+            fetches_wal=needs_archive(seen),
+            failed_start=seen.failed_start,
+        )
+
+    def _observe_source(
+        self,
+        state: ClusterState,
+        policy: Policy,
+        seen: Observation,
+        reports: Mapping[str, ReportSeen],
+        segment_bytes: int,
+    ) -> SourceSeen:
+        own = (
+            {name.lower(): value for name, value in self._local.desired.parameters.items()}
+            if state.standby is not None
+            else {}
+        )
+        command = {**policy.parameters_of(in_recovery=False), **own}.get("archive_command", "")
+        return self._local.installation.source.observe(state, policy, seen, reports, segment_bytes, command)
 
     def _changing_primary(self, state: ClusterState, now_s: float) -> bool:
         """Return whether an election has just advanced. Clients are then waiting, and diagnostics can wait instead."""
@@ -340,7 +383,7 @@ class Observer:
         runs: bool,
     ) -> DirectorySeen:
         """Add the part of an observation that reads more from disk than the control file."""
-        self._local.confirm_start(answered=instance is not None)
+        self._local.server.confirm_start(answered=instance is not None)
         if instance is not None:
             self._watch_replay(state, instance, now_s)
         elif not runs:
@@ -374,10 +417,8 @@ class Observer:
         idle = answer is not None and state.election is None and not may_hang(seen.storage)
         interim = interim_set(state, self.me.name, seen.instance)
         durability.observe(answer if idle else None, policy, now_s, has_interim=interim is not None)
-        if answer is not None or seen.postmaster is None:
-            self._local.interim_set = interim if durability.checkpointer_late else None
         commit_wait, held = self._local.commit_wait, state.appointment
-        commit_wait.wanted = policy.commit_wait != "off"
+        commit_wait.configure(wanted=policy.commit_wait != "off")
         if answer is not None and not may_hang(seen.storage):
             commit_wait.observe(answer, self._local.binaries, held.epoch if held and held.node == self.me.name else 0)
         standbys = streaming_addresses(state, reports) if state.primary == self.me.name else {}
@@ -405,8 +446,8 @@ class Observer:
 
     def _with_wal_end(self, seen: Observation, state: ClusterState, now_s: float) -> Observation:
         """R6: read the end of WAL from the files when a vote or a promotion needs it and SQL cannot provide it."""
-        held, instance, told = state.appointment, seen.instance, self._local.told
-        detached = self._local.started_detached and seen.postmaster is not None
+        held, instance, told = state.appointment, seen.instance, self._local.files.told
+        detached = self._local.files.started_detached and seen.postmaster is not None
         if instance is None:
             final = detached or seen.postmaster is None
         else:
@@ -557,7 +598,7 @@ class Observer:
 
     def _failed_start(self, guard: GuardStatus | None, *, answered: bool, now_s: float) -> FailedStart | None:
         refused, self._pending_actions.start_refused = self._pending_actions.start_refused, ""
-        begin = self._local.log_begin
+        begin = self._local.server.log_begin
         return self._starts.look(guard, answered=answered, now_s=now_s, refused=refused, log_begin=begin)
 
     def _settle_checkpoint(self, now_s: float) -> None:
@@ -589,20 +630,20 @@ class Observer:
         stray = found.postmaster_pid if guard is not None and guard.postmaster is None else None
         if upgrade is not None and (upgrade.runs(UpgradeStep.CONVERT) or upgrade.subscribes):
             stray = None  # R22, R31: a server on a private socket
-        if stray and self._local.job is not None and self._local.job.owns(stray):
+        if stray and self._local.jobs.current is not None and self._local.jobs.current.owns(stray):
             stray = None  # R15: the recovery before a rewind accepts no sessions
         return directory_seen(found, incarnation, stray or 0)
 
     def _replaced_kept_s(self, now_s: float) -> float | None:
         """R12: return the age by ctime, but at most the time this process has observed: the clock may have stepped."""
-        kept_s = self._local.replaced_kept_s()
+        kept_s = self._local.builder.replaced_kept_s()
         if kept_s is None:
             self._none_replaced_s = now_s
             return None
         return min(kept_s, now_s - self._none_replaced_s)
 
     def _job(self, now_s: float) -> JobSeen | None:
-        job = self._local.job
+        job = self._local.jobs.current
         if job is None:
             self._job_ended_s = None
             return None
@@ -619,7 +660,7 @@ class Observer:
             done_bytes=seen.done_bytes,
             total_bytes=seen.total_bytes,
             error=seen.error or "",
-            earlier_error=self._local.job_error,
+            earlier_error=self._local.jobs.error,
             needs_clone=seen.needs_clone,
             source_away=seen.source_away,
             note=seen.note,

@@ -3,11 +3,8 @@
 Nothing is started or written for PostgreSQL, so it need not be installed on that host.
 """
 
-from collections.abc import Mapping
 from pathlib import Path
 
-from appliance.cluster.config import Policy
-from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
 from appliance.guard.client import GuardClient, GuardStatus
 from appliance.guard.connection import GuardError, Message
@@ -46,9 +43,6 @@ class NoGuard(GuardClient):
 
 class NoPostgres(LocalPostgres):
     """No rule in appliance.ha uses PostgreSQL on a witness, so there is nothing to clean up either."""
-
-    def check_parameters(self, parameters: Mapping[str, str], state: ClusterState, policy: Policy) -> None:  # noqa: ARG002
-        return
 
     def settle(self) -> None:
         return

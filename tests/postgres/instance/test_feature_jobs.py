@@ -68,7 +68,7 @@ def test_a_reload_takes_tags_and_parameters_of_the_nodes_file_and_nothing_of_a_w
         assert not reloader.ask(tags, state, Policy())
         assert read.acquire(timeout=60)
         reloader.take()
-        work_mem = local.settings(state, Policy(), "").parameters.get("work_mem")
+        work_mem = local.desired.settings(state, Policy(), "").parameters.get("work_mem")
         return reloader.ask(tags, state, Policy()), observer.me.tags, work_mem
 
     assert reload({"rack": 1}, work_mem="9MB") == (True, {"rack": 1}, "9MB")

@@ -17,15 +17,10 @@ from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
 from appliance.ha.model.actions import Checkpoint
 from appliance.ha.model.observation import Notes, PlaceSeen, StorageSeen
-from appliance.ha.model.source import NO_SOURCE
-from appliance.ha.model.storage import Room
-from appliance.node.instance.archive_keeper import ArchiveKeeper
-from appliance.node.instance.commit_wait import CommitWaitModule
-from appliance.node.instance.configuration import Configuration
+from appliance.node.instance.manager import LocalPostgres
 from appliance.node.instance.observer import LOOK_LIMIT_S, Observer
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.runtime.clock import boottime_s
-from appliance.node.slots.watch import LogicalWatch
 from appliance.postgres.client.monitor import ORDER_LIMIT_S
 from appliance.postgres.config.settings import settings_differ
 from appliance.postgres.datadir.control import ControlState
@@ -64,35 +59,11 @@ def observed(primary, probe=None):
             },
         }
     )
-    local = SimpleNamespace(
-        config=config,
-        logical=LogicalWatch(ME.name, primary.data_dir, primary.binaries, primary.monitor),
-        log_begin=0,
-        commit_wait=CommitWaitModule(),
-        monitor=primary.monitor,
-        data_dir=primary.data_dir,
-        binaries=primary.binaries,
-        log_file=primary.root / "log",
-        job=None,
-        replaced_kept_s=lambda: None,
-        lost=lambda: None,
-        source=SimpleNamespace(alerts=()),
-        observe_source=lambda *_: NO_SOURCE,
-        told=None,
-        certificate=lambda: None,
-        look_at_loaded=lambda answer: None,
-        refuses_reload=lambda answer: False,
-        credentials=None,
-        room=Room(),
-        parameters={},
-        settings_differ=lambda state, policy, source: settings_differ(primary.data_dir, primary.settings),
-        pending=lambda state, policy, answer: {},
-        configuration=Configuration(primary.binaries, primary.data_dir, primary.root),
-        configuration_alerts=lambda policy, all_in_force: (),
-        confirm_start=lambda answered: None,
-        started_detached=False,
-        archive_keeper=lambda: ArchiveKeeper(primary.root, primary.data_dir, primary.monitor),
-    )
+    config.state_dir.mkdir(exist_ok=True)
+    local = LocalPostgres(config, primary.binaries, None, primary.monitor)
+    local.log_file = primary.root / "log"
+    local.files.settings_differ = lambda *_: settings_differ(primary.data_dir, primary.settings)
+    local.files.pending = lambda *_: {}
     pending_actions = PendingActions()
     observer = Observer(ME, local, pending_actions, probe=probe)
 

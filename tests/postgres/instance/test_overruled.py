@@ -58,7 +58,7 @@ class Node:
 
     def round(self):
         """What it took back, or None when there was nothing to do."""
-        return self.local.apply_settings(STATE, Policy(), "") if self.look().settings_changed else None
+        return self.local.files.apply_settings(STATE, Policy(), "") if self.look().settings_changed else None
 
     def rests(self):
         """Until PostgreSQL has loaded all, and a look finds nothing to do."""
@@ -114,7 +114,7 @@ def test_r8_a_line_behind_the_include_wins_until_the_next_look(node):
 
 @pytest.mark.parametrize("check_s", [60, 0], ids=["before the check for a refusal", "after it"])
 def test_r8_what_is_loaded_and_stands_in_no_file_any_more_is_loaded_anew_once(node, monkeypatch, check_s):
-    monkeypatch.setattr("appliance.node.instance.manager.RELOAD_CHECK_S", check_s)
+    monkeypatch.setattr("appliance.node.instance.settings_files.RELOAD_CHECK_S", check_s)
     node.one.sql("ALTER SYSTEM SET synchronous_standby_names = ''")
     somebody_reloads(node.one)
     node.one.sql("ALTER SYSTEM RESET synchronous_standby_names")
@@ -145,7 +145,7 @@ def test_r8_a_setting_of_a_role_that_hides_what_is_loaded_costs_one_reload_and_t
 
 
 def test_an_idle_look_reads_no_file(node, monkeypatch):
-    monkeypatch.setattr(node.local, "settings_differ", lambda *_: pytest.fail("it compared"))
+    monkeypatch.setattr(node.local.files, "settings_differ", lambda *_: pytest.fail("it compared"))
     for _ in range(3):
         assert node.round() is None
 
@@ -197,11 +197,11 @@ def test_a_logical_slot_keeps_wal_level_logical_since_postgresql_would_not_start
     node = Node(primary)
     primary.stop()
     assert logical_slots(primary.data_dir) == ("feed",)
-    assert node.local.start_standby(STATE, Policy(), "") == ("feed",)
+    assert node.local.server.start_standby(STATE, Policy(), "") == ("feed",)
     primary.until(lambda seen: seen.in_recovery)
     assert primary.value("SHOW wal_level") == "logical"
     primary.sql("SELECT pg_drop_replication_slot('feed')")
-    assert "wal_level" not in node.local.settings(STATE, Policy(), "").parameters
+    assert "wal_level" not in node.local.desired.settings(STATE, Policy(), "").parameters
 
 
 def test_the_directory_of_a_new_tablespace_is_made_where_it_can_be(primary):
@@ -213,10 +213,10 @@ def test_the_directory_of_a_new_tablespace_is_made_where_it_can_be(primary):
     place.rmdir()
     node = Node(primary)
     primary.crash()
-    node.local.start_standby(STATE, Policy(), "")
+    node.local.server.start_standby(STATE, Policy(), "")
     assert primary.process.wait(20) == 1
     assert "Create this directory for the tablespace" in last_words(node.local.log_file)
-    node.local.start_standby(STATE, Policy(), "")
+    node.local.server.start_standby(STATE, Policy(), "")
     primary.until(lambda seen: seen.in_recovery)
     assert place.is_dir()
 
@@ -230,7 +230,7 @@ def test_the_directory_of_a_tablespace_that_has_data_is_never_made_anew(primary)
     primary.crash()
     place.rename(primary.root / "elsewhere")
     with pytest.raises(PostgresError, match=f"has no data in {place}; mount its volume"):
-        node.local.start_standby(STATE, Policy(), "")
+        node.local.server.start_standby(STATE, Policy(), "")
     error = f'directory "{place}" does not exist (Create this directory for the tablespace before restarting)'
     assert make_missing(primary.data_dir, error) is None
     assert not place.exists()

@@ -118,7 +118,7 @@ def test_r6_the_node_removes_shadows_whenever_it_starts_postgresql(pair):
     )
     whole = shadow.with_name(f"00000001{shadow.name[8:]}")
     local = LocalPostgres(config, standby.binaries, guard, standby.monitor)
-    local.start_standby(ClusterState(), Policy(), "")
+    local.server.start_standby(ClusterState(), Policy(), "")
     assert there == [(False, True)]
 
 

@@ -26,8 +26,7 @@ from appliance.node.agent.executor import Executor
 from appliance.node.agent.failsafe import Failsafe
 from appliance.node.agent.loop import ControlLoop, Policies
 from appliance.node.agent.reporter import Reporter
-from appliance.node.instance import manager as local
-from appliance.node.instance import observer, probe_client
+from appliance.node.instance import desired_settings, observer, probe_client, settings_files
 from appliance.node.instance.observer import ROUND_LIMIT_S
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.watches import latent_faults
@@ -39,6 +38,7 @@ from appliance.node.runtime import defect_log
 from appliance.node.runtime.rpc import AskCredentials, AskPromise, CredentialsAnswer, ReportAnswer, SendReport
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.postgres.config.credentials import Credentials
+from appliance.postgres.config.settings import NOBODY
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot, RaftSeen, ReplicaSeen
@@ -210,7 +210,8 @@ class Local:
     """`LocalPostgres`, and the monitor's orders, on the simulated server."""
 
     job = None
-    job_source = ""
+    clone_source = ""
+    conditions = desired_settings.Conditions()
     credentials = Credentials("replicates", "rewinds")
     admits = True
     room = Room()
@@ -220,7 +221,8 @@ class Local:
         self.logical = SimpleNamespace(end_consumers_soon=lambda: None)
         self.world, self.host, self._guard, self._mortal = world, host, guard, mortal
         self.data_dir = host.directory
-        self.monitor = self
+        self.monitor = self.installation = self.passwords = self.reserves = self
+        self.desired = self.files = self.server = self.jobs = self.builder = self
         self.loaded = None
         self._reloaded_s = 0.0
 
@@ -231,10 +233,20 @@ class Local:
     def settle(self):
         self.job = self.host.job
 
-    def forget_job(self):
+    @property
+    def current(self):
+        return self.job
+
+    def note_clone_source(self, member):
+        self.clone_source = member
+
+    def use_conditions(self, conditions):
+        self.conditions = conditions
+
+    def finish(self, error):
         self.job = self.host.job = None
 
-    def kill_jobs(self):
+    def kill_all(self):
         if self.host.job is not None:
             self.host.job.kill()
             self.host.job = None
@@ -244,18 +256,20 @@ class Local:
         version = wanted.version if wanted is not None else NOT_APPOINTED
         waited_for = waits_for(state, self.host.name, in_recovery=self.host.directory.standby_signal)
         name = synchronous.own_standby_name(state, self.host.name, self.host.directory.incarnation) if source else ""
-        return Conf(local._names(waited_for, state), version, source, self.admits, self.room.refuses_writes, name)
+        return Conf(
+            desired_settings._names(waited_for, state), version, source, self.admits, self.room.refuses_writes, name
+        )
 
     def differ(self, state, source):
         conf = self.conf(state, source)
         return conf != self.loaded or conf != self.host.directory.conf or self._reload_refused()
 
     def _reload_refused(self):
-        """Whether it is time to repair the files, or to try again, as in `LocalPostgres.refuses_reload`."""
+        """Whether it is time to repair the files, or to try again, as in `SettingsFiles.refuses_reload`."""
         server = self.host.server
         if server is None or server.conf == self.loaded:
             return False
-        wait_s = local.RELOAD_CHECK_S if server.bad_line == "repairable" else local.RELOAD_AGAIN_S
+        wait_s = settings_files.RELOAD_CHECK_S if server.bad_line == "repairable" else settings_files.RELOAD_AGAIN_S
         return self.world.now_s - self._reloaded_s > wait_s
 
     def apply_settings(self, state, policy, source):
@@ -319,10 +333,10 @@ class Local:
     def settle_history(self, timeline):
         return self.host.directory.wal.settle(timeline)
 
-    def keep_credentials(self, credentials):
+    def keep(self, credentials):
         assert credentials == self.credentials
 
-    def keep_reserves(self, storage):
+    def renew(self, storage, failed_start):
         """What is written on a simulated disk has room."""
 
     def end_stray(self, pid):
@@ -517,7 +531,7 @@ class Observer:
     def _durability(self, server, instance):
         if instance is None or instance.in_recovery:
             return None
-        return Durability(waits=instance.sync_version > 0 and server.session_conf.names not in {"", local.NOBODY})
+        return Durability(waits=instance.sync_version > 0 and server.session_conf.names not in {"", NOBODY})
 
     def _directory(self, state, stray_pid):
         """R13b: compare the WAL with the logged position, as `WalWatch.checked` does."""

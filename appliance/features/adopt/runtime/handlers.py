@@ -54,8 +54,8 @@ def _prepare(_action: PrepareServer, context: ActionContext) -> bool:
         return False
     originals.copy_files()
     if primary:
-        credentials = local.credentials or Credentials.generate()
-        local.keep_credentials(credentials)
+        credentials = local.passwords.credentials or Credentials.generate()
+        local.passwords.keep(credentials)
         local.monitor.mend_roles(credentials)
         for name in adoption.standbys:
             local.monitor.create_slot(slot_name(name))
@@ -101,7 +101,7 @@ def _start_as_before(_action: StartAsBefore, context: ActionContext) -> bool:
             raise PostgresError(f"{local.data_dir / OPTIONS} is missing or damaged; start the server with pg_ctl")
         argv = command_line(options, local.data_dir)
         remove_stale_lock(local.data_dir, local.config.postgresql.socket)
-        local.log_begin = local.log_file.stat().st_size if local.log_file.exists() else 0
+        local.server.mark_log()
     place = {"data_dir": local.data_dir, "log_file": local.log_file}
     context.guard.start_postgres(argv, env=server_environment(), deadline=None, **place)
     return True
@@ -116,9 +116,9 @@ def _convert(_action: ConvertFiles, context: ActionContext) -> bool:
 def _start_with_old_upstream(_action: StartWithOldUpstream, context: ActionContext) -> bool:
     local, old = context.local, _originals(context).upstream() or Upstream()
     with _starting(context):
-        settings = local.settings(context.state, context.policy, "")
+        settings = local.desired.settings(context.state, context.policy, "")
         settings = replace(settings, primary_conninfo=old.conninfo, primary_slot_name=old.slot, admits=True)
-        local.start(settings, None, read_control(local.binaries, local.data_dir))
+        local.server.start(settings, None, read_control(local.binaries, local.data_dir))
     return True
 
 

@@ -7,4 +7,4 @@ from appliance.node.features.service import Service
 
 class AdoptionService(Service):
     def answer(self, _peer: str, question: AskSurvey) -> Survey:
-        return survey(question, self.node.config, self.node.local.binaries, self.node.local.parameters)
+        return survey(question, self.node.config, self.node.local.binaries, self.node.local.desired.parameters)

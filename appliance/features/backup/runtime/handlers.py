@@ -11,20 +11,20 @@ from appliance.postgres.jobs.specs import encode
 
 def _launch(context: ActionContext, kind: str, spec: specs.Spec) -> bool:
     site = site_of(context.local.config, context.local.binaries, context.policy)
-    context.local.launch(kind, MODULE, specs.encode(site, spec))
+    context.local.jobs.launch(kind, MODULE, specs.encode(site, spec))
     return True
 
 
 def _restore_first(action: RestoreFirst, context: ActionContext) -> bool:
     prepare_for(context.local.config, action.plan.stanza)
-    first = context.local.first_directory(context.state, context.policy)
+    first = context.local.builder.first_directory(context.state, context.policy)
     spec = specs.CreateFirst(action.plan, encode(first), context.state.backups.damage_allowed)
     return _launch(context, "initialise", spec)
 
 
 def _restore_standby(action: RestoreStandby, context: ActionContext) -> bool:
     state = context.state
-    if context.local.credentials is None and not context.fetch_passwords(state.leader or ""):
+    if context.local.passwords.credentials is None and not context.fetch_passwords(state.leader or ""):
         return False
     prepare(context.local.config)
     slot_lsn = state.last_known.lsn if state.last_known is not None else 0

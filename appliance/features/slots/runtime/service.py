@@ -112,7 +112,7 @@ class SlotService(Service):
                 self._workers.collect()
             return
         acts = self._is_current(shown) and boottime_s() - self._changed_s > _QUIET_S
-        report = self._keeper.round(shown, self.node.local.logical.fetch_errors, acts=acts)
+        report = self._keeper.round(shown, self.node.local.installation.logical.fetch_errors, acts=acts)
         self._result = (self._postmaster, report, (*self._keeper.alerts, *self._gaps(shown, self._keeper)))
 
     def _is_current(self, shown: NodeSnapshot) -> bool:

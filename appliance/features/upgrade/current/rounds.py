@@ -208,7 +208,9 @@ class Rounds:
                 self._sealed = upgrade.operation, subscriber.seal(lossless=own.verified_lsn > 0)
             self._change(state, replace(own, running=False, sealed=self._sealed[1]))
         elif state.primary and (
-            problem := subscriber.follow(state, partial(self._node.local.publisher_of, state, state.primary))
+            problem := subscriber.follow(
+                state, partial(self._node.local.connections.publisher_of, state, state.primary)
+            )
         ):
             self._change(state, replace(own, problem=problem))
 

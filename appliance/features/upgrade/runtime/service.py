@@ -41,7 +41,7 @@ _ROUND_LIMIT_S = 86400.0
 class UpgradeService(Service):
     def __init__(self, node: Node, runtime: Runtime) -> None:
         super().__init__(node, runtime)
-        self._host = Host(node.config, lambda: node.local.parameters)
+        self._host = Host(node.config, lambda: node.local.desired.parameters)
         self._work = WorkDirectory(node.config.postgresql.data_dir)
         self._current = Rounds(node, runtime, self._host.programs)
 

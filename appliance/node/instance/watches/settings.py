@@ -48,13 +48,13 @@ class SettingsWatch:
             answer.in_recovery,
             answer.conf_load_time,
             waited_for,
-            self._local.certificate(),
-            self._local.parameters,
-            self._local.room,
-            self._local.admits,
-            self._local.interim_set,
-            self._local.fetches_wal and state.appointment,
-            self._local.logical.inputs,
+            self._local.desired.certificate(),
+            self._local.desired.parameters,
+            self._local.desired.conditions.room,
+            self._local.desired.conditions.admits,
+            self._local.desired.conditions.interim_set,
+            self._local.desired.conditions.fetches_wal and state.appointment,
+            self._local.installation.logical.inputs,
             state.logical_slots,
             state.adoption,
             state.backups.stanza,
@@ -62,24 +62,26 @@ class SettingsWatch:
             state.upgrade and state.upgrade.gated,
             policy.citus
             and (trusted(state), linked_epochs(state), state.citus, state.appointment, self._local.citus.resolved),
-            state.standby and (state.standby, state.appointment, self._local.source.address),
-            self._local.configuration.last_good.parameters,
+            state.standby and (state.standby, state.appointment, self._local.installation.source.address),
+            self._local.installation.configuration.last_good.parameters,
         )
-        if answer.conf_load_time == self._conf_load_time and self._local.refuses_reload(answer):
+        if answer.conf_load_time == self._conf_load_time and self._local.files.refuses_reload(answer):
             return True
         if key != self._compared or self._differ:
             if may_hang(seen.storage):
                 return True
             if answer.conf_load_time != self._conf_load_time:  # otherwise the last reload may still be in progress
-                self._local.look_at_loaded(answer)
+                self._local.files.look_at_loaded(answer)
                 self._conf_load_time = answer.conf_load_time
             self.config_version = 0
             try:
-                self._differ = self._local.settings_differ(state, policy, there)
-                self.pending = self._local.pending(state, policy, answer)
+                self._differ = self._local.files.settings_differ(state, policy, there)
+                self.pending = self._local.files.pending(state, policy, answer)
                 if answer.config_version == str(state.config.version):
                     self.config_version = state.config.version
-                self.alerts = self._local.configuration_alerts(policy, all_in_force=not (self.pending or self._differ))
+                self.alerts = self._local.desired.configuration_alerts(
+                    policy, all_in_force=not (self.pending or self._differ)
+                )
             except (OSError, SettingsError):
                 self._differ = True  # applying the settings reports the error
             self._compared = key

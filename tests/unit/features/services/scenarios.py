@@ -73,7 +73,7 @@ class Scenario(Driver):
         super().__init__(monkeypatch, directory, published(), tls=tls, postgresql=postgresql)
         self.patch(client.Connection, "open", self.connect)
         self.patch(client, "time", SimpleNamespace(sleep=lambda _: None))
-        self.local.keep_credentials(Credentials.generate())
+        self.local.passwords.keep(Credentials.generate())
         self.set_up()
 
     @property
@@ -162,7 +162,7 @@ class Declared(Scenario):
 
     def tick(self):
         if self.standbys_fetch:
-            self.members_report(passwords_at=self.local.credentials.rotated_at)
+            self.members_report(passwords_at=self.local.passwords.credentials.rotated_at)
 
     @property
     def password(self):

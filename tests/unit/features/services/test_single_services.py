@@ -53,7 +53,7 @@ def test_a_generated_password_survives_a_failover_and_is_rotated(begin):
     new = begin(Declared)
     new.snapshot, new.verifier = old.snapshot, old.verifier
     new.elect("pg2")
-    (answer := Future()).set_result(encode(CredentialsAnswer(old.local.credentials.to_json())))
+    (answer := Future()).set_result(encode(CredentialsAnswer(old.local.passwords.credentials.to_json())))
     sync = PasswordSync(new.local, SimpleNamespace(request=lambda *_: answer), new)
     for _ in range(2):
         sync.see(new.snapshot)
@@ -62,7 +62,9 @@ def test_a_generated_password_survives_a_failover_and_is_rotated(begin):
     assert (new.password, new.verifier) == (old.password, old.verifier)
 
     own = (new.config.state_dir / "pgpass").read_text()
-    new.local.take_newer(passwords._after(new.local.credentials, ["shop"], application=False, own=False))
+    new.local.passwords.take_newer(
+        passwords._after(new.local.passwords.credentials, ["shop"], application=False, own=False)
+    )
     new.finish()
     assert not shows(new.verifier, old.password)
     assert (new.config.state_dir / "pgpass").read_text() == own

@@ -38,6 +38,6 @@ def test_version_19_has_twice_the_locks_and_an_untested_version_is_reported(
     monkeypatch.setattr("appliance.node.diagnostics.host_checks.UNTESTED", {19})
     document = {"name": "a", "cluster": "c", "members": {"a": "127.0.0.1:7400"}, "state_dir": "/nonexistent"}
     config, binaries = NodeConfig.read(document), Binaries(Path("/nonexistent"), f"{major}.0", major)
-    settings = LocalPostgres(config, binaries, None, None).settings(ClusterState(), Policy(), "")
+    settings = LocalPostgres(config, binaries, None, None).desired.settings(ClusterState(), Policy(), "")
     assert effective(settings, tmp_path)["max_locks_per_transaction"] == locks
     assert any(check.code == "host.untested_version" for check in setup_checks(config, binaries)) is untested

@@ -49,6 +49,7 @@ class Local:
     """This node's PostgreSQL, as far as it is told to do something."""
 
     def __init__(self, notes):
+        self.installation = self.server = self.files = self
         self.began = []
         self.notes, self.noted = notes, []
         """the synchronous version on disk, each time PostgreSQL may load one"""

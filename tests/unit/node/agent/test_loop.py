@@ -50,9 +50,14 @@ class Node:
         self.looks = 0
         self.data_dir = directory / "data"
         self.local = local = SimpleNamespace(
-            settle=lambda: None, keep_reserves=lambda _: None, fileno_of_job=lambda: None, data_dir=self.data_dir
+            settle=lambda: None,
+            reserves=SimpleNamespace(renew=lambda *_: None),
+            jobs=SimpleNamespace(fileno=lambda: None),
+            desired=SimpleNamespace(conditions=SimpleNamespace(failed_start=None)),
+            installation=SimpleNamespace(),
+            data_dir=self.data_dir,
         )
-        local.logical = SimpleNamespace(end_consumers_soon=lambda: None)
+        local.installation.logical = SimpleNamespace(end_consumers_soon=lambda: None)
         reporter = Reporter(self.consensus, answers.ring)
         self.loop = ControlLoop(
             SimpleNamespace(name="pg1", cluster="shop", role=NodeRole.DATA, watchdog=NO_WATCHDOG),

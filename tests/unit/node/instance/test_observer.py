@@ -16,12 +16,11 @@ from appliance.ha.model.logical_slots import NO_LOGICAL
 from appliance.ha.model.observation import Notes
 from appliance.ha.model.predicates import strange
 from appliance.ha.model.source import NO_SOURCE
-from appliance.ha.model.storage import Room
 from appliance.node.instance import observer as module
-from appliance.node.instance.archive_keeper import ArchiveKeeper
 from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.configuration import Configuration
 from appliance.node.instance.convert import directory_seen, identified, instance_seen, upstream_address
+from appliance.node.instance.desired_settings import Conditions
 from appliance.node.instance.observer import Observer
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.watches import replay
@@ -163,9 +162,7 @@ def nothing_there(directory):
         data_dir=directory / "data",
         binaries=None,
         log_file=directory / "log",
-        log_begin=0,
         commit_wait=CommitWaitModule(),
-        logical=SimpleNamespace(observe=lambda *_: NO_LOGICAL, inputs=()),
         monitor=SimpleNamespace(
             checkpointing=False,
             checkpoint_error=None,
@@ -176,29 +173,32 @@ def nothing_there(directory):
             execute=lambda *_, **__: [],
             ask_with_defaults=lambda _: [],
         ),
-        lost=lambda: None,
-        source=SimpleNamespace(alerts=()),
-        observe_source=lambda *_: NO_SOURCE,
-        credentials=None,
-        job=None,
-        told=None,
-        room=Room(),
-        parameters={},
-        replaced_kept_s=lambda: None,
-        configuration=Configuration(None, directory / "data", directory),
-        configuration_alerts=lambda *_, **__: (),
-        confirm_start=lambda **_: None,
-        started_detached=False,
-        archive_keeper=lambda: ArchiveKeeper(directory, directory / "data", None),
+        installation=SimpleNamespace(
+            logical=SimpleNamespace(observe=lambda *_: NO_LOGICAL, inputs=()),
+            source=SimpleNamespace(observe=lambda *_: NO_SOURCE, alerts=()),
+            configuration=Configuration(None, directory / "data", directory),
+        ),
+        passwords=SimpleNamespace(credentials=None),
+        desired=SimpleNamespace(
+            conditions=Conditions(),
+            use_conditions=lambda _: None,
+            parameters={},
+            certificate=lambda: None,
+            configuration_alerts=lambda *_, **__: (),
+        ),
+        files=SimpleNamespace(told=None, started_detached=False),
+        server=SimpleNamespace(log_begin=0, confirm_start=lambda **_: None),
+        jobs=SimpleNamespace(current=None),
+        builder=SimpleNamespace(lost=lambda: None, replaced_kept_s=lambda: None),
     )
 
 
 def test_r6_positions_hold_when_the_look_before_showed_that_no_more_wal_comes(tmp_path):
     """A look takes time: its positions may be older than the end of a receiver that it does not show any more."""
     local = nothing_there(tmp_path)
-    local.pending = lambda *_: {}
-    for question in ("look_at_loaded", "settings_differ", "certificate", "refuses_reload"):
-        setattr(local, question, lambda *_: None)
+    local.files.pending = lambda *_: {}
+    for question in ("look_at_loaded", "settings_differ", "refuses_reload"):
+        setattr(local.files, question, lambda *_: None)
     observer = Observer(primary().me, local, PendingActions())
     runs = replace(STATUS, postmaster=Postmaster(99, 0.0, tmp_path))
 
@@ -238,7 +238,7 @@ def test_r12_a_replaced_directory_is_no_older_than_it_was_seen_whatever_the_wall
     observer = Observer(primary().me, local, PendingActions())
 
     def kept_s(by_the_wall_clock_s):
-        local.replaced_kept_s = lambda: by_the_wall_clock_s
+        local.builder.replaced_kept_s = lambda: by_the_wall_clock_s
         return observer.look(ClusterState(), Policy(), STATUS, Notes(), None, None, {}).replaced_kept_s
 
     clock.now_s += 9000.0

@@ -22,7 +22,7 @@ CHANGES = {
 
 @pytest.mark.parametrize(("before", "after"), CHANGES.values(), ids=CHANGES)
 def test_a_change_without_a_new_configuration_version_is_noticed(before, after):
-    local = Mock(refuses_reload=lambda _: False, settings_differ=lambda state, *_: state is after)
+    local = Mock(files=Mock(refuses_reload=lambda _: False, settings_differ=lambda state, *_: state is after))
     watch, answer = SettingsWatch("pg1", local), Mock(in_recovery=False)
 
     assert not watch.differ(before, Policy(), primary(), answer)
