@@ -69,6 +69,7 @@ from appliance.cluster.commands import (
     Rebuilt,
     Recovered,
     Release,
+    ReleaseWithCause,
     RemoveMember,
     Requested,
     RevokeToken,
@@ -436,6 +437,8 @@ def _release(state: ClusterState, command: Release) -> ClusterState | str:
     opened = held.opened and end is not None and end.timeline == held.timeline
     if end is not None and progress.reverted(state, Vote(held.epoch, held.node, held.incarnation, end)):
         opened = False  # R13b: the directory was reverted, so this is not the true end of its WAL
+    if isinstance(command, ReleaseWithCause):
+        held = replace(held, stop=replace(command.stop, killed=command.stop.killed[:REASON_LIMIT]))
     return replace(
         elections.known(state, end),
         appointment=replace(held, ended=end if opened else None),

@@ -11,6 +11,7 @@ from typing import Any, ClassVar, cast
 from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.backup.values import RestorePlan
+from appliance.cluster.causes import PrimaryStop
 from appliance.cluster.citus.commands import CitusCommand
 from appliance.cluster.declared.commands import DropCommand
 from appliance.cluster.integrity.commands import IntegrityCommand
@@ -20,6 +21,7 @@ from appliance.cluster.records import (
     BY_ITSELF,
     AcceptedLoss,
     ApiToken,
+    ElectionFacts,
     JoinToken,
     OperationKind,
     Order,
@@ -125,6 +127,12 @@ class Release:
 
 
 @frozen
+class ReleaseWithCause(Release):
+    since_format: ClassVar[int] = 5
+    stop: PrimaryStop = field(default_factory=PrimaryStop)
+
+
+@frozen
 class OpenElection:
     number: int
     epoch: int
@@ -150,6 +158,14 @@ class Appoint:
     reason: str
     at: str
     wrote_at: str = ""
+
+
+@frozen
+class AppointWithFacts(Appoint):
+    """Also keep `facts` in the history. They have no part in the election's safety."""
+
+    since_format: ClassVar[int] = 5
+    facts: ElectionFacts = field(default_factory=ElectionFacts)
 
 
 @frozen
@@ -318,6 +334,13 @@ class EndStep:
     member: str
     at: str
     detail: str = ""
+
+
+@frozen
+class EndStepWithKill(EndStep):
+    since_format: ClassVar[int] = 5
+    killed: str = ""
+    """see `Step.killed`"""
 
 
 @frozen
@@ -504,6 +527,9 @@ Command = (
     | Requested
     | BeginScheduledTo
     | SetRouterToken
+    | ReleaseWithCause
+    | AppointWithFacts
+    | EndStepWithKill
 )
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable
 
 from appliance.cluster import data_loss, progress, synchronous
-from appliance.cluster.commands import Appoint, OpenElection
+from appliance.cluster.commands import Appoint, AppointWithFacts, OpenElection
 from appliance.cluster.config import Policy, policy_in_force, stored_policy
 from appliance.cluster.records import AcceptedLoss, Change, HistoryEntry, OperationKind, Phase
 from appliance.cluster.sites.roles import awaited_end
@@ -308,6 +308,7 @@ def appoint(state: ClusterState, command: Appoint) -> ClusterState | str:
         wrote_at=command.wrote_at,
         lost=data_loss.lost(state, own, command.votes, given_up),
         recovery=state.recovery.number,
+        facts=command.facts if isinstance(command, AppointWithFacts) else None,
     )
     # R7a: after an accepted loss the previous primary is not a holder; only the new primary's data counts.
     # The same applies to the first primary after a standby cluster, whose commits are synchronous at once (R24).

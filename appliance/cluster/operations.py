@@ -12,6 +12,7 @@ from appliance.cluster.commands import (
     BeginStep,
     CancelOperation,
     EndStep,
+    EndStepWithKill,
     StartOperation,
 )
 from appliance.cluster.records import (
@@ -261,7 +262,8 @@ def end_step(state: ClusterState, command: EndStep) -> ClusterState | str:
     step = operation.step
     if step is None or step.member != command.member:
         return f"operation.step: the current step is not for {command.member}"
-    steps = _in_place(operation.steps, step, replace(step, done=True))
+    killed = command.killed if isinstance(command, EndStepWithKill) else None
+    steps = _in_place(operation.steps, step, replace(step, done=True, killed=killed))
     return replaced(state, replace(_moved(operation, Phase.RUNNING, command.at, command.detail), steps=steps))
 
 

@@ -5,6 +5,7 @@ from dataclasses import field
 from enum import StrEnum
 
 from appliance.cluster.backup.values import Task
+from appliance.cluster.causes import PrimaryStop
 from appliance.cluster.values import NodeRole, Position, Scalar
 from appliance.frozen import frozen
 
@@ -124,6 +125,8 @@ class Step:
     done: bool = False
     by_switchover: bool = False
     """set for the primary in a rolling restart: it switches over and returns as a standby"""
+    killed: str | None = None
+    """why PostgreSQL was killed in this step, or empty; None until the step is done, and before format 5"""
 
     @property
     def running(self) -> bool:
@@ -215,6 +218,21 @@ class Lost:
 
 
 @frozen
+class ElectionFacts:
+    """What was known of the previous primary when its successor was elected."""
+
+    stop: PrimaryStop = field(default_factory=PrimaryStop)
+    wal_end: Position | None = None
+    """its shutdown checkpoint; None if it is not known to have written one"""
+    synchronous: bool = False
+    """the votes prove that the winner has every synchronous commit"""
+
+    def is_complete_at(self, position: Position) -> bool:
+        """Return whether WAL up to `position` has every commit, also the asynchronous ones."""
+        return self.wal_end is not None and position >= self.wal_end
+
+
+@frozen
 class HistoryEntry:
     """One change of primary, as `history` shows it."""
 
@@ -241,6 +259,8 @@ class HistoryEntry:
     """the preceding quorum recovery (R13a); commits acknowledged just before it may be unknown to the log"""
     wrote_at: str = ""
     """when the Raft leader last saw a primary accept writes, by its wall clock; empty if it never did"""
+    facts: ElectionFacts | None = None
+    """None if there was no election, and before format 5"""
 
 
 @frozen

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from appliance.cluster.causes import PrimaryStop
 from appliance.frozen import frozen
 
 Scalar = str | int | float | bool
@@ -217,6 +218,8 @@ class Appointment:
     """it has the previous primary's shutdown checkpoint, so no consumer of a logical slot is ahead of it (R21)"""
     ends_standby: bool = False
     """it ends a standby cluster, whose data may lack the appliance's roles (R24)"""
+    stop: PrimaryStop | None = None
+    """as given with the release of the lease; None before format 5"""
 
 
 @frozen

@@ -10,6 +10,7 @@ from appliance.cli.client.api import Client, Document, connect, leader_of
 from appliance.cli.handlers.standby_lines import standby_lines
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, redraw, rendered, say
+from appliance.cluster import old_texts
 from appliance.features.registry import FEATURES
 from appliance.words import lag_times, size
 
@@ -256,7 +257,7 @@ def _facts(view: Document) -> Iterator[str]:
     change = view["last_change"]
     if change is not None:
         # Release 0.1.0 wrote reasons that name neither the kind of change nor the new primary.
-        complete = change["reason"].startswith(("Planned switchover", "Failover", "Re-election", "Promotion"))
+        complete = change.get("facts") or old_texts.names_change(change["reason"])
         prefix = "" if complete else f"{change['change']} to {change['primary']}: "
         yield f"Last change {change['at']} {prefix}{change['reason']}"
     operation = view["operation"]

@@ -1,6 +1,7 @@
 """The rules that stop a primary (R4, R5, R11). Those that fence it come early in RULES."""
 
-from appliance.cluster.commands import Release
+from appliance.cluster.causes import PrimaryStop, StopCause
+from appliance.cluster.commands import Release, ReleaseWithCause
 from appliance.cluster.config import Policy
 from appliance.cluster.records import Phase
 from appliance.cluster.state import ClusterState
@@ -19,7 +20,6 @@ from appliance.ha.model.actions import (
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import (
-    CRASHED,
     appointed,
     behind,
     crash_loop,
@@ -125,8 +125,10 @@ def crashed(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     if crash_loop(seen) and (postmaster is None or seen.answer_age_s <= KILLED_WAIT_S) and not restart_failed:
         return None  # the cause follows the primary role, so another failover would only add a timeline
     cause = seen.failed_start.error if seen.failed_start is not None and seen.failed_start.crashed else ""
-    reason = f"{CRASHED} {held.node}{cause and f' ({cause})'}"
-    return let_go(held, reason) if postmaster is None else Decision(f"{reason}: {HANGS}", (NoteFenced(held.epoch),))
+    reason = f"PostgreSQL ended on {held.node}{cause and f' ({cause})'}"
+    if postmaster is None:
+        return _let_go_after(state, held, PrimaryStop(StopCause.CRASH), reason)
+    return Decision(f"{reason}: {HANGS}", (NoteFenced(held.epoch),))
 
 
 def without_watchdog(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -166,10 +168,14 @@ def hand_over(state: ClusterState, seen: Observation, policy: Policy) -> Decisio
     return stop(state, seen, policy, f"{name} to {operation.target or 'the best standby'}")
 
 
-def release_after_stop(state: ClusterState, seen: Observation, held: Appointment, name: str) -> Decision:
+def release_after_stop(
+    state: ClusterState, seen: Observation, held: Appointment, name: str, cause: StopCause = StopCause.OTHER
+) -> Decision:
     end, killed = clean_end(state, seen), seen.killed and f"; PostgreSQL was killed because {seen.killed}"
     how = "cleanly" if end else "without a shutdown checkpoint"
-    return let_go(held, f"{name}: {held.node} stopped {how}{killed}", end)
+    return _let_go_after(
+        state, held, PrimaryStop(cause, seen.killed), f"{name}: {held.node} stopped {how}{killed}", end
+    )
 
 
 def give_up(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -200,6 +206,16 @@ def may_go_on(state: ClusterState, seen: Observation, policy: Policy) -> bool:
         return False
     lossless = state.synchronous and seen.activity.work is not Work.SHUTDOWN
     return not (seen.successors and (lossless or policy.start_timeout_set))
+
+
+def _let_go_after(
+    state: ClusterState, held: Appointment, how: PrimaryStop, reason: str, end: Position | None = None
+) -> Decision:
+    """Act as `let_go`, and record how the primary stopped. Before format 5, `old_texts` reads that from the reason."""
+    if state.format < ReleaseWithCause.since_format:
+        return let_go(held, reason, end)
+    release = ReleaseWithCause(held.epoch, held.node, reason, end, stop=how)
+    return Decision(reason, (NoteFenced(held.epoch), Propose(release)))
 
 
 def let_go(held: Appointment, reason: str, end: Position | None = None) -> Decision:

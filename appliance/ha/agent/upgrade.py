@@ -1,5 +1,6 @@
 """A member's part in a major upgrade (R22). The steps are performed in appliance/features/upgrade."""
 
+from appliance.cluster.causes import StopCause
 from appliance.cluster.citus.groups import own_group
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
@@ -13,7 +14,7 @@ from appliance.ha.agent.stop import checkpoint_first, stop
 from appliance.ha.model.actions import Decision, FeatureAction, MendRoles
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import appointed, may_resume, me
-from appliance.ha.model.upgrade import STOP_REASON, UpgradeSeen, UpgradeStep
+from appliance.ha.model.upgrade import UpgradeSeen, UpgradeStep
 from appliance.ha.model.upgrade import UpgradeStep as Step
 
 _DOING = {
@@ -59,7 +60,7 @@ def _is_leftover(state: ClusterState, own: UpgradeSeen) -> bool:
 def _stop_primary(state: ClusterState, seen: Observation, policy: Policy, held: Appointment) -> Decision:
     if seen.postmaster is not None:
         return stop(state, seen, policy, "upgrade")
-    return release_after_stop(state, seen, held, STOP_REASON)
+    return release_after_stop(state, seen, held, "upgrade", StopCause.UPGRADE)
 
 
 def _before_switch(

@@ -1,22 +1,35 @@
 """Describe the result of a primary election: one line for `appliance history`, and the votes for the log."""
 
 from collections.abc import Mapping
+from enum import Enum, auto
 
 from appliance.cluster import data_loss, elections, synchronous
-from appliance.cluster.records import OperationKind
+from appliance.cluster.old_texts import names_change as names_change  # noqa: PLC0414
+from appliance.cluster.records import ElectionFacts, OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, Position, Vote
 
 _SWITCHOVER, _FAILOVER, _REELECTION = "Planned switchover from", "Failover from", "Re-election of"
 _PROMOTION = "Promotion of the standby cluster to"
-NO_DATA_LOST, NO_COMMIT_LOST = "no data lost", "no acknowledged commit lost"
-_HEADLINES = (_SWITCHOVER, _FAILOVER, _REELECTION, _PROMOTION)
 
 
-def summary(state: ClusterState, winner: Vote, votes: tuple[Vote, ...], commit_wait_epoch: int) -> str:
+class Loss(Enum):
+    """What an election may lose."""
+
+    NONE = auto()
+    UNACKNOWLEDGED = auto()
+    ASYNCHRONOUS = auto()
+    ACCEPTED = auto()
+    AFTER_RECOVERY = auto()
+    AFTER_RESTORE = auto()
+
+
+def summary(
+    state: ClusterState, winner: Vote, votes: tuple[Vote, ...], facts: ElectionFacts, commit_wait_epoch: int
+) -> str:
     """Say how the primary changes in the open election, why, and what may be lost.
 
-    The election's reason is included verbatim, because nodes count crashes by searching the history for `CRASHED`.
+    The election's reason is included verbatim, because `old_texts` and older releases find a crash in it.
     It is left out only for a switchover that went as requested, where the primary shut down cleanly.
     """
     held, election, operation = state.appointment, state.election, state.running_operation()
@@ -25,8 +38,9 @@ def summary(state: ClusterState, winner: Vote, votes: tuple[Vote, ...], commit_w
     if state.last_primary is None:
         why = f" (site {state.site.term.cause})" if state.site is not None else ""
         return f"{_PROMOTION} {winner.node}{why}, with the source's WAL up to {data_loss.shown(winner.position)}"
-    loss = _loss(state, held, winner, votes)
-    if loss == NO_COMMIT_LOST and commit_wait_epoch != held.epoch:  # R5b
+    possible = possible_loss(state, held, winner, votes)
+    loss = _loss_in_words(possible, state, winner, votes, facts)
+    if possible is Loss.UNACKNOWLEDGED and commit_wait_epoch != held.epoch:  # R5b
         loss += ", unless a cancel or a termination ended its wait for a standby"
     if winner.node == held.node:
         return f"{_REELECTION} {held.node}: {election.reason}; {loss}"
@@ -38,26 +52,31 @@ def summary(state: ClusterState, winner: Vote, votes: tuple[Vote, ...], commit_w
     return f"{headline} ({operation.reason}); {loss}" if operation.reason else f"{headline}; {loss}"
 
 
-def names_change(reason: str) -> bool:
-    """Return whether a history entry's reason names the change. Those of a bootstrap or of release 0.1.0 do not."""
-    return reason.startswith(_HEADLINES)
-
-
-def _loss(state: ClusterState, held: Appointment, winner: Vote, votes: tuple[Vote, ...]) -> str:
-    """Say what may be lost. Claim that nothing is lost only where R7 guarantees it."""
-    at_risk = f"commits after {data_loss.shown(winner.position)} may be lost"
+def possible_loss(state: ClusterState, held: Appointment, winner: Vote, votes: tuple[Vote, ...]) -> Loss:
+    """Claim that nothing is lost only where R7 guarantees it."""
     if elections.winner_refused(state, winner, votes) is not None:
-        return f"data loss accepted: {at_risk}{_known_gap(state, winner, votes)}"
+        return Loss.ACCEPTED
     if state.recovery.number > (state.history[-1].recovery if state.history else 0):
         # R13a: the lost majority may have acknowledged commits that this log knows nothing about.
-        return f"first election after a quorum recovery: {at_risk}{_known_gap(state, winner, votes)}"
+        return Loss.AFTER_RECOVERY
     if held.timeline == state.backups.restored_timeline:
-        return "it continues with the restored data"
+        return Loss.AFTER_RESTORE
     if held.ended is not None and winner.position >= held.ended:
-        return NO_DATA_LOST
-    if state.synchronous:
-        return NO_COMMIT_LOST
-    return f"replication was asynchronous: {at_risk}{_known_gap(state, winner, votes)}"
+        return Loss.NONE
+    return Loss.UNACKNOWLEDGED if state.synchronous else Loss.ASYNCHRONOUS
+
+
+def _loss_in_words(loss: Loss, state: ClusterState, winner: Vote, votes: tuple[Vote, ...], facts: ElectionFacts) -> str:
+    at_risk = f"commits after {data_loss.shown(winner.position)} may be lost{_known_gap(state, winner, votes)}"
+    cut_short = facts.stop.killed and not facts.is_complete_at(winner.position)
+    return {
+        Loss.NONE: "no data lost",
+        Loss.UNACKNOWLEDGED: "no synchronous commit lost" if cut_short else "no acknowledged commit lost",
+        Loss.ASYNCHRONOUS: f"replication was asynchronous: {at_risk}",
+        Loss.ACCEPTED: f"data loss accepted: {at_risk}",
+        Loss.AFTER_RECOVERY: f"first election after a quorum recovery: {at_risk}",
+        Loss.AFTER_RESTORE: "it continues with the restored data",
+    }[loss]
 
 
 def _known_gap(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:

@@ -1,7 +1,8 @@
 """Primary elections: when one opens, which votes it waits for, and when it has a winner (R3, R6, R7, R9, R10)."""
 
 from appliance.cluster import data_loss, elections, synchronous
-from appliance.cluster.commands import Appoint, Depose, OpenElection
+from appliance.cluster.causes import StopCause
+from appliance.cluster.commands import Appoint, AppointWithFacts, Depose, OpenElection
 from appliance.cluster.records import Phase
 from appliance.cluster.sites.roles import yields
 from appliance.cluster.state import ClusterState
@@ -20,11 +21,10 @@ from appliance.ha.election.ranking import (
     why_no_winner,
 )
 from appliance.ha.election.sync_selection import wanted_next
-from appliance.ha.leader.unclean_stop import with_kill
+from appliance.ha.leader.unclean_stop import election_facts, primary_stop, with_kill
 from appliance.ha.model.predicates import free_timeline
 from appliance.ha.model.reports import FRESH_S
 from appliance.ha.model.situation import Plan, Situation, in_vain, reported_position, silence_s
-from appliance.ha.model.upgrade import STOP_REASON
 
 VOTES_WAIT_S = 1.0
 """How long to wait for the vote of a member that is known to be up, before the best available vote wins."""
@@ -154,15 +154,18 @@ def appoint(now: Situation) -> Plan | None:
     if missing and not needless and now.leader.election_s <= _votes_wait_s(state, missing):
         return Plan(f"election {election.number}: waiting for the votes of {', '.join(sorted(missing))}")
     notes = f"{for_want_of_room(now, choice)}{for_its_clock(now, choice)}{in_vain(now.leader)}"
-    summary = outcome.summary(state, choice, votes, now.commit_wait_epoch)
+    facts = election_facts(now, choice, votes)
+    summary = outcome.summary(state, choice, votes, facts, now.commit_wait_epoch)
     previous = state.appointment.node if state.appointment is not None else ""
     # After an accepted loss, a member that is ahead of the winner must be rebuilt before it can be synchronous.
     followers = {v.node for v in votes if v.position <= choice.position}
     if needless and not _accepts_loss(state):
         followers |= missing - {previous}  # their votes are not awaited, but the first commits must wait for them
     wanted = wanted_next(state, now.policy, choice.node, (name for name in followers if not ends(now, name)))
-    timeline, reason = free_timeline(state, now.reports), with_kill(now, choice, f"{summary}{notes}")
-    command = Appoint(election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
+    timeline = free_timeline(state, now.reports)
+    reason = with_kill(f"{summary}{notes}", previous, facts, choice)
+    result = (election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
+    command = AppointWithFacts(*result, facts) if state.format >= AppointWithFacts.since_format else Appoint(*result)
     return Plan(f"{summary}; election {election.number}: {outcome.tally(state, choice, votes)}{notes}", (command,))
 
 
@@ -177,7 +180,7 @@ def _votes_wait_s(state: ClusterState, missing: set[str]) -> float:
     held = state.last_primary
     if held is None:
         return TARGET_WAIT_S  # no rule proves that the votes so far include the standby cluster's latest WAL
-    if held.node in missing and state.election is not None and state.election.reason.startswith(f"{STOP_REASON}: "):
+    if held.node in missing and primary_stop(state).cause is StopCause.UPGRADE:
         return TARGET_WAIT_S  # pg_upgrade has added WAL there, which a standby cluster may receive from it
     crashed_only = missing <= {held.node}
     return 0.0 if state.synchronous and crashed_only else VOTES_WAIT_S

@@ -6,7 +6,15 @@ repeated, whichever process is killed in between.
 
 from collections.abc import Callable, Iterable
 
-from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginStep, Command, EndStep, StartOperation
+from appliance.cluster.commands import (
+    AdvanceOperation,
+    BeginScheduled,
+    BeginStep,
+    Command,
+    EndStep,
+    EndStepWithKill,
+    StartOperation,
+)
 from appliance.cluster.records import NOTHING, Operation, OperationKind, Phase, Step
 from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
@@ -248,9 +256,11 @@ def _watch(rollout: Rollout, now: Situation, operation: Operation, step: Step) -
     if seen is not None and rollout.current(seen.report) not in {"", step.replaces} and _back(now, seen.report):
         waited_s = now.leader.waits_s.get(operation.id, 0.0)
         stopped = operation.kind is OperationKind.RESTART and step.replaces != NOTHING
-        warning = kill_warning(step.member, seen.report.killed) if stopped else ""
-        detail = f"{step.member} is back after {waited_s:.1f} s{warning}"
+        killed = seen.report.killed if stopped else ""
+        detail = f"{step.member} is back after {waited_s:.1f} s{kill_warning(step.member, killed)}"
         command = EndStep(operation.id, step.member, now.wall_time, detail)
+        if now.state.format >= EndStepWithKill.since_format:
+            command = EndStepWithKill(operation.id, step.member, now.wall_time, detail, killed)
         return Plan(f"{operation.kind} {operation.id}: {step.member} is back", (command,))
     if seen is not None and (failure := rollout.failure(now, seen.report)):
         return _end(now, operation, Phase.FAILED, failure)

@@ -1,50 +1,87 @@
 """Name a killed PostgreSQL, and the commits that this may have cost, in the history and in an operation's result."""
 
-from appliance.cluster.records import Operation, OperationKind, Phase
+from appliance.cluster import old_texts
+from appliance.cluster.causes import PrimaryStop
+from appliance.cluster.records import ElectionFacts, HistoryEntry, Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import LeaseStatus, Vote
-from appliance.ha.election.outcome import NO_COMMIT_LOST, NO_DATA_LOST
+from appliance.cluster.values import LeaseStatus, Position, Vote
+from appliance.frozen import replace
+from appliance.ha.election.outcome import Loss, possible_loss
 from appliance.ha.model.situation import Situation
 
-_WARNING = "; warning: "
-_KILLED = " was killed because "
-_LOST = "asynchronous commits may be lost"
+_SO_LOST = ", so asynchronous commits may be lost"
 
 
-def kill_warning(member: str, cause: str) -> str:
-    return f"{_WARNING}PostgreSQL on {member}{_KILLED}{cause}" if cause else ""
+def kill_warning(member: str, killed: str) -> str:
+    return f"; warning: PostgreSQL on {member} was killed because {killed}" if killed else ""
 
 
-def with_kill(now: Situation, winner: Vote, reason: str) -> str:
-    """Add a kill of the old primary to an election's reason."""
-    state, held, operation = now.state, now.state.last_primary, now.state.running_operation()
+def primary_stop(state: ClusterState) -> PrimaryStop:
+    """Return how the last primary stopped, as far as the release of its lease says."""
+    recorded = state.appointment.stop if state.appointment is not None else None
+    return recorded or old_texts.primary_stop(state.lease_over)
+
+
+def election_facts(now: Situation, winner: Vote, votes: tuple[Vote, ...]) -> ElectionFacts:
+    state = now.state
+    held = state.last_primary
     if held is None:
-        return reason
-    cause, end, seen = state.lease_over.partition(_KILLED)[2], held.ended, now.reports.get(held.node)
+        return ElectionFacts()
+    stop = primary_stop(state)
+    wal_end = held.ended
+    operation = state.running_operation()
     marks = operation.marks if operation is not None and operation.epoch == held.epoch else ()
+    seen = now.reports.get(held.node)
     if seen and state.lease is not LeaseStatus.RELEASED and any(mark.phase is Phase.STOPPING for mark in marks):
-        cause, end = seen.report.killed, seen.report.killed_after  # a process has outlived the kill
-    if not cause or (end is not None and end <= winner.position):
-        return reason + kill_warning(held.node, cause)
-    reason = reason.replace(f"; PostgreSQL{_KILLED}{cause}", "").replace(NO_COMMIT_LOST, "no synchronous commit lost")
-    return f"{reason}{kill_warning(held.node, cause)}, so {_LOST}"
+        # A process has outlived the kill, so the node could not release its lease.
+        stop = replace(stop, killed=seen.report.killed)
+        wal_end = seen.report.killed_after
+    synchronous = state.synchronous and possible_loss(state, held, winner, votes) in {Loss.NONE, Loss.UNACKNOWLEDGED}
+    return ElectionFacts(stop, wal_end, synchronous)
+
+
+def with_kill(reason: str, member: str, facts: ElectionFacts, winner: Vote) -> str:
+    """Add a kill of the old primary to an election's reason."""
+    killed = facts.stop.killed
+    if not killed or facts.is_complete_at(winner.position):
+        return reason + kill_warning(member, killed)
+    without_repetition = reason.replace(f"; PostgreSQL was killed because {killed}", "")
+    return without_repetition + kill_warning(member, killed) + _SO_LOST
 
 
 def result_of_move(state: ClusterState, operation: Operation, summary: str) -> tuple[Phase, str]:
     """Fail a switchover that may have lost commits. A crash in synchronous mode is an ordinary failover."""
-    reason = next((entry.reason for entry in state.history if entry.epoch > operation.epoch), NO_DATA_LOST)
-    warning, planned = _warnings(reason), operation.kind is OperationKind.SWITCHOVER
-    lossy = _LOST in warning
-    complete = NO_DATA_LOST in reason or (state.appointment is not None and state.appointment.has_all_wal)
-    if planned and not (warning or complete):
-        warning = f"{_WARNING}the last WAL of {operation.source} is not confirmed, so {_LOST}"
-        lossy = NO_COMMIT_LOST not in reason
-    return Phase.FAILED if planned and lossy else Phase.DONE, summary + warning
+    entries = [entry for entry in state.history if entry.epoch > operation.epoch]
+    if not entries:
+        return Phase.DONE, summary
+    first = entries[0]
+    facts = first.facts or old_texts.election_facts(first, operation.reason)
+    warning = kill_warning(first.previous, facts.stop.killed)
+    planned = operation.kind is OperationKind.SWITCHOVER
+    if _has_last_wal(state, entries, facts.wal_end):
+        return Phase.DONE, summary + warning
+    if facts.stop.killed:
+        return Phase.FAILED if planned else Phase.DONE, summary + warning + _SO_LOST
+    if not planned:
+        return Phase.DONE, summary
+    warning = f"; warning: the last WAL of {operation.source} is not confirmed{_SO_LOST}"
+    return Phase.DONE if facts.synchronous else Phase.FAILED, summary + warning
+
+
+def _has_last_wal(state: ClusterState, entries: list[HistoryEntry], wal_end: Position | None) -> bool:
+    """Return whether the primary has the WAL up to `wal_end`, after the elections in `entries`."""
+    if wal_end is None:
+        # Before format 5, the entry after a restore or a quorum recovery does not say so.
+        return len(entries) == 1 and state.appointment is not None and state.appointment.has_all_wal
+    # A winner can be lost too. The last one that left the old primary's timeline decides how much of it is kept.
+    starts = [entry.start for entry in entries if entry.start and entry.start.timeline <= wal_end.timeline]
+    return bool(starts) and starts[-1] >= wal_end
 
 
 def step_warnings(operation: Operation) -> str:
-    return "".join(_warnings(mark.detail) for mark in operation.marks)
-
-
-def _warnings(text: str) -> str:
-    return "".join(text.partition(_WARNING)[1:])
+    warnings = []
+    for step in operation.steps:
+        if step.done:
+            killed = old_texts.step_kill(operation, step.member) if step.killed is None else step.killed
+            warnings.append(kill_warning(step.member, killed))
+    return "".join(dict.fromkeys(warnings))

@@ -15,8 +15,6 @@ from appliance.ha.model.observation import Observation
 from appliance.ha.model.reports import Report, ReportSeen
 from appliance.ha.model.timeline_position import Standing, standing
 
-CRASHED = "PostgreSQL ended on"
-"""Starts the reason of a lease that was released after a crash; the history entry of the failover repeats it."""
 CRASH_LOOP = 3
 _CHECKPOINT_PAUSE_S = 1.0
 _ROLE_CHANGE_S = 0.8

@@ -7,9 +7,6 @@ from enum import StrEnum
 from appliance.cluster.upgrade.values import Built, Stopped
 from appliance.frozen import frozen
 
-STOP_REASON = "upgrade"
-"""Begins the reason of a lease that was released for an upgrade, and of the election after its failure."""
-
 
 class UpgradeStep(StrEnum):
     PREPARE = "prepare"

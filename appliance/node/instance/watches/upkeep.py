@@ -1,7 +1,10 @@
 """Remember what only shows over time: repeated crashes of the primary, and slots that stay idle with an xmin."""
 
+from appliance.cluster import old_texts
+from appliance.cluster.causes import StopCause
+from appliance.cluster.records import HistoryEntry
 from appliance.cluster.state import ClusterState
-from appliance.ha.model.predicates import CRASH_LOOP, CRASHED
+from appliance.ha.model.predicates import CRASH_LOOP
 from appliance.postgres.client.status_query import ServerStatus as Answer
 
 CRASH_WINDOW_S = 60.0
@@ -23,12 +26,17 @@ class CrashWatch:
         """Return the number of crashes within the window. `primary_runs`: this node's PostgreSQL, as the primary."""
         self._crashes_s = [at_s for at_s in self._crashes_s if now_s - at_s < CRASH_WINDOW_S]
         last = state.history[-1] if state.history else None
-        if last is not None and self._epoch is not None and last.epoch != self._epoch and CRASHED in last.reason:
+        if last is not None and self._epoch is not None and last.epoch != self._epoch and _follows_crash(last):
             self._crashes_s.append(now_s)
         elif self._ran and not primary_runs and len(self._crashes_s) >= CRASH_LOOP:
             self._crashes_s.append(now_s)  # a restart in place leaves no history entry
         self._epoch, self._ran = last.epoch if last is not None else None, primary_runs and not stopping
         return len(self._crashes_s)
+
+
+def _follows_crash(entry: HistoryEntry) -> bool:
+    facts = entry.facts or old_texts.election_facts(entry)
+    return facts.stop.cause is StopCause.CRASH
 
 
 class XminWatch:

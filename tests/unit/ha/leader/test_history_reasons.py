@@ -15,11 +15,11 @@ from appliance.ha.explain import explain
 from appliance.ha.leader.failover import appoint, drop_target, open_election
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check, refusal
-from appliance.ha.model.predicates import CRASHED
 from appliance.ha.model.replicas import Replicas
 from tests.unit.cluster.building import AT, LSN, contested, member, state, sync, synchronous, vote, with_members
 from tests.unit.ha.building import ALL, heard, operation, report, situation
 
+CRASHED = "PostgreSQL ended on"
 END = Position(2, LSN)
 STOPPED = Release(4, "pg1", "switchover op1: pg1 stopped cleanly", END)
 CRASH = Release(4, "pg1", f"{CRASHED} pg1")

@@ -5,13 +5,12 @@ from types import SimpleNamespace
 import pytest
 
 from appliance.cluster.records import Change, HistoryEntry
-from appliance.ha.model.predicates import CRASHED
 from appliance.node.instance.watches.upkeep import CRASH_WINDOW_S, PRIMARY_IDLE_S, STANDBY_IDLE_S, CrashWatch, XminWatch
 from appliance.postgres.client.status_query import Slot
 from tests.unit.cluster.building import AT, state
 
 
-def count(watch, epoch, now_s, reason=f"{CRASHED} pg1", *, runs=False, stopping=False):
+def count(watch, epoch, now_s, reason="PostgreSQL ended on pg1", *, runs=False, stopping=False):
     present = state(history=(HistoryEntry(AT, Change.FAILOVER, epoch, epoch, 0, "pg1", "pg2", reason),))
     return watch.count(present, now_s, primary_runs=runs, stopping=stopping)
 
