@@ -70,6 +70,13 @@ class Network:
         for other in self._addresses.keys() - {host}:
             self._tables(other, "-A", "INPUT", "-s", self._addresses[host], *large)
 
+    def lose_packets(self, host: str, share: float) -> None:
+        """Drop this share of the packets between the host and the other nodes, in each direction."""
+        some = ("-m", "statistic", "--mode", "random", "--probability", str(share), "-j", "DROP")
+        for other in self._addresses.keys() - {host, CLIENT}:
+            self._tables(host, "-A", "INPUT", "-s", self._addresses[other], *some)
+            self._tables(other, "-A", "INPUT", "-s", self._addresses[host], *some)
+
     @contextmanager
     def apart(self, sites: Mapping[str, str], round_trip_s: float) -> Iterator[None]:
         """Delay the packets between hosts of different sites. `sites` maps a host to its site."""

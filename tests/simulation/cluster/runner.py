@@ -3,10 +3,11 @@
 from tests.simulation.cluster import profiles
 from tests.simulation.cluster.world import World, lines
 from tests.simulation.features import world as features
+from tests.simulation.outages import runs as outages
 from tests.simulation.raft.runner import Failure, Tally, profile_of
 from tests.simulation.slow import world as slow
 
-PROFILES = (*profiles.PROFILES, features.PROFILE.name, *slow.PROFILES)
+PROFILES = (*profiles.PROFILES, features.PROFILE.name, *slow.PROFILES, *outages.PROFILES)
 
 
 def _world(seed, profile, **options):
@@ -14,6 +15,8 @@ def _world(seed, profile, **options):
         return features.World(seed, **options)
     if profile in slow.PROFILES:
         return slow.World(seed, profile, **options)
+    if profile in outages.PROFILES:
+        return outages.Run(seed, profile, **options)
     return World(seed, profile_of(seed, profile, profiles.PROFILES), **options)
 
 

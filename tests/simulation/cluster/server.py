@@ -386,7 +386,7 @@ class Server:
         count = self.sendable
         if link.open_at_source and not link.sending and count > link.sent:
             batch, link.sent, link.sending = self.wal.records[link.sent : count], count, True
-            link.last_s = max(link.last_s, self.world.now_s + self.host.latency_s())
+            link.last_s = max(link.last_s, self.world.now_s + self.host.latency_s(link.target.host))
             self.world.schedule.at(link.last_s, self._arrive, link, batch)
         elif count == link.sent:
             link.streaming = True
@@ -413,7 +413,7 @@ class Server:
     def _reply(self, link):
         if link.open_at_target and not link.replying and self.wal.flushed > link.flushed:
             link.replying = True
-            self._later(self.host.latency_s(), self._told, link, self.wal.flushed)
+            self._later(self.host.latency_s(link.source.host), self._told, link, self.wal.flushed)
 
     def _told(self, link, flushed):
         if self.world.network.is_cut(self.host.name, link.source.host.name):

@@ -98,7 +98,7 @@ class Host:
         slow = self.disk_slow_until_s > self.world.now_s
         return self.random.uniform(0.05, 0.6) if slow else self.random.uniform(0.0005, 0.004)
 
-    def latency_s(self):
+    def latency_s(self, _peer):
         return self.random.choice((0.0005, 0.001, 0.005, 0.05))
 
 

@@ -57,7 +57,7 @@ class Site(core.World):
             setattr(self, shared, getattr(world, shared))
         self.name, self.slots, self._number, self._newest = f"site{first}", frozenset(), 0, (0, ClusterState())
         self.bundles, self.targets, self._off = {}, {}, False
-        addresses = {f"n{number}": member_of(f"n{number}").raft for number in range(first, first + 3)}
+        addresses = {f"n{number}": member_of(f"n{number}").raft for number in range(first, first + world.members)}
         self.hosts, self.faults = Members(world.hosts), Faults(self, self.fork_random())
         for name in addresses:
             self.hosts[name] = world.hosts[name] = Host(self, name, addresses, self.fork_random(), format=world.format)
@@ -99,6 +99,8 @@ class Site(core.World):
 
 class World:
     now_s, count, tell = core.World.now_s, core.World.count, core.World.tell
+    members = 3
+    """of each site"""
 
     def __init__(self, seed, *, full_story=False):
         self.seed, self.format, self.random = seed, 2 if seed % 5 == 4 else FORMAT, Random(f"features {seed}")
@@ -165,7 +167,9 @@ class World:
     def add_site(self):
         self.sites.append(site := Site(self, len(self.hosts) + 1))
         site.switch_on()
-        self.until(lambda: (len(site.state.members), site.state.format) == (3, self.format), "no cluster forms")
+        self.until(
+            lambda: (len(site.state.members), site.state.format) == (self.members, self.format), "no cluster forms"
+        )
         return site
 
     def wait(self, seconds):

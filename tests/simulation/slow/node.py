@@ -14,7 +14,7 @@ from tests.simulation.cluster import node as core
 from tests.simulation.features import node as features
 from tests.simulation.features.remote import done
 from tests.simulation.features.requests import Waiting
-from tests.simulation.slow.server import BYTES_PER_S, PROCESSES, TICK_S, Server
+from tests.simulation.slow.server import BYTES_PER_S, TICK_S, Server
 
 
 @contextmanager
@@ -22,9 +22,7 @@ def lent(world):
     """Replace /proc, in which a process's name serves as its pid, and the shutdown's clock."""
 
     def children(_):
-        server = world.clock.host.server
-        replays = server.standby and not server.stopping
-        return [name for name in PROCESSES if name != "startup" or replays or name in server.tasks]
+        return world.clock.host.server.processes()
 
     def process_io(name):
         return world.clock.host.server.process_io(name)

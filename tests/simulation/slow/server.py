@@ -49,6 +49,10 @@ class Server(core.Server):
         size = self.host.size
         return min(size.checkpoint_s, (self.world.now_s - self.clean_s) * size.dirtying)
 
+    def processes(self):
+        replays = self.standby and not self.stopping
+        return [name for name in PROCESSES if name != "startup" or replays or name in self.tasks]
+
     def process_io(self, process):
         task = self.tasks.get(process)
         works = task is not None and process not in self.hung

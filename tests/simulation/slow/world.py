@@ -31,6 +31,9 @@ class Host(features.Host):
 
 
 class World(features.World):
+    make_host = Host
+    make_node = Node
+
     def __init__(self, seed, profile="busy", *, full_story=False):
         super().__init__(seed, full_story=full_story)
         self.profile, self.checks = profile, Checks(self)
@@ -38,13 +41,16 @@ class World(features.World):
     @contextmanager
     def formed(self):
         with (
-            lent(self),
-            patch.object(features, "Host", Host),
-            patch.object(features.Site, "make_node", Node),
+            self._lent(),
+            patch.object(features, "Host", self.make_host),
+            patch.object(features.Site, "make_node", self.make_node),
             patch.object(clients, "RATE", WRITES_PER_S),
             super().formed(),
         ):
             yield self
+
+    def _lent(self):
+        return lent(self)
 
     def grow(self, size):
         """Give every member this size, with all buffers dirty."""

@@ -1,0 +1,50 @@
+"""Disks that queue or are nearly full, and a probe that writes to them. The real client judges what it reports."""
+
+from dataclasses import dataclass
+
+from appliance.node.instance.watches import disk as watch
+from appliance.node.probe import EVERY_S
+from tests.simulation.cluster import probe as core
+
+MIB = 1 << 20
+BUSY_BYTES_PER_S = MIB
+
+
+@dataclass(eq=False)
+class Disk:
+    sync_s: float = 0.0
+    """how long a sync waits behind other writes, which the device completes at BUSY_BYTES_PER_S"""
+    free_bytes: int = core.TOTAL_BYTES // 2
+    total_bytes: int = core.TOTAL_BYTES
+
+
+class QueuedWrite(watch.QueuedWrite):
+    def observe(self, device, now_s):
+        """Read the counters of a simulated device, whose `Disk` serves as its number."""
+        if device and device.sync_s:
+            self.add(int(now_s * BUSY_BYTES_PER_S), int(device.sync_s * BUSY_BYTES_PER_S), now_s)
+
+
+class Probe(core.Probe):
+    def __init__(self, world, host):
+        super().__init__(world, host)
+        self._try("wal")
+
+    def look(self, patience_s):
+        self.flushed_lsn = self._host.directory.wal.flushed
+        return super().look(patience_s)
+
+    def _try(self, place):
+        if place == "door":
+            super()._try(place)
+        elif self._alive:
+            disk = self._host.data_disk if place == "data" else self._host.wal_disk
+            self._say(place, thread=1, device=disk)
+            self._world.schedule.after(disk.sync_s, self._synced, place, disk)
+
+    def _synced(self, place, disk):
+        if self._host.disk_stands_until_s > self._world.now_s:
+            self._world.at_latest(self._host.disk_stands_until_s, self._synced, place, disk)
+            return
+        self._say(place, ended=True, free=disk.free_bytes, total=disk.total_bytes)
+        self._world.schedule.after(EVERY_S, self._try, place)
