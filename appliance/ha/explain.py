@@ -6,7 +6,7 @@ The inputs are the cluster state, its history and the members' last reports. Eve
 
 from collections.abc import Callable, Mapping
 
-from appliance.cluster import elections
+from appliance.cluster import elections, old_texts
 from appliance.cluster.config import Policy
 from appliance.cluster.data_loss import shown
 from appliance.cluster.records import Change, HistoryEntry, Standstill
@@ -311,7 +311,7 @@ def _change(before: HistoryEntry | None, entry: HistoryEntry, between: Between) 
         took.append("no completed promotion was recorded")
     if before is not None and entry.recovery > before.recovery:
         took.append("after `raft recover`, acknowledged commits that are in no surviving data directory are lost")
-    headline = "" if outcome.names_change(entry.reason) else f"{_from_to(entry)}: "
+    headline = "" if entry.facts or old_texts.names_change(entry.reason) else f"{_from_to(entry)}: "
     parts = [f"{headline}{_because(entry)}", *took, *([lost_in_words(entry)] if entry.lost else [])]
     return ChangeExplained(entry, "; ".join(parts), election_s, opening_s)
 

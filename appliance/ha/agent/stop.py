@@ -84,11 +84,11 @@ def finish_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decis
 def end_hung_recovery(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Restart a standby whose recovery hangs, once. A kill would not end a wait for WAL or for a disk."""
     activity, cause = seen.activity, f"its recovery made no progress for {STALL_LIMIT_S:g} s"
-    if activity is None or activity.work is not Work.RECOVERY or is_writable(seen) or seen.killed == cause:
+    if activity is None or activity.work is not Work.RECOVERY or is_writable(seen) or seen.killed_in is Work.RECOVERY:
         return None
     if progresses(activity) or activity.busy or activity.awaits_wal:
         return None
-    return Decision(f"restarting PostgreSQL because {cause}", (StopPostgres(StopMode.KILL, cause),))
+    return Decision(f"restarting PostgreSQL because {cause}", (StopPostgres(StopMode.KILL, cause, Work.RECOVERY),))
 
 
 def why_kill(state: ClusterState, seen: Observation, policy: Policy) -> str:

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from enum import Enum, auto
 
 from appliance.cluster import data_loss, elections, synchronous
-from appliance.cluster.old_texts import names_change as names_change  # noqa: PLC0414
 from appliance.cluster.records import ElectionFacts, OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, Position, Vote

@@ -7,6 +7,7 @@ from typing import ClassVar
 from appliance.cluster.commands import Command
 from appliance.cluster.defects import Defect
 from appliance.frozen import frozen
+from appliance.ha.model.activity import Work
 
 
 class StopMode(StrEnum):
@@ -20,7 +21,8 @@ class StopMode(StrEnum):
 class StopPostgres:
     mode: StopMode
     cause: str = field(default="", compare=False)
-    """why a planned shutdown is cut short"""
+    """why the work is cut short, as free text for the operator"""
+    interrupts: Work = field(default=Work.SHUTDOWN, compare=False)
 
 
 @frozen

@@ -8,7 +8,7 @@ from dataclasses import field
 
 from appliance.cluster.values import Member, Position
 from appliance.frozen import frozen
-from appliance.ha.model.activity import Activity, StopEstimate
+from appliance.ha.model.activity import Activity, StopEstimate, Work
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.commit_wait import CommitWait
@@ -514,6 +514,8 @@ class Observation:
     """since the stop in progress became an immediate shutdown or a kill"""
     killed: str = ""
     """see `Report.killed`"""
+    killed_in: Work | None = None
+    """the work that this kill cut short"""
     end_holders: frozenset[str] = frozenset()
     """the standbys that have received this stopping primary's shutdown checkpoint"""
     vote_awaited: bool = False

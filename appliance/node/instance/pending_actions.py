@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from appliance.frozen import replace
 from appliance.ha.model.actions import Checkpoint, StopMode, StopPostgres
-from appliance.ha.model.activity import SHORT_CHECKPOINT_S, SHRINKS_BELOW, StopEstimate
+from appliance.ha.model.activity import SHORT_CHECKPOINT_S, SHRINKS_BELOW, StopEstimate, Work
 from appliance.ha.model.observation import NO_PROGRESS, InstanceSeen, Observation, SyncProgress
 from appliance.ha.model.upgrade import UpgradeStep
 
@@ -22,6 +22,7 @@ class PendingActions:
     stop_s: float | None = None
     kill_s: float | None = None
     killed: str = ""
+    killed_in: Work | None = None
     promote_s: float | None = None
     start_refused: str = ""
     """Why the last start did not launch a postmaster. The next observation consumes it."""
@@ -52,8 +53,10 @@ class PendingActions:
     def stopping(self, action: StopPostgres, now_s: float) -> None:
         if self.stop_s is None:
             self.stop_s, self.kill_s, self.killed = now_s, None, ""
+            self.killed_in = None
         if action.mode is not StopMode.FAST and self.kill_s is None:
             self.kill_s, self.killed = now_s, action.cause
+            self.killed_in = action.interrupts
 
     def checkpoint_began(self, action: Checkpoint, now_s: float) -> None:
         if action.repeat and action.operation != self._series:
@@ -79,6 +82,7 @@ class PendingActions:
         return replace(
             seen,
             killed=self.killed,
+            killed_in=self.killed_in,
             killed_s=None if self.kill_s is None or self.stop_s is None else now_s - self.kill_s,
             checkpointed_s=age_s,
             stop_estimate=StopEstimate(0.0, round(self._took_s, 1)) if ready else seen.stop_estimate,

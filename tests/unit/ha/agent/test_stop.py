@@ -132,5 +132,5 @@ def test_checkpoints_are_repeated_until_one_is_short_or_they_stop_shrinking(dura
 def test_a_hung_recovery_is_restarted_once_and_not_while_it_waits_for_wal():
     hung = standby(instance=None, activity=Activity(Work.RECOVERY, 99.0, 61.0))
     (kill,) = decide(state(), hung, POLICY).actions
-    assert KILL not in decide(state(), replace(hung, killed=kill.cause), POLICY).actions
+    assert KILL not in decide(state(), replace(hung, killed_in=kill.interrupts), POLICY).actions
     assert KILL not in decide(state(), replace(hung, activity=replace(hung.activity, awaits_wal=True)), POLICY).actions
