@@ -71,8 +71,8 @@ class SiteService(Service):
             return
         if (found := self._passwords.take(watcher)) is not None:
             with suppress(OSError):  # they still differ then, and are fetched again
-                self._local.keep_credentials(found)
-        yield from self._passwords.plan(watcher, self._local.credentials, peer.passwords_at if peer else None)
+                self._local.passwords.keep(found)
+        yield from self._passwords.plan(watcher, self._local.passwords.credentials, peer.passwords_at if peer else None)
 
     def _probe(self, addresses: Sequence[str], system_identifier: str, _: IsCurrent) -> float:
         """While the link is down, ask the other site's PostgreSQL servers whether one of them is a primary (R25)."""
@@ -130,8 +130,8 @@ class SiteService(Service):
 
     def handle(self, link: Link, message: object) -> object:
         match message, link.kind:
-            case AskPasswords(), LinkKind.SITE if self._local.credentials is not None:
-                return Passwords(self._local.credentials.to_json())
+            case AskPasswords(), LinkKind.SITE if self._local.passwords.credentials is not None:
+                return Passwords(self._local.passwords.credentials.to_json())
             case AskBundlePiece(offset), LinkKind.SITE:
                 piece = read_piece(WorkDirectory(self.node.config.postgresql.data_dir).bundle, offset)
                 return BundlePiece(b64encode(piece[:_PIECE_BYTES]).decode())
