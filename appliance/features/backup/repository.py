@@ -434,7 +434,9 @@ class Repository:
 
     def _accept_page_errors(self) -> Sequence[str]:
         """The callers decide about backups with invalid pages. From 2.60, pgBackRest would refuse them by itself."""
-        known = "--checksum-page-error" in run([self.site.program, "help", "restore"], limit_s=_LIMIT_S)
+        # Even `help` reads /etc/pgbackrest.conf, which Debian lets only the user postgres read.
+        usage = run([self.site.program, f"--config={os.devnull}", "help", "restore"], limit_s=_LIMIT_S)
+        known = "--checksum-page-error" in usage
         return ("--checksum-page-error=n",) if known else ()
 
     def server_command(self, spec: Serve) -> list[str]:

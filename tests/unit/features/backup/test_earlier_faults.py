@@ -23,11 +23,11 @@ def scripted(tmp_path, cases):
     "cases",
     [
         pytest.param(
-            f"help*) ;; *--type=none*) exit 58;; *--target-timeline=current*) {RESTORED}",
+            f"*help*) ;; *--type=none*) exit 58;; *--target-timeline=current*) {RESTORED}",
             id="abandoned timeline in 2.55",
         ),
         pytest.param(
-            f"help*) echo --checksum-page-error;; *--checksum-page-error=n*) {RESTORED};; *) exit 26",
+            f"*help*) echo --checksum-page-error;; *--checksum-page-error=n*) {RESTORED};; *) exit 26",
             id="flagged pages in 2.60",
         ),
     ],
@@ -47,8 +47,16 @@ def test_a_certificate_error_is_not_blamed_on_the_passphrase(tmp_path):
 def test_a_failed_assertion_in_pgbackrest_keeps_its_text(tmp_path):
     output = "P00 ASSERT: [025]: option is not valid\\n ---\\nP00   INFO: aborted\\n"
     with pytest.raises(PostgresError, match="option is not valid"):
-        scripted(tmp_path, f"help*) ;; *) printf '{output}'; exit 25").expire_wal()
+        scripted(tmp_path, f"*help*) ;; *) printf '{output}'; exit 25").expire_wal()
 
 
 def test_one_citus_group_is_not_restored_alone():
     assert refusals(RESTORE, enabled(worker())) == ["citus.restored"]
+
+
+def test_a_restore_and_an_expiry_never_read_the_default_configuration(tmp_path):
+    """On Debian, only root and postgres may read /etc/pgbackrest.conf."""
+    repository = scripted(tmp_path, f"*--config=*--set=*) {RESTORED};; *--config=*) ;; *) exit 41")
+    repository.restore("20260101-000000F", tmp_path, {}, lambda *_: None, delta=False)
+    repository.expire("20260101-000000F")
+    assert (tmp_path / "PG_VERSION").exists()
