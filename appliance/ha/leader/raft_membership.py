@@ -69,8 +69,19 @@ def _wanted(
         why = "is a learner" if member.role is NodeRole.LEARNER else f"is in zone {zone_of(member)}, which is out"
         return _guarded(state, replicas, name, MembershipChange(f"{name} {why}", ChangeRole(name, "learner")))
     if votes_in_raft(state, member) and role == "learner":
+        if not member.incarnation and awaits_copy(state, member.role, replicas.roles.values()):
+            return None
         return MembershipChange(f"{name} has role {member.role}", ChangeRole(name, "joining"))
     return None
+
+
+def awaits_copy(state: ClusterState, role: NodeRole, roles: Collection[ReplicaRole]) -> bool:
+    """Return whether a member without data gets its Raft vote only after its base backup.
+
+    A second or fourth voter raises the quorum, so the cluster would depend on a host that is still being set up.
+    """
+    raises_quorum = sum(each != "learner" for each in roles) % 2 == 1
+    return raises_quorum and state.initialised and role is not NodeRole.WITNESS
 
 
 def _guarded(state: ClusterState, replicas: Replicas, name: str, change: MembershipChange) -> MembershipChange:

@@ -20,6 +20,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
+from appliance.ha.leader.raft_membership import awaits_copy
 from appliance.node.membership.join_token import JoinTicket, key_digest
 from appliance.node.runtime.clock import wall_s
 from appliance.node.runtime.rpc import (
@@ -136,9 +137,11 @@ class JoinServer:
         token = self._used_token(asked.token, asked.key)
         if token.member != asked.member:
             raise JoinError(f"the token is for {token.member}, not for {asked.member}")
-        role: Role = "learner" if token.role is NodeRole.LEARNER else "joining"
+        state = self._replica.view().state
 
         def admitted(members: Members) -> Members:
+            waits = awaits_copy(state, token.role, [member.role for member in members.all])
+            role: Role = "learner" if waits or token.role is NodeRole.LEARNER else "joining"
             known = members.get(asked.member) or Member(asked.member, "", asked.address, role)
             return members.with_member(replace(known, address=asked.address))
 
