@@ -153,6 +153,9 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
         case Appoint() | Promoted() | Depose() | Release():
             yield from _primary(before, command, after)
         case StartOperation() | AdvanceOperation() | BeginScheduled() | BeginStep() | EndStep() | CancelOperation():
+            running = before.running_operation()
+            if running is not None and running.id != command.id and running not in after.operations:
+                yield from _operation(running.id, after)  # a failover has replaced it
             yield from _operation(command.id, after)
         case BeginTask() | EndTask() | RestoreStaged() | Restored() | BeginZoneFailover():
             yield from _operation(command.id, after)

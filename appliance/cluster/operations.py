@@ -61,9 +61,20 @@ def start(state: ClusterState, command: StartOperation, task: Task | None = None
         wish=command.wish,
         task=task,
     )
+    if command.kind is OperationKind.FAILOVER and (other := replaced_by_failover(state, command.target)) is not None:
+        detail = f"replaced by failover {command.id} to {command.target}"
+        state = replaced(state, _moved(other, Phase.CANCELLED, command.at, detail))
     later = command.due_unix_s is not None
     written = _schedule(state, operation) if later else _begin(state, replace(operation, marks=()), command.at)
     return written if isinstance(written, str) else replace(state, operations=_kept((*state.operations, written)))
+
+
+def replaced_by_failover(state: ClusterState, target: str) -> Operation | None:
+    """Return the operation that a failover to `target` would end: a switchover, or a failover to another member."""
+    running = state.running_operation()
+    if running is None or state.format < 5:
+        return None
+    return running if running.kind is OperationKind.SWITCHOVER or running.target != target else None
 
 
 def start_upgrade(state: ClusterState, name: str, order: Order, detail: str) -> ClusterState | str:

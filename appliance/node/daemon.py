@@ -177,7 +177,7 @@ def _probe_of(config: NodeConfig) -> ProbeClient | None:
     if config.role is NodeRole.WITNESS:
         return None
     section = config.postgresql
-    return ProbeClient(section.data_dir, section.socket)
+    return ProbeClient(section.data_dir, section.socket, config.state_dir)
 
 
 class _Node:

@@ -1,9 +1,9 @@
 """A child process that tests PostgreSQL's disks and a connection to the postmaster once a second.
 
-Run as a script: `probe.py DATA_DIR SOCKET PARENT_PID [TEST ...]`. It imports only the standard library, so it stays
-small, and a hang in it blocks nothing else. It writes one JSON line before each test and one after, so the reader can
-tell how long a test has been running. It neither writes nor connects while PostgreSQL is stopped, and creates no
-directory.
+Run as a script: `probe.py DATA_DIR SOCKET PARENT_PID [TEST[=PATH] ...]`. It imports only the standard library, so it
+stays small, and a hang in it blocks nothing else. It writes one JSON line before each test and one after, so the
+reader can tell how long a test has been running. It neither writes nor connects while PostgreSQL is stopped, and
+creates no directory.
 """
 
 import ctypes
@@ -84,6 +84,14 @@ def try_wal(data_dir: str, _: str) -> Result:
     return room(wal_dir)
 
 
+def try_state(data_dir: str, state_dir: str) -> Result:
+    """Test the node's state directory, unless it is on the data directory's file system."""
+    if not runs(data_dir) or os.stat(state_dir).st_dev == os.stat(data_dir).st_dev:
+        return {}
+    write(state_dir)
+    return room(state_dir)
+
+
 def try_new_files(data_dir: str, _: str) -> Result:
     """Create a file in the data directory, in pg_wal and in each tablespace. Return the fullest tablespace's space."""
     if not runs(data_dir):
@@ -149,6 +157,7 @@ TRIES: dict[str, Callable[[str, str], Result]] = {
     "wal": try_wal,
     "door": try_door,
     "other": try_new_files,
+    "state": try_state,
 }
 
 BROKEN = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.ESTALE, errno.EUCLEAN}
@@ -198,8 +207,10 @@ def main() -> None:
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != int(parent):
         return
-    for place in places or ("data", "wal", "door"):  # a node process of 0.2.0 knows only these
-        threading.Thread(target=watch_space if place == SPACE else watch, args=(place, data_dir, address)).start()
+    for test in places or ("data", "wal", "door"):  # a node process of 0.2.0 knows only these
+        place, _, path = test.partition("=")
+        target = watch_space if place == SPACE else watch
+        threading.Thread(target=target, args=(place, data_dir, path or address)).start()
 
 
 if __name__ == "__main__":

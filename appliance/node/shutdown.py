@@ -21,6 +21,7 @@ from appliance.cluster.values import LeaseStatus
 from appliance.frozen import frozen, replace
 from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
+from appliance.ha.agent import stop
 from appliance.ha.agent.stop import BLOCKED_S, checkpoint_first, is_checkpointed, why_kill
 from appliance.ha.model.actions import Decision, StopMode, StopPostgres
 from appliance.ha.model.activity import is_working, progresses
@@ -218,7 +219,7 @@ def _stop_postgres(node: Shutdown) -> bool:
         nonlocal cause
         # This member will not vote any more, so an election is no reason to kill it.
         cause = why_kill(state, replace(seen, vote_awaited=False), policy)
-        return Decision(f"{_REASON}: waiting for PostgreSQL to stop", rule=await_stop.__name__)
+        return replace(stop.await_stop(state, seen, _REASON), rule=await_stop.__name__)
 
     def stops() -> bool:
         return node.loop.snapshot is not None and node.loop.snapshot.seen.stopping_s is not None

@@ -10,6 +10,7 @@ from appliance.ha.election.candidates import successor
 from appliance.ha.election.eligibility import leader_candidates
 from appliance.ha.election.fitness import fit_check
 from appliance.ha.model.reports import ReportSeen
+from appliance.ha.model.slow_disk import why_slow
 from appliance.ha.model.storage import is_able
 from appliance.status import durability
 from appliance.status.current import CurrentStatus
@@ -52,12 +53,13 @@ def can_lose(present: CurrentStatus) -> int:
 
 
 def able_standbys(present: CurrentStatus) -> dict[str, ReportSeen]:
-    """Return the standbys that are known to be able to vote, with the latest position known of each."""
+    """Return the standbys that are known to be able to vote without delay, with the latest position known of each."""
     state = present.state
     able = {name: seen for name, seen in present.heard().items() if is_able(state.members[name], seen, present.policy)}
     return {
         name: replace(seen, report=replace(seen.report, lsn=present.flushed_lsn(seen.report)))
         for name, seen in able.items()
+        if not why_slow(seen.report.storage)
     }
 
 

@@ -14,7 +14,7 @@ from appliance.frozen import replace
 from appliance.ha.admission.restart import switchover_refusals
 from appliance.ha.agent.connection_gate import HOLDS_CLIENTS
 from appliance.ha.election import clock_drift
-from appliance.ha.model import storage
+from appliance.ha.model import slow_disk, storage
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.reports import Report
 from appliance.status import durability
@@ -307,6 +307,12 @@ def _unwatched(name: str, report: Report) -> Iterator[Finding]:
         )
 
 
+def _delays_failover(present: CurrentStatus, name: str, report: Report) -> bool:
+    """Return whether a slow disk matters. A primary needs only its state directory to replace a lost standby."""
+    state = report.storage.state if report.storage is not None else None
+    return name != present.state.primary or (state is not None and not slow_disk.can_pledge(report.storage))
+
+
 def _stalled(present: CurrentStatus, name: str, report: Report) -> Iterator[Finding]:
     limit_s = storage.hung_after_s(present.policy)
     why = storage.why_stalled(report.storage, present.policy.failure_timeout_s)
@@ -314,6 +320,9 @@ def _stalled(present: CurrentStatus, name: str, report: Report) -> Iterator[Find
         if busy := storage.why_stalled(storage.with_queueing(report.storage), limit_s):
             hint = f"commits may be slow; lower vm.dirty_bytes on {name}, write less, or use a faster disk"
             yield Finding("storage.saturated", "degraded", name, f"{name}: {busy}, but the disk completes others", hint)
+        elif (slow := slow_disk.why_slow(report.storage)) and _delays_failover(present, name, report):
+            hint = f"check the storage on {name}; lower vm.dirty_bytes there, or use a faster disk"
+            yield Finding("storage.saturated", "degraded", name, f"{name}: {slow}, which can delay a failover", hint)
         return
     over = storage.stalled_s(report.storage) > limit_s
     primary = name == present.state.primary

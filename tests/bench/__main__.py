@@ -71,6 +71,7 @@ from tests.bench.keep_current import keep_current
 from tests.bench.linked_upgrade import citus_upgrade, sites_upgrade
 from tests.bench.load import load, overload
 from tests.bench.operating import commands, configuration, scale
+from tests.bench.outages import outages
 from tests.bench.page import page
 from tests.bench.prewarm import prewarm
 from tests.bench.result import Result
@@ -124,6 +125,7 @@ ON_REQUEST = (
     "dirty",
     "admission",
     "release",
+    "outages",
     "limits",
 )
 LOADS = {"zones-load": zones_load, "sites-load": sites_load}
@@ -194,6 +196,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         sites_upgrade,
         keep_current,
         release,
+        outages,
     ):
         yield from benchmark(runs) if benchmark.__name__.replace("_", "-") in wanted else ()
     if cuts := [name for name in PARTITIONS if name in wanted]:

@@ -17,9 +17,9 @@ from tests.bench.against.by_hand import ByHand
 from tests.bench.against.events import pgbench
 from tests.bench.against.systems import Appliance, Patroni
 from tests.bench.result import Result, ratio
-from tests.bench.throttle import add_disks, throttled
 from tests.harness.ledger import Ledger
 from tests.harness.node import APPLICATION
+from tests.harness.throttle import add_disks, throttled
 
 DISK_MIB_PER_S = 150
 COMMITS_PER_S, PAGES_PER_COMMIT = 50, 40

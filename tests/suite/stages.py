@@ -93,6 +93,7 @@ STAGES = (
     Stage("sharding", "real Citus, from $APPLIANCE_TEST_CITUS", ("citus",), None, options=_SERIAL, needs_citus=True),
     Stage("real", "the data features on databases that others wrote", ("real",), None, options=_BY_CLASS),
     Stage("size", "real clusters whose checkpoints and recovery take minutes", ("size",), None, options=_workers(10)),
+    Stage("outages", "real clusters with throttled disks and stuck clients", ("outages",), None, options=_SERIAL),
     Stage("playbooks", "playbooks and Vagrantfile, without hosts", _PLAYBOOKS, OPT_OUT, background=0),
     Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, _PLAYBOOKS, _SERIAL),
     Stage("vagrant", "`vagrant up` on the lab's hosts and on emulated machines", ("vagrant",), None, options=_SERIAL),
@@ -105,7 +106,8 @@ AREAS = {
     "raft": ("unit/raft", "raft", "simulation/raft", "netns/test_replicas.py", "nodes/test_raft_leadership.py"),
     "ha": (
         *("unit/ha", "unit/features", "unit/cluster", "unit/chaos"),
-        *("simulation/cluster", "simulation/features", "simulation/slow", "model", "nodes", "netns", "compatibility"),
+        *("simulation/cluster", "simulation/features", "simulation/slow", "simulation/outages"),
+        *("model", "nodes", "netns", "compatibility"),
     ),
     "node": (
         *("unit/node", "unit/guard", "unit/config", "unit/input", "unit/features"),
@@ -184,6 +186,7 @@ AREAS = {
     ),
     "real": ("real",),
     "size": ("size",),
+    "outages": ("outages",),
     "ansible": ("lab", "vagrant"),
     "docs": (
         *("unit/docs", "unit/config/test_node_yml.py", "unit/cli/test_help.py"),

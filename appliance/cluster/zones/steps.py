@@ -84,6 +84,8 @@ def _begin_failover(state: ClusterState, command: BeginZoneFailover) -> ClusterS
     """Start the operation that an operator would. The election then applies the rules for an accepted loss."""
     if state.lease is LeaseStatus.HELD:
         return "lease.held: the cluster has a primary"
+    if (running := operations.replaced_by_failover(state, command.target)) is not None:  # only an operator replaces it
+        return f"operation.running: {running.kind} {running.id} is in progress ({running.phase})"
     accepted = AcceptedLoss(command.candidate, command.known)
     start = StartOperation(
         command.id, OperationKind.FAILOVER, SECTION, command.reason, command.target, command.epoch, command.at

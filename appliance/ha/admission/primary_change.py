@@ -1,6 +1,7 @@
 """Requests for a switchover or a manual failover."""
 
 from appliance.cluster.commands import Command, Requested, StartUnheld
+from appliance.cluster.operations import replaced_by_failover
 from appliance.cluster.records import OperationKind
 from appliance.cluster.zones.members import members_in
 from appliance.frozen import replace
@@ -12,7 +13,8 @@ from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.conflicts import Conflicts
 from appliance.ha.model.situation import Situation
-from appliance.ha.model.write_stop import estimate_of, stop_check
+from appliance.ha.model.storage import has_lossless_successor
+from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
 
 _Known = RequestContext | Situation
 
@@ -31,7 +33,9 @@ def write_stop_check(
 ) -> Check:
     estimate = estimate_of(context.reports.get(context.state.primary or ""))
     candidates = (context.reports[name].report for name in _ready(checks))
-    return stop_check(estimate, request.max_stop_s, candidates, final=final)
+    check = stop_check(estimate, request.max_stop_s, candidates, final=final)
+    can_enforce = has_lossless_successor(context.state, context.reports, context.policy)
+    return with_enforcement(check, request.max_stop_s, can_enforce=can_enforce)
 
 
 def requested_checks(request: requests.Switchover, context: _Known) -> tuple[Check, ...]:
@@ -124,5 +128,5 @@ def conflicts_of(request: requests.Switchover | requests.Failover, context: Requ
     if context.state.standby_leader is not None:
         return conflicts.NONE
     if isinstance(request, requests.Failover):
-        return conflicts.FAILOVER
+        return conflicts.REPLACING_FAILOVER if replaced_by_failover(context.state, request.to) else conflicts.FAILOVER
     return conflicts.SWITCHOVER.on((context.state.primary, request.to))

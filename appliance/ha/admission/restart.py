@@ -24,7 +24,8 @@ from appliance.ha.model.copies import sound_members, too_few_copies, why_needed
 from appliance.ha.model.free_space import spare_after_copy
 from appliance.ha.model.observation import Pending
 from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config
-from appliance.ha.model.write_stop import estimate_of, stop_check
+from appliance.ha.model.storage import has_lossless_successor
+from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
 from appliance.words import size
 
 _NOT_LESS_THAN_PRIMARY = frozenset(
@@ -243,7 +244,9 @@ def check_restart(request: requests.Restart, context: RequestContext) -> tuple[C
     checks = restart_checks(state, reports, request.whose)
     if state.primary is None or state.primary not in chosen(state, reports, request.whose):
         return checks
-    return (*checks, stop_check(estimate_of(reports.get(state.primary)), request.max_stop_s, final=False))
+    check = stop_check(estimate_of(reports.get(state.primary)), request.max_stop_s, final=False)
+    can_enforce = has_lossless_successor(state, reports, context.policy)
+    return (*checks, with_enforcement(check, request.max_stop_s, can_enforce=can_enforce))
 
 
 def restart_command(request: requests.Restart, context: RequestContext) -> StartOperation:

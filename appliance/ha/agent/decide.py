@@ -16,6 +16,7 @@ from appliance.cluster.values import LeaseStatus, NodeRole
 from appliance.frozen import replace
 from appliance.ha.agent import (
     adoption,
+    busy_disk,
     connection_gate,
     failsafe,
     fencing,
@@ -277,6 +278,7 @@ RULES: tuple[Rule, ...] = (
     upstream.leave_dead_timeline,
     upstream.restart_outdated,
     upkeep.end_foreign_senders,
+    busy_disk.change_sync_aside,
     storage.refuse_writes,
     slots.release_wal,
     logical.prepare_slots,
@@ -389,7 +391,7 @@ def _first(state: ClusterState, seen: Observation, policy: Policy, defects: dict
         if decision is not None:
             named = replace(decision, rule=rule.__name__)
             wanted = named if rule in ACTIVE_IN_PAUSE else pause.held_back(state, seen, named)
-            return storage.put_off(connection_gate.kept_clear(wanted, seen), seen)
+            return busy_disk.put_off(connection_gate.kept_clear(wanted, seen), seen)
     return connection_gate.kept_clear(Decision(_at_rest(state, seen), rule=_AT_REST), seen)
 
 

@@ -3,7 +3,7 @@
 from appliance.cluster.causes import PrimaryStop, StopCause
 from appliance.cluster.commands import Release, ReleaseWithCause
 from appliance.cluster.config import Policy
-from appliance.cluster.records import Phase
+from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import UNENDED, Appointment, LeaseStatus, Position
 from appliance.ha.agent.startup import cannot_be_primary, clean_end
@@ -160,7 +160,8 @@ def hand_over(state: ClusterState, seen: Observation, policy: Policy) -> Decisio
         return None
     name = f"{operation.kind} {operation.id}"
     if operation.phase is Phase.REQUESTED and is_writable(seen):
-        return checkpoint_first(seen, operation.id, name)
+        can_be_cut_short = operation.kind is OperationKind.FAILOVER and seen.successors
+        return None if can_be_cut_short else checkpoint_first(seen, operation.id, name)
     if operation.phase is not Phase.STOPPING:
         return None
     if seen.postmaster is None:

@@ -1,9 +1,10 @@
 """The one way to stop PostgreSQL outside fencing: checkpoints while it still serves, then a fast shutdown.
 
-A shutdown is cut short only if it stands still, if that brings writes back sooner without loss, or after a timeout that
-the operator has set.
+A shutdown is cut short only if it stands still, if that brings writes back sooner without loss, or after a limit that
+the operator has set. The work of a client is no progress, because it will be rolled back.
 """
 
+import math
 from collections.abc import Mapping
 
 from appliance.cluster import elections
@@ -12,14 +13,22 @@ from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
 from appliance.frozen import replace
-from appliance.ha.model.actions import Checkpoint, Decision, NoteFenced, StopMode, StopPostgres
-from appliance.ha.model.activity import STALL_LIMIT_S, Work, progresses
+from appliance.ha.model.actions import Checkpoint, Decision, EndSessions, NoteFenced, StopMode, StopPostgres
+from appliance.ha.model.activity import STALL_LIMIT_S, Work, describe_sessions, progresses
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume, wait_after_failed_checkpoint
 from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.ha.model.slow_disk import why_slow
+from appliance.ha.model.stop_limit import stop_limit
 
 BLOCKED_S = 5.0
 """A server whose processes neither run nor wait for a disk for this long waits for something that will not come."""
+CLIENT_S = 3.0
+"""A session that has not exited by then ignores interrupts. Only the end of the whole server ends it."""
+_EXITING_S = 1.0
+"""While sessions exit at shorter intervals, the others may just be waiting for CPU time."""
+_DRAIN_SHARE = 1 / 3
+"""The part of a limited stop that open transactions in the poolers may use."""
 KILLED_WAIT_S = 3.0
 """A process that is still there this long after SIGKILL is stuck in the kernel."""
 HANGS = "one of its processes is stuck in the kernel, so the lease is left to expire"
@@ -65,10 +74,25 @@ def stop(state: ClusterState, seen: Observation, policy: Policy, reason: str) ->
         actions = (StopPostgres(StopMode.KILL), NoteFenced(held.epoch))
         return Decision(f"{reason}: PostgreSQL on {held.node} was killed, but {HANGS}", actions)
     if seen.stopping_s is None:
-        return Decision(f"{reason}: stopping PostgreSQL", (StopPostgres(StopMode.FAST),))
+        limit = stop_limit(state) if held is not None else None
+        drain_limit_s = _DRAIN_SHARE * limit.seconds if limit is not None else math.inf
+        return Decision(f"{reason}: stopping PostgreSQL", (StopPostgres(StopMode.FAST, drain_limit_s=drain_limit_s),))
     if cause := why_kill(state, seen, policy):
         return Decision(f"{reason}: killing PostgreSQL because {cause}", (StopPostgres(StopMode.KILL, cause),))
-    return Decision(f"{reason}: waiting for PostgreSQL to stop")
+    return await_stop(state, seen, reason)
+
+
+def await_stop(state: ClusterState, seen: Observation, reason: str) -> Decision:
+    """Wait for the shutdown, and terminate the sessions that hold it up."""
+    activity = seen.activity
+    sessions = () if activity is None else activity.clients
+    # An upgrade needs every member, and keeps only the logical slots that were read to the end.
+    if activity is not None and (not state.frozen or activity.stalled_s > STALL_LIMIT_S / 2):
+        sessions += activity.consumers
+    if not sessions:
+        return Decision(f"{reason}: waiting for PostgreSQL to stop")
+    ending = EndSessions(tuple(session.pid for session in sessions))
+    return Decision(f"{reason}: terminating {describe_sessions(sessions)} so that PostgreSQL can stop", (ending,))
 
 
 def finish_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -93,10 +117,51 @@ def end_hung_recovery(state: ClusterState, seen: Observation, policy: Policy) ->
 
 def why_kill(state: ClusterState, seen: Observation, policy: Policy) -> str:
     """Return why the shutdown in progress must be cut short, or an empty string."""
+    cause = _why_replace(state, seen) or _why_stalled(state, seen, policy)
+    if not cause:
+        return ""
+    sessions = (seen.activity.clients or seen.activity.consumers) if seen.activity is not None else ()
+    obstacle = f"it waited for {describe_sessions(sessions)}" if sessions else why_slow(seen.storage)
+    return f"{cause}: {obstacle}" if obstacle else cause
+
+
+def _why_replace(state: ClusterState, seen: Observation) -> str:
+    """Return why a shutdown must end although it may complete by itself. That needs a standby with every commit."""
+    primary = is_writable(seen)
+    if _must_be_clean(state) or (primary and not _standby_has_commits(state, seen)):
+        return ""
+    stopping_s = seen.stopping_s or 0.0
+    activity = seen.activity
+    if activity is not None and activity.clients and stopping_s > CLIENT_S:
+        others_exit = activity.stalled_s < _EXITING_S and stopping_s <= BLOCKED_S
+        if not others_exit:
+            return "a session ignored the shutdown request"
+    limit = stop_limit(state) if primary else None
+    if limit is not None and not (state.synchronous or limit.is_failover):
+        return ""  # a process that outlives the kill would delay the election until the lease has expired
+    if limit is not None and seen.drained_s + stopping_s > limit.seconds:
+        return f"its shutdown took longer than {limit.source} allows"
+    return ""
+
+
+def _standby_has_commits(state: ClusterState, seen: Observation) -> bool:
+    """Return whether a standby could take over from this stopping primary with every commit that it has flushed."""
+    if state.synchronous:
+        return bool(seen.successors)
+    operation = state.running_operation()
+    wanted = {operation.target} if operation is not None and operation.target else seen.successors
+    return seen.activity is not None and seen.activity.sent_all and not seen.caught_up.isdisjoint(wanted)
+
+
+def _must_be_clean(state: ClusterState) -> bool:
+    """A restore or an upgrade fails without a clean shutdown and a complete archive."""
+    return state.frozen or state.restore_in(Phase.STOPPING) is not None
+
+
+def _why_stalled(state: ClusterState, seen: Observation, policy: Policy) -> str:
     stopping_s, activity, primary = seen.stopping_s or 0.0, seen.activity, is_writable(seen)
     stalled_s = stopping_s if activity is None else activity.stalled_s
-    # A restore or an upgrade fails without a clean shutdown and a complete archive.
-    must_be_clean = state.frozen or state.restore_in(Phase.STOPPING) is not None
+    must_be_clean = _must_be_clean(state)
     if primary and not must_be_clean and policy.stop_timeout_set and stopping_s > policy.primary_stop_timeout_s:
         return f"its shutdown took longer than primary_stop_timeout ({policy.primary_stop_timeout_s:g} s)"
     if not primary and delays_election(seen):
@@ -140,6 +205,9 @@ def with_peers(
 ) -> Observation:
     """Add what the other members report. This member's WAL reaches at least `reached_lsn`."""
     directory = seen.directory
+    if seen.stopping_s is not None and reached_lsn:
+        streaming = (each.report for each in reports.values() if each.age_s <= FRESH_S and each.report.streaming)
+        seen = replace(seen, caught_up=frozenset(report.node for report in streaming if report.lsn >= reached_lsn))
     if seen.shut_down_s is not None and state.election is None:
         standbys = (s.report for s in reports.values() if s.report.in_recovery)
         holders = (r.node for r in standbys if r.timeline == directory.timeline and r.lsn > directory.checkpoint_lsn)

@@ -1,7 +1,5 @@
 """Rules for disks that hang or fill up, and for a postmaster that accepts no more connections."""
 
-from itertools import takewhile
-
 from appliance.cluster.config import Policy
 from appliance.cluster.config_parsers import ConfigError, size_bytes
 from appliance.cluster.defaults import WAL_KEEP_SIZE
@@ -11,24 +9,11 @@ from appliance.frozen import replace
 from appliance.ha.agent.fencing import let_go
 from appliance.ha.agent.stop import stop
 from appliance.ha.model.actions import (
-    Action,
     ApplySettings,
     Checkpoint,
     Decision,
     EndFillers,
-    FeatureAction,
-    Follow,
-    ForgetIncarnation,
-    MarkDirectory,
-    MarkWal,
-    MendRoles,
     NoteFenced,
-    ProbeCommit,
-    Promote,
-    RenewIncarnation,
-    SettleHistory,
-    StartPrimary,
-    StartStandby,
     StopMode,
     StopPostgres,
 )
@@ -38,13 +23,11 @@ from appliance.ha.model.predicates import is_writable, may_resume, wait_after_fa
 from appliance.ha.model.storage import (
     MIB,
     ROOM,
-    WRITE_PATIENCE_S,
     Room,
     hangs,
     hung_after_s,
     least_room,
     level,
-    may_hang,
     room,
     why_stalled,
     with_queueing,
@@ -54,37 +37,6 @@ _USELESS_RESTART_S = 3600.0
 """The pause after a start that has not made logins work."""
 _RELEASED_BYTES = 64 * MIB
 """One checkpoint is run for each such amount of released WAL."""
-
-_NEEDS_DISK = (
-    ApplySettings,
-    Follow,
-    ForgetIncarnation,
-    MarkDirectory,
-    MarkWal,
-    ProbeCommit,
-    MendRoles,
-    Promote,
-    RenewIncarnation,
-    SettleHistory,
-    StartPrimary,
-    StartStandby,
-)
-"""The actions that write to PostgreSQL's disk, or wait for PostgreSQL to write to it. Jobs write in their own process,
-and actions that stop a primary are never postponed."""
-
-
-def put_off(decision: Decision, seen: Observation) -> Decision:
-    """Cut a decision off at the first action that would block on a hung disk.
-
-    Otherwise the control loop would wait in the kernel, and could not renew, report or fence until the disk responds.
-    """
-    if not may_hang(seen.storage):
-        return decision
-    begun = tuple(takewhile(lambda action: not _needs_disk(action), decision.actions))
-    if begun == decision.actions:
-        return decision
-    reason = why_stalled(with_queueing(seen.storage), WRITE_PATIENCE_S)
-    return replace(decision, because=f"{decision.because} (postponed because {reason})", actions=begun)
 
 
 def end_fillers(decision: Decision, seen: Observation) -> Decision:
@@ -224,7 +176,3 @@ def _kept_bytes(policy: Policy) -> int:
         return size_bytes("", f"{text}MB" if text.isdecimal() else text)
     except ConfigError:
         return 0
-
-
-def _needs_disk(action: Action) -> bool:
-    return action.needs_disk if isinstance(action, FeatureAction) else isinstance(action, _NEEDS_DISK)

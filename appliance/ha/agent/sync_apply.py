@@ -37,16 +37,10 @@ def waits_for(state: ClusterState, node: str, *, in_recovery: bool) -> SyncSet |
     return loaded.wanted
 
 
-def interim_set(state: ClusterState, node: str, instance: InstanceSeen | None) -> SyncSet | None:
-    """Return the set that releases an asynchronous primary's commits while its checkpointer keeps them waiting (T7).
-
-    With the empty set, no standby could confirm them. R8 (b) covers every member after an asynchronous period.
-    """
-    loaded = to_load(state, node)
-    if loaded is None or not loaded.wanted.asynchronous or instance is None or instance.in_recovery:
-        return None
-    streaming = frozenset(sender.member for sender in instance.senders if sender.streaming)
-    return SyncSet(1, streaming) if streaming else None
+def needs_no_standby(state: ClusterState, node: str) -> bool:
+    """Return whether this primary's newest set is empty, so that its own node may confirm commits (R8)."""
+    wanted = waits_for(state, node, in_recovery=False)
+    return wanted is not None and wanted.k == 0
 
 
 def settle_sync(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

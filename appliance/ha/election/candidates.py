@@ -13,7 +13,7 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import UNENDED, Election, LeaseStatus, Member, NodeRole, Position, Vote
 from appliance.frozen import frozen, replace
-from appliance.ha.election.eligibility import can_vote, has_data, reachable, tags, watchdog
+from appliance.ha.election.eligibility import has_data, reachable, tags, watchdog
 from appliance.ha.election.fitness import faults
 from appliance.ha.election.other_site import has_more, standby_position
 from appliance.ha.election.ranking import counted_votes, rank, would_appoint
@@ -22,6 +22,7 @@ from appliance.ha.model.links import DOWN_S, UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, LeaderSeen, ReportSeen
 from appliance.ha.model.situation import Situation
 from appliance.ha.model.storage import NO_ROOM, level, places
+from appliance.ha.model.voters import can_vote
 
 _ORDER = (
     "is on a later timeline",
@@ -29,6 +30,7 @@ _ORDER = (
     "is eligible for automatic failover",
     "has had fewer failed promotions",
     "has more free disk space",
+    "has a faster disk",
     "has fewer faults",
     "has more free disk space",
     "has replayed all of its WAL",

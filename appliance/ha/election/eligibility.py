@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 from appliance.cluster import synchronous
 from appliance.cluster.config import Policy
+from appliance.cluster.operations import replaced_by_failover
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, Member, NodeRole
 from appliance.frozen import replace
@@ -12,7 +13,9 @@ from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S, describe_replay, receive_left_s, replay_left_s
 from appliance.ha.model.reports import FRESH_S, ReportSeen, flushed_lsn, ready_slots
+from appliance.ha.model.slow_disk import longest_wait_s, why_slow
 from appliance.ha.model.storage import NO_ROOM, disk_stalled_s, hung_after_s, lack, least_room, level, why_stalled
+from appliance.ha.model.voters import can_vote, keeps_data
 
 NO_PRIMARY_CHANGE = "no switchover or failover is in progress"
 _TAGGED = "is tagged nofailover (or nostream, or failover_priority 0): choose another member, or remove the tag"
@@ -174,11 +177,15 @@ def willing(seen: ReportSeen | None, name: str) -> Check:
 
 
 def storage(seen: ReportSeen | None, policy: Policy, name: str) -> Check:
-    """Check for a full or hung disk, with which a primary would reject writes or block its clients."""
+    """Check for a full, hung or saturated disk, with which a primary would reject writes or block its clients."""
     found = seen.report.storage if seen is not None else None
-    ok = level(found, policy) > NO_ROOM
-    detail = least_room(found) if ok else f"{lack(found, policy)}: fix the storage, or choose another member"
-    return Check("candidate.storage", name, ok, detail)
+    if level(found, policy) == NO_ROOM:
+        problem = lack(found, policy)
+    elif longest_wait_s(found) > hung_after_s(policy):
+        problem = why_slow(found)
+    else:
+        return Check("candidate.storage", name, True, least_room(found))
+    return Check("candidate.storage", name, False, f"{problem}: fix the storage, or choose another member")
 
 
 def switchover_checks(
@@ -280,7 +287,11 @@ def failover_checks(
 
     The target must be reachable and have data. Lag and missing votes (R7) block it unless data loss is accepted.
     """
-    checks, hung = list(cluster_checks(state, expected_primary, needs_primary=False)), _hung(state, reports, policy)
+    checks = list(cluster_checks(state, expected_primary, needs_primary=False))
+    if (replaced := replaced_by_failover(state, target)) is not None:
+        detail = f"it replaces {replaced.kind} {replaced.id}, which is in progress ({replaced.phase})"
+        checks[-1] = conflicts.REPLACING_FAILOVER.idle_check(state, detail)
+    hung = _hung(state, reports, policy)
     if allow_data_loss:
         checks.append(_needless(state, reports, hung))
     waived = _WAIVED | ({"candidate.lagging"} if allow_data_loss else frozenset())
@@ -293,8 +304,11 @@ def failover_checks(
             checks.append(check)
     checks += _fitness(state, reports, target, allowed=True)
     if state.initialised and state.synchronous:
-        able = voters(state, reports)
-        votes = votes_check(state, able if hung is None else {n: able[n] for n in able if n != state.primary})
+        able = {name: mark for name, mark in voters(state, reports).items() if name != state.primary}
+        if state.primary is not None and hung is None:  # a slow disk delays its shutdown, which still sends all WAL
+            primary = state.members[state.primary]
+            able |= {primary.name: primary.incarnation} if keeps_data(primary, reports.get(primary.name)) else {}
+        votes = votes_check(state, able)
         if allow_data_loss and not votes.ok:
             votes = replace(votes, ok=True, detail=f"{votes.detail} (accepted)")
         checks.append(votes if votes.ok else replace(votes, detail=f"{votes.detail}: {_REMEDY}"))
@@ -332,14 +346,6 @@ def leader_candidates(state: ClusterState, reports: Mapping[str, ReportSeen]) ->
     running = {name: report for name, report in able.items() if report.in_recovery and not report.ending}
     priority = {name: int(state.members[name].tags.get("failover_priority", 1)) for name in running}
     return sorted(running, key=lambda name: (-running[name].timeline, -running[name].lsn, -priority[name]))
-
-
-def can_vote(member: Member, seen: ReportSeen | None) -> bool:
-    """Return whether the member is known to be up, with data that it is not about to discard (R13)."""
-    able = member.role is not NodeRole.WITNESS and member.incarnation and not member.rebuilding
-    if not able or seen is None or seen.age_s > FRESH_S:
-        return False
-    return bool(seen.report.incarnation) and not seen.report.wants_rebuild
 
 
 def votes_check(state: ClusterState, able: Mapping[str, str]) -> Check:

@@ -4,6 +4,7 @@
 """
 
 from appliance.cluster import elections, progress, synchronous
+from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position, Vote
 from appliance.cluster.zones.members import members_in, primary_zone
@@ -13,7 +14,8 @@ from appliance.ha.election.fitness import faults
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replay_left_s
 from appliance.ha.model.reports import ready_slots
 from appliance.ha.model.situation import Situation
-from appliance.ha.model.storage import NO_ROOM, lack, level, steps
+from appliance.ha.model.slow_disk import longest_wait_s, why_slow
+from appliance.ha.model.storage import NO_ROOM, hung_after_s, lack, level, steps
 
 _ENDLESS_S = 1e6
 TARGET_WAIT_S = 5.0
@@ -41,7 +43,8 @@ def best(now: Situation) -> tuple[tuple[Vote, ...], Vote | None]:
     able, both = (tuple(v for v in some if not _passed_over(now, v.node)) for some in (votes, kept_in))
     mark = max((v.position for v in both), default=Position(0, 0))
     not_ahead = tuple(v for v in able if v.position <= mark)
-    for some in (kept_in,) if asked else (both, kept_in, not_ahead, able):
+    remaining = tuple(v for v in votes if not _is_abandoned(now, v.node))
+    for some in (kept_in, remaining) if asked else (both, kept_in, not_ahead, able):
         choice = choose(now, some)
         if choice is not None and elections.winner_refused(now.state, choice, some) is None:
             return some, choice
@@ -56,8 +59,23 @@ def _passed_over(now: Situation, node: str) -> bool:
     as offline.
     """
     if not now.state.synchronous:
-        return _steps(now, node) < 0
-    return _room(now, node) == NO_ROOM or _replays_longer(now, node) or bool(faults(now.reports.get(node)))
+        saturated = longest_wait_s(now.reports[node].report.storage) > hung_after_s(now.policy)
+        return saturated or _steps(now, node) < 0
+    if _room(now, node) == NO_ROOM or _slow_disk(now, node) or _is_abandoned(now, node):
+        return True
+    return _replays_longer(now, node) or bool(faults(now.reports.get(node)))
+
+
+def _is_abandoned(now: Situation, node: str) -> bool:
+    """Return whether an operator is failing over from this member, and R7 can prove the commits without it."""
+    operation = now.state.running_operation()
+    fails_over = operation is not None and operation.kind is OperationKind.FAILOVER and operation.source == node
+    return fails_over and now.state.synchronous
+
+
+def _slow_disk(now: Situation, node: str) -> str:
+    seen = now.reports.get(node)
+    return why_slow(seen.report.storage) if seen is not None else ""
 
 
 def _replay_pending(now: Situation, node: str) -> bool:
@@ -96,9 +114,14 @@ def for_want_of_room(now: Situation, winner: Vote) -> str:
     passed_over = (
         vote.node
         for vote in counted_votes(now)
-        if _steps(now, vote.node) < _steps(now, winner.node) and vote.position >= winner.position
+        if _has_worse_storage(now, vote.node, winner.node) and vote.position >= winner.position
     )
     return "".join(f"; {node} was passed over: {_lack(now, node)}" for node in passed_over)
+
+
+def _has_worse_storage(now: Situation, node: str, other: str) -> bool:
+    slower = bool(_slow_disk(now, node)) and not _slow_disk(now, other)
+    return slower or _steps(now, node) < _steps(now, other)
 
 
 def for_its_clock(now: Situation, winner: Vote) -> str:
@@ -126,6 +149,8 @@ def _clock_drifts(now: Situation, node: str) -> bool:
 
 def _lack(now: Situation, node: str) -> str:
     seen = now.reports.get(node)
+    if _room(now, node) != NO_ROOM and (slow := _slow_disk(now, node)):
+        return slow
     return lack(seen.report.storage if seen is not None else None, now.policy)
 
 
@@ -210,6 +235,7 @@ def rank(now: Situation, vote: Vote) -> tuple[int, ...]:
         _may_win(now, vote.node),
         -failed,
         _room(now, vote.node) != NO_ROOM,
+        not _slow_disk(now, vote.node),
         -len(faults(now.reports.get(vote.node))),
         _steps(now, vote.node),
         -_replay_steps(now, vote.node),

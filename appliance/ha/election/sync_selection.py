@@ -12,7 +12,9 @@ from appliance.ha.election.cascade import relay
 from appliance.ha.model.health import fault_subjects
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replays_slowly
 from appliance.ha.model.reports import LeaderSeen, Report, ReportSeen
+from appliance.ha.model.slow_disk import why_slow
 from appliance.ha.model.storage import lacks_room, stalled_s
+from appliance.ha.model.voters import can_vote
 
 
 @frozen
@@ -27,7 +29,7 @@ class Standby:
     full: bool = False
     """it has too little free disk space to serve as primary"""
     slow: bool = False
-    """it might not vote, another client confirms under its name, or its promotion would wait for a long replay"""
+    """it might not vote, another client confirms under its name, or its promotion would wait for replay or a disk"""
 
     @property
     def priority(self) -> int:
@@ -140,7 +142,8 @@ def _standby(
     replay_limit_s = CATCH_UP_LIMIT_S if listed else CATCH_UP_LIMIT_S / 4  # two limits keep the set from flapping
     impersonated = primary.durability is not None and member.name in primary.durability.impersonated
     unfit = bool(seen.report.unfit or fault_subjects(seen.report.health) - fault_subjects(primary.health))
-    slow = impersonated or unfit or replays_slowly(seen.report, replay_limit_s)
+    delays_failover = not can_vote(member, seen, policy.failure_timeout_s) or bool(why_slow(seen.report.storage))
+    slow = impersonated or unfit or delays_failover or replays_slowly(seen.report, replay_limit_s)
     found = Standby(member, listed=listed, full=lacks_room(seen.report.storage, before=not listed), slow=slow)
     return replace(found, flushed_lsn=sender.flushed_lsn, streaming=sender.streaming) if sender else found
 

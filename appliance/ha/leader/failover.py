@@ -3,7 +3,7 @@
 from appliance.cluster import data_loss, elections, synchronous
 from appliance.cluster.causes import StopCause
 from appliance.cluster.commands import Appoint, AppointWithFacts, Depose, OpenElection
-from appliance.cluster.records import Phase
+from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.sites.roles import yields
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, LeaseStatus, Vote
@@ -24,10 +24,15 @@ from appliance.ha.election.sync_selection import wanted_next
 from appliance.ha.leader.unclean_stop import election_facts, primary_stop, with_kill
 from appliance.ha.model.predicates import free_timeline
 from appliance.ha.model.reports import FRESH_S
-from appliance.ha.model.situation import Plan, Situation, in_vain, reported_position, silence_s
+from appliance.ha.model.situation import Plan, Situation, fresh, in_vain, reported_position, silence_s
+from appliance.ha.model.slow_disk import why_slow
+from appliance.ha.model.stop_limit import stop_limit
+from appliance.ha.model.storage import has_lossless_successor
 
 VOTES_WAIT_S = 1.0
 """How long to wait for the vote of a member that is known to be up, before the best available vote wins."""
+_RELEASE_S = 1.0
+"""A node that works needs less time than this to kill PostgreSQL and release its lease."""
 
 
 def depose_silent_primary(now: Situation) -> Plan | None:
@@ -60,15 +65,30 @@ def open_election(now: Situation) -> Plan | None:
     state = now.state
     if state.election is not None or elections.may_open(state) is not None or state.appointment is None:
         return None
-    if state.lease is LeaseStatus.HELD:
+    if state.lease is not LeaseStatus.HELD:
+        reason = _why_lease_ended(state, state.appointment)
+    elif not (reason := _why_skip_release(now, state.appointment)):
         return _suspect(now, state.appointment)
     operation = state.running_operation()
     target = operation.target if operation is not None and operation.epoch == state.appointment.epoch else ""
-    reason = _why_lease_ended(state, state.appointment)
     if operation is not None:
         name, why = f"{operation.kind} {operation.id}", f" ({operation.reason})" if operation.reason else ""
         reason = f"{name}{why}: {reason.removeprefix(f'{name}: ')}"
     return Plan(reason, (_election(now, state.appointment, reason, target),))
+
+
+def _why_skip_release(now: Situation, held: Appointment) -> str:
+    """Return why a primary that was told to stop is fenced by the votes (R9), or an empty string."""
+    seen = fresh(now, held.node)
+    limit = stop_limit(now.state)
+    if seen is not None and seen.report.outlives_kill and held.opened:
+        reason = f"a process of PostgreSQL on {held.node} has outlived its kill"
+    elif limit is not None and limit.is_failover and now.leader.phase_s > limit.seconds + _RELEASE_S:
+        disk = why_slow(seen.report.storage) if seen is not None else ""
+        reason = f"{held.node} has not stopped in {now.leader.phase_s:.1f} s{f': {disk}' if disk else ''}"
+    else:
+        return ""
+    return reason if not held.unguarded and has_lossless_successor(now.state, now.reports, now.policy) else ""
 
 
 def _why_lease_ended(state: ClusterState, held: Appointment) -> str:
@@ -107,7 +127,10 @@ def _suspect(now: Situation, held: Appointment) -> Plan | None:
     reason = f"{held.node} did not renew its lease of epoch {held.epoch} for {silent_s:.1f} s"
     if not synchronous.suffice(now.state.grounds, heard):
         return None
-    return Plan(reason, (_election(now, held, reason),))
+    operation = now.state.running_operation()
+    target = operation.target if operation is not None and operation.epoch == held.epoch else ""
+    fails_over = operation is not None and operation.kind is OperationKind.FAILOVER
+    return Plan(reason, (_election(now, held, reason, target if fails_over else ""),))
 
 
 def _renewal_pending(now: Situation, held: Appointment) -> bool:

@@ -36,7 +36,7 @@ from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_conf
 from appliance.ha.model.requests import Switchover
 from appliance.ha.model.situation import Plan, Situation, fresh
 from appliance.ha.model.waiting import standstill_s
-from appliance.ha.model.write_stop import max_stop_of
+from appliance.ha.model.write_stop import max_stop_of, overrun_warning
 
 HAND_OVER_WAIT_S = 30.0
 """A standby that was restarted a moment ago may have to catch up before it can take over."""
@@ -320,5 +320,8 @@ def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | Non
 
 
 def _end(now: Situation, operation: Operation, phase: Phase, detail: str) -> Plan:
-    command = AdvanceOperation(operation.id, phase, now.wall_time, detail + step_warnings(operation))
+    moves = {f"{operation.id}-{number}" for number, step in enumerate(operation.steps) if step.by_switchover}
+    stops = (operation, *(other for other in now.state.operations if other.id in moves and other.phase is Phase.DONE))
+    overruns = "".join(overrun_warning(each, now.wall_s) for each in stops)
+    command = AdvanceOperation(operation.id, phase, now.wall_time, detail + step_warnings(operation) + overruns)
     return Plan(f"{operation.kind} {operation.id}: {detail}", (command,))

@@ -18,7 +18,10 @@ from appliance.ha.model.lag import replay_left_s
 from appliance.ha.model.reports import Report, ReportSeen
 from appliance.ha.model.requests import Switchover, request_of
 from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.slow_disk import SLOW_WRITE_S, longest_wait_s
+from appliance.ha.model.storage import successors
 from appliance.ha.model.waiting import standstill_s
+from appliance.ha.model.write_stop import overrun_warning
 
 CHECKPOINT_WAIT_S = 10.0
 """Before the stop: how long to wait while neither the checkpoints nor a candidate's replay progress."""
@@ -37,6 +40,8 @@ def advance_operation(now: Situation) -> Plan | None:
     if step is None:
         return None
     phase, detail = step
+    if phase.ended:
+        detail += overrun_warning(operation, now.wall_s)
     command = AdvanceOperation(operation.id, phase, now.wall_time, detail)
     return Plan(f"{operation.kind} {operation.id}: {detail}", (command,))
 
@@ -99,6 +104,8 @@ def _may_stop(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
         may_pass = failed.code in _TRANSIENT or now.leader.phase_s > CHECKPOINT_WAIT_S
         catches_up = may_pass and stalled_s <= CHECKPOINT_WAIT_S
         return None if catches_up else (Phase.FAILED, f"{failed.code}: {describe(failed)}")
+    if operation.kind is OperationKind.FAILOVER and successors(now.state, now.reports, now.policy, operation.source):
+        return (Phase.STOPPING, f"stopping {operation.source} without a checkpoint")
     checkpointed = source.report.checkpointed_operation == operation.id
     if needs_hold(now.state, now.policy, operation):  # the primary asks for it once `is_prepared` holds
         step = after_hold(operation, now.policy, source.report, stalled_s - CHECKPOINT_WAIT_S)
@@ -123,10 +130,15 @@ def awaited_members(state: ClusterState, operation: Operation) -> tuple[str, ...
 
 
 def is_prepared(state: ClusterState, operation: Operation, primary: Report, reports: Mapping[str, ReportSeen]) -> bool:
-    """Return whether the primary's checkpoints have ended, and a candidate has next to nothing left to replay."""
+    """Return whether the primary's checkpoints have ended, and a candidate could be promoted at once."""
     candidates = (reports[name].report for name in awaited_members(state, operation)[1:] if name in reports)
-    replay_s = min((replay_left_s(report) for report in candidates if report.streaming), default=0.0)
+    replay_s = min((_promotion_wait_s(report) for report in candidates if report.streaming), default=0.0)
     return primary.checkpointed_operation == operation.id and replay_s <= _REPLAYED_S
+
+
+def _promotion_wait_s(candidate: Report) -> float:
+    disk_s = longest_wait_s(candidate.storage)
+    return replay_left_s(candidate) + (disk_s if disk_s > SLOW_WRITE_S else 0.0)
 
 
 def _checks_again(now: Situation, operation: Operation) -> tuple[Check, ...]:

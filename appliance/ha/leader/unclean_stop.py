@@ -32,7 +32,8 @@ def election_facts(now: Situation, winner: Vote, votes: tuple[Vote, ...]) -> Ele
     operation = state.running_operation()
     marks = operation.marks if operation is not None and operation.epoch == held.epoch else ()
     seen = now.reports.get(held.node)
-    if seen and state.lease is not LeaseStatus.RELEASED and any(mark.phase is Phase.STOPPING for mark in marks):
+    was_stopping = any(mark.phase is Phase.STOPPING for mark in marks)
+    if seen and state.lease is not LeaseStatus.RELEASED and (was_stopping or seen.report.outlives_kill):
         # A process has outlived the kill, so the node could not release its lease.
         stop = replace(stop, killed=seen.report.killed)
         wal_end = seen.report.killed_after

@@ -1,5 +1,6 @@
 """The actions that `decide` can request from the executor. Each is frozen, and safe to repeat or interrupt."""
 
+import math
 from dataclasses import field
 from enum import StrEnum
 from typing import ClassVar
@@ -23,6 +24,15 @@ class StopPostgres:
     cause: str = field(default="", compare=False)
     """why the work is cut short, as free text for the operator"""
     interrupts: Work = field(default=Work.SHUTDOWN, compare=False)
+    drain_limit_s: float = field(default=math.inf, compare=False)
+    """how long a fast shutdown may first wait for the poolers' open transactions"""
+
+
+@frozen
+class EndSessions:
+    """Terminate sessions that hold up a shutdown. It takes a second signal to end one whose peer reads nothing."""
+
+    pids: tuple[int, ...]
 
 
 @frozen
@@ -51,6 +61,8 @@ class Follow:
     """Point a running standby at `upstream` with a reload; empty: receive no WAL at all (R6)."""
 
     upstream: str
+    aside: bool = False
+    """write only the upstream, and to the state directory"""
 
 
 @frozen
@@ -247,6 +259,9 @@ class SynchronizeSubscriptions:
 class ApplySettings:
     """Render the configuration and reload."""
 
+    aside: bool = False
+    """write only a primary's synchronous set, and to the state directory"""
+
 
 @frozen
 class Disarm:
@@ -274,6 +289,7 @@ class FeatureAction:
 
 Action = (
     StopPostgres
+    | EndSessions
     | EndStray
     | StartPrimary
     | StartStandby

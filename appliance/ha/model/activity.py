@@ -12,6 +12,7 @@ STALL_LIMIT_S = 60.0
 SHORT_CHECKPOINT_S = 1.0
 SHRINKS_BELOW = 0.8
 """Checkpoints before a stop are repeated until one is short, or takes this share of the one before it."""
+_NAMED_SESSIONS = 2
 
 
 class Work(StrEnum):
@@ -22,6 +23,18 @@ class Work(StrEnum):
     """the startup process runs, and the server does not answer SQL"""
     REPLAY = "replay"
     """a standby that answers SQL has WAL left to replay, or is being promoted"""
+
+
+@frozen
+class Session:
+    pid: int
+    name: str
+    """its process title: role, database, client address and kind of command, but no statement text"""
+
+
+def describe_sessions(sessions: tuple[Session, ...]) -> str:
+    more = " and others" if len(sessions) > _NAMED_SESSIONS else ""
+    return ", ".join(f"session {each.pid} ({each.name})" for each in sessions[:_NAMED_SESSIONS]) + more
 
 
 @frozen
@@ -42,6 +55,12 @@ class Activity:
     """since its last progress, the startup process may have waited for more WAL"""
     lacks_standby: bool = False
     """a shutdown waits for commits (R5b) and has no walsender; it accepts neither connections nor a reload"""
+    clients: tuple[Session, ...] = ()
+    """the oldest sessions that a shutdown has told to exit, and still waits for; their work is no progress"""
+    consumers: tuple[Session, ...] = ()
+    """the walsenders that hold up a shutdown, because their peers read nothing"""
+    sent_all: bool = False
+    """in a shutdown: the walsender of some member has nothing left to send"""
 
     @property
     def left_s(self) -> float | None:
@@ -52,7 +71,9 @@ class Activity:
 
     def __str__(self) -> str:
         parts = [f"{self.work} running for {self.seconds:.0f} s"]
-        if self.left_s is not None and self.total_bytes:
+        if self.clients or self.consumers:
+            parts.append(f"held up by {describe_sessions(self.clients or self.consumers)}")
+        elif self.left_s is not None and self.total_bytes:
             share = f"{100 * self.done_bytes / self.total_bytes:.0f} % of about {self.total_bytes / 2**20:.0f} MiB"
             parts += [share, f"{self.left_s:.0f} s left" if self.left_s < 120 else f"{self.left_s / 60:.0f} min left"]
         elif self.done_bytes:

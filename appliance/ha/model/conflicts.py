@@ -128,6 +128,7 @@ CHANGE = replace(NONE, upgrade=Outcome.REFUSE_UNTIL_OPEN)
 FAILOVER = replace(
     NONE, primary_change=Outcome.REFUSE, restore=Outcome.REFUSE_STOPPING, upgrade=Outcome.REFUSE_STOPPING
 )
+REPLACING_FAILOVER = replace(FAILOVER, primary_change=Outcome.CANCEL)
 SWITCHOVER = replace(CHANGE, primary_change=Outcome.REFUSE, rollout=Outcome.REFUSE_CURRENT_STEP, restore=Outcome.REFUSE)
 ROLLOUT = replace(
     CHANGE, primary_change=Outcome.REFUSE_SAME_MEMBER, rollout=Outcome.REFUSE_SAME_MEMBER, restore=Outcome.REFUSE

@@ -373,6 +373,13 @@ class PlaceSeen:
     """how fast free space has fallen in the last seconds"""
     fill_bytes_per_s: int = 0
     """how fast it has fallen throughout the last minute"""
+    recent_s: float = 0.0
+    """the wait of the last slow write, for some seconds after it has ended"""
+
+    @property
+    def waited_s(self) -> float:
+        """For how long the current write has waited, whether the disk is busy or hung."""
+        return self.stalled_s + self.queued_s
 
 
 @frozen
@@ -409,6 +416,8 @@ class StorageSeen:
     other: PlaceSeen | None = None
     """the directory in which a new file hangs or fails; otherwise the fullest tablespace on another file system"""
     logins: FailedLogins | None = None
+    state: PlaceSeen | None = None
+    """the node's state directory; None: in the file system of the data directory, or its release is older than 0.5.0"""
 
 
 @frozen
@@ -506,6 +515,8 @@ class Observation:
     """since PostgreSQL last answered or ended a planned stop, the node process started, or the cluster was created"""
     stopping_s: float | None = None
     """since a stop was signalled; None if none is in progress"""
+    drained_s: float = 0.0
+    """for how long pooled clients had waited before that signal"""
     activity: Activity | None = None
     """None: PostgreSQL has no such work"""
     stop_estimate: StopEstimate | None = None
@@ -518,6 +529,8 @@ class Observation:
     """the work that this kill cut short"""
     end_holders: frozenset[str] = frozenset()
     """the standbys that have received this stopping primary's shutdown checkpoint"""
+    caught_up: frozenset[str] = frozenset()
+    """the streaming standbys that have the WAL which this stopping primary had when it last answered"""
     vote_awaited: bool = False
     """another member, which seems to have all of this standby's WAL, is ready to win the open election"""
     shut_down_s: float | None = None
@@ -549,6 +562,8 @@ class Observation:
     """the upstream host:port last configured in PostgreSQL, empty for none; None: not set by this node process"""
     settings_changed: bool = False
     """the rendered configuration differs from the files that PostgreSQL reads"""
+    sync_names_changed: bool = False
+    """a primary has loaded another synchronous_standby_names than it needs; checked only while a disk is busy"""
     source_oldest_lsn: int = 0
     """the start of the primary's WAL, according to its report; 0: not reported"""
     sync: SyncProgress = NO_PROGRESS

@@ -268,6 +268,8 @@ class Report:
     stop_estimate: StopEstimate | None = None
     killed: str = ""
     """why the node cut the last planned shutdown of its PostgreSQL short; kept until the next shutdown begins"""
+    outlives_kill: bool = False
+    """a process is left after that kill, so the node cannot release its lease yet"""
     killed_after: Position | None = None
     """the shutdown checkpoint, if it was written before that"""
     copy_bytes: int | None = None

@@ -12,11 +12,12 @@ from collections.abc import Mapping
 from appliance.cluster import elections, synchronous
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import Member, NodeRole
+from appliance.cluster.values import Member
 from appliance.frozen import frozen, replace
 from appliance.ha.model.free_space import floor_bytes
 from appliance.ha.model.observation import InstanceSeen, Observation, PlaceSeen, StorageSeen
 from appliance.ha.model.reports import ReportSeen, flushed_lsn
+from appliance.ha.model.voters import can_vote
 
 MIB = 1 << 20
 _FLOOR_INODES = 200
@@ -230,7 +231,9 @@ def slot_share_bytes(storage: StorageSeen | None) -> int:
 def successors(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, me: str) -> frozenset[str]:
     """Return the members that could take over from this primary, by their last reports; empty in doubt (R7, R10)."""
     others = {m.name: m for m in state.members.values() if m.name != me and is_able(m, reports.get(m.name), policy)}
-    fit = {name for name in others if elections.excluded(state, name) is None}
+    operation = state.running_operation()
+    target = operation.target if operation is not None else ""
+    fit = {name for name in others if name == target or elections.excluded(state, name) is None}
     if state.synchronous:
         enough = synchronous.suffice(state.grounds, {name: member.incarnation for name, member in others.items()})
         return frozenset(fit) if enough else frozenset()
@@ -240,13 +243,17 @@ def successors(state: ClusterState, reports: Mapping[str, ReportSeen], policy: P
     return frozenset(near)
 
 
+def has_lossless_successor(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy) -> bool:
+    """Return whether a standby could take over with every synchronous commit, without the primary's help (R7)."""
+    return state.synchronous and bool(successors(state, reports, policy, state.primary or ""))
+
+
 def is_able(member: Member, seen: ReportSeen | None, policy: Policy) -> bool:
     """Whether the member is a running standby that could vote and take writes."""
-    if seen is None or seen.age_s > policy.failure_timeout_s or member.role is NodeRole.WITNESS:
+    if seen is None or not can_vote(member, seen, policy.failure_timeout_s):
         return False
     report = seen.report
-    whole = bool(member.incarnation) and not member.rebuilding and not report.wants_rebuild
-    whole = whole and not (report.ending or report.unfit or report.reverted)
+    whole = not (report.ending or report.unfit or report.reverted)
     return whole and report.running and report.in_recovery is True and level(report.storage, policy) > NO_ROOM
 
 

@@ -4,12 +4,14 @@ import math
 from collections.abc import Iterable
 
 from appliance.cluster.commands import AdvanceOperation
-from appliance.cluster.records import Operation, Phase
+from appliance.cluster.events import parse_unix_s
+from appliance.cluster.records import Operation, OperationKind, Phase
+from appliance.frozen import replace
 from appliance.ha.model.activity import StopEstimate
 from appliance.ha.model.checks import Check
 from appliance.ha.model.lag import replay_left_s
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
-from appliance.ha.model.requests import Restart, request_of
+from appliance.ha.model.requests import Restart, Switchover, request_of
 
 _FIXED_S = 1.0
 """The part that does not grow with the database: the election and promotion, or the start."""
@@ -39,9 +41,41 @@ def stop_check(
     return Check("operation.stop", "", fits, f"writes stop for about {stop_s:g} s ({parts}){before}{remedy}")
 
 
-def max_stop_of(restart: Operation) -> float:
-    request = request_of(restart, Restart)
+def with_enforcement(check: Check, max_stop_s: float, *, can_enforce: bool) -> Check:
+    """Add what happens if the shutdown takes longer than estimated."""
+    if not max_stop_s or not check.ok:
+        return check
+    if can_enforce:
+        outcome = "to keep --max-stop, a slower shutdown is cut short and a standby takes over"
+    else:
+        outcome = "--max-stop cannot be enforced during the shutdown, because no synchronous standby could take over"
+    return replace(check, detail=f"{check.detail}; {outcome}")
+
+
+def max_stop_of(operation: Operation) -> float:
+    """Return the --max-stop of a restart or switchover; 0 if it has none."""
+    request: Restart | Switchover | None = None
+    if operation.kind is OperationKind.RESTART:
+        request = request_of(operation, Restart)
+    elif operation.kind is OperationKind.SWITCHOVER:
+        request = request_of(operation, Switchover)
     return request.max_stop_s if request is not None else 0.0
+
+
+def overrun_warning(operation: Operation, now_unix_s: float) -> str:
+    """Say that the operation has not kept its --max-stop; empty if it has."""
+    marks = operation.marks
+    first = next((index for index, mark in enumerate(marks) if mark.phase is Phase.STOPPING), None)
+    if first is None or not (max_stop_s := max_stop_of(operation)):
+        return ""
+    back = next((mark for mark in marks[first:] if mark.phase is Phase.RUNNING or mark.phase.ended), None)
+    try:
+        stopped_s = (parse_unix_s(back.at) if back is not None else now_unix_s) - parse_unix_s(marks[first].at)
+    except ValueError:  # the mark has no time
+        return ""
+    if stopped_s <= max_stop_s:
+        return ""
+    return f"; warning: writes were stopped for up to {stopped_s:.1f} s, longer than --max-stop ({max_stop_s:g} s)"
 
 
 def refuse_restart(restart: Operation, estimate: StopEstimate | None) -> AdvanceOperation | None:

@@ -37,6 +37,7 @@ from appliance.ha.model.actions import (
     EndFillers,
     EndReceiver,
     EndSenders,
+    EndSessions,
     EndStray,
     EndWalsenders,
     FeatureAction,
@@ -190,7 +191,7 @@ class Executor:
                 return self._propose(command, state)
             case StopPostgres(mode):
                 running = None if seen.postmaster is None else seen.postmaster.started
-                if mode is StopMode.FAST and (self._before_stop.run(running) is None or not self._drained(state)):
+                if mode is StopMode.FAST and (self._before_stop.run(running) is None or not self._drain(action, state)):
                     return False
                 self._stop(mode)
                 self.note_stop(action)
@@ -203,8 +204,8 @@ class Executor:
             case StartStandby(source):
                 self._obey(state.appointment.epoch if source and state.appointment else 0)
                 self._log_kept_settings(self._local.server.start_standby(state, policy, source))
-            case Follow(source):
-                self._follow(source, state, policy)
+            case Follow():
+                self._follow(action, state, policy)
             case EndApplications():
                 self._local.monitor.end_applications()
             case EndFillers(pids, all_writers):
@@ -281,6 +282,8 @@ class Executor:
             case EndWalsenders(pids):
                 for pid in pids:
                     self._local.monitor.end_walsender(pid)
+            case EndSessions(pids):
+                self._local.server.end_sessions(pids)
             case EndReceiver(pid, resume):
                 self._local.server.end_receiver(pid, resume=resume)
             case SynchronizeSubscriptions(subscriptions):
@@ -291,6 +294,9 @@ class Executor:
             case Arm(epoch):
                 self._guard.set_deadline(self._deadline(epoch, policy))
                 self._notes.write(replace(self._notes.value, unguarded_epoch=0))
+            case ApplySettings(aside=True):
+                self._obey_sync(state)
+                self._local.files.load_sync_aside(state, policy)
             case ApplySettings():
                 self._obey_sync(state)
                 in_recovery = seen.instance is None or seen.instance.in_recovery
@@ -314,6 +320,11 @@ class Executor:
             self.between()
         if failures:
             raise PostgresError("; ".join(failures))
+
+    def _drain(self, action: StopPostgres, state: ClusterState) -> bool:
+        """Pause the poolers, and return whether the stop may begin."""
+        draining_s = self._pending_actions.draining(boottime_s())
+        return self._drained(state) or draining_s >= action.drain_limit_s
 
     def _log_kept_settings(self, slots: tuple[str, ...]) -> None:
         if slots:
@@ -401,10 +412,13 @@ class Executor:
             self._local.server.promote_without_sql(seen.wal_end.timeline, timeline, self._deadline(epoch, policy))
         self._pending_actions.promote_s = boottime_s()
 
-    def _follow(self, source: str, state: ClusterState, policy: Policy) -> None:
-        if source and state.appointment is not None:
+    def _follow(self, action: Follow, state: ClusterState, policy: Policy) -> None:
+        if action.upstream and state.appointment is not None:
             self._obey(state.appointment.epoch)
-        self._apply_settings(source, state, policy)
+        if action.aside:
+            self._local.files.follow_aside(state, policy, action.upstream)
+        else:
+            self._apply_settings(action.upstream, state, policy)
 
     def _apply_settings(self, source: str, state: ClusterState, policy: Policy) -> None:
         if taken_back := self._local.files.apply_settings(state, policy, source):

@@ -28,6 +28,8 @@ from appliance.status.snapshot import WalSenderSeen
 
 REFUSED_S = 30.0
 """Backoff after `pre_promote` refuses. Without it, a script that always refuses would run ten times a second."""
+_EXIT_S = 0.5
+"""A killed PostgreSQL usually exits in less time."""
 _JOB_STATUS = {"initialise": "initializing new cluster", "clone": "creating replica"}
 
 
@@ -78,6 +80,7 @@ def make_report(
         activity=seen.activity,
         stop_estimate=seen.stop_estimate,
         killed=seen.killed,
+        outlives_kill=bool(seen.killed) and (seen.killed_s or 0.0) > _EXIT_S,
         killed_after=Position(directory.timeline, directory.checkpoint_lsn)
         if ours and seen.killed and directory.shut_down
         else None,

@@ -21,6 +21,7 @@ from appliance.node.instance.archive_settings import archive_parameters, restore
 from appliance.node.instance.citus_access import Access
 from appliance.node.instance.connections import Connections
 from appliance.node.instance.installation import Installation
+from appliance.postgres.client import local_confirmer
 from appliance.postgres.config.check_values import check_values
 from appliance.postgres.config.settings import (
     NOBODY,
@@ -44,7 +45,8 @@ class Conditions:
     """Whether applications may connect (R5a)."""
     standby_admits: bool = True
     """The same for a start as a standby (R21)."""
-    interim_set: SyncSet | None = None
+    confirms_locally: bool = False
+    """Whether the node's own replication client stands in for an empty synchronous set (R8)."""
     fetches_wal: bool = False
     """Whether the standby takes missing WAL from the backup repository (R15)."""
     failed_start: FailedStart | None = None
@@ -118,9 +120,6 @@ class DesiredSettings:
             # PostgreSQL would stop after an exit code above 125, as for a missing program.
             fetch = restore_command(self._config, state, policy)
             restore = fetch and archive.filtered(f"{fetch} || exit 1", state.appointment.timeline)
-        awaited = waits_for(state, self._config.name, in_recovery=in_recovery)
-        if awaited is not None and awaited.asynchronous:
-            awaited = self.conditions.interim_set or awaited
         settings = Settings(
             cluster_name=self._config.name,
             port=section.port,
@@ -132,7 +131,7 @@ class DesiredSettings:
             primary_conninfo=self._connections.conninfo(state, upstream) if upstream else "",
             primary_slot_name=slot_name(self._config.name) if upstream else "",
             restore_command=restore,
-            synchronous_standby_names=_names(awaited, state),
+            synchronous_standby_names=self.sync_names(state, in_recovery=in_recovery),
             sync_version=sync.version if sync is not None else NOT_APPOINTED,
             config_version=state.config.version if self._installation.configuration.last_good.parameters is None else 0,
             votes=self._may_win(state) and state.standby_leader is None,
@@ -146,6 +145,13 @@ class DesiredSettings:
         if policy.citus is None:
             return settings
         return self._citus.completed(settings, state, policy.citus, in_recovery=in_recovery)
+
+    def sync_names(self, state: ClusterState, *, in_recovery: bool) -> str:
+        """Return the desired synchronous_standby_names. This reads no file."""
+        awaited = waits_for(state, self._config.name, in_recovery=in_recovery)
+        if awaited is not None and awaited.k == 0 and self.conditions.confirms_locally:
+            return local_confirmer.STANDBY_NAMES
+        return _names(awaited, state)
 
     def _of_standby_leader(self, state: ClusterState, policy: Policy) -> Settings:
         standby, held, address = state.standby, state.appointment, self._installation.source.address

@@ -18,6 +18,7 @@ from appliance.node.instance.server import Server
 from appliance.node.instance.settings_files import SettingsFiles
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.check_settings import remove_leftovers
+from appliance.postgres.config.include import OVERRIDE_FILE
 from appliance.postgres.datadir.swap import settle
 from appliance.postgres.util.binaries import Binaries
 
@@ -37,7 +38,9 @@ class LocalPostgres:
         self.passwords = Passwords(config)
         self.connections = Connections(config, self.installation, self.passwords.passfile)
         self.desired = DesiredSettings(config, self.installation, self.connections, self.citus)
-        self.files = SettingsFiles(self.data_dir, self.installation, self.desired, guard)
+        self.files = SettingsFiles(
+            self.data_dir, config.state_dir / OVERRIDE_FILE, self.installation, self.desired, guard
+        )
         self.server = Server(
             config, self.installation, self.desired, self.files, self.commit_wait, guard, monitor, self.log_file
         )

@@ -14,7 +14,7 @@ from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits, standby_admits
 from appliance.ha.agent.page_repair import READY_FILE, STAGED_DIRECTORY
 from appliance.ha.agent.stop import with_peers
-from appliance.ha.agent.sync_apply import interim_set
+from appliance.ha.agent.sync_apply import needs_no_standby
 from appliance.ha.agent.upstream import SILENT_LIMIT_S, needs_archive
 from appliance.ha.election.cascade import donor, streaming_addresses
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -35,8 +35,9 @@ from appliance.ha.model.observation import (
 )
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen
+from appliance.ha.model.slow_disk import wal_wait_s
 from appliance.ha.model.source import SourceSeen
-from appliance.ha.model.storage import AWAY_S, may_hang, refusing, successors
+from appliance.ha.model.storage import AWAY_S, WRITE_PATIENCE_S, may_hang, refusing, successors
 from appliance.ha.model.upgrade import UpgradeSeen, UpgradeStep
 from appliance.ha.slots.physical import needed_from
 from appliance.node.health.watch import HealthWatch
@@ -61,6 +62,7 @@ from appliance.node.instance.watches.durability import QUIET_S, DurabilityWatch
 from appliance.node.instance.watches.executable import is_replaced, outdated_alerts
 from appliance.node.instance.watches.fillers import FillerWatch
 from appliance.node.instance.watches.lag import LagWatch
+from appliance.node.instance.watches.late_checkpointer import LateCheckpointerWatch
 from appliance.node.instance.watches.latent_faults import LatentFaults
 from appliance.node.instance.watches.readiness import ReadinessWatch
 from appliance.node.instance.watches.rebuild import RebuildWatch
@@ -141,6 +143,7 @@ class Observer:
         self._rebuild = RebuildWatch(local.binaries, local.data_dir)
         self._senders, self._crashes, self._xmin = SenderWatch(), CrashWatch(), XminWatch()
         self._readiness = ReadinessWatch(local.binaries, local.data_dir, pre_promote)
+        self._checkpointer = LateCheckpointerWatch(local.monitor)
         self._durability = DurabilityWatch(local.monitor)
         self._lag, self._fillers = LagWatch(local.monitor), FillerWatch()
         self._adoption = AdoptionWatch(local.config, local.monitor)
@@ -320,7 +323,7 @@ class Observer:
             self._readiness,
             self._local.installation.source,
             self.health,
-            self._durability,
+            self._checkpointer,
         )
         alerts = (*(alert for each in sources if each for alert in each.alerts), *outdated_alerts(seen.postmaster))
         return replace(
@@ -335,17 +338,11 @@ class Observer:
 
     def _conditions(self, state: ClusterState, seen: Observation) -> Conditions:
         before = self._local.desired.conditions
-        if self.answer is None and seen.postmaster is not None:
-            interim = before.interim_set
-        elif self._durability.checkpointer_late:
-            interim = interim_set(state, self.me.name, seen.instance)
-        else:
-            interim = None
         return Conditions(
             room=before.room,
             admits=admits(state, seen),
             standby_admits=standby_admits(state, seen),
-            interim_set=interim,
+            confirms_locally=self._checkpointer.confirms,
             fetches_wal=needs_archive(seen),
             failed_start=seen.failed_start,
         )
@@ -415,8 +412,9 @@ class Observer:
     ) -> Observation:
         answer, durability = self.answer, self._durability
         idle = answer is not None and state.election is None and not may_hang(seen.storage)
-        interim = interim_set(state, self.me.name, seen.instance)
-        durability.observe(answer if idle else None, policy, now_s, has_interim=interim is not None)
+        set_is_empty = seen.postmaster is not None and needs_no_standby(state, self.me.name)
+        self._checkpointer.observe(answer, now_s, set_is_empty=set_is_empty)
+        durability.observe(answer if idle else None, policy, now_s)
         commit_wait, held = self._local.commit_wait, state.appointment
         commit_wait.configure(wanted=policy.commit_wait != "off")
         if answer is not None and not may_hang(seen.storage):
@@ -454,7 +452,8 @@ class Observer:
             final = instance.detached and not (instance.replayed_all or instance.received_whole)
         promoting = held is not None and not held.opened and state.primary == self.me.name
         at_rest = seen.directory.standby_signal and not seen.directory.stray_pid and seen.job is None
-        needed = final and at_rest and (state.election is not None or promoting) and not may_hang(seen.storage)
+        readable = wal_wait_s(seen.storage) <= WRITE_PATIENCE_S
+        needed = final and at_rest and (state.election is not None or promoting) and readable
         wal_end = self._wal.wal_end(now_s, needed=needed)
         trouble = f"cannot read the end of its WAL: {self._wal.problem}" if self._wal.problem else ""
         return replace(
@@ -487,6 +486,9 @@ class Observer:
             pending={**self._settings.pending, **self._local.commit_wait.pending},
             config_version=self._settings.config_version,
         )
+        if changed and may_hang(seen.storage) and not self.answer.in_recovery:
+            names = self._local.desired.sync_names(state, in_recovery=False)
+            seen = replace(seen, sync_names_changed=names != self.answer.synchronous_standby_names)
         return replace(seen, settings_changed=changed, instance=instance)
 
     def _away(self, state: ClusterState, reports: Mapping[str, ReportSeen], now_s: float) -> Mapping[str, float]:

@@ -10,6 +10,8 @@ from appliance.ha.model.observation import NO_PROGRESS, InstanceSeen, Observatio
 from appliance.ha.model.upgrade import UpgradeStep
 
 _MEASURED_S = 15.0
+_DRAIN_GAP_S = 2.0
+"""A stop that is not requested again within this time was given up."""
 
 
 @dataclass
@@ -49,6 +51,15 @@ class PendingActions:
     _series: str | None = None
     _took_s: float = math.inf
     """The duration of the last checkpoint of that series."""
+    _drain_began_s: float = 0.0
+    _drain_seen_s: float = 0.0
+
+    def draining(self, now_s: float) -> float:
+        """Record that a stop waits for the poolers, and return for how long it has."""
+        if now_s - self._drain_seen_s > _DRAIN_GAP_S:
+            self._drain_began_s = now_s
+        self._drain_seen_s = now_s
+        return now_s - self._drain_began_s
 
     def stopping(self, action: StopPostgres, now_s: float) -> None:
         if self.stop_s is None:
@@ -75,6 +86,8 @@ class PendingActions:
 
     def with_stop(self, seen: Observation, now_s: float) -> Observation:
         """Add what is known of a planned stop. The last checkpoint of its series predicts the shutdown."""
+        if self.stop_s is not None:
+            seen = replace(seen, drained_s=self._drain_seen_s - self._drain_began_s)
         age_s = now_s - self._checkpoint_s
         ready = self.checkpointed_operation == self._series and (self.checkpointing or age_s < _MEASURED_S)
         if not (self.kill_s is not None or self.checkpointed_operation):

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
+from appliance.ha.model.slow_disk import RECENT_S, SLOW_WRITE_S
 from appliance.node import probe
 from appliance.node.instance.watches.disk import FillRate, QueuedWrite
 from appliance.node.runtime.clock import boottime_s
@@ -39,6 +40,8 @@ class _Place:
     result: dict[str, Any] = field(default_factory=dict)
     device: int = 0
     queued: QueuedWrite | None = None
+    slow_write: tuple[float, float] = (0.0, 0.0)
+    """When a slow write was last seen waiting, and for how long it had waited by then."""
     burst: FillRate = field(default_factory=lambda: FillRate(0.35, periods=5, needed=2))
     fill: FillRate = field(default_factory=lambda: FillRate(20.0, periods=3, needed=3))
 
@@ -65,8 +68,9 @@ class _Place:
 class ProbeClient:
     """Used by the control loop only."""
 
-    def __init__(self, data_dir: Path, socket_file: Path) -> None:
-        self._arguments = [str(data_dir), str(socket_file), str(os.getpid()), *probe.TRIES, probe.SPACE]
+    def __init__(self, data_dir: Path, socket_file: Path, state_dir: Path | None = None) -> None:
+        tests = [f"state={state_dir or data_dir}" if name == "state" else name for name in probe.TRIES]
+        self._arguments = [str(data_dir), str(socket_file), str(os.getpid()), *tests, probe.SPACE]
         self._process: subprocess.Popen[bytes] | None = None
         self._left_behind: subprocess.Popen[bytes] | None = None
         self._places = {place: _Place() for place in probe.TRIES}
@@ -94,10 +98,19 @@ class ProbeClient:
         unwatched = self._why_unwatched(now_s)
         if not unwatched and not any(place.result or place.began_s for place in self._places.values()):
             return None
-        known_wal = wal.total_bytes is not None or wal.error or wal.stalled_s or wal.queued_s
+        known_wal = wal.total_bytes is not None or wal.error or wal.waited_s
         other = self._seen(self._places["other"], now_s)
-        known_other = other.total_bytes is not None or other.exhausted or other.stalled_s or other.queued_s
-        return StorageSeen(data, wal if known_wal else None, door.stalled_s, unwatched, other if known_other else None)
+        known_other = other.total_bytes is not None or other.exhausted or other.waited_s
+        state = self._seen(self._places["state"], now_s)
+        known_state = state.total_bytes is not None or state.waited_s > SLOW_WRITE_S
+        return StorageSeen(
+            data=data,
+            wal=wal if known_wal else None,
+            door_stalled_s=door.stalled_s,
+            unwatched=unwatched,
+            other=other if known_other else None,
+            state=state if known_state else None,
+        )
 
     def _follow_queues(self, now_s: float) -> None:
         """Look for writes that complete while the probe waits: on the block device, or in PostgreSQL's WAL."""
@@ -146,7 +159,11 @@ class ProbeClient:
     def _seen(self, place: _Place, now_s: float) -> PlaceSeen:
         message, waited_s = place.result, self._stalled_s(place, now_s)
         stalled_s = min(waited_s, max(0.0, now_s - place.queued.progress_s)) if place.queued else waited_s
+        if waited_s > SLOW_WRITE_S:
+            place.slow_write = (now_s, waited_s)
+        slow_at_s, slow_s = place.slow_write
         return PlaceSeen(
+            recent_s=round(slow_s, 1) if now_s - slow_at_s < RECENT_S else 0.0,
             stalled_s=round(stalled_s, 1),
             queued_s=round(waited_s - stalled_s, 1),
             burst_bytes_per_s=place.burst.bytes_per_s,

@@ -5,6 +5,7 @@ Methods start an action and return. The next observation shows whether it worked
 
 import os
 import signal
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
@@ -37,6 +38,7 @@ from appliance.postgres.datadir.directory import postmaster_pid, remove_stale_lo
 from appliance.postgres.datadir.tablespaces import check_mounted, make_missing
 from appliance.postgres.util.files import remove_durably
 from appliance.postgres.util.log_errors import last_words
+from appliance.postgres.util.process_io import parent
 from appliance.postgres.wal.partial_segments import remove_shadows
 from appliance.postgres.wal.timeline_history import place_placeholders, remove_placeholders_above_real, settle_history
 
@@ -118,7 +120,7 @@ class Server:
     def start(self, settings: Settings, deadline: Deadline | None, floor: ControlData | None) -> None:
         """Write the files and start the postmaster under the guard."""
         check_mounted(self._data_dir, self._installation.binaries.major)
-        write_settings(self._data_dir, settings, floor)
+        write_settings(self._data_dir, settings, floor, self._files.override_file)
         make_missing(self._data_dir, last_words(self._log_file, self.log_begin, self._data_dir))
         self._config.postgresql.socket_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._guard.clean(self._data_dir)
@@ -181,6 +183,14 @@ class Server:
             os.kill(pid, signal.SIGTERM)
             if resume:
                 os.kill(pid, signal.SIGCONT)
+
+    def end_sessions(self, pids: Collection[int]) -> None:
+        """Send SIGTERM to these processes of PostgreSQL, which may answer no SQL any more."""
+        postmaster = postmaster_pid(self._data_dir)
+        for pid in pids:
+            if parent(pid) == postmaster:
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGTERM)
 
     def end_stray(self, pid: int) -> None:
         """Stop a postmaster that has no guard, in immediate mode. Crash recovery follows at the next start.

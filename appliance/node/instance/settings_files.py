@@ -5,12 +5,14 @@ from pathlib import Path
 
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
+from appliance.frozen import replace
 from appliance.guard.client import GuardClient
 from appliance.ha.model.observation import Pending
 from appliance.node.instance.desired_settings import DesiredSettings
 from appliance.node.instance.installation import Installation
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.status_query import ServerStatus as Answer
+from appliance.postgres.config.override import SYNC_SET, UPSTREAM, write_override
 from appliance.postgres.config.pending_restart import awaits_restart
 from appliance.postgres.config.settings import (
     Settings,
@@ -34,9 +36,15 @@ class SettingsFiles:
     """Used by the control loop only."""
 
     def __init__(
-        self, data_dir: Path, installation: Installation, desired: DesiredSettings, guard: GuardClient
+        self,
+        data_dir: Path,
+        override_file: Path,
+        installation: Installation,
+        desired: DesiredSettings,
+        guard: GuardClient,
     ) -> None:
         self._data_dir = data_dir
+        self.override_file = override_file
         self._installation = installation
         self._desired = desired
         self._guard = guard
@@ -62,7 +70,9 @@ class SettingsFiles:
     def settings_differ(self, state: ClusterState, policy: Policy, upstream: str) -> bool:
         """Return whether the files differ from the desired settings, or are not known to have been reloaded."""
         settings = self._desired.settings(state, policy, upstream)
-        return settings != self.told or settings_differ(self._data_dir, settings, self._installation.floor())
+        if settings != self.told:
+            return True
+        return settings_differ(self._data_dir, settings, self._installation.floor(), self.override_file)
 
     def pending(self, state: ClusterState, policy: Policy, answer: Answer) -> Mapping[str, Pending]:
         """Return the parameters that are pending a restart."""
@@ -116,10 +126,28 @@ class SettingsFiles:
         self.started_detached &= not upstream
         self.prepare_archive(state, settings)
         taken_back = overruled(self._data_dir, settings)
-        changed = write_settings(self._data_dir, settings, self._installation.floor())
+        changed = write_settings(self._data_dir, settings, self._installation.floor(), self.override_file)
         if changed or repaired or settings != self.told or boottime_s() - self._reloaded_s > RELOAD_AGAIN_S:
             self._guard.reload()
             self.told, self._reloaded_s, self._reload_checked = settings, boottime_s(), False
             if settings.certificate is not None:
                 settings.certificate.check()  # last, so that a bad key does not block following a new primary
         return taken_back
+
+    def follow_aside(self, state: ClusterState, policy: Policy, upstream: str) -> None:
+        """Change a standby's upstream without a write to the data directory. An archive would need one."""
+        settings = replace(self._desired.settings(state, policy, upstream), restore_command="")
+        self.started_detached &= not upstream
+        self._override(settings, UPSTREAM)
+        if self.told is not None:
+            self.told = replace(self.told, primary_conninfo=settings.primary_conninfo, restore_command="")
+
+    def load_sync_aside(self, state: ClusterState, policy: Policy) -> None:
+        """Change a primary's synchronous set without a write to the data directory."""
+        self._override(self._desired.settings(state, policy, ""), SYNC_SET)
+
+    def _override(self, settings: Settings, names: tuple[str, ...]) -> None:
+        changed = write_override(self.override_file, self._data_dir, settings, names)
+        if changed or boottime_s() - self._reloaded_s > RELOAD_AGAIN_S:
+            self._guard.reload()
+            self._reloaded_s = boottime_s()

@@ -3,6 +3,7 @@
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -279,6 +280,12 @@ def _started(pid: int) -> int | None:
 
 
 def _terminate(processes: Mapping[int, int | None]) -> None:
+    _signal(processes)
+    time.sleep(CONSUMER_WAIT_S)
+    _signal(processes)  # after the first, a walsender waits until its consumer takes the error message
+
+
+def _signal(processes: Mapping[int, int | None]) -> None:
     for pid, started in processes.items():
         with suppress(OSError):
             if started is not None and start_ticks(pid) == started:

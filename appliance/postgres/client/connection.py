@@ -208,8 +208,7 @@ class SqlConnection:
 
     def stream_once(self, command: str, message: bytes, until_s: Deadline) -> None:
         """Start replication, send one message, and wait until the server has read it and left streaming mode."""
-        self.send(command, (), until_s)
-        self._expect(pq.ExecStatus.COPY_BOTH, until_s)
+        self.begin_stream(command, until_s)
         with _Broken(self):
             self._connection.put_copy_data(message)
             self._connection.put_copy_end()
@@ -219,6 +218,27 @@ class SqlConnection:
                     self._wait(select.POLLIN, until_s)
                     self._connection.consume_input()
         self.answer(until_s)
+
+    def begin_stream(self, command: str, until_s: Deadline) -> None:
+        """Start replication. The connection then serves only `stream_messages` and `reply`."""
+        self.send(command, (), until_s)
+        self._expect(pq.ExecStatus.COPY_BOTH, until_s)
+
+    def stream_messages(self, limit_s: float) -> list[memoryview]:
+        """Wait at most `limit_s` for data, and return the complete messages. Raise PostgresError at the end."""
+        self.answers_within(limit_s)
+        messages = []
+        with _Broken(self):
+            while (found := self._connection.get_copy_data(1))[0] > 0:
+                messages.append(found[1])
+            if found[0] < 0:
+                raise PostgresUnreachable("the server has ended replication")
+        return messages
+
+    def reply(self, message: bytes, until_s: Deadline) -> None:
+        with _Broken(self):
+            self._connection.put_copy_data(message)
+            self._flush(until_s)
 
     def read_wal(self, timeline: int, begin_lsn: int, size_bytes: int, until_s: Deadline) -> bytes:
         """Stream this much WAL on a replication connection, which can only be closed afterwards."""

@@ -7,7 +7,7 @@ from appliance.cluster.redaction import redacted_setting
 from appliance.ha.model.observation import Drift
 from appliance.postgres.client.monitor import ASIDE_LIMIT_S, Monitor
 from appliance.postgres.config.baseline import ORIGINAL, UNREAD
-from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE, REPLICATION_FILE
+from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE, OVERRIDE_FILE, REPLICATION_FILE
 
 _MOST = 32
 """The list is limited because it is sent with every report."""
@@ -24,7 +24,8 @@ WITH files AS MATERIALIZED (
   FROM pg_file_settings WHERE name IS NOT NULL
 )
 SELECT file, name, left(setting, 200), wins FROM lines LEFT JOIN files USING (file)
-WHERE file NOT IN ('{INCLUDE_FILE}', '{REPLICATION_FILE}') AND (present[sourceline] = ANY (original)) IS NOT TRUE
+WHERE file NOT IN ('{INCLUDE_FILE}', '{REPLICATION_FILE}') AND file NOT LIKE '%/{OVERRIDE_FILE}'
+  AND (present[sourceline] = ANY (original)) IS NOT TRUE
 UNION ALL SELECT file, '', '', false FROM files WHERE file <> '{MAIN_FILE}' AND present <> original
 ORDER BY 1, 2 LIMIT {_MOST}
 """  # noqa: S608

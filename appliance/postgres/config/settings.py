@@ -343,16 +343,23 @@ def server_environment() -> dict[str, str]:
     return {**kept, "LC_ALL": "C.UTF-8", "PG_OOM_ADJUST_FILE": "/proc/self/oom_score_adj", **configured_variables()}
 
 
-def write_settings(data_dir: Path, settings: Settings, floor: ControlData | None = None) -> bool:
-    """Write the configuration files. Return whether anything changed, so that a running PostgreSQL needs a reload."""
-    rendered = _rendered(data_dir, settings, floor)
+def write_settings(
+    data_dir: Path, settings: Settings, floor: ControlData | None = None, override: Path | None = None
+) -> bool:
+    """Write the configuration files. Return whether anything changed, so that a running PostgreSQL needs a reload.
+
+    The file `override` is included, and emptied.
+    """
+    rendered = _rendered(data_dir, settings, floor, override)
     changed = [write_if_changed(data_dir / name, text) for name, text in rendered.items()]
     return any([*changed, include_last(data_dir), take_back(data_dir, settings)])
 
 
-def settings_differ(data_dir: Path, settings: Settings, floor: ControlData | None = None) -> bool:
+def settings_differ(
+    data_dir: Path, settings: Settings, floor: ControlData | None = None, override: Path | None = None
+) -> bool:
     """Return whether `write_settings` would change anything."""
-    rendered = _rendered(data_dir, settings, floor)
+    rendered = _rendered(data_dir, settings, floor, override)
     return bool(overruled(data_dir, settings)) or any(differs(data_dir / name, text) for name, text in rendered.items())
 
 
@@ -379,10 +386,12 @@ def _ours(data_dir: Path, settings: Settings) -> frozenset[str]:
     return CONTROLLED | (effective(settings, data_dir).keys() - _PATIENT.keys())
 
 
-def _rendered(data_dir: Path, settings: Settings, floor: ControlData | None) -> dict[str, str]:
+def _rendered(data_dir: Path, settings: Settings, floor: ControlData | None, override: Path | None) -> dict[str, str]:
     values = effective(settings, data_dir, floor)
     del values["cluster_name"]  # only on the command line: a copy would use it as its application_name
     private = [f"{name} = {quoted(values.pop(name))}" for name in _NOT_COPIED if name in values]
+    if override is not None:
+        private.append(f"include_if_exists {quoted(str(override))}")
     lines = [*parameter_lines(values), f"include_if_exists '{REPLICATION_FILE}'"]
     network = "hostssl" if settings.certificate and settings.certificate.required else "host"
     return {
@@ -394,6 +403,8 @@ def _rendered(data_dir: Path, settings: Settings, floor: ControlData | None) -> 
         IDENT_FILE: _file([*_own_ident(), *settings.ident]),
         REPLICATION_FILE: _file(private),
         INCLUDE_FILE: _file(lines),
+        # Emptied last, so that no reload in between goes back to an earlier upstream or synchronous set (R6, R8).
+        **({} if override is None else {str(override): ""}),
     }
 
 

@@ -5,6 +5,7 @@ Nothing here touches the process's disk. The files are described in https://docs
 
 import os
 import re
+import select
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,6 +15,7 @@ _PAGE_BYTES = 4096
 """Signals, keepalive messages and log lines are smaller."""
 _IDLE_BYTES = 256 << 10
 """A process that waits for an event reads less when it retries a WAL page or reloads its configuration."""
+_EPOLL_EVENTS = re.compile(r"^tfd: +\d+ events: +([0-9a-f]+)", re.MULTILINE)
 _STATUS = re.compile(r"^State:\s+(\w).*^voluntary_ctxt_switches:\s+(\d+)", re.DOTALL | re.MULTILINE)
 
 
@@ -57,6 +59,15 @@ def process_io(pid: int) -> ProcessIo | None:
 def written_bytes(pid: int) -> int:
     """Read only this counter, which is cheap enough for thousands of processes; 0 if the process is gone."""
     return int(counters[3]) if (counters := _read(pid, "io").split()) else 0
+
+
+def waits_to_send(pid: int) -> bool:
+    """Return whether the process has asked epoll for space in a socket, as PostgreSQL does when its peer is behind."""
+    with suppress(OSError):
+        for number in os.listdir(f"/proc/{pid}/fdinfo"):
+            if any(int(mask, 16) & select.EPOLLOUT for mask in _EPOLL_EVENTS.findall(_read(pid, f"fdinfo/{number}"))):
+                return True
+    return False
 
 
 def children(pid: int) -> list[int]:

@@ -99,4 +99,4 @@ def test_a_failover_that_was_accepted_does_not_fail_on_a_check_that_was_waived()
     cut_off = ALL | heard(report("pg2", streaming=False))
 
     assert present.lease is LeaseStatus.HELD
-    assert not plan(situation(present, cut_off)).commands
+    assert [command.phase for command in plan(situation(present, cut_off)).commands] == [Phase.STOPPING]

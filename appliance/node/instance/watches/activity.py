@@ -6,9 +6,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from appliance.ha.agent.stop import BLOCKED_S
-from appliance.ha.model.activity import Activity, Work
+from appliance.ha.model.activity import Activity, Session, Work
 from appliance.ha.model.observation import InstanceSeen, Observation
+from appliance.node.instance.watches.shutdown_senders import ShutdownSenders
 from appliance.postgres.util.process_io import ProcessIo, children, descendants, process_io, title
+from appliance.postgres.util.process_titles import CLIENT, process_kind, session_name
 from appliance.postgres.wal.archive_spool import adopted_workers
 from appliance.postgres.wal.segments import last_segment, segment_number
 
@@ -18,7 +20,6 @@ _GAP_S = 5.0
 """A longer time between samples, as in a host's suspension, does not count as a stall."""
 _OLDEST = 48
 """The auxiliary processes start before the backends."""
-_KIND = re.compile(r": (startup|checkpointer|archiver|logger|walsender)(?: |$)")
 _COMMIT_WAITS = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+ *$")
 _TRANSFERS = {"archiver": "archive-push", "startup": "archive-get"}
 _SEGMENT = re.compile(r": startup +(?:recovering|waiting for) ([0-9A-F]{24})")
@@ -40,6 +41,8 @@ class _Run:
     processes: dict[int, ProcessIo] = field(default_factory=dict)
     first: set[int] = field(default_factory=set)
     """those left of the first sample; a rejected connection attempt exits too"""
+    clients: tuple[Session, ...] = ()
+    senders: ShutdownSenders = field(default_factory=ShutdownSenders)
 
 
 class ActivityWatch:
@@ -96,6 +99,9 @@ class ActivityWatch:
                 run.lsn, run.total_bytes = instance.replayed_lsn, instance.lsn - instance.replayed_lsn or None
         if now_s - run.sampled_s >= _SAMPLE_S:
             titles = _workers(work, pid, shut_down=seen.shut_down_s is not None)
+            if work is Work.SHUTDOWN:
+                run.clients = _clients(titles)
+                run.senders.observe(_walsenders(pid), now_s)
             senders = _awaited_senders(pid, titles)
             titles, run.lacks_standby = titles | (senders or {}), senders == {}
             advanced = _sample(run, titles) | (work is Work.RECOVERY and self._recovers(run, titles, segment_bytes))
@@ -105,8 +111,19 @@ class ActivityWatch:
         if work in {Work.RECOVERY, Work.REPLAY} and not run.observed:
             return None
         busy = any(each.state in "RD" for each in run.processes.values())
-        times = round(now_s - run.began_s, 1), round(run.stalled_s, 1)
-        return Activity(work, *times, run.done_bytes, run.total_bytes, busy, run.awaits_wal, run.lacks_standby)
+        return Activity(
+            work=work,
+            seconds=round(now_s - run.began_s, 1),
+            stalled_s=round(run.stalled_s, 1),
+            done_bytes=run.done_bytes,
+            total_bytes=run.total_bytes,
+            busy=busy,
+            awaits_wal=run.awaits_wal,
+            lacks_standby=run.lacks_standby,
+            clients=run.clients,
+            consumers=run.senders.stuck,
+            sent_all=run.senders.sent_all,
+        )
 
     def _recovers(self, run: _Run, titles: dict[int, str], segment_bytes: int) -> bool:
         """Follow the segment that the startup process names in its title."""
@@ -143,15 +160,15 @@ def _awaits_wal(run: _Run, titles: dict[int, str]) -> bool:
 def _workers(work: Work, postmaster: int, *, shut_down: bool) -> dict[int, str]:
     """Return the titles of the processes that this work waits for. Others must not hide that it hangs."""
     titles = {pid: title(pid) for pid in children(postmaster)[:_OLDEST]}
-    kinds = {pid: found[1] if (found := _KIND.search(text)) else "" for pid, text in titles.items()}
+    kinds = {pid: process_kind(text) for pid, text in titles.items()}
     if work is Work.SHUTDOWN:
-        wanted = {"", "startup", "checkpointer", *(("archiver", "walsender") if shut_down else ())}
+        wanted = set(kinds.values()) - ({"logger"} if shut_down else {"logger", "archiver", "walsender"})
     elif work is Work.CHECKPOINT:
         wanted = {"checkpointer"}
     else:  # recovery ends with a checkpoint
         wanted = {"startup", "checkpointer"} if work is Work.RECOVERY and "startup" in kinds.values() else {"startup"}
     chosen = {pid: titles[pid] for pid, kind in kinds.items() if kind in wanted}
-    commands = {child: kinds[pid] for pid in chosen if kinds[pid] for child in descendants(pid)}
+    commands = {child: kinds[pid] for pid in chosen if kinds[pid] not in {"", CLIENT} for child in descendants(pid)}
     awaited = (name for kind, name in _TRANSFERS.items() if kind in commands.values())
     return chosen | dict.fromkeys(
         (*commands, *(pid for name in awaited for pid in adopted_workers(postmaster, name))), ""
@@ -162,14 +179,25 @@ def _awaited_senders(postmaster: int, workers: dict[int, str]) -> dict[int, str]
     """Return the walsenders' titles if one of the workers is a commit that waits for a standby (R5b)."""
     if not any(map(_COMMIT_WAITS.search, workers.values())):
         return None
-    return {pid: text for pid in children(postmaster) if ": walsender " in (text := title(pid))}
+    return _walsenders(postmaster)
+
+
+def _walsenders(postmaster: int) -> dict[int, str]:
+    return {pid: text for pid in children(postmaster) if process_kind(text := title(pid)) == "walsender"}
+
+
+def _clients(titles: dict[int, str]) -> tuple[Session, ...]:
+    """Return the sessions that outlive a shutdown request. A commit that waits for a standby is meant to (R5b)."""
+    sessions = {pid: text for pid, text in titles.items() if process_kind(text) == CLIENT}
+    return tuple(Session(pid, session_name(text)) for pid, text in sessions.items() if not _COMMIT_WAITS.search(text))
 
 
 def _sample(run: _Run, titles: dict[int, str]) -> bool:
     """Return whether one of the processes has advanced, or has exited in a shutdown."""
     before = run.processes
     run.processes = {pid: found for pid in titles if (found := process_io(pid)) is not None}
-    lasting = {pid: found for pid, found in run.processes.items() if pid in before}
+    clients = {session.pid for session in run.clients}  # their work will be rolled back
+    lasting = {pid: found for pid, found in run.processes.items() if pid in before and pid not in clients}
     if run.work in {Work.CHECKPOINT, Work.SHUTDOWN}:
         writers = (pid for pid in lasting if ": checkpointer" in titles[pid])
         run.done_bytes += sum(lasting[pid].written_bytes - before[pid].written_bytes for pid in writers)

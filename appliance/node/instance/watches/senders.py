@@ -10,9 +10,11 @@ from appliance.frozen import frozen
 from appliance.ha.model.observation import ForeignSender
 from appliance.ha.model.reports import ReportSeen
 from appliance.node.instance.convert import served_member
+from appliance.postgres.client import local_confirmer
 from appliance.postgres.client.status_query import COPY_NAME, WalSender
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.config.credentials import REPLICATION_ROLE
+from appliance.postgres.config.settings import SUPERUSER
 
 _TERMINATE_AGAIN_S = 2.0
 _RENAME_S = 2.0
@@ -86,7 +88,8 @@ def _is_foreign(
 ) -> bool:
     member = served_member(state, sender)
     if member is None:
-        return (sender.user, sender.application_name) != (REPLICATION_ROLE, COPY_NAME)
+        own_clients = {(REPLICATION_ROLE, COPY_NAME), (SUPERUSER, local_confirmer.APPLICATION_NAME)}
+        return (sender.user, sender.application_name) not in own_clients
     # A file-level copy of a member's directory has its name. But the member always streams through its slot, so either
     # the copy has no slot, or the member does not stream.
     if not has_slot:

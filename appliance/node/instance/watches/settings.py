@@ -52,7 +52,7 @@ class SettingsWatch:
             self._local.desired.parameters,
             self._local.desired.conditions.room,
             self._local.desired.conditions.admits,
-            self._local.desired.conditions.interim_set,
+            self._local.desired.conditions.confirms_locally,
             self._local.desired.conditions.fetches_wal and state.appointment,
             self._local.installation.logical.inputs,
             state.logical_slots,

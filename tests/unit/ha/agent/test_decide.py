@@ -319,6 +319,11 @@ CASES = {
         primary(foreign_senders=(ForeignSender(77, "pg2", True, True),)),
         [EndWalsenders((77,))],
     ),
+    "change_sync_aside": (
+        state(),
+        primary(storage=StorageSeen(PlaceSeen(queued_s=9.0), state=PlaceSeen()), sync_names_changed=True),
+        [ApplySettings(aside=True)],
+    ),
     "refuse_writes": (
         state(),
         primary(storage=StorageSeen(PlaceSeen(free_bytes=1 << 20, total_bytes=1 << 40))),

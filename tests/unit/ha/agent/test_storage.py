@@ -145,7 +145,7 @@ def test_the_control_loop_writes_nothing_to_a_disk_that_hangs_and_says_so(rule, 
 
     def after(seconds):
         hung = disk(stalled_s=seconds)
-        return StorageSeen(disk(), hung) if place == "pg_wal" else StorageSeen(hung)
+        return StorageSeen(disk(), hung, state=hung) if place == "pg_wal" else StorageSeen(hung)
 
     present, seen = WRITES[rule]
     at_once = decide(present, replace(seen, storage=after(1.0)), POLICY)

@@ -7,7 +7,7 @@ import pytest
 from appliance.cluster.commands import FinaliseSync
 from appliance.cluster.values import ASYNCHRONOUS, BLOCKED, SyncSet, SyncVersion
 from appliance.ha.agent.decide import decide
-from appliance.ha.agent.sync_apply import interim_set, to_load, waits_for
+from appliance.ha.agent.sync_apply import needs_no_standby, to_load, waits_for
 from appliance.ha.model.actions import (
     ApplySettings,
     Checkpoint,
@@ -18,7 +18,7 @@ from appliance.ha.model.actions import (
     Propose,
     ShowSync,
 )
-from appliance.ha.model.observation import Notes, SenderSeen, SyncProgress
+from appliance.ha.model.observation import Notes, SyncProgress
 from tests.unit.cluster.building import LSN, SWITCH, sync, synchronous
 from tests.unit.ha.building import APPOINTED, JOINT, WAITING, WALSENDERS, instance, primary, senders, standby, voter
 
@@ -187,17 +187,13 @@ def test_t7_an_empty_set_is_loaded_by_a_primary_and_never_by_a_standby():
     assert waits_for(asynchronous, "pg1", in_recovery=False) == ASYNCHRONOUS
 
 
-def test_t7_only_an_asynchronous_primary_with_a_streaming_standby_has_an_interim_set():
-    asynchronous = synchronous(SyncVersion(1, 4, ASYNCHRONOUS))
-    streaming, late = SenderSeen("pg2", LSN, streaming=True), SenderSeen("pg3", 0, streaming=False)
-    running = replace(primary().instance, senders=(streaming, late))
-
-    assert interim_set(asynchronous, "pg1", running) == SyncSet(1, frozenset({"pg2"}))
-    assert interim_set(asynchronous, "pg1", replace(running, senders=(late,))) is None
-    assert interim_set(asynchronous, "pg1", replace(running, in_recovery=True)) is None
-    assert interim_set(asynchronous, "pg3", running) is None
-    for listed in (sync(0), sync(1, "pg3"), SyncVersion(1, 4, BLOCKED)):
-        assert interim_set(synchronous(listed), "pg1", running) is None
+def test_t7_only_a_primary_with_an_empty_set_may_confirm_its_own_commits():
+    for listed in (sync(0), SyncVersion(1, 4, ASYNCHRONOUS)):
+        assert needs_no_standby(synchronous(listed), "pg1")
+        assert not needs_no_standby(synchronous(listed), "pg3")
+        assert not needs_no_standby(synchronous(listed, sync(1, "pg3")), "pg1")
+    for listed in (sync(1, "pg3"), SyncVersion(1, 4, BLOCKED)):
+        assert not needs_no_standby(synchronous(listed), "pg1")
 
 
 def test_r5_t9_a_promotion_waits_for_the_set_of_its_appointment():

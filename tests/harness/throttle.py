@@ -22,7 +22,7 @@ def add_disks(system, size_mib):
 
 
 @contextmanager
-def throttled(system, mib_per_s):
+def throttled(system, mib_per_s, nodes=()):
     """Limit the members' processes. Version 1 of cgroups limits what they flush, but not the kernel's own writeback."""
     root = _ROOT / "blkio" if _VERSION_1 else _ROOT
     groups = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
@@ -31,7 +31,7 @@ def throttled(system, mib_per_s):
     group.mkdir()
     try:
         assert (group / file).exists(), f"enable the controller io in {root}/cgroup.subtree_control"
-        for node in system:
+        for node in nodes or system:
             device = node.data_dir.stat().st_dev
             (group / file).write_text(f"{os.major(device)}:{os.minor(device)} {key}{mib_per_s << 20}")
             _move(node.everything(), group)
