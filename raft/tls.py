@@ -11,7 +11,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TypeAlias, TypeVar
@@ -49,6 +49,10 @@ class TlsError(ReplicaError):
     """The certificate files are unusable. The message names the file and the fix."""
 
 
+class UnreadableError(TlsError):
+    """A certificate or key file cannot be opened."""
+
+
 @dataclass(frozen=True, slots=True)
 class Tls:
     """The paths of a member's certificate, its private key and the trusted CA certificates."""
@@ -77,10 +81,15 @@ class Tls:
             return str(error)
 
     def status(self) -> CertificateStatus:
+        now = datetime.now(UTC)
+        expires_at = None
         try:
-            return CertificateStatus(self.expires_at(), self.problem())
+            expires_at = self.expires_at()
+            premature = now < self._certificate(lambda found: found.not_valid_before_utc)
+            problem = self._validity_problem(now) or self._handshake_problem()
         except TlsError as error:
-            return CertificateStatus(None, str(error))
+            return CertificateStatus(expires_at, str(error), unreadable=isinstance(error, UnreadableError))
+        return CertificateStatus(expires_at, problem, premature=premature)
 
     def _validity_problem(self, now: datetime) -> str | None:
         begin, end = self._certificate(lambda found: (found.not_valid_before_utc, found.not_valid_after_utc))
@@ -119,6 +128,10 @@ class CertificateStatus:
     expires_at: datetime | None
     """None when the certificate cannot be read."""
     problem: str | None
+    premature: bool = field(default=False, compare=False)
+    """The problem is that the certificate is not valid yet by this host's clock."""
+    unreadable: bool = field(default=False, compare=False)
+    """The problem is that one of the files cannot be opened."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -350,7 +363,7 @@ def _content(path: Path) -> bytes:
         return path.read_bytes()
     except OSError as error:
         remedy = "grant the node's user read access" if isinstance(error, PermissionError) else "install the file"
-        raise TlsError(f"cannot read {path}: {error.strerror}; {remedy}") from error
+        raise UnreadableError(f"cannot read {path}: {error.strerror}; {remedy}") from error
 
 
 def _stamp(tls: Tls) -> _Stamp:

@@ -1,4 +1,4 @@
-"""Why a primary's epoch ended, as values that rules can branch on. They are stored from state format 5 on."""
+"""Why a primary stopped or a job failed, as values that rules can branch on (docs/decisions/0075)."""
 
 from enum import StrEnum
 
@@ -18,3 +18,21 @@ class PrimaryStop:
     cause: StopCause = StopCause.OTHER
     killed: str = ""
     """why the node cut the shutdown short, as free text; empty if it did not"""
+
+
+class Failure(StrEnum):
+    """The failures of a job that need a response of their own."""
+
+    NO_SPACE = "no_space"
+    DAMAGED_PAGES = "damaged_pages"
+    DAMAGED_BACKUP = "damaged_backup"
+    ARCHIVER_STALLED = "archiver_stalled"
+    KILLED = "killed"
+
+
+class CertificateFault(StrEnum):
+    """What must be fixed to make a certificate usable."""
+
+    CLOCK = "clock"
+    FILE = "file"
+    CONTENT = "content"

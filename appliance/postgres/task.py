@@ -29,7 +29,9 @@ def run_job(directory: Path, read: Callable[[str], S], perform: Callable[[S, Pro
         progress.failed(str(error), needs_clone=error.needs_clone, source_away=not error.needs_clone)
     except PostgresUnreachable as error:
         progress.failed(str(error), source_away=True)
-    except (PostgresError, OSError, ValueError) as error:
+    except PostgresError as error:
+        progress.failed(str(error), cause=error.cause)
+    except (OSError, ValueError) as error:
         progress.failed(str(error))
     else:
         progress.done()

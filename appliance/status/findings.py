@@ -6,6 +6,8 @@ A pure function of the status snapshot. The most severe finding determines the h
 from collections.abc import Iterator
 from typing import Literal
 
+from appliance.cluster import old_texts
+from appliance.cluster.causes import CertificateFault
 from appliance.cluster.defects import Defect
 from appliance.cluster.redaction import hidden_message
 from appliance.cluster.refusal import Refusal
@@ -25,7 +27,6 @@ from appliance.status.lag import archive_lag, receive_lag, replay_lag
 from appliance.status.snapshot import Finding
 from appliance.words import span
 
-_REMOVED = "removed, or not added yet"
 """Part of the refusal that a Raft peer sends to a node that is not a member (raft/net/handshake.py)."""
 _LET_IT_FINISH = "wait for it to finish; killing or restarting PostgreSQL would only take longer"
 _BACK = "the other nodes do not recognize {0} as a member; to add it again, run `appliance members add {0}` on a member"
@@ -118,7 +119,7 @@ def _contact(present: CurrentStatus) -> Iterator[Finding]:
     why = "; ".join(reason for _, reason in sorted(present.published.raft.away.items()))
     hint = "this is the last known state; start the missing nodes or repair the network"
     hint = f"{hint}: {why}" if why else hint
-    if _REMOVED in why:
+    if old_texts.peer_refusal(why) == "removed":
         hint = _BACK.format(present.me)
     yield Finding("quorum.none", "stale", "", message, hint)
 
@@ -455,12 +456,13 @@ def _leaving(present: CurrentStatus, name: str) -> Finding:
 
 
 def _remedy(me: str, why: str) -> str:
-    if "certificate" in why:
+    cause = old_texts.peer_refusal(why)
+    if cause == "certificate":
         return (
             "run `appliance certs show` on both nodes: each needs a correct clock and a certificate from a CA"
             " that the other trusts"
         )
-    return _BACK.format(me) if _REMOVED in why else "correct that node's node.yml"
+    return _BACK.format(me) if cause == "removed" else "correct that node's node.yml"
 
 
 def _certificates(present: CurrentStatus) -> Iterator[Finding]:
@@ -469,7 +471,7 @@ def _certificates(present: CurrentStatus) -> Iterator[Finding]:
         found = seen.report.certificate if seen is not None else None
         if found is None or not found.problem:
             continue
-        hint = _certificate_remedy(name, found.problem)
+        hint = _certificate_remedy(name, found.fault or old_texts.certificate_fault(found.problem))
         if found.usable:
             message = f"the certificate of {name} must be fixed or renewed: {found.problem}"
             yield Finding("certificate.due", "degraded", name, message, hint)
@@ -547,10 +549,10 @@ def _latent_faults(present: CurrentStatus) -> Iterator[Finding]:
             yield Finding("routing.failed", "degraded", name, f"{name} {seen.report.routing_problem}", hint)
 
 
-def _certificate_remedy(name: str, problem: str) -> str:
-    if "set the clock" in problem:
+def _certificate_remedy(name: str, fault: CertificateFault) -> str:
+    if fault is CertificateFault.CLOCK:
         return f"set the clock on {name}"
-    if "cannot read" in problem or problem.startswith("tls.key"):
+    if fault is CertificateFault.FILE:
         return f"fix the file on {name}, then run `appliance node --check` there to find any other problems"
     return (
         f"run `appliance certs renew` on {name}, or `appliance certs issue {name} --replace --dir DIR --host HOST`"

@@ -2,6 +2,7 @@
 
 from collections import deque
 
+from appliance.cluster import old_texts
 from appliance.cluster.receipts import RECEIPTS_KEPT
 from appliance.cluster.records import Receipt
 from appliance.cluster.state import ClusterState
@@ -49,8 +50,7 @@ def _receipt(request: OperatorRequest) -> Receipt:
 
 
 def is_repeat(answer: OperatorAnswer) -> bool:
-    """A Raft leader before 0.4.0 compares nothing, and only reports the phase of the operation with that ID."""
-    return answer.code == REPEATED or (answer.outcome == "accepted" and f" {answer.id} is " in answer.message)
+    return answer.code == REPEATED or (answer.outcome == "accepted" and old_texts.is_repeat(answer.id, answer.message))
 
 
 def mismatch(request: OperatorRequest, kind: str) -> OperatorAnswer:

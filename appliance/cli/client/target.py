@@ -129,13 +129,13 @@ def _token(context: Mapping[str, str]) -> str:
         raise CommandError(Code.USAGE, f"{file}: {(error.strerror or str(error)).lower()}") from None
 
 
-def node_url(text: str, option: str = "--api") -> str:
+def node_url(text: str, option: str = "--api", alternative: str = "--token") -> str:
     url = text.strip().rstrip("/")
     url = url if "://" in url else f"http://{url}"
     with suppress(ValueError):
         parsed = urlsplit(url)
         if parsed.username is not None:
-            raise CommandError(Code.USAGE, f"{option}: the URL must not contain credentials; use --token instead")
+            raise CommandError(Code.USAGE, f"{option}: the URL must not contain credentials; use {alternative} instead")
         if parsed.scheme in {"http", "https"} and parsed.hostname and parsed.port != 0 and url.split() == [url]:
             return url
     raise CommandError(

@@ -332,7 +332,7 @@ def bootstrap(timeout_s: float, wait: bool, output: Format, dry_run: bool = Fals
         "primary" if view["primary"] else "standby leader",
     )
     text = [f"✓ cluster {row[0]} is initialized: {role} {row[1]}, system identifier {row[2]}"]
-    if answer.text("message") and ("from_backup" in (body or {}) or "config tune" in answer.text("message")):
+    if answer.text("message"):
         text.append(f"  {escaped(answer.text('message'))}")
     emit(view, Table(["CLUSTER", "PRIMARY", "SYSTEM"], [row]), output, text=text)
     return Code.DONE

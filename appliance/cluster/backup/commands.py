@@ -3,6 +3,7 @@
 from typing import ClassVar
 
 from appliance.cluster.backup.values import Artifact, Attempt, Catalog, Damage, Selection, Staged, Task
+from appliance.cluster.causes import Failure
 from appliance.cluster.records import OperationKind, Order
 from appliance.frozen import frozen
 
@@ -104,6 +105,12 @@ class EndTask:
 
 
 @frozen
+class EndTaskWithCause(EndTask):
+    since_format: ClassVar[int] = 5
+    cause: Failure | None = None
+
+
+@frozen
 class RestoreStaged:
     """The restored directory is ready, so the primary stops (R19)."""
 
@@ -133,6 +140,7 @@ BackupCommand = (
     | NoteCatalog
     | BeginTask
     | EndTask
+    | EndTaskWithCause
     | RestoreStaged
     | Restored
     | BeginDamagedRestore

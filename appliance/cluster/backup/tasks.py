@@ -11,6 +11,7 @@ from appliance.cluster.backup.commands import (
     BeginTask,
     DiscardArtifacts,
     EndTask,
+    EndTaskWithCause,
     KeepArtifact,
     NameSecondStanza,
     NameStanza,
@@ -187,6 +188,8 @@ def _end(state: ClusterState, command: EndTask) -> ClusterState | str:
         return f"operation.phase: {command.id} is already {running.phase}"
     second = state.backups.task_in_second
     backups = _ended(state.backups.of(second=second), running, attempt)
+    if running.kind is OperationKind.DRILL:
+        backups = replace(backups, drill_failure=command.cause if isinstance(command, EndTaskWithCause) else None)
     if command.catalog is not None and backups.catalog is not None:
         backups = _listed(backups, command.catalog)
     phase = Phase.DONE if attempt.ok else Phase.FAILED

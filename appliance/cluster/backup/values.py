@@ -5,6 +5,7 @@ All times are Unix times.
 
 from typing import Literal
 
+from appliance.cluster.causes import Failure
 from appliance.cluster.values import Position
 from appliance.frozen import frozen, replace
 
@@ -217,6 +218,8 @@ class Backups:
     """the backup that failed last, until it is started again"""
     last_drill: Attempt | None = None
     passed_drill: Attempt | None = None
+    drill_failure: Failure | None = None
+    """the cause, if the last drill failed with one; None before format 5"""
     restored_timeline: int = 0
     """the timeline of the last restore of the whole cluster; lower ones were written before it (R19)"""
     retired: tuple[RetiredStanza, ...] = ()

@@ -6,7 +6,7 @@ from itertools import takewhile
 
 NO_SPACE = re.compile(r"No space left|Disk quota exceeded|507 \(Insufficient Storage\)")
 KILLED = re.compile(r"signal \d|terminated unexpectedly")
-DRILL_TOO_LARGE = "no drill fits on the disk"
+"""How PostgreSQL and pgBackRest report that one of their own processes was killed."""
 ARCHIVER_STALLED = "the archiver has made no progress"
 BAD_CONTENT = re.compile(
     r"(?:zst|lz4|bz2) error|zlib threw error|unexpected eof in compressed data|does not match expected checksum"

@@ -2,10 +2,12 @@
 
 from collections.abc import Iterator
 
+from appliance.cluster import old_texts
 from appliance.cluster.backup.values import Catalog
+from appliance.cluster.causes import Failure
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import OperationKind
-from appliance.features.backup.errors import DRILL_TOO_LARGE, for_second
+from appliance.features.backup.errors import for_second
 from appliance.features.backup.second import of_repository
 from appliance.features.backup.soundness import damage_in_words, remedy, sound, unreplaced
 from appliance.features.backup.versions import NEWEST_TESTED, format_version, parse_version
@@ -93,7 +95,7 @@ def backup_findings(present: CurrentStatus) -> Iterator[Finding]:
     if backups.last_drill is not None and not backups.last_drill.ok:
         message = f"the last restore drill failed: {backups.last_drill.message}"
         hint = "fix the cause, take a new backup with `appliance backup now --full`, and run `appliance backup drill`"
-        if DRILL_TOO_LARGE in message:
+        if (backups.drill_failure or old_texts.job_failure(message)) is Failure.NO_SPACE:
             hint = "free space on one member, and run `appliance backup drill`"
         yield Finding("backup.drill_failed", "degraded", "", message, hint)
 

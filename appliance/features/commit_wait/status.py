@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from appliance.ha.model.commit_wait import HINT, NOT_INSTALLED, CommitWait
+from appliance.cluster import old_texts
+from appliance.ha.model.commit_wait import HINT, CommitWait
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 from appliance.words import counted
@@ -32,7 +33,8 @@ def notices(present: CurrentStatus) -> Iterator[Finding]:
                 " cancel or a termination; a failover can lose such commits"
             )
             yield Finding("commit_wait.interrupted", "advice", name, message, _hint(present))
-        if found.problem and (is_used or found.problem != NOT_INSTALLED):
+        absent = found.absent or old_texts.lacks_commit_wait(found.problem)
+        if found.problem and (is_used or not absent):
             effect = "ends with the next restart" if found.in_force else "is not in force"
             yield Finding(
                 "commit_wait.unusable", "advice", name, f"{name}: commit wait {effect}: {found.problem}", HINT

@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from contextlib import closing, suppress
 
+from appliance.cluster import old_texts
 from appliance.cluster.config import read_policy
 from appliance.cluster.declared.policy import newly_absent
-from appliance.cluster.declared.values import DROPS_SINCE_FORMAT, ROLLBACK_REASON, Drop, ObjectPath
+from appliance.cluster.declared.values import DROPS_SINCE_FORMAT, Drop, ObjectPath
 from appliance.features.declared import catalog
 from appliance.features.declared.rules import suspended
 from appliance.frozen import replace
@@ -34,7 +35,7 @@ def examine(
         return request, ()
     if state.standby is not None or read_policy(document).source is not None:
         return request, tuple(_nothing(path, "this is a standby cluster") for path in new)
-    if context.order.reason.startswith(ROLLBACK_REASON):  # the command line of 0.2.0 sends the old entries
+    if old_texts.is_config_rollback(context.order.reason):
         return request, tuple(_nothing(path, "it was declared for an earlier version") for path in new)
     if state.format < DROPS_SINCE_FORMAT:
         if why := suspended(state) if state.primary else "there is no primary":

@@ -3,10 +3,10 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field
 
+from appliance.cluster import old_texts
 from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import (
     DROPS_SINCE_FORMAT,
-    ROLLBACK_REASON,
     Database,
     Extension,
     ObjectPath,
@@ -63,7 +63,7 @@ def unlogged_drops(before: ClusterState, after: ClusterState) -> frozenset[Objec
 
     Before format 3, the log cannot record them.
     """
-    if after.format >= DROPS_SINCE_FORMAT or suspended(after) or after.config.reason.startswith(ROLLBACK_REASON):
+    if after.format >= DROPS_SINCE_FORMAT or suspended(after) or old_texts.is_config_rollback(after.config.reason):
         return frozenset()
     return newly_absent(before.config.document, after.config.document)
 

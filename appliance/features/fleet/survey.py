@@ -10,7 +10,7 @@ from pathlib import Path
 from appliance.cli.client import contexts
 from appliance.cli.client.api import Document
 from appliance.cli.client.background import in_background
-from appliance.cli.client.target import Endpoint, context_target
+from appliance.cli.client.target import Endpoint, context_target, node_url
 from appliance.cli.handlers import doctor
 from appliance.cli.term.exits import Code, CommandError
 from appliance.features.fleet.client import FleetClient
@@ -97,6 +97,8 @@ def _endpoints(name: str, saved: object) -> Sequence[Endpoint]:
                 raise CommandError(Code.USAGE, f"{key}: {file} is not a regular file")
         except (OSError, RuntimeError) as error:  # RuntimeError: ~USER names no user
             raise CommandError(Code.USAGE, f"{key}: {error}") from None
+    for url in context.get("api", "").split(","):
+        node_url(url, "api", "token_file")  # name the context's keys instead of the options
     endpoints = context_target(context, token="").endpoints
     if not endpoints[0].token.isascii():
         raise CommandError(Code.USAGE, f"{context['token_file']}: the token has an invalid character; copy it again")
@@ -104,11 +106,8 @@ def _endpoints(name: str, saved: object) -> Sequence[Endpoint]:
 
 
 def _failed(name: str, error: CommandError) -> Row:
-    cause = str(error)
-    if cause.startswith("--api:"):  # name the context's keys instead of the options
-        cause = cause.removeprefix("--").replace("--token", "token_file")
     fix = "; check the context's token_file" if error.code is Code.NOT_ALLOWED else ""
-    return Row(name, _FAILURES[error.code], cause + fix)
+    return Row(name, _FAILURES[error.code], f"{error}{fix}")
 
 
 def _as_text(finding: Document) -> Document:

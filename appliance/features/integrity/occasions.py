@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from appliance.cluster import old_texts
 from appliance.cluster.integrity.commands import BeginPageCheck
 from appliance.cluster.integrity.values import SINCE_FORMAT, Scope
 from appliance.cluster.records import OperationKind, Order
@@ -33,7 +34,8 @@ def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, 
         ready = report.running and (report.streaming or name == state.leader)
         if known and name in damaged and ready and report.incarnation not in {"", known.incarnation}:
             yield OperationKind.VERIFY, (name,), f"{name} has a rebuilt data directory", report.incarnation
-        if name not in damaged and ready and any(fault.message.startswith(NOTICED) for fault in faults(seen)):
+        logged = any(fault.from_log or old_texts.is_logged_damage(fault.message) for fault in faults(seen))
+        if name not in damaged and ready and logged:
             day = (shown.wall_time // _DAY_S, known.episodes_s[-1:] if known else ())
             yield OperationKind.VERIFY, (name,), f"{NOTICED} on {name}", day
         for source in report.notes.damaged_sources if report.notes.damage.startswith(DAMAGED_PAGES) else ():

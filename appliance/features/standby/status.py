@@ -58,6 +58,6 @@ def _findings(present: CurrentStatus, view: StandbyView) -> Iterator[Finding]:
         yield Finding("standby.not_following", "critical", name, message, doing)
     elif view.receiving not in {"stream", "archive"}:
         message = f"the standby leader {name} is not receiving WAL from the source"
-        idle = not doing or doing.startswith("standby leader")
-        hint = "check that the source runs and can be reached" if idle else doing
+        advice = "check that the source runs and can be reached"
+        hint = seen.report.progress or (f"{advice}; {name} reports: {doing}" if doing else advice)
         yield Finding("standby.not_following", "critical", name, message, hint)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import MISSING, fields, is_dataclass
 from typing import Any
 
+from appliance.cluster import old_texts
 from appliance.cluster.backup.values import Task
 from appliance.cluster.citus.groups import linked_groups
 from appliance.cluster.codec import encode_command
@@ -61,9 +62,9 @@ def _recorded(request: Any, operation: Operation, state: ClusterState) -> Iterat
     elif [operation] == [each for each in state.operations if each.kind in PAGE_CHECKS][-1:]:
         yield "scope", state.integrity.scope
     elif operation.kind is OperationKind.UPGRADE and operation.marks:
-        first = operation.marks[0].detail.split(" ")  # released formats never change this text
-        yield "action", (action := {"preparing": "start", "waiting": "finish"}.get(first[0], "rollback"))
-        yield "to", int(first[-1]) if action == "start" else 0
+        action, major = old_texts.upgrade_request(operation)
+        yield "action", action
+        yield "to", major
     if operation.task is not None:
         yield from _recorded_task(request, operation.task, state)
 

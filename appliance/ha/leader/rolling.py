@@ -6,6 +6,7 @@ repeated, whichever process is killed in between.
 
 from collections.abc import Callable, Iterable
 
+from appliance.cluster import old_texts
 from appliance.cluster.commands import (
     AdvanceOperation,
     BeginScheduled,
@@ -291,12 +292,19 @@ def _back(now: Situation, report: Report) -> bool:
     return report.gate == ""
 
 
+def _is_part_of(state: ClusterState, move: Operation, restart: Operation) -> bool:
+    """Tell a rolling restart's own switchover from an operator's request that happens to have its ID."""
+    if restart.request is None:  # an operator's switchover may then lack its stored request too
+        return old_texts.is_part_of(move, restart)
+    return move.request is None and state.operations.index(move) > state.operations.index(restart)
+
+
 def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | None:
     """Run the primary's step of a rolling restart as a separate switchover, which restarts it as a standby."""
     name = f"{operation.id}-{sum(s.done for s in operation.steps)}"
     move = next((o for o in now.state.operations if o.id == name), None)
     reason = f"rolling restart {operation.id}"
-    if move is not None and move.reason != reason:
+    if move is not None and not _is_part_of(now.state, move, operation):
         return _end(now, operation, Phase.FAILED, f"another operation has the ID {name}; request the restart again")
     if move is not None:
         failed = move.phase.ended and move.phase is not Phase.DONE

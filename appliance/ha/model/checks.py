@@ -11,6 +11,8 @@ class Check:
     ok: bool
     detail: str
     """the result with its figures, and how to fix a failure"""
+    warning: bool = False
+    """the check failed, but does not stop an adoption that has begun"""
 
 
 def refusal(checks: tuple[Check, ...]) -> Check | None:

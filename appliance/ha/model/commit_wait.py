@@ -1,5 +1,7 @@
 """Whether a member's commits keep waiting for their standby after a cancel or a termination (R5b)."""
 
+from dataclasses import field
+
 from appliance.frozen import frozen, replace
 from appliance.ha.model.health import Fault, Health
 
@@ -15,6 +17,8 @@ class CommitWait:
     """the epoch of this member's last primary, if the module was in force there; otherwise 0"""
     problem: str = ""
     """why the next start cannot load the module, although the configuration asks for it"""
+    absent: bool = field(default=False, compare=False)
+    """that problem is that the module is not installed; never set before 0.5.0"""
 
 
 def with_requirement(health: Health, found: CommitWait | None, setting: str) -> Health:

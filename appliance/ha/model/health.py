@@ -19,6 +19,8 @@ class Fault:
     """on a primary"""
     blocks: bool = False
     """it makes logins or statements fail now"""
+    from_log: bool = False
+    """PostgreSQL has logged damage that no verification has confirmed; never set before 0.5.0"""
 
 
 @frozen

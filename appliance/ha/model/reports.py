@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import field, fields
 from operator import attrgetter
 
+from appliance.cluster.causes import CertificateFault
 from appliance.cluster.config import RENEW_LIMIT_S
 from appliance.cluster.records import Standstill
 from appliance.cluster.state import ClusterState
@@ -84,6 +85,8 @@ class CertificateSeen:
     """the CA that signed it; empty if that cannot be read"""
     trusts: tuple[str, ...] = ()
     """the CAs that this node trusts"""
+    fault: CertificateFault | None = None
+    """None: there is no problem, or its release is older than 0.5.0"""
 
 
 @frozen
@@ -272,6 +275,8 @@ class Report:
     """a process is left after that kill, so the node cannot release its lease yet"""
     killed_after: Position | None = None
     """the shutdown checkpoint, if it was written before that"""
+    holds_clients: bool = False
+    """`gate` is closed only until all Citus groups are ready; never set before 0.5.0"""
     copy_bytes: int | None = None
     """the size of its data without WAL and tablespaces; None: unknown"""
     commit_wait: CommitWait | None = None

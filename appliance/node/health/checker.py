@@ -21,7 +21,7 @@ from appliance.node.health.server_log import ServerLog, interrupted_waits
 from appliance.node.health.subscriptions import subscription_alerts
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
-from appliance.postgres.datadir.tablespaces import check_mounted
+from appliance.postgres.datadir.tablespaces import NotMountedError, check_mounted
 from appliance.postgres.util.errors import PostgresError
 
 ROUND_S = 4.0
@@ -212,9 +212,8 @@ class Checker:
         try:
             with suppress(OSError):
                 check_mounted(self._data_dir, server.major)
-        except PostgresError as error:
-            message, _, hint = str(error).rpartition("; ")
-            yield Fault("member.data_missing", message.partition(" has ")[0], message, hint, blocks=True)
+        except NotMountedError as error:
+            yield Fault("member.data_missing", error.subject, error.problem, error.hint, blocks=True)
         files: dict[str, str] = {}
         if facts:
             directories, path = facts["directories"], facts["settings"]["dynamic_library_path"].split(":")

@@ -78,7 +78,7 @@ class Damage:
             f"check its storage, and run `appliance verify`; if that finds nothing, run"
             f" `appliance reinit {self._member}` on a standby, or repair the object and delete {self._record}"
         )
-        fault = Fault("data.damaged", f"damage {self._member}", f"{NOTICED} ({evidence})", hint)
+        fault = Fault("data.damaged", f"damage {self._member}", f"{NOTICED} ({evidence})", hint, from_log=True)
         return [fault] if evidence else []
 
 

@@ -30,6 +30,7 @@ class CommitWaitModule:
         """The results of trials by fingerprint: empty if passed, None while running."""
         self._path: Path | None = None
         self._installed = self._missing = ""
+        self._absent = False
         self._loaded: str | None = None
         """The fingerprint at the last start; None if another node process started the server."""
         self._checked_s = self._tried_s = -math.inf
@@ -67,7 +68,8 @@ class CommitWaitModule:
         in_force = loaded and (None if failure is None else not failure)
         problem = (self._missing or self._problems[self._installed] or "") if self.wanted else ""
         last_epoch = self.seen.epoch if self.seen is not None else 0
-        self.seen = CommitWait(in_force, last_epoch if answer.in_recovery else epoch * bool(in_force), problem)
+        absent = self.wanted and self._absent
+        self.seen = CommitWait(in_force, last_epoch if answer.in_recovery else epoch * bool(in_force), problem, absent)
         if self.wanted:
             self.pending = {"commit_wait": Pending("off", "on")} if in_force is False and not problem else {}
         else:
@@ -76,7 +78,9 @@ class CommitWaitModule:
     def _inspect(self, binaries: Binaries) -> None:
         """Identify the installed files. Start a trial if the build has not tested them, as after a minor update."""
         self._checked_s, self._path, self._installed, self._missing = boottime_s(), None, "", NOT_INSTALLED
-        if (path := module.find_module(binaries.major)) is None:
+        path = module.find_module(binaries.major)
+        self._absent = path is None
+        if path is None:
             return
         try:
             key = module.fingerprint(binaries, path)

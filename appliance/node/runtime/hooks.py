@@ -17,7 +17,7 @@ def run_and_tell(command: Sequence[str], timeout_s: float, tell: Callable[..., o
     """
     began_s = time.monotonic()
     try:
-        problem, output = run_program(command, timeout_s)
+        problem, output, _ = run_program(command, timeout_s)
     except (OSError, ValueError) as error:  # no temporary file for the output, or a NUL in an argument
         problem, output = f"cannot be run: {error}", ""
     seconds = round(time.monotonic() - began_s, 3)

@@ -12,6 +12,7 @@ from datetime import datetime
 
 from cryptography.x509 import Certificate
 
+from appliance.cluster.causes import CertificateFault
 from appliance.config.tls import TlsSection
 from appliance.frozen import replace
 from appliance.ha.model.reports import CertificateSeen
@@ -29,6 +30,12 @@ def is_due(certificate: Certificate, now: datetime) -> bool:
     return now >= renew_at(certificate) or now < certificate.not_valid_before_utc
 
 
+def _fault(status: CertificateStatus) -> CertificateFault:
+    if status.premature:
+        return CertificateFault.CLOCK
+    return CertificateFault.FILE if status.unreadable else CertificateFault.CONTENT
+
+
 def judged(status: CertificateStatus, not_renewed: str, unnamed: str = "", unserved: str = "") -> CertificateSeen:
     """Summarize a certificate's state for the report.
 
@@ -39,16 +46,18 @@ def judged(status: CertificateStatus, not_renewed: str, unnamed: str = "", unser
     until = "" if status.expires_at is None else status.expires_at.isoformat()
     if status.problem is not None:
         why = f"; renewal failed: {not_renewed}" if not_renewed else ""
-        return CertificateSeen(until, f"{status.problem}{why}", usable=False)
+        return CertificateSeen(until, f"{status.problem}{why}", usable=False, fault=_fault(status))
     if not_renewed and status.expires_at is not None:
         return CertificateSeen(
-            until, f"it expires on {words(status.expires_at)} and could not be renewed: {not_renewed}"
+            until,
+            f"it expires on {words(status.expires_at)} and could not be renewed: {not_renewed}",
+            fault=CertificateFault.CONTENT,
         )
     if unserved:
-        return CertificateSeen(until, unserved)
+        return CertificateSeen(until, unserved, fault=CertificateFault.FILE)
     if unnamed:
         why = f"it does not include PostgreSQL's host {unnamed}; reissue it with --host {unnamed}"
-        return CertificateSeen(until, why)
+        return CertificateSeen(until, why, fault=CertificateFault.CONTENT)
     return CertificateSeen(until)
 
 

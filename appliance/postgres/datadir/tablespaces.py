@@ -30,9 +30,17 @@ def _locations(data_dir: Path) -> set[str]:
     return {os.readlink(link) for link in links if link.is_symlink()}
 
 
+class NotMountedError(PostgresError):
+    hint = "mount its volume, or reinitialize this member"
+
+    def __init__(self, link: Path) -> None:
+        self.subject = f"tablespace {link.name}"
+        self.problem = f"{self.subject} has no data in {link.readlink()}"
+        super().__init__(f"{self.problem}; {self.hint}")
+
+
 def check_mounted(data_dir: Path, major: int) -> None:
     """Raise PostgresError if a tablespace has no data. PostgreSQL would run, and fail only when a table is read."""
     for link in sorted(data_dir.glob("pg_tblspc/*")):
         if link.is_symlink() and not any(is_tablespace_data(path.name, major) for path in link.glob("*")):
-            remedy = "mount its volume, or reinitialize this member"
-            raise PostgresError(f"tablespace {link.name} has no data in {link.readlink()}; {remedy}")
+            raise NotMountedError(link)

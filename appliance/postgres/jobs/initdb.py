@@ -116,7 +116,7 @@ def _post_bootstrap(spec: Initialise, data_dir: Path) -> None:
         return
     unmark_finished(spec.data_dir)  # the program may not be repeatable
     place = {"host": str(data_dir), "port": str(spec.settings.port), "user": SUPERUSER, "dbname": "postgres"}
-    problem, output = run_program([*spec.post_bootstrap, keywords(place)], _PROGRAM_LIMIT_S)
+    problem, output, _ = run_program([*spec.post_bootstrap, keywords(place)], _PROGRAM_LIMIT_S)
     if problem:
         raise PostgresError(spec.post_bootstrap[0], None, [f"post_bootstrap: {problem}", *output.splitlines()])
 

@@ -13,6 +13,7 @@ from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
+from appliance.cluster.causes import Failure
 from appliance.cluster.lsn import parse_lsn
 from appliance.ha.model.damage import DAMAGED_PAGES
 from appliance.postgres.datadir.control import read_control
@@ -40,7 +41,7 @@ def verify_pages(binaries: Binaries, copy: Path, progress: Progress) -> None:
     # A page that was written while it was copied may be torn. Recovery replaces it from the backup's WAL.
     spans = [(each["Timeline"], each["Start-LSN"], each["End-LSN"]) for each in ranges]
     if damaged := without_replayed(binaries, copy, suspects, spans if 0 < len(suspects) < _MOST_PAGES else ()):
-        raise PostgresError(DAMAGED_PAGES, None, damaged[:5])
+        raise PostgresError(DAMAGED_PAGES, None, damaged[:5], cause=Failure.DAMAGED_PAGES)
 
 
 def without_replayed(

@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 
+from appliance.cluster.causes import Failure
 from appliance.frozen import frozen, replace
 from appliance.postgres.util.files import read_text, write_unsynced
 
@@ -27,6 +28,7 @@ class ProgressRecord:
     """The job failed because its source did not respond. Nothing was changed, and a retry may succeed."""
     note: str = ""
     """For the operator: what the job kept, or could not keep or verify."""
+    cause: Failure | None = None
 
 
 def read_told(path: Path) -> ProgressRecord:
@@ -35,12 +37,20 @@ def read_told(path: Path) -> ProgressRecord:
         record = ProgressRecord(**json.loads(read_text(path) or "{}"))
     except (TypeError, ValueError):
         return ProgressRecord()
+    if record.error:
+        with suppress(ValueError):  # it has no cause, or one of a later release
+            record = replace(record, cause=Failure(read_text(cause_file(path)) or ""))
     return replace(record, note=read_text(note_file(path)) or "")
 
 
 def note_file(path: Path) -> Path:
     """The note has its own file, because a 0.1.0 node process takes a record with an unknown field for a failure."""
     return path.with_suffix(".note")
+
+
+def cause_file(path: Path) -> Path:
+    """The cause of a failure has its own file for the same reason as the note."""
+    return path.with_suffix(".cause")
 
 
 def _replace(path: Path, content: str) -> None:
@@ -96,9 +106,14 @@ class Progress:
     def done(self) -> None:
         self._write(replace(self._record, ended=True))
 
-    def failed(self, error: str, *, needs_clone: bool = False, source_away: bool = False) -> None:
+    def failed(
+        self, error: str, *, needs_clone: bool = False, source_away: bool = False, cause: Failure | None = None
+    ) -> None:
+        if cause is not None:
+            _replace(cause_file(self._path), cause)
         self._write(replace(self._record, ended=True, error=error, needs_clone=needs_clone, source_away=source_away))
 
     def _write(self, record: ProgressRecord) -> None:
         self._record, self._written_s = record, time.monotonic()
-        _replace(self._path, json.dumps({name: value for name, value in asdict(record).items() if name != "note"}))
+        fields = {name: value for name, value in asdict(record).items() if name not in {"note", "cause"}}
+        _replace(self._path, json.dumps(fields))

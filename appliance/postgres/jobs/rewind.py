@@ -7,6 +7,7 @@ from array import array
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
+from threading import Event
 
 from appliance.cluster.lsn import format_lsn, parse_lsn
 from appliance.postgres.client.connection import ask, reusing_connections
@@ -22,7 +23,7 @@ from appliance.postgres.jobs import diverged
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.placement import tablespace_link
 from appliance.postgres.jobs.progress import Progress
-from appliance.postgres.jobs.rewind_relay import UNSUPPORTED, relayed
+from appliance.postgres.jobs.rewind_relay import relayed
 from appliance.postgres.jobs.rewind_space import check_space
 from appliance.postgres.jobs.rewind_wal import SOURCE_LSN, Lineage, WalSelection, fetch, replay_start
 from appliance.postgres.jobs.rewound_pages import Chunk, verify_rewound
@@ -313,11 +314,12 @@ def _await_checkpoint(spec: Rewind) -> int:
 def _pg_rewind(spec: Rewind, data_dir: Path, selection: WalSelection, watch: "_Watch") -> None:
     """Run pg_rewind through the relay. If that is impossible, run it directly, which copies all WAL."""
     argv = [spec.binaries.tool("pg_rewind"), f"--target-pgdata={data_dir}", "--progress", "--debug", "--no-sync"]
+    unsupported = Event()
     try:
-        with selection.applied(), relayed(spec.source_database, selection) as relay:
+        with selection.applied(), relayed(spec.source_database, selection, unsupported) as relay:
             watch.run([*argv, f"--source-server={relay}"])
     except (PostgresError, OSError) as error:
-        if watch.writing or (isinstance(error, PostgresError) and UNSUPPORTED not in " ".join(error.lines)):
+        if watch.writing or (isinstance(error, PostgresError) and not unsupported.is_set()):
             raise
         watch.run([*argv, f"--source-server={spec.source_database}"])
 

@@ -14,7 +14,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from io import BytesIO
-from threading import Thread
+from threading import Event, Thread
 
 from appliance.cluster.lsn import parse_lsn
 from appliance.postgres.client.connection import SqlConnection
@@ -22,7 +22,6 @@ from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.jobs.rewind_wal import SOURCE_LSN, WalSelection
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 
-UNSUPPORTED = "the relay does not support"
 _CONNECT_LIMIT_S = 10.0
 _LISTS_FILES = "WITH RECURSIVE files (path, filename, size, isdir)"
 _LISTING_TYPES = [25, 20, 16, 25]
@@ -36,20 +35,28 @@ _Message = tuple[bytes, bytes]
 """The type and the body."""
 
 
+class _UnsupportedError(PostgresError):
+    def __init__(self, what: str) -> None:
+        super().__init__(f"the relay does not support {what}")
+
+
 @contextmanager
-def relayed(conninfo: str, selection: WalSelection) -> Iterator[str]:
-    """Yield a connection string that is valid for one session of this user."""
+def relayed(conninfo: str, selection: WalSelection, unsupported: Event) -> Iterator[str]:
+    """Yield a connection string that is valid for one session of this user.
+
+    Set `unsupported` if the client sends a request that only a real server can answer.
+    """
     wire = SqlConnection.connect_with_reserve(conninfo, time.monotonic() + _CONNECT_LIMIT_S)
     with tempfile.TemporaryDirectory() as private, socket.socket(socket.AF_UNIX) as listener:
         listener.bind(f"{private}/.s.PGSQL.1")
         listener.listen()
-        Thread(target=_serve, args=(listener, wire, selection), daemon=True).start()
+        Thread(target=_serve, args=(listener, wire, selection, unsupported), daemon=True).start()
         yield keywords({"host": private, "port": "1"})
 
 
-def _serve(listener: socket.socket, wire: SqlConnection, selection: WalSelection) -> None:
+def _serve(listener: socket.socket, wire: SqlConnection, selection: WalSelection, unsupported: Event) -> None:
     with closing(wire), suppress(OSError), listener.accept()[0] as client, client.makefile("rwb") as peer:
-        session, kind = _Session(wire, selection), b"startup"
+        session, kind = _Session(wire, selection, unsupported), b"startup"
         while kind not in {b"", b"X"}:
             request = peer.read(max(0, int.from_bytes(peer.read(4)) - 4))
             for answer, body in session.answers(kind, request):
@@ -59,7 +66,8 @@ def _serve(listener: socket.socket, wire: SqlConnection, selection: WalSelection
 
 
 class _Session:
-    def __init__(self, wire: SqlConnection, selection: WalSelection) -> None:
+    def __init__(self, wire: SqlConnection, selection: WalSelection, unsupported: Event) -> None:
+        self._unsupported = unsupported
         self._wire, self._selection = wire, selection
         self._prepared: dict[bytes, bytes] = {}
         self._bound = ""
@@ -71,6 +79,8 @@ class _Session:
             yield from () if self._failed else self._results(kind, body)
         except PostgresError as error:
             self._failed = True
+            if isinstance(error, _UnsupportedError):
+                self._unsupported.set()
             lost = "connection to server was lost: " * (self._wire.closed or isinstance(error, PostgresUnreachable))
             yield b"E", f"SERROR\0M{lost}{error}\0\0".encode()
         if kind in {b"startup", b"Q", b"S"}:
@@ -98,7 +108,7 @@ class _Session:
             yield from ((b"D", row) for row in self._rows(self._bound))
             yield b"C", b"SELECT\0"
         elif kind != b"S":
-            raise PostgresError(f"{UNSUPPORTED} the message {kind!r}")
+            raise _UnsupportedError(f"the message {kind!r}")
 
     def _rows(self, query: str) -> Iterator[bytes]:
         for data in self._wire.copy_out(f"COPY ({query}) TO STDOUT (FORMAT binary)", _NO_LIMIT):
@@ -107,7 +117,7 @@ class _Session:
 
     def _listing(self, query: str) -> Iterator[_Message]:
         if self._wire.column_types(query, _NO_LIMIT) != _LISTING_TYPES:
-            raise PostgresError(f"{UNSUPPORTED} this list of files")
+            raise _UnsupportedError("this list of files")
         source_lsn = parse_lsn(self._wire.ask(SOURCE_LSN, (), _NO_LIMIT)[0][0] or "")
         yield _description(_LISTING_TYPES, binary=False)
         for path, size_bytes in self._selection.begin_listing(source_lsn):
@@ -143,7 +153,7 @@ def _bind(sql: bytes, message: BytesIO) -> str:
     formats = message.read(2 * int.from_bytes(message.read(2)))
     values = _values(message)
     if any(formats) or message.read() != struct.pack("!hh", 1, 1):
-        raise PostgresError(f"{UNSUPPORTED} binary parameters or text results")
+        raise _UnsupportedError("binary parameters or text results")
     literals = [b"NULL" if each is None else b"E'%s'" % re.sub(rb"['\\]", rb"\g<0>\g<0>", each) for each in values]
     return re.sub(rb"\$(\d+)", lambda place: literals[int(place[1]) - 1], sql).decode(errors="surrogateescape")
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby, islice
 from pathlib import Path
 
+from appliance.cluster.causes import Failure
 from appliance.cluster.lsn import format_lsn
 from appliance.ha.model.damage import DAMAGED_PAGES
 from appliance.postgres.client.connection import ask
@@ -44,7 +45,7 @@ def verify_rewound(spec: Rewind, copied: Iterable[Chunk], control: ControlData, 
         if _is_unchanged(spec, name, block, page)
     )
     if lines := list(islice(damaged, 5)):
-        raise PostgresError(DAMAGED_PAGES, None, lines)
+        raise PostgresError(DAMAGED_PAGES, None, lines, cause=Failure.DAMAGED_PAGES)
 
 
 def _pages(data_dir: Path, copied: Iterable[Chunk], page_bytes: int) -> Iterator[tuple[str, int, bytes]]:

@@ -16,8 +16,9 @@ from threading import Thread
 from typing import Self
 
 import appliance
-from appliance.frozen import frozen
-from appliance.postgres.jobs.progress import ByteCount, ProgressRecord, note_file, read_told
+from appliance.cluster.causes import Failure
+from appliance.frozen import frozen, replace
+from appliance.postgres.jobs.progress import ByteCount, ProgressRecord, cause_file, note_file, read_told
 from appliance.postgres.jobs.specs import Spec, encode, kind_of
 from appliance.postgres.util.files import read_text, write_unsynced
 from appliance.postgres.util.process_io import children
@@ -52,6 +53,7 @@ class JobStatus:
     """What the job kept, or could not verify."""
     earlier_s: float = 0.0
     """The part of `seconds` before `done_bytes` began to count."""
+    cause: Failure | None = None
 
 
 @frozen
@@ -90,6 +92,7 @@ class Job:
         cls.kill_leftovers(directory)
         (directory / TOLD_FILE).unlink(missing_ok=True)
         note_file(directory / TOLD_FILE).unlink(missing_ok=True)
+        cause_file(directory / TOLD_FILE).unlink(missing_ok=True)
         write_unsynced(directory / SPEC_FILE, spec)
         packages = str(Path(appliance.__file__).parents[1])  # the node may run from a checkout
         with (directory / LOG_FILE).open("wb") as log:
@@ -134,6 +137,8 @@ class Job:
         self._release()
         if record.ended:
             return self._seen(record, ok=not record.error, error=record.error or None)
+        if code < 0:
+            record = replace(record, cause=Failure.KILLED)
         ended = f"signal {-code}" if code < 0 else f"exit code {code}" if code else "no result"
         return self._seen(
             record, ok=False, error=f"terminated with {ended} in phase {record.phase!r}{self._last_output()}"
@@ -201,6 +206,7 @@ class Job:
             needs_clone=record.needs_clone,
             source_away=record.source_away,
             note=record.note,
+            cause=record.cause,
             earlier_s=self._count.began_s(record.done_bytes, seconds),
         )
 

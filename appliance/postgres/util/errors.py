@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from appliance.cluster.causes import Failure
+
 LAST_LINES = 12
 """Lines kept of a failed command's output: enough to show the cause, and few enough for a log line."""
 
@@ -12,7 +14,10 @@ class PostgresError(Exception):
     sqlstate = ""
     """Set if the server has rejected a statement."""
 
-    def __init__(self, command: str, exit_code: int | None = None, lines: Sequence[str] = ()) -> None:
+    def __init__(
+        self, command: str, exit_code: int | None = None, lines: Sequence[str] = (), *, cause: Failure | None = None
+    ) -> None:
+        self.cause = Failure.KILLED if exit_code is not None and exit_code < 0 else cause
         self.command = command
         self.exit_code = exit_code
         """None if no child process was involved, or if it did not exit."""
@@ -38,7 +43,7 @@ class RewindError(PostgresError):
     """A rewind failed. `needs_clone`: the directory is now unusable, or a retry would fail in the same way."""
 
     def __init__(self, error: PostgresError, *, needs_clone: bool) -> None:
-        super().__init__(error.command, error.exit_code, error.lines)
+        super().__init__(error.command, error.exit_code, error.lines, cause=error.cause)
         self.needs_clone = needs_clone
 
 

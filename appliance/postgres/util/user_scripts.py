@@ -5,6 +5,7 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from appliance.postgres.util.environment import original_environment
 
@@ -12,7 +13,15 @@ SAID_LIMIT_BYTES = 1000
 """Only this much of the end of a program's output is kept."""
 
 
-def run_program(command: Sequence[str], timeout_s: float) -> tuple[str, str]:
+class ProgramResult(NamedTuple):
+    failure: str
+    """empty on success"""
+    output: str
+    exit_code: int | None = None
+    """negative after a signal or a timeout; None if it could not be started"""
+
+
+def run_program(command: Sequence[str], timeout_s: float) -> ProgramResult:
     """Run a program and return the failure (empty on success) and the end of its output.
 
     On a timeout, kill its whole process group.
@@ -29,7 +38,7 @@ def run_program(command: Sequence[str], timeout_s: float) -> tuple[str, str]:
                 env=original_environment(),
             )
         except OSError as error:
-            return f"cannot be run: {error.strerror or error}", ""
+            return ProgramResult(f"cannot be run: {error.strerror or error}", "")
         try:
             code = process.wait(timeout_s)
             problem = f"exit code {code}" if code > 0 else f"signal {-code}" if code else ""
@@ -39,4 +48,4 @@ def run_program(command: Sequence[str], timeout_s: float) -> tuple[str, str]:
             problem = f"killed after {timeout_s:g} s"
         end = output.seek(0, os.SEEK_END)
         output.seek(max(0, end - SAID_LIMIT_BYTES))
-        return problem, output.read().decode(errors="replace").strip()
+        return ProgramResult(problem, output.read().decode(errors="replace").strip(), process.returncode)

@@ -15,7 +15,7 @@ from appliance.cluster.elections import TIMELINE_LEAP
 from appliance.cluster.lsn import format_lsn
 from appliance.frozen import frozen, replace
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.user_scripts import run_program
+from appliance.postgres.util.user_scripts import ProgramResult, run_program
 from appliance.postgres.wal.segments import segment_name
 from appliance.postgres.wal.timeline_history import TimelineSwitch, parse_history, without_empty
 
@@ -35,7 +35,7 @@ _FIRST_PAGE = struct.Struct("=8xQ20xI")
 """The address of a segment's first page, and the page size."""
 
 
-def run_command(command: str, directory: Path, name: str, path: str) -> tuple[str, str]:
+def run_command(command: str, directory: Path, name: str, path: str) -> ProgramResult:
     """Return why the command failed, if it did, and its output. As in PostgreSQL, `path` is relative to `directory`."""
     values = {"f": name, "p": path, "r": "0" * 24, "%": "%"}
     expanded = re.sub(r"%([fpr%])", lambda found: values[found[1]], command)
@@ -54,24 +54,24 @@ class Archive:
 
     def fetch(self, name: str) -> bytes | None:
         """Return the content, or None if the command fails as it does for a file that cannot exist."""
-        content, failure, output = self._run(name)
+        content, (failure, output, exit_code) = self._run(name)
         if content:
             return content
-        symptoms = (failure, _FAULT.findall(output))
-        if symptoms == ("exit code 1", []) or (not failure and name.endswith(".history")):
+        symptoms = (exit_code, _FAULT.findall(output))
+        if symptoms == (1, []) or (not failure and name.endswith(".history")):
             return None  # a power failure can empty a placeholder
-        if not failure.startswith(("killed", "signal")):
-            _, usual, usual_output = self._run(_UNUSED_TIMELINE + name[8:])
-            if symptoms == (usual, _FAULT.findall(usual_output)):
+        if exit_code is not None and exit_code >= 0:
+            _, usual = self._run(_UNUSED_TIMELINE + name[8:])
+            if symptoms == (usual.exit_code, _FAULT.findall(usual.output)):
                 return None
         raise PostgresError(f"restore_command cannot read {name} ({failure or 'it is empty'})", None, _causes(output))
 
-    def _run(self, name: str) -> tuple[bytes, str, str]:
+    def _run(self, name: str) -> tuple[bytes, ProgramResult]:
         target = self.data_dir / _TARGET
         target.unlink(missing_ok=True)
         try:
-            failure, output = run_command(self.command, self.data_dir, name, _TARGET)
-            return b"" if failure or not target.exists() else target.read_bytes(), failure, output
+            result = run_command(self.command, self.data_dir, name, _TARGET)
+            return b"" if result.failure or not target.exists() else target.read_bytes(), result
         finally:
             target.unlink(missing_ok=True)
 
@@ -151,7 +151,7 @@ class Archive:
 
     def _unavailable(self, name: str) -> PostgresError:
         problem = f"the archive may be unavailable, because restore_command does not deliver the replayed {name}"
-        return PostgresError(problem, None, _causes(self._run(name)[2]))
+        return PostgresError(problem, None, _causes(self._run(name)[1].output))
 
     def _later_names(self, lsn: int, *, latest: bool) -> Iterator[str]:
         yield from (self.name(lsn + distance * self.segment_bytes) for distance in _DISTANCES)

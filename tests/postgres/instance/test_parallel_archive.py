@@ -51,7 +51,7 @@ def confirmed(archiving):
 
 def push(archiving, name):
     """Return why the archive_command failed, if it did, and its output."""
-    return run_command(archiving.command, archiving.server.data_dir, name, f"pg_wal/{name}")
+    return run_command(archiving.command, archiving.server.data_dir, name, f"pg_wal/{name}")[:2]
 
 
 def pushed_ahead(archiving):

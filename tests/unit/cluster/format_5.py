@@ -2,16 +2,18 @@
 
 from dataclasses import fields
 
-from appliance.cluster.causes import PrimaryStop, StopCause
+from appliance.cluster.backup.commands import EndTask, EndTaskWithCause
+from appliance.cluster.causes import Failure, PrimaryStop, StopCause
 from appliance.cluster.commands import Appoint, AppointWithFacts, EndStep, EndStepWithKill, Release, ReleaseWithCause
 from appliance.cluster.records import ElectionFacts
+from tests.unit.cluster import backups
 from tests.unit.cluster.building import contested, next_command, state, turning, vacant
 
-COMMANDS = {ReleaseWithCause, AppointWithFacts, EndStepWithKill}
+COMMANDS = {ReleaseWithCause, AppointWithFacts, EndStepWithKill, EndTaskWithCause}
 
 
 def phases():
-    return [state(), contested(), vacant(), turning()] * 4
+    return [state(), contested(), vacant(), turning(), backups.enabled(), backups.staging()] * 4
 
 
 def next_step(present, tape):
@@ -24,6 +26,8 @@ def next_step(present, tape):
             return AppointWithFacts(**given, facts=ElectionFacts(_stop(tape), present.last_known, present.synchronous))
         case EndStep():
             return EndStepWithKill(**given, killed=_stop(tape).killed)
+        case EndTask():
+            return EndTaskWithCause(**given, cause=tape.pick(*Failure))
     return command
 
 

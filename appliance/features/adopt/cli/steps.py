@@ -14,7 +14,7 @@ from appliance.cli.handlers.operation import LOOK_S, confirm, expect_terminal
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
-from appliance.features.adopt.rules.survey import WARNING
+from appliance.cluster import old_texts
 
 _SETTING = "setting."
 _REQUEST_LIMIT_S = 60.0
@@ -79,7 +79,8 @@ def adopt(accept: Sequence[str], options: RunOptions) -> int:
         question = f"Restart every server, and stop writes once to restart the primary {adoption['primary']}?"
         ask_first("adopt", question, yes=options.yes)
         checks = passed("adopt", post(client, "start", "", accept)).body["checks"]
-        say(sys.stderr, *(f"  {c['candidate']}: {c['detail']}" for c in checks if c["detail"].startswith(WARNING)))
+        warnings = [check for check in checks if check.get("warning") or old_texts.is_warning(check["detail"])]
+        say(sys.stderr, *(f"  {check['candidate']}: {check['detail']}" for check in warnings))
     view = _follow(client, options.timeout_s)
     text = [
         f"✓ cluster {view['name']} is adopted: primary {view['primary']}, timeline {view['timeline']}",

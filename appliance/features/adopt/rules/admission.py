@@ -120,7 +120,7 @@ def accepted(checks: tuple[Check, ...], codes: frozenset[str], begun: Adoption |
                 detail = (
                     check.detail if of_new_host or check.code == "adopt.sandbox" else check.detail.partition("; ")[0]
                 )
-                return replace(check, ok=True, detail=f"{WARNING}{detail}")
+                return replace(check, ok=True, detail=f"{WARNING}{detail}", warning=True)
         if check.ok or check.code not in ACCEPTABLE:
             return check
         if check.code in codes:

@@ -8,8 +8,9 @@ from contextlib import suppress
 from functools import partial
 
 from appliance.cluster.backup.values import RestorePlan, Target
+from appliance.cluster.causes import Failure
 from appliance.features.backup import windows
-from appliance.features.backup.errors import DRILL_TOO_LARGE, NO_SPACE
+from appliance.features.backup.errors import NO_SPACE
 from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED, UNFINISHED, verified_backup, verified_wal
 from appliance.features.backup.jobs.files import restore_files
 from appliance.features.backup.jobs.install import remove_copy
@@ -98,7 +99,9 @@ def _fitting(site: Site, plan: RestorePlan, contents: Contents) -> tuple[Restore
     try:
         return plan, _parts(site, plan, contents, plan.backup.stop_lsn - plan.backup.start_lsn)
     except NoSpaceError as error:
-        raise NoSpaceError(f"{DRILL_TOO_LARGE}: even for one database at a time, {error}") from None
+        raise NoSpaceError(
+            f"no drill fits on the disk: even for one database at a time, {error}", cause=Failure.NO_SPACE
+        ) from None
 
 
 def _parts(site: Site, plan: RestorePlan, contents: Contents, wal_bytes: int) -> list[Contents]:

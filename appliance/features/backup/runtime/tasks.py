@@ -4,8 +4,16 @@ import zlib
 from dataclasses import dataclass
 from functools import partial
 
-from appliance.cluster.backup.commands import BackupCommand, EndTask, KeepArtifact, RestoreStaged, RestoreVerified
+from appliance.cluster.backup.commands import (
+    BackupCommand,
+    EndTask,
+    EndTaskWithCause,
+    KeepArtifact,
+    RestoreStaged,
+    RestoreVerified,
+)
 from appliance.cluster.backup.values import SECOND_SUFFIX, Artifact, Attempt
+from appliance.cluster.causes import Failure
 from appliance.cluster.integrity.copies import is_damaged_everywhere
 from appliance.cluster.records import RECOVERY_TASKS, Operation, OperationKind, Phase
 from appliance.features.backup.errors import KILLED, for_second
@@ -214,13 +222,14 @@ class TaskRunner:
             run.job = None
             self._fail(run, f"{keeper.LOW_SPACE}; free some space", seen.seconds)
 
-    def _restarts(self, run: _Run, error: str) -> bool:
+    def _restarts(self, run: _Run, error: str, cause: Failure | None) -> bool:
         """Continue a restore of which a process was killed, for example for lack of memory."""
         assert run.operation is not None
         if run.operation.kind is not OperationKind.RESTORE:
             return False
         Job.kill_leftovers(self._context.config.backup_dir / _JOB)
-        if run.restarts >= _RESTARTS or not KILLED.search(error):
+        killed = cause is Failure.KILLED or KILLED.search(error)
+        if run.restarts >= _RESTARTS or not killed:
             return False
         self._run = self._start(self._context.shown, run.operation, run.key)
         self._run.restarts = run.restarts + 1
@@ -264,20 +273,22 @@ class TaskRunner:
                 run.outcome = _kept(self._context.shown, run.operation, self._context.result(_JOB))
             elif seen.ok:
                 run.outcome = _succeeded(run.operation, self._context.result(_JOB), self._context.shown.state.format)
-            elif not self._restarts(run, seen.error or ""):
-                self._fail(run, seen.error or "no reason was given", seen.seconds)
+            elif not self._restarts(run, seen.error or "", seen.cause):
+                self._fail(run, seen.error or "no reason was given", seen.seconds, seen.cause)
         joint = self._context.shown.state.joint
         waits = isinstance(run.outcome, RestoreStaged) and joint and not joint.ended and joint.standing.waiting
         if run.outcome is not None and boottime_s() >= run.report_s and not waits:
             self._context.propose(run.outcome)
             run.report_s = boottime_s() + 1.0  # again, unless the state shows the result by then
 
-    def _fail(self, run: _Run, error: str, seconds: float) -> None:
+    def _fail(self, run: _Run, error: str, seconds: float, cause: Failure | None = None) -> None:
         assert run.operation is not None
         untouched = "; the cluster keeps its data" if run.operation.kind is OperationKind.RESTORE else ""
         error = for_second(error) if self._context.shown.state.backups.task_in_second else error
         attempt = Attempt(False, wall_s(), seconds, f"{self._context.config.name}: {error}{untouched}")
         run.outcome = EndTask(run.operation.id, attempt)
+        if cause is not None and self._context.shown.state.format >= EndTaskWithCause.since_format:
+            run.outcome = EndTaskWithCause(run.operation.id, attempt, cause=cause)
         run.report_s = boottime_s() + (_GRACE_S if _needs_primary(run.operation) else 0.0)
 
 

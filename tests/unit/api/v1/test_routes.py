@@ -238,7 +238,9 @@ def test_a_dry_run_shows_the_checks(trusted, node):
     assert answer.status_code == 200
     assert answer.json() == {
         "message": "would go ahead",
-        "checks": [{"code": "member.known", "candidate": "pg2", "ok": True, "detail": "10.0.0.2:5432"}],
+        "checks": [
+            {"code": "member.known", "candidate": "pg2", "ok": True, "detail": "10.0.0.2:5432", "warning": False}
+        ],
         "prospect": None,
     }
     assert node.requests[0].dry_run

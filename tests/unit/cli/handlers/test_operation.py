@@ -260,7 +260,9 @@ def test_bootstrap_waits_for_an_open_primary(appliance, node, config):
     found = appliance("bootstrap", "--config", config)
 
     assert found.code == 0
-    assert found.out == "✓ cluster shop is initialized: primary pg1, system identifier 7423474350493388827\n"
+    assert (
+        found.out == "✓ cluster shop is initialized: primary pg1, system identifier 7423474350493388827\n  as you say\n"
+    )
     assert isinstance(node.requests[0].wish, Bootstrap)
 
 

@@ -6,7 +6,9 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from appliance.api.metrics import metrics
+from appliance.cluster.backup.commands import EndTask, EndTaskWithCause
 from appliance.cluster.backup.values import Attempt, Gap
+from appliance.cluster.causes import Failure
 from appliance.cluster.config import read_policy
 from appliance.cluster.records import Config
 from appliance.ha.model.archiving import Archived
@@ -15,7 +17,7 @@ from appliance.status.cluster import cluster_view
 from appliance.status.current import CurrentStatus
 from appliance.status.doctor import checkup
 from tests.unit.api.building import LSN, TAKEN_S, published, report, state
-from tests.unit.cluster.backups import CATALOG, NOW_S, enabled
+from tests.unit.cluster.backups import CATALOG, NOW_S, after, drill, enabled
 from tests.unit.cluster.building import BACKUP
 
 PASSED, FAILED = Attempt(True, NOW_S - 60, 42.0, ""), Attempt(False, NOW_S - 30, 1.0, "no space left")
@@ -100,3 +102,11 @@ def test_metrics_have_the_window_the_drill_and_the_gaps():
 def test_metrics_invent_no_time():
     assert gauges(published()) == {"backup_enabled": 0}
     assert not [name for name in gauges(shown(catalog=None)) if name.endswith("_seconds")]
+
+
+def test_the_hint_after_a_failed_drill_follows_its_cause():
+    full = after(enabled(state()), drill(), EndTaskWithCause("d1", FAILED, cause=Failure.NO_SPACE))
+    other = after(full, drill("d2"), EndTask("d2", FAILED))
+    for present, hint in ((full, "free space"), (other, "fix the cause")):
+        problems = cluster_view(replace(shown(), state=present), TAKEN_S).problems
+        assert next(each.hint for each in problems if each.code == "backup.drill_failed").startswith(hint)

@@ -385,3 +385,14 @@ def test_a_member_that_was_elected_after_the_request_is_not_restarted():
 
     assert asked(proposal.command, present).operations[-1].phase is Phase.FAILED
     assert decide(present, primary(postmaster=PostmasterSeen(9, "new")), POLICY).actions == ()
+
+
+@pytest.mark.parametrize(("stored", "detail"), [(None, "has not come back"), ({}, "has the ID r1-0")])
+def test_a_rolling_restart_knows_its_switchover_without_the_reason(stored, detail):
+    present = asked(replace(RESTART, members=("pg1",), rolling=True, wish=RestartWish(timeout_s=5.0)))
+    for _ in range(2):
+        _, present = proposed(situation(present, OLD))
+    restart, move = present.operations
+    move = replace(move, phase=Phase.DONE, reason="reworded", request=stored)
+    present = replace(present, operations=(replace(restart, request={"whose": {}}), move))
+    assert detail in proposed(after_waiting(present, OLD))[0].detail

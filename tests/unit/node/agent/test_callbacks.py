@@ -109,10 +109,10 @@ def test_a_reload_that_was_asked_of_another_node_is_not_told_here():
     ],
 )
 def test_how_one_ended_is_known(program, body, problem, said):
-    assert run_program([program(body)], 0.3 if "sleep" in body else 20) == (problem, said)
+    assert run_program([program(body)], 0.3 if "sleep" in body else 20)[:2] == (problem, said)
 
 
 def test_one_that_is_not_there_or_says_too_much(program):
-    assert run_program(["/nowhere/tell.sh"], 1) == ("cannot be run: No such file or directory", "")
-    problem, said = run_program([program("yes | head -c 100000; echo end")], 20)
+    assert run_program(["/nowhere/tell.sh"], 1) == ("cannot be run: No such file or directory", "", None)
+    problem, said, _ = run_program([program("yes | head -c 100000; echo end")], 20)
     assert (problem, len(said) <= SAID_LIMIT_BYTES, said[-3:]) == ("", True, "end")

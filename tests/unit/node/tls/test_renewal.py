@@ -6,11 +6,12 @@ from datetime import timedelta
 
 import pytest
 
+from appliance.cluster.causes import CertificateFault
 from appliance.config.tls import TlsSection
 from appliance.ha.model.reports import CertificateSeen
 from appliance.node.tls import renewal
 from appliance.node.tls.certificates import begin_rotation, read
-from appliance.node.tls.renewal import Renewal, is_due
+from appliance.node.tls.renewal import Renewal, is_due, judged
 from raft.certificates import subject_of, words
 from raft.tls import Tls
 from tests.harness.certificates import Certificates, now
@@ -223,3 +224,14 @@ def test_it_tells_who_has_signed_it_and_whom_the_node_trusts(made, tmp_path):
     files.ca.unlink()
     watched.look()
     assert (watched.seen.issuer, watched.seen.trusts) == ("", ())
+
+
+@pytest.mark.parametrize(
+    ("lived", "has_ca", "fault"),
+    [(-0.1, True, CertificateFault.CLOCK), (1.1, True, CertificateFault.CONTENT), (0.5, False, CertificateFault.FILE)],
+)
+def test_the_report_says_what_must_be_fixed(made, lived, has_ca, fault):
+    files = made.aged_member("n1", lived)
+    if not has_ca:
+        files.ca.unlink()
+    assert judged(files.status(), "").fault is fault
