@@ -218,6 +218,10 @@ def _open(report: Report, heard: str) -> Reason:
     if report.refuses_writes:
         room = storage.least_room(report.storage)
         return Reason("storage.full", f"{heard} and rejects new writes, which does not trigger a failover: {room}")
+    if report.durability is not None and report.durability.blocked:
+        return Reason(
+            "sync.blocked", f"{heard} that its commits get no confirmation, which does not trigger a failover"
+        )
     return Reason("primary.open", f"{heard} and accepts writes: no failover is needed")
 
 
@@ -311,6 +315,8 @@ def _change(before: HistoryEntry | None, entry: HistoryEntry, between: Between) 
         took.append("no completed promotion was recorded")
     if before is not None and entry.recovery > before.recovery:
         took.append("after `raft recover`, acknowledged commits that are in no surviving data directory are lost")
+    if entry.change is Change.FAILOVER and not entry.previous:
+        took.append("any commits that the source had not sent are lost")
     headline = "" if entry.facts or old_texts.names_change(entry.reason) else f"{_from_to(entry)}: "
     parts = [f"{headline}{_because(entry)}", *took, *([lost_in_words(entry)] if entry.lost else [])]
     return ChangeExplained(entry, "; ".join(parts), election_s, opening_s)
@@ -327,14 +333,15 @@ def _from_to(entry: HistoryEntry) -> str:
 def lost_in_words(entry: HistoryEntry) -> str:
     """Describe the accepted data loss: how much, who accepted it, and why."""
     lost, start = entry.lost, entry.start
-    if lost is None or start is None:
+    if lost is None:
         return "no data loss was accepted"
     much = "an unknown amount" if lost.bytes is None else f"{lost.bytes} bytes"
     at = f", as of {lost.known_at}" if lost.known_at else ""
     why = f" ({lost.reason})" if lost.reason else ""
     stated = f", who declared {lost.stopped} stopped" if lost.stopped else ""
+    extent = "up to" if start is None else f"between {shown(start)} and"  # a rollback has no start
     return (
         f"loss accepted by {lost.requester}{why}{stated}: {much} of WAL"
-        f" between {shown(start)} and {shown(lost.known)}{at}, and any"
+        f" {extent} {shown(lost.known)}{at}, and any"
         f" commits acknowledged later ({', '.join(filter(None, (f'operation {lost.operation}', lost.refusal)))})"
     )

@@ -19,7 +19,7 @@ from appliance.ha.model.activity import Activity
 from appliance.ha.model.lag import replay_left_s
 from appliance.ha.model.observation import Drift, Pending, WatchdogSeen
 from appliance.ha.model.reports import CertificateSeen, Copying, ReportSeen, RoutersSeen, lacks_config
-from appliance.status import durability
+from appliance.status import commits, durability
 from appliance.status.current import CurrentStatus
 from appliance.status.fault_tolerance import can_lose, summary
 from appliance.status.feature_views import (
@@ -31,6 +31,7 @@ from appliance.status.feature_views import (
     LinkView,
     LogicalSlotView,
     LostView,
+    PeerLostView,
     SiteView,
     SlotView,
     StandbyView,
@@ -225,6 +226,10 @@ class ClusterView:
     zones: tuple[ZoneView, ...]
     lost: tuple[LostView, ...]
     """the data directories that are kept after a zone failover, or after another site has taken over"""
+    peer_lost: tuple[PeerLostView, ...]
+    """those that the other site keeps"""
+    lost_unknown: tuple[str, ...]
+    """why these two lists may be incomplete: the members or the site that could not be asked"""
     standby: StandbyView | None
     """set on a standby cluster, from the start of a demotion to the end of a promotion"""
     links: tuple[LinkView, ...]
@@ -404,7 +409,9 @@ def _may_stop(present: CurrentStatus, name: str) -> bool:
         return False
     wanted, held = present.state.sync_now.wanted, present.state.appointment
     needed = name in wanted.members and len(wanted.members) <= wanted.k
-    return held is None or (held.node != name and not needed)
+    connected = commits.connected(present)
+    has_no_substitute = name in connected and len(connected) <= wanted.k
+    return held is None or (held.node != name and not needed and not has_no_substitute)
 
 
 def _role(present: CurrentStatus, member: Member) -> str:

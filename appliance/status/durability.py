@@ -2,6 +2,7 @@
 
 from appliance.cluster.synchronous import union
 from appliance.ha.model.observation import Durability
+from appliance.status import commits
 from appliance.status.current import CurrentStatus
 
 _EXCEPTIONS_SHOWN = 3
@@ -37,6 +38,8 @@ def claim(present: CurrentStatus) -> str:
     wanted, found = present.state.sync_now.wanted, reported(present)
     if wanted.blocked:
         return "wait for a standby"
+    if commits.lack_standby(present) or commits.unconfirmed(present):
+        return "are blocked"
     if not wanted.k:
         return "are asynchronous"
     if found is not None and found.problem:

@@ -251,9 +251,17 @@ class LostView:
     """the end of the directory's WAL; null if unknown"""
 
 
+@frozen
+class PeerLostView(LostView):
+    """A kept data directory in the other site."""
+
+    site: str
+    host: str
+
+
 UNUSED: Mapping[str, object] = {
     **dict.fromkeys(("backup", "citus", "integrity", "declared", "routers", "site", "standby", "upgrade")),
-    **dict.fromkeys(("links", "logical_slots", "lost", "slots", "zones"), ()),
+    **dict.fromkeys(("links", "logical_slots", "lost", "lost_unknown", "peer_lost", "slots", "zones"), ()),
 }
 """The value of each field without its feature."""
 

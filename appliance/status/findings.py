@@ -19,7 +19,7 @@ from appliance.ha.election import clock_drift
 from appliance.ha.model import slow_disk, storage
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.reports import Report
-from appliance.status import durability
+from appliance.status import commits, durability
 from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
 from appliance.status.health import health_findings
@@ -116,6 +116,8 @@ def _contact(present: CurrentStatus) -> Iterator[Finding]:
     since = "since this node started" if contact_s is None else f"for {contact_s:.1f} s"
     away = ", ".join(sorted(name for name, up in peers.items() if not up)) or "none"
     message = f"{present.me} has had no contact with a quorum {since}; peers not connected: {away}"
+    if running := commits.without_quorum(present):
+        message = f"{message}; {running}"
     why = "; ".join(reason for _, reason in sorted(present.published.raft.away.items()))
     hint = "this is the last known state; start the missing nodes or repair the network"
     hint = f"{hint}: {why}" if why else hint
@@ -146,9 +148,11 @@ def _primary(present: CurrentStatus) -> Iterator[Finding]:
             else "no primary election is in progress"
         )
         message = f"no primary (lease: {state.lease}); {why}"
-        yield Finding(
-            "cluster.no_primary", "critical", "", message, "run `appliance explain` to see what prevents a failover"
-        )
+        hint = "run `appliance explain` to see what prevents a failover"
+        if last := commits.unfenced_primary(present):
+            message = f"{message}; {last} is unreachable from here and may still accept writes without a quorum"
+            hint = f"run `appliance status` on {last} to see whether it does; {hint}"
+        yield Finding("cluster.no_primary", "critical", "", message, hint)
     elif not held.opened:
         message = f"{name} was elected primary for epoch {held.epoch} but does not accept writes yet"
         yield Finding(
@@ -216,15 +220,17 @@ def _no_sync_standby(present: CurrentStatus, name: str) -> Iterator[Finding]:
             " tagged nosync or nofailover"
         )
         yield Finding("sync.alone", "degraded", name, message, hint)
-    seen = present.heard().get(name)  # in strict mode, the last standby stays in the set when it fails
-    streaming = {member for member, each in present.heard().items() if each.report.streaming}
-    absent = seen is not None and wanted.members.isdisjoint(streaming | {each.member for each in seen.report.senders})
-    if wanted.blocked or (present.policy.synchronous_mode_strict and wanted.k and absent):
+    if commits.lack_standby(present):
         message = f"commits on {name} are blocked: synchronous_mode_strict is on and there is no synchronous standby"
         hint = (
             "restore a standby, or run `appliance config set synchronous_mode_strict=false` to allow"
             " unreplicated commits"
         ) + "; a cancel or a termination does not release them" * durability.has_commit_wait(present)
+        yield Finding("sync.blocked", "critical", name, message, hint)
+    elif commits.unconfirmed(present):
+        standbys = ", ".join(sorted(wanted.members)) or "its standbys"
+        message = f"commits on {name} are blocked: it does not get the confirmations that it needs from {standbys}"
+        hint = f"see pg_stat_replication on {name}; check the network, and the disks and WAL replay of the standbys"
         yield Finding("sync.blocked", "critical", name, message, hint)
 
 
@@ -429,9 +435,11 @@ def _raft(present: CurrentStatus) -> Iterator[Finding]:
     connected = len(voters) - len(away)
     if away - in_maintenance and connected == len(voters) // 2 + 1:
         missing = ", ".join(sorted(away))
+        survivable = any(commits.continue_without_quorum(present, frozenset({name})) for name in voters - away)
+        effect = "may stop writes" if survivable else "stops writes"
         message = (
             f"only {connected} of {len(voters)} Raft voters are connected, so one more failure loses the"
-            f" quorum and stops writes; missing: {missing}"
+            f" quorum and {effect}; missing: {missing}"
         )
         yield Finding("quorum.no_margin", "degraded", "", message, "start the missing nodes")
     for name, member in sorted(present.state.members.items()):

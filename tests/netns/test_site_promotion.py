@@ -43,6 +43,8 @@ def test_the_old_site_stays_read_only_and_then_returns_with_its_lost_rows_kept()
             assert any("site.silence" in refusal for refusal in refusals)
             assert "east was at" in done.stderr
             ledger.wait_for_writes(30, west.data())
+            assert "unknown (promotion)" in first(west).command("history").stdout
+            assert "site east could not be asked" in first(west).command("lost").stdout
 
             sites.power_on(east)
             sites.wait_until(lambda: all("site.unconfirmed" in codes(node) for node in east), 60, "east waits")
@@ -54,6 +56,8 @@ def test_the_old_site_stays_read_only_and_then_returns_with_its_lost_rows_kept()
         assert len(audit.lost) >= 50
         kept = {each["member"]: each["path"] for each in json.loads(old.command("lost", "show", "-o", "json").stdout)}
         assert {row.id for row in audit.lost} <= rows_in(Path(kept[old.name]), programs)
+        sites.wait_until(lambda: kept[old.name] in first(west).command("lost").stdout, 30, "west lists it too")
+        assert first(west).get("history")["history"][-1]["loss"]["extent"] == "known"
         sites.drop_lost()
         east.wait_until(lambda: not list(east.directory.glob("n?/data.lost*")), 30, "the directories are gone")
         do(old, "site", "switchover", "--to", "east")

@@ -13,7 +13,7 @@ from appliance.api.page.standby import StandbyShown, standby_shown
 from appliance.api.page.zones import ZonesShown, zones_shown
 from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
 from appliance.cluster.json_values import to_json
-from appliance.cluster.records import PAGE_CHECKS, Change, Event, HistoryEntry, Operation, OperationKind, Phase
+from appliance.cluster.records import PAGE_CHECKS, Change, Event, Operation, OperationKind, Phase
 from appliance.cluster.redaction import hidden_event
 from appliance.frozen import frozen
 from appliance.ha.model.reports import Report
@@ -23,6 +23,7 @@ from appliance.status.explain import seconds_between
 from appliance.status.fault_tolerance import votes
 from appliance.status.features import FeatureCalls
 from appliance.status.findings import Verdict
+from appliance.status.history import ChangeView, history_view
 from appliance.status.snapshot import SAMPLES_KEPT, Finding, NodeSnapshot, Sample
 from appliance.words import size, span
 
@@ -142,7 +143,7 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
         raft=" · ".join(_raft(present, now_s)),
         connections=_connections(view),
         operations=tuple(_progress(present, o, features) for o in state.operations if not o.phase.ended),
-        leadership=_leadership(state.history, _moment(unix_s)),
+        leadership=_leadership(history_view(present), _moment(unix_s)),
         trends=_trends(published.recent.samples),
         events=tuple(map(hidden_event, state.events[: -EVENTS_SHOWN - 1 : -1])),
         backups=features.page("backups", view.backup) if view.backup else None,
@@ -249,21 +250,28 @@ def _copied(report: Report) -> float:
     return round(min(0.99, copy.done_bytes / copy.total_bytes), 2) if copy is not None and copy.total_bytes else 0.0
 
 
-def _leadership(history: Sequence[HistoryEntry], now: str) -> tuple[Tenure, ...]:
+def _leadership(history: Sequence[ChangeView], now: str) -> tuple[Tenure, ...]:
     """Return the primaries of the last 30 days, including the one at the start of that period."""
     older = sum((seconds_between(entry.at, now) or 0.0) > LEADERSHIP_S for entry in history)
     return tuple(map(_tenure, history[max(0, older - 1) :]))
 
 
-def _tenure(entry: HistoryEntry) -> Tenure:
+def _tenure(entry: ChangeView) -> Tenure:
     stopped_s = seconds_between(entry.wrote_at, entry.opened_at)
     if stopped_s is not None and stopped_s < 0:
         stopped_s = None  # the clock offset exceeds the outage
     source = f"{entry.previous} → " if entry.previous not in {"", entry.primary} else ""
     cost = "" if stopped_s is None else f", writes stopped about {span(stopped_s)}"
-    loss = ", commits after the target given up" if entry.change is Change.RESTORE else ", data loss accepted"
-    title = f"{entry.change} {source}{entry.primary}{cost}{loss * (entry.lost is not None)}"
+    title = f"{entry.change} {source}{entry.primary}{cost}{_loss(entry)}"
     return Tenure(entry.primary, entry.at, entry.change, title, entry.reason, stopped_s)
+
+
+def _loss(entry: ChangeView) -> str:
+    if entry.lost is not None:
+        return ", commits after the target given up" if entry.change is Change.RESTORE else ", data loss accepted"
+    if entry.loss.extent == "known":
+        return f", at least {entry.loss.bytes} bytes of WAL lost"
+    return ", data loss unknown" if entry.loss.extent == "unknown" else ""
 
 
 def _trends(samples: Sequence[Sample]) -> tuple[Trend, ...]:

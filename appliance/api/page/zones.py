@@ -43,12 +43,14 @@ def zones_shown(view: ClusterView) -> ZonesShown | None:
         )
         for zone in view.zones
     )
-    return ZonesShown(zones, _kept(view)) if zones or view.lost else None
+    return ZonesShown(zones, _kept(view)) if zones or view.lost or view.peer_lost else None
 
 
 def _kept(view: ClusterView) -> tuple[tuple[str, ...], ...]:
+    named = [(k.member, k) for k in view.lost]
+    named += [(f"{k.member} in site {k.site}", k) for k in view.peer_lost]
     rows = [
-        (k.member, k.path or "set aside when the member returns", str(k.timeline), k.from_lsn, k.to_lsn or "?")
-        for k in view.lost
+        (name, k.path or "set aside when the member returns", str(k.timeline), k.from_lsn, k.to_lsn or "?")
+        for name, k in named
     ]
     return (("Member", "Kept directory", "Timeline", "WAL from", "WAL to"), *rows) if rows else ()

@@ -31,6 +31,7 @@ from appliance.status.cluster import ClusterView, MemberView, members_view
 from appliance.status.current import CurrentStatus
 from appliance.status.doctor import checkup
 from appliance.status.explain import ExplainView, explain_view
+from appliance.status.history import history_view
 from appliance.status.raft import RaftView
 from appliance.status.snapshot import LogLine, Logs
 
@@ -191,4 +192,5 @@ async def _streamed(dispatcher: Dispatcher, after: int, *, secrets: bool) -> Asy
 
 @router.get("/history", response_model=History)
 async def history(dispatcher: AtDesk) -> JSONResponse:
-    return answer(History(dispatcher.gateway.published().state.history))
+    present = CurrentStatus.at(dispatcher.gateway.published(), dispatcher.gateway.now_s())
+    return answer(History(history_view(present)))

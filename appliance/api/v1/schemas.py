@@ -10,12 +10,13 @@ from pydantic_core import PydanticCustomError
 from appliance.api.http.body import NAME_LIMIT
 from appliance.cluster.backup.values import Target
 from appliance.cluster.lsn import parse_lsn
-from appliance.cluster.records import AcceptedLoss, Event, HistoryEntry, Operation, Right
+from appliance.cluster.records import AcceptedLoss, Event, Operation, Right
 from appliance.cluster.values import NodeRole
 from appliance.frozen import frozen, replace
 from appliance.ha.election.candidates import Prospect
 from appliance.ha.model.checks import Check
 from appliance.status.cluster import MemberView
+from appliance.status.history import ChangeView
 from appliance.status.snapshot import HostCheck
 
 KEYS_LIMIT = 32
@@ -329,5 +330,5 @@ class Events:
 
 @frozen
 class History:
-    history: tuple[HistoryEntry, ...]
+    history: tuple[ChangeView, ...]
     """oldest first"""

@@ -74,7 +74,7 @@ class Client:
         return document
 
     def best(self, path: str) -> Answer:
-        """Return the response of a node with a quorum, or else the stale one with the highest applied index."""
+        """Return the response of a node with a quorum, or else the best informed stale one."""
         failures: list[_Failure] = []
         views: list[Answer] = []
         for answer in self._answers(path, failures):
@@ -89,7 +89,7 @@ class Client:
                 return views[-1]
         if not views:
             raise _unreachable(failures)
-        return max(views, key=_applied_index)
+        return max(views, key=_knowledge)
 
     @waiting("waiting for the cluster")
     def change(
@@ -179,8 +179,11 @@ def _while_awake(endpoint: Endpoint, send: Callable[[], Answer]) -> Answer:
     return watched(send, ping, _PING_S)
 
 
-def _applied_index(view: Answer) -> int:
-    return int(view.body["applied"]["index"])
+def _knowledge(view: Answer) -> tuple[int, bool, int]:
+    """Rank a view without a quorum. Within an epoch, only the primary knows whether commits pass."""
+    body = view.body
+    is_primary = "node" in body and body.get("primary") == body["node"]
+    return int(body.get("epoch", 0)), is_primary, int(body["applied"]["index"])
 
 
 def _get(endpoint: Endpoint, path: str) -> Answer:

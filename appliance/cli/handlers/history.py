@@ -4,7 +4,6 @@ import platform
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from itertools import pairwise
 
 from appliance import __version__
 from appliance.cli.client.api import Document, connect
@@ -14,31 +13,44 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit
 
 _OPERATION_ID = re.compile(r"[A-Za-z0-9._:-]{1,128}")
+_LOSS_CAUSES = {"promotion": "promotion", "recovery": "`raft recover`", "other_site": "see the other site"}
 
 
 def history(output: Format, limit: int) -> int:
     """Print the changes of primary, newest first. Each reason is shown exactly as recorded."""
     document = connect().read("/api/v1/history")
-    listed = document["history"]
-    steps = list(reversed(list(pairwise([*listed[:1], *listed]))))[:limit]
-    entries = [e for _, e in steps]
+    entries = list(reversed(_with_loss(document["history"])))[:limit]
     rows = [
         [
             *(e["at"], str(e["epoch"]), str(e["timeline"]), e["change"], e["previous"] or "-", e["primary"]),
-            *(_lost(e["lost"], recovered=e["recovery"] > before["recovery"]), e["reason"]),
+            *(_lost(e), e["reason"]),
         ]
-        for before, e in steps
+        for e in entries
     ]
     emit(entries, Table(["WHEN", "EPOCH", "TL", "CHANGE", "FROM", "TO", "LOST", "REASON"], rows), output)
     return Code.DONE
 
 
-def _lost(lost: Document | None, *, recovered: bool) -> str:
-    """Summarize the known data loss that an operator accepted. `appliance explain` has the details."""
-    if lost is None:
-        return "unknown (`raft recover`)" if recovered else "-"
-    much = "unknown" if lost["bytes"] is None else f">= {lost['bytes']} B"
-    return f"{much}, accepted by {lost['requester']}"
+def _with_loss(listed: list[Document]) -> list[Document]:
+    """Derive the loss here if the node does not send it, as before 0.5.0."""
+    if all("loss" in entry for entry in listed):
+        return listed
+    from appliance.cluster.json_values import from_json, to_json
+    from appliance.cluster.records import HistoryEntry
+    from appliance.status.history import changes
+
+    return [to_json(change) for change in changes([from_json(HistoryEntry, entry) for entry in listed])]
+
+
+def _lost(entry: Document) -> str:
+    """Summarize the loss of acknowledged commits. `appliance explain` has the details."""
+    loss = entry["loss"]
+    if loss["extent"] == "none":
+        return "-"
+    much = f">= {loss['bytes']} B" if loss["extent"] == "known" else "unknown"
+    if entry["lost"] is not None:
+        return f"{much}, accepted by {entry['lost']['requester']}"
+    return f"{much} ({_LOSS_CAUSES[loss['cause']]})" if loss["cause"] in _LOSS_CAUSES else much
 
 
 def operations(output: Format) -> int:

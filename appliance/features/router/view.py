@@ -8,6 +8,7 @@ from appliance.cluster.sites.roles import link_of, yields
 from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.values import OPEN_LIMIT_S
+from appliance.cluster.values import LeaseStatus
 from appliance.cluster.zones.members import zone_of
 from appliance.features.router.messages import Place, Site, View
 from appliance.node.routing import targets
@@ -40,10 +41,10 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
     primary = present.report(state.primary or "")
     upgrade = state.upgrade if state.upgrade and (state.frozen or state.catches_up or state.upgrade.gated) else None
     return View(
-        current=present.writable or present.in_contact() or is_fenced,
+        current=present.writable or present.in_contact() or is_fenced or _follows_without_quorum(present),
         term=state.site.term.number if state.site is not None else 0,
         site=state.site.term.owner if state.site is not None else present.published.cluster,
-        order=(state.recovery.number, state.epoch),
+        order=(state.recovery.number, _epoch(state)),
         elected=elected,
         primary="" if drain and elected else _primary(present),
         refuses_writes=primary is not None and primary.report.refuses_writes,
@@ -57,6 +58,28 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
     )
 
 
+def _epoch(state: ClusterState) -> int:
+    """Return the epoch by which routers rank this view.
+
+    An open election outranks the last primary only until the lease expires. A primary that still accepts writes then
+    runs in failsafe mode or in a pause, and the election cannot end until it stops (R16, R17).
+    """
+    if state.lease is LeaseStatus.EXPIRED and state.appointment is not None:
+        return state.appointment.epoch
+    return state.epoch
+
+
+def _follows_without_quorum(present: CurrentStatus) -> bool:
+    """Return whether this standby has no quorum, but receives WAL from a primary that needs none."""
+    state = present.state
+    report = present.published.report
+    if state.appointment is None or present.in_contact() or not present.standby:
+        return False
+    streams = report.streaming and report.upstream == state.primary and report.timeline == state.appointment.timeline
+    promised = present.published.seen.promised_left_s > present.age_s
+    return streams and (promised or state.pause is not None)
+
+
 def _primary(present: CurrentStatus) -> str:
     state, seen = present.state, present.report(present.state.primary or "")
     if state.site is None and state.standby_leader in present.heard():
@@ -65,6 +88,8 @@ def _primary(present: CurrentStatus) -> str:
         return ""
     if state.primary == present.me:
         is_open = present.writable and not present.published.report.gate
+    elif _follows_without_quorum(present):
+        is_open = True
     elif seen is None or seen.age_s > 2.5 * present.policy.renew_interval_s or seen.report.restarting:
         # Only its node process may be missing.
         is_open = state.pause is not None or (seen is not None and seen.report.restarting)

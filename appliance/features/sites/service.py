@@ -36,6 +36,7 @@ from appliance.node.source.login import linked_login
 from appliance.postgres.jobs.upgrade_directory import WorkDirectory
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
+from appliance.status.kept import kept_here
 from appliance.status.snapshot import NodeSnapshot, OperatorAnswer, OperatorRequest
 
 _PIECE_BYTES = 180 << 10
@@ -124,6 +125,9 @@ class SiteService(Service):
             why = unable(state, reports, self._lease.of_site(state)) if follows(state) else ""
             progress = replace(progress_of(state, reports), no_takeover=why and f"is not ready: {why}")
             progress = replace(progress, slots=facts.slots_of(state, reports, answer.card.index))
+            if (shown := self.runtime.snapshot) is not None:
+                present = CurrentStatus.at(replace(shown, state=state), boottime_s())
+                progress = replace(progress, kept=kept_here(present))
             return facts.in_answer(state, watch, replace(answer, confirmed=confirmed, progress=progress))
 
         return complete

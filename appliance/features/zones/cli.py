@@ -1,5 +1,6 @@
 """Carry out the `appliance zones` and `appliance lost` commands."""
 
+import sys
 import time
 from contextlib import suppress
 
@@ -8,7 +9,7 @@ from appliance.cli.client.deadline import Deadline
 from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, show_work, submit
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import Format, Table, emit
+from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cli.term.progress import waiting
 from appliance.cluster.config_parsers import ZONE
 
@@ -78,19 +79,49 @@ def _path(zone: str, what: str) -> str:
 
 
 def list_lost(output: Format) -> int:
-    view = expect_features(connect().read("/api/v1/cluster"), "zones")
-    table = _lost_table(view)
-    absent = [each["member"] for each in view.get("lost", []) if each["path"] is None]
-    note = ["", f"{', '.join(absent)}: the directory is set aside when the member returns"] if absent else []
-    emit(view.get("lost", []), table, output, text=[*table.lines(), *note] if table.rows else ["no directory is kept"])
+    view = expect_features(connect().cluster(), "zones")
+    kept = [*view.get("lost", []), *view.get("peer_lost", [])]
+    table = _lost_table(view, kept)
+    unknown = [f"unknown: {gap}" for gap in _not_asked(view)]
+    lines = [*table.lines()] if kept else ["no kept directory is known" if unknown else "no directory is kept"]
+    if absent := [each["member"] for each in kept if each["path"] is None]:
+        lines += ["", f"{', '.join(absent)}: the directory is set aside when the member returns"]
+    emit(kept, table, output, text=[*lines, *_peer_note(view), *unknown])
+    if unknown and output is not Format.TABLE:
+        say(sys.stderr, *unknown)
     return Code.DONE
 
 
-def _lost_table(view: Document) -> Table:
+def _not_asked(view: Document) -> list[str]:
+    if "lost_unknown" in view:
+        return list(view["lost_unknown"])
+    # A node before 0.5.0 lists only what its own cluster has reported.
+    silent = (m["name"] for m in view["members"] if m["state"] == "unknown" and m["role"] != "witness")
+    gaps = [f"{name} could not be asked, because it is unreachable" for name in silent]
+    if view.get("site"):
+        gaps.append(f"site {view['site']['peer']} was not asked; run `appliance lost` there")
+    return gaps
+
+
+def _peer_note(view: Document) -> list[str]:
+    if not (kept := view.get("peer_lost")):
+        return []
+    members = ", ".join(each["member"] for each in kept)
+    return [f"site {kept[0]['site']} keeps the directories of {members}; only `appliance lost drop` there removes them"]
+
+
+def _lost_table(view: Document, kept: list[Document]) -> Table:
     hosts = {member["name"]: member["host"] for member in view["members"]}
     rows = [
-        [k["member"], hosts[k["member"]], k["path"] or "-", str(k["timeline"]), k["from_lsn"], k["to_lsn"] or "?"]
-        for k in view.get("lost", [])
+        [
+            each["member"],
+            each["host"] if "site" in each else hosts[each["member"]],
+            each["path"] or "-",
+            str(each["timeline"]),
+            each["from_lsn"],
+            each["to_lsn"] or "?",
+        ]
+        for each in kept
     ]
     return Table(["MEMBER", "HOST", "PATH", "TL", "FROM", "TO"], rows)
 
@@ -100,5 +131,5 @@ def drop_lost(reason: str, manner: RunOptions) -> int:
     view = submit(ChangeRequest("lost drop", "/api/v1/lost/drop", {"reason": reason}, question), manner)
     if view is not None:
         line = "✓ the members remove the kept directories; offline members do so when they return"
-        emit(view["lost"], _lost_table(view), manner.output, text=[line])
+        emit(view["lost"], _lost_table(view, view["lost"]), manner.output, text=[line, *_peer_note(view)])
     return Code.DONE

@@ -10,7 +10,12 @@ FEATURE = Feature(
     help_group="Zones, sites and Citus",
     findings=(".findings:zone_findings",),
     notices=(".findings:zone_notices",),
-    views={"zones": ".status:zone_views", "lost": ".status:lost_views"},
+    views={
+        "zones": ".status:zone_views",
+        "lost": ".lost:lost_views",
+        "peer_lost": ".lost:peer_lost_views",
+        "lost_unknown": ".lost:unknown",
+    },
     metrics=(".metrics:zone_metrics",),
     status_lines=(("Zones", "zones", ".text:zone_lines"),),
 )

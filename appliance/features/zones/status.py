@@ -1,20 +1,19 @@
-"""What the loss of each zone would mean now, and the data directories that a zone failover has left."""
+"""What the loss of each zone would mean now."""
 
 from collections.abc import Iterator, Mapping
 
 from appliance.cluster.durability import SPLITS
 from appliance.cluster.elections import excluded
-from appliance.cluster.lsn import format_lsn
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.synchronous import confirms
 from appliance.cluster.values import Position
 from appliance.cluster.zones.members import members_in, zone_of
 from appliance.cluster.zones.steps import failover_refused
 from appliance.ha.model.reports import ReportSeen
-from appliance.status import durability
+from appliance.status import commits, durability
 from appliance.status.current import CurrentStatus
 from appliance.status.fault_tolerance import able_standbys, takes_over, votes
-from appliance.status.feature_views import LostView, Outcome, ZoneView
+from appliance.status.feature_views import Outcome, ZoneView
 
 
 def zone_views(present: CurrentStatus) -> Iterator[ZoneView]:
@@ -32,12 +31,15 @@ def _if_lost(present: CurrentStatus, inside: frozenset[str]) -> tuple[Outcome, s
     if not (present.fresh and present.in_contact()) or state.primary not in present.heard():
         return "unknown", "unknown without a quorum and a primary"
     up, voters = votes(present, without=inside)
+    if 2 * up <= voters and commits.continue_without_quorum(present, inside):
+        return "no_quorum", f"the primary continues, but only {up} of {voters} Raft voters would be left"
     if 2 * up <= voters:
         return "no_quorum", f"writes stop, because only {up} of {voters} Raft voters would be left"
     left = {name: seen for name, seen in able_standbys(present).items() if name not in inside}
     if state.primary in inside:
         return _without_primary(present, left)
-    if present.policy.synchronous_mode_strict and not any(confirms(state.members[name]) for name in left):
+    can_confirm = commits.connected(present) - inside or any(confirms(state.members[name]) for name in left)
+    if present.policy.synchronous_mode_strict and not can_confirm:
         return "manual", "commits block, because synchronous_mode_strict is on and no standby would be left"
     return "lossless", "the primary continues"
 
@@ -65,19 +67,3 @@ def _without_primary(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> 
         return "lossy", detail if state.site is None else f"{detail}; it waits if site {state.site.peer} has more WAL"
     why = "the other zones may lack commits" if accepts is None else Refusal.parse(refused).message
     return "manual", f"an operator must accept data loss, because {why}"
-
-
-def lost_views(present: CurrentStatus) -> Iterator[LostView]:
-    """List the kept directories, and the members of the lost zone that have not returned."""
-    state, loss = present.state, present.state.zones.unreviewed
-    for name in sorted(state.members):
-        seen = present.report(name)
-        kept = None if seen is None else seen.report.lost
-        if kept is not None and kept.operation not in state.zones.dropped:
-            end = None if kept.end is None else format_lsn(kept.end.lsn)
-            yield LostView(name, kept.operation, kept.path, kept.fork.timeline, format_lsn(kept.fork.lsn), end)
-        elif loss is not None and loss.fork is not None and (not loss.zone or name in members_in(state, loss.zone)):
-            settled = seen is not None and (seen.report.timeline >= loss.timeline or seen.report.status == "witness")
-            settled = settled or (seen is not None and not loss.zone and seen.report.streaming)
-            if not settled:
-                yield LostView(name, loss.operation, None, loss.fork.timeline, format_lsn(loss.fork.lsn), None)

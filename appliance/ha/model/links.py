@@ -13,6 +13,7 @@ from appliance.cluster.values import Position, Timeline
 from appliance.frozen import frozen
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.citus import GroupView
+from appliance.ha.model.kept import Kept
 from appliance.ha.model.logical_slots import LogicalReport
 
 SITE_SLOT = "site_appliance"
@@ -103,6 +104,8 @@ class Progress:
     """of the standby leader; 0: unknown"""
     slow_replay: str = ""
     """its backlog, if that would delay a switchover"""
+    kept: Kept | None = None
+    """None: its release is older than 0.5.0"""
 
     @property
     def furthest(self) -> Position | None:

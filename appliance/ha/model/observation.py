@@ -102,6 +102,8 @@ class Durability:
     """roles, databases and subscriptions whose commits do not wait for a standby's disk"""
     impersonated: frozenset[str] = frozenset()
     """members under whose name another client keeps connecting"""
+    blocked: bool = False
+    """its commits get no confirmation; releases before 0.5.0 do not report this"""
 
 
 @frozen

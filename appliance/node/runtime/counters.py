@@ -6,7 +6,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen
-from appliance.status.snapshot import Meter
+from appliance.status.snapshot import Meter, NodeSnapshot
 
 
 def counted(meter: Meter, began_s: float, now_s: float, *, writable_s: float | None) -> Meter:
@@ -26,5 +26,14 @@ def writable_age_s(state: ClusterState, policy: Policy, reports: Mapping[str, Re
     report = primary_report(state, reports)
     if report is None or state.primary is None or report.status != "running" or report.gate or report.refuses_writes:
         return None
+    if report.durability is not None and report.durability.blocked:
+        return None
     age_s = reports[report.node].age_s
     return age_s if age_s <= policy.failure_timeout_s else None
+
+
+def known_reports(shown: NodeSnapshot) -> Mapping[str, ReportSeen]:
+    """Add this node's own report while its primary needs no quorum, because no Raft leader may be forwarding it."""
+    if shown.seen.vouched_by is None and shown.state.pause is None:
+        return shown.reports
+    return {**shown.reports, shown.node: ReportSeen(shown.report, 0.0)}

@@ -104,7 +104,7 @@ def test_a_panel_that_raises_is_a_problem_on_the_status_page(monkeypatch):
 
 
 def test_a_command_does_not_take_a_failed_view_for_an_empty_one(http, monkeypatch, capsys):
-    monkeypatch.setattr("appliance.features.zones.status.lost_views", fail)
+    monkeypatch.setattr("appliance.features.zones.lost.lost_views", fail)
     assert run(["lost"]) == 1
     assert "the feature zones fails" in capsys.readouterr().err
 

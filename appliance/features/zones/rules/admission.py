@@ -73,7 +73,10 @@ def _kept(context: RequestContext) -> tuple[str, ...]:
 
 def _drop_checks(_request: DropLostRequest, context: RequestContext) -> tuple[Check, ...]:
     kept = _kept(context)
-    detail = f"the data directories of {', '.join(kept)} will be removed" if kept else "no data directory is kept"
+    none = "no member of this cluster has reported a kept data directory"
+    if context.state.site is not None:
+        none += f"; run `appliance lost drop` in site {context.state.site.peer} for those kept there"
+    detail = f"the data directories of {', '.join(kept)} will be removed" if kept else none
     checks = [Check("lost.none", "", bool(kept), detail)]
     for name in sorted(context.reports):
         if (lost := context.reports[name].report.lost) is not None and lost.operation in kept:

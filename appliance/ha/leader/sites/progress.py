@@ -51,6 +51,8 @@ def _of_leader(state: ClusterState, fresh: Mapping[str, ReportSeen]) -> Progress
     oldest_lsn = min((seen.report.redo_lsn for seen in fresh.values() if seen.report.redo_lsn), default=0)
     if state.last_primary is not None:
         objection = "does not accept writes yet" if leader.gate or state.primary is None else ""
+        if not objection and leader.durability is not None and leader.durability.blocked:
+            objection = "has a primary whose commits are blocked"
         return Progress(Position(leader.timeline, leader.lsn), oldest_lsn, objection, None, leader.passwords_at)
     confirms = leader.site.confirms if leader.site is not None and follows(state) and state.pause is None else None
     return Progress(

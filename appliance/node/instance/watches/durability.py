@@ -2,6 +2,7 @@
 
 from appliance.cluster.config import Policy
 from appliance.ha.model.observation import Durability
+from appliance.node.instance.watches.confirmations import ConfirmationWatch
 from appliance.postgres.client import durability, local_confirmer
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.client.status_query import ServerStatus as Answer
@@ -19,6 +20,8 @@ class DurabilityWatch:
 
     def __init__(self, monitor: Monitor) -> None:
         self._monitor = monitor
+        self._confirmations = ConfirmationWatch(monitor)
+        self._blocked = False
         self._loaded: tuple[object, float] = (None, 0.0)
         self._checked: object = None
         self._tried_s = self._verified_s = -_VALID_S
@@ -39,9 +42,12 @@ class DurabilityWatch:
                 self._exceptions = None
             if now_s - self._tried_s >= CHECK_S:
                 self._check(loaded, now_s, primary=not answer.in_recovery)
+                # The Raft leader normally replaces a standby that confirms nothing after one failure_timeout.
+                self._blocked = self._confirmations.stalled_s(answer, now_s) > 2 * policy.failure_timeout_s
             names = answer.synchronous_standby_names
             waits = answer.sync_version > 0 and names not in {"", NOBODY, local_confirmer.STANDBY_NAMES}
-            self.seen = None if self._exceptions is None else Durability(waits, self.problem, self._exceptions)
+            found = Durability(waits, self.problem, self._exceptions or (), blocked=self._blocked and bool(names))
+            self.seen = None if self._exceptions is None else found
         if now_s - self._verified_s > _VALID_S:
             self.seen = None
 

@@ -12,9 +12,10 @@ from appliance.cluster.config import Policy
 from appliance.cluster.records import Change
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import SyncSet, SyncVersion
+from appliance.ha.model.observation import SenderSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.status.cluster import cluster_view
-from tests.unit.api.building import HISTORY, TAKEN_S, published, raft, report, state
+from tests.unit.api.building import HISTORY, LSN, TAKEN_S, published, raft, report, state
 from tests.unit.api.conftest import TOKEN
 from tests.unit.cluster.building import REST
 
@@ -42,7 +43,12 @@ STOPPED = heard(pg3={"running": False, "status": "stopped", "in_recovery": None}
         ({"state": waiting_for("pg2"), "reports": STOPPED}, "degraded · can lose 1"),
         ({"state": waiting_for("pg2"), "reports": heard(9.0, pg3={})}, "degraded · can lose 0"),  # Raft does
         (
-            {"state": waiting_for("pg2"), "reports": STOPPED, "policy": Policy(synchronous_mode_strict=True)},
+            {
+                "state": waiting_for("pg2"),
+                "reports": STOPPED,
+                "policy": Policy(synchronous_mode_strict=True),
+                "report": report("pg1", primary=True, senders=(SenderSeen("pg2", LSN, True),)),
+            },
             "degraded · can lose 0",
         ),
         ({"taken_s": TAKEN_S - 3}, "stale · pg1 has no quorum"),
@@ -68,7 +74,10 @@ def test_leadership_begins_with_who_was_primary_thirty_days_ago():
     times = {"at": "2027-01-10T00:00:02Z", "wrote_at": "2027-01-10T00:00:00Z", "opened_at": "2027-01-10T00:00:02.4Z"}
     value = published(state=state(history=(*HISTORY, replace(HISTORY[1], **times))), wall_time=1.8e9)
     titles = [tenure.title for tenure in overview(value, TAKEN_S).leadership]
-    assert titles == ["failover pg3 → pg1", "failover pg3 → pg1, writes stopped about 2.4 s"]
+    assert titles == [
+        "failover pg3 → pg1, data loss unknown",
+        "failover pg3 → pg1, writes stopped about 2.4 s, data loss unknown",
+    ]
 
 
 def test_a_node_that_knows_nothing_yet_has_an_overview():
