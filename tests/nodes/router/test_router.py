@@ -10,10 +10,11 @@ import pytest
 
 from appliance.features.router import token
 from appliance.frozen import replace
+from appliance.node.routing.pgbouncer_version import version_of
 from tests.harness.cluster import Cluster
 from tests.harness.operating import do
 from tests.harness.processes import send
-from tests.harness.router import READ, Router, address, invite
+from tests.harness.router import READ, Router, address, current_pgbouncer, invite
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -171,3 +172,21 @@ def test_errors_name_the_problem(own):
         assert (running.process.wait(30), running.children()) == (6, [0, 0, 0])
         assert not any("SCRAM-SHA-256$" in file.read_text() for file in running.directory.rglob("*") if file.is_file())
         fails(new, 6, "web is revoked", new.token)
+
+
+@pytest.mark.parametrize("program", [lambda: "pgbouncer", current_pgbouncer], ids=["installed", "current"])
+def test_the_session_port_applies_or_refuses_a_search_path_but_never_drops_it(own, program):
+    own.wait_whole()
+    with Router(own, pgbouncer=program()) as router:
+
+        def session(path):
+            with psycopg.connect(router.dsn("sessions"), options=path and f"-c search_path={path}") as client:
+                return client.execute("SELECT current_setting('search_path'), pg_backend_pid()").fetchone()
+
+        if version_of(program()) < (1, 26):
+            with pytest.raises(psycopg.OperationalError, match="unsupported startup parameter"):
+                session("staging")
+        else:
+            for path in ("staging", "staging", "", "other", "staging", "staging", ""):
+                assert session(path)[0] == (path or '"$user", public')
+        assert len({session("")[1] for _ in range(5)}) == 5

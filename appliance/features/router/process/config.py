@@ -44,6 +44,9 @@ log_connections = 0
 log_disconnections = 0
 log_stats = 0
 """
+_FRESH_SERVERS = "server_lifetime = 0\n"
+"""Gives each session a new server connection. PgBouncer does not notice that DISCARD ALL resets a parameter that the
+server does not report, such as search_path before PostgreSQL 18. It would not set it for the next client."""
 
 
 @frozen
@@ -82,5 +85,7 @@ def files_of(name: str, route: Route, options: Options, version: Version, own: s
         # Before 1.25, PgBouncer compares a certificate with the whole list of hosts.
         verify="verify-ca" if name == READS and version < (1, 25) else "verify-full",
     )
+    if name == SESSIONS:
+        own += _FRESH_SERVERS  # last, because a lifetime in local.ini is meant for the pooled ports
     users = auth_file(route.verifiers, Path(options.directory, name, USERS))
     return {"ca.crt": route.ca, USERS: users, INI: f"{text}{driver_settings(version)}{own}{' = '.join(MARKER)}\n"}
