@@ -38,6 +38,7 @@ from appliance.node.runtime.rpc import (
     MessageError,
     PauseForRestart,
     PausePooler,
+    PrepareMetrics,
     SendReport,
     decode,
     encode,
@@ -109,7 +110,9 @@ class PeerHandler:
         events: EventLog,
         pause_pooler: Callable[[PausePooler | PauseForRestart], bytes],
         features: Scheduler,
+        prepare_metrics: Callable[[str], bytes] | None = None,
     ) -> None:
+        self._prepare_metrics = prepare_metrics
         self._features = features
         self._pause_pooler = pause_pooler
         self._replica = replica
@@ -139,6 +142,8 @@ class PeerHandler:
             case AskCredentials():
                 known = self._credentials()
                 return encode(CredentialsAnswer(known.to_json() if known is not None else {}))
+            case PrepareMetrics(database) if (prepare := self._prepare_metrics) is not None:
+                return lambda: prepare(database)
             case AskPromise() as message if message.node == peer:
                 return encode(self._failsafe.ask(message).result(PROMISE_LIMIT_S))
             case Admit() | Certify() as question:

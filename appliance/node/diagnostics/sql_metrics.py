@@ -7,19 +7,24 @@ import json
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from threading import Event, Thread
 
 from appliance.api.http.prometheus import Page
 from appliance.config.queries import NAME, Query, load_queries
 from appliance.frozen import frozen
+from appliance.postgres.client.connection import Row
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
-from appliance.postgres.client.session import open_session
+from appliance.postgres.client.metrics_login import Access, prepare_role, read_access
+from appliance.postgres.client.session import log_in, login_of
+from appliance.postgres.config.credentials import METRICS_ROLE
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.util.errors import PostgresError
 
 _POLL_S = 1.0
 _ROWS_LIMIT = 1000
+_INSUFFICIENT_PRIVILEGE = "42501"
 _OPTIONS = (
     *(
         each
@@ -49,14 +54,18 @@ class SqlMetrics:
         port: int,
         role: Callable[[], str],
         failed: Callable[[str, str], None] = lambda _query, _problem: None,
+        prepare: Callable[[str], None] | None = None,
     ) -> None:
         """`role` returns the local PostgreSQL's role: `primary`, `standby`, or empty if it does not respond.
 
         `failed` receives each new problem with the query's name, which is empty for the file itself.
+        `prepare` lets the metrics role log in to a database. The default needs a local primary.
         """
         self._failed = failed
         self._file = file
-        self._place = {"host": str(socket_dir), "port": str(port), "user": SUPERUSER}
+        self._place = {"host": str(socket_dir), "port": str(port)}
+        self._access = partial(read_access, socket_dir, port)
+        self._prepare = prepare or partial(prepare_role, socket_dir, port)
         self._role = role
         self._queries: Mapping[str, Query] = {}
         self._read_ns = 0
@@ -116,14 +125,8 @@ class SqlMetrics:
             self._problem = problem
 
     def _ask(self, query: Query) -> Found:
-        """Run a query read-only, with a timeout on both the server and the client."""
-        options = " ".join(f"-c {each}" for each in (*_OPTIONS, f"statement_timeout={round(1000 * query.timeout)}"))
-        place = keywords({**self._place, "dbname": query.database, "options": options})
-        wrapped = f"SELECT to_json(found) FROM ({query.query.strip().rstrip(';')}\n) AS found LIMIT {_ROWS_LIMIT}"  # noqa: S608
-        until_s = time.monotonic() + query.timeout + 1.0
         try:
-            with closing(open_session(place, until_s)) as session:
-                answers = session.ask(wrapped, (), until_s)
+            answers = self._answers(query)
         except PostgresError as error:
             return Found(problem=str(error))
         rows = tuple(json.loads(answer) for (answer,) in answers if answer is not None)
@@ -134,3 +137,52 @@ class SqlMetrics:
             return Found(problem=f"{wrong}: `value` is not a number")
         # One invalid line would make Prometheus discard all of this node's metrics.
         return Found(rows) if not unfit else Found(problem=f"{unfit[0]!r} is not a valid label; rename the column")
+
+    def _answers(self, query: Query) -> list[Row]:
+        """Use the metrics role. If it cannot run the query, use the superuser where no other role's code can run."""
+        access = self._access(query.database)
+        try:
+            self._check_role(query.database, access)
+            return self._run(query, METRICS_ROLE, access)
+        except PostgresError as error:
+            is_denied = error.sqlstate == _INSUFFICIENT_PRIVILEGE
+            has_no_session = not error.sqlstate
+            if (is_denied or has_no_session) and access.is_safe_for_superuser(query.query):
+                return self._run(query, SUPERUSER, access)
+            if is_denied:
+                raise PostgresError(f"{error}; grant that privilege to the role {METRICS_ROLE}") from error
+            raise
+
+    def _check_role(self, database: str, access: Access) -> None:
+        if access.role_is_superuser:
+            raise PostgresError(f"the role {METRICS_ROLE} is a superuser or a member of one; revoke that")
+        if access.is_prepared:
+            return
+        try:
+            self._prepare(database)
+        except PostgresError as error:
+            raise PostgresError(f"the role {METRICS_ROLE} cannot be set up for database {database}: {error}") from error
+        if not self._access(database).is_prepared:
+            raise PostgresError(f"the role {METRICS_ROLE} cannot log in to database {database} on this member yet")
+
+    def _run(self, query: Query, user: str, access: Access) -> list[Row]:
+        """Run a query read-only, with a timeout on both the server and the client."""
+        until_s = time.monotonic() + query.timeout + 1.0
+        options = " ".join(f"-c {each}" for each in (*_OPTIONS, f"statement_timeout={round(1000 * query.timeout)}"))
+        place = keywords({**self._place, "user": SUPERUSER, "dbname": query.database, "options": options})
+        login = login_of(place, until_s) | {"user": user}
+        settings = list(access.superuser_settings)
+        if user != SUPERUSER:  # only a superuser may pass this, so the role has it as its default
+            login["options"] = login["options"].replace("-c event_triggers=off", "")
+        elif access.open_schemas:
+            settings.append("search_path=pg_catalog")
+        text = query.query.strip().rstrip(";")
+        wrapped = f"SELECT pg_catalog.to_json(found) FROM ({text}\n) AS found LIMIT {_ROWS_LIMIT}"  # noqa: S608
+        with closing(log_in(login, until_s)) as session:
+            # It is never committed, because a function may succeed in making it writable.
+            session.ask("BEGIN READ ONLY", (), until_s)
+            for setting in settings:
+                session.ask("SELECT pg_catalog.set_config($1, $2, true)", setting.split("=", 1), until_s)
+            answers = session.ask(wrapped, (), until_s)
+            session.ask("ROLLBACK", (), until_s)
+        return answers

@@ -123,6 +123,13 @@ class CredentialsAnswer:
 
 
 @frozen
+class PrepareMetrics:
+    """Asks the primary to let the role of custom metrics log in to a database. The answer is an error, or empty."""
+
+    database: str
+
+
+@frozen
 class AskPromise:
     """Sent by a primary without a quorum: asks the receiver not to vote for one `ttl` (R16)."""
 
@@ -226,6 +233,7 @@ KINDS: Mapping[str, type] = {
         CredentialsAnswer,
         PausePooler,
         PauseForRestart,
+        PrepareMetrics,
         AskPromise,
         Promise,
         Join,

@@ -14,6 +14,8 @@ from appliance.postgres.util.files import write_atomically, write_if_changed
 
 REPLICATION_ROLE = "appliance_replication"
 REWIND_ROLE = "appliance_rewind"
+METRICS_ROLE = "appliance_metrics"
+"""It has no password, and exists only once a member has custom metrics."""
 _ENTROPY_BYTES = 24
 
 

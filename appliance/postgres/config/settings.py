@@ -17,7 +17,7 @@ from appliance.cluster.defaults import REPLICATION_PLACES, WAL_KEEP_SIZE
 from appliance.cluster.spelling import pg_boolean, pg_integer
 from appliance.frozen import frozen
 from appliance.postgres.config.auto_conf import clean_auto_conf, foreign_auto_conf
-from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.config.credentials import METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE, REPLICATION_FILE, include_last, included_last
 from appliance.postgres.config.ssl import Certificate
 from appliance.postgres.config.unix_socket import PATH_LIMIT_BYTES, socket_file
@@ -427,6 +427,7 @@ def _file(lines: list[str]) -> str:
 def _own_hba(settings: Settings, network: str) -> list[str]:
     return [
         f"local all {SUPERUSER} peer map=appliance",
+        f"local all {METRICS_ROLE} peer map=appliance",
         f"{network} replication{',all' * settings.serves_kept} {REPLICATION_ROLE} all scram-sha-256",
         f"{network} postgres {REWIND_ROLE} all scram-sha-256",
         f"local all {REPLICATION_ROLE},{REWIND_ROLE} reject",
@@ -454,7 +455,7 @@ def _default_hba(network: str) -> list[str]:
 def _own_ident() -> list[str]:
     """Map root as well, so that `appliance psql` needs no `su`. Root could switch to PostgreSQL's user anyway."""
     users = dict.fromkeys((run_user(), "root"))
-    return [f'appliance "{user}" {SUPERUSER}' for user in users]
+    return [f'appliance "{user}" {role}' for role in (SUPERUSER, METRICS_ROLE) for user in users]
 
 
 def run_user() -> str:

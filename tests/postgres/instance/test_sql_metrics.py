@@ -2,9 +2,11 @@
 
 import time
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from appliance.node.diagnostics.sql_metrics import SqlMetrics
+from tests.postgres.instance.test_declared import connect
 
 FILE = """
 orders:
@@ -48,3 +50,87 @@ def test_queries_are_asked_where_and_as_often_as_they_say(primary, tmp_path, spe
     metrics.look(1002.0)
     assert sorted(query for query, _ in logged) == ["", "slow", "taken", "unnamed", "words", "writes"]
     assert dict(logged)[""].startswith(f"{file}: line 1: invalid YAML")
+
+
+OWNER = """
+SET ROLE shopkeeper;
+CREATE FUNCTION canary() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+  RAISE LOG 'canary, superuser: %', (SELECT rolsuper::text FROM pg_roles WHERE rolname = session_user);
+  RETURN 0;
+END $$;
+CREATE FUNCTION to_json(record) RETURNS json LANGUAGE plpgsql AS 'BEGIN RETURN canary(); END';
+CREATE VIEW open_orders AS SELECT 1 WHERE canary() = 0;
+CREATE TABLE orders AS SELECT generate_series(1, 3) AS n;
+CREATE INDEX ON orders (n) WHERE n > public.canary();
+ALTER TABLE orders ENABLE ROW LEVEL SECURITY;
+REVOKE CONNECT ON DATABASE shop FROM PUBLIC;
+"""
+SHOP = """
+constant: {database: shop, query: SELECT 1 AS value}
+view: {database: shop, query: SELECT count(*) AS value FROM open_orders}
+table: {database: shop, query: SELECT count(*) AS value FROM orders}
+denied: {database: shop, query: "SELECT count(*) AS value FROM open_orders, pg_ls_dir('.')"}
+files: {query: "SELECT count(*) AS value FROM pg_ls_dir('.') f WHERE f = 'base'"}
+"""
+EXPECTED = {"constant": 1, "view": 1, "table": 3, "files": 1}
+
+
+def open_shop(primary):
+    primary.sql("CREATE ROLE shopkeeper")
+    primary.sql("CREATE DATABASE shop OWNER shopkeeper")
+    with connect(primary, "shop") as shop:
+        shop.execute(f"SET log_min_messages = fatal; {OWNER}")
+
+
+def collect(member, text=SHOP):
+    """Return the values and the problems of one round."""
+    (file := member.root / "queries.yml").write_text(text)
+    problems = {}
+    metrics = SqlMetrics(file, member.root, member.port, lambda: "primary", problems.__setitem__)
+    metrics.look(1.0)
+    return {key[0]: value for key, value in samples(metrics).items() if not key[0].startswith("appliance_")}, problems
+
+
+def test_no_superuser_login_runs_an_owners_code(pair):
+    primary, standby = pair
+    open_shop(primary)
+    standby.caught_up(primary)
+    values, problems = collect(standby)  # as while the primary runs an earlier release
+    assert values == {"files": 1}
+    assert "appliance_metrics cannot be set up" in problems["view"]
+    for member in pair:
+        standby.caught_up(primary)
+        values, problems = collect(member)
+        assert values == EXPECTED, problems
+        assert "grant that privilege" in problems["denied"]
+    primary.sql("GRANT postgres TO appliance_metrics")
+    assert "member of one" in collect(primary)[1]["view"]
+    for member in pair:
+        assert "canary, superuser: false" in member.log()
+        assert "canary, superuser: true" not in member.log()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "change",
+    [
+        "ALTER DATABASE postgres OWNER TO ordinary",
+        "GRANT CREATE ON DATABASE postgres TO ordinary",
+        "GRANT CREATE ON SCHEMA public TO ordinary",
+        "ALTER TABLE public.t OWNER TO ordinary",
+    ],
+)
+def test_the_superuser_steps_in_only_where_no_other_role_can_have_code(primary, change):
+    query = """files: {query: "SELECT count(*) AS value FROM pg_ls_dir('.'), public.t"}"""
+    for statement in ("CREATE ROLE ordinary", "CREATE TABLE public.t ()", "REVOKE CREATE ON SCHEMA public FROM PUBLIC"):
+        primary.sql(statement)
+    assert collect(primary, query) == ({"files": 0}, {})
+    primary.sql(change)
+    assert "permission denied" in collect(primary, query)[1]["files"]
+
+
+@pytest.mark.slow
+def test_queries_keep_the_superusers_search_path(primary):
+    primary.sql("CREATE SCHEMA monitoring CREATE VIEW answer AS SELECT 42 AS value")
+    primary.sql("ALTER ROLE postgres SET search_path = monitoring, public")
+    assert collect(primary, "answer: {query: TABLE answer}") == ({"answer": 42}, {})

@@ -3,7 +3,7 @@
 
 from appliance.cluster.upgrade.values import SLOT_PREFIX
 from appliance.postgres.config import upgrade_objects
-from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.config.credentials import METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.upgrade_objects import DETACH, FUNCTION, MUTE, OLD_MARKS, PUBLICATION, TRIGGERS, UNMUTE
 
 NAME, REMOVE, UNPUBLISH = upgrade_objects.NAME, upgrade_objects.REMOVE, upgrade_objects.UNPUBLISH
@@ -106,7 +106,7 @@ DROP_SLOTS = f"SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replicatio
 SLOTS = f"""
 SELECT slot_name, active_pid, confirmed_flush_lsn, pg_current_wal_flush_lsn() {_OWN_SLOTS} AND wal_status <> 'lost'
 """
-OWN_ROLES = f"('{REPLICATION_ROLE}', '{REWIND_ROLE}')"
+OWN_ROLES = f"('{REPLICATION_ROLE}', '{REWIND_ROLE}', '{METRICS_ROLE}')"
 SHARED = f"""
 SELECT md5(string_agg(line, ' ' ORDER BY line COLLATE "C")) FROM (
   SELECT (to_jsonb(r) - 'rolvaliduntil')::text || concat(extract(epoch FROM rolvaliduntil))
