@@ -239,3 +239,19 @@ def test_a_full_disk_allows_a_drill_in_parts_and_a_restore_by_delta(place):
     server.stop()
     server.run(spec)
     assert restored(server) == expected
+
+
+@pytest.mark.parametrize("damaged", ["backup", "WAL segment"])
+def test_r12a_a_delta_restore_reads_its_source_before_it_takes_the_directory(place, damaged):
+    server = Archiving(place)
+    label = server.back_up()
+    server.sql(f"CREATE TABLE kept AS {ROWS.format(100)}")
+    segment = server.flush()
+    server.flush()
+    server.stop()
+    pattern = f"backup/{STANZA}/{label}/bundle/1" if damaged == "backup" else f"archive/*/*/*/{segment}-*"
+    overwrite(next(server.repository.glob(pattern)))
+    with pytest.raises(PostgresError, match=f"^{damaged} .* damaged"):
+        server.run(specs.CreateStandby(LISTING, None, Incarnation("new"), True, False, 0))
+    server.start()
+    assert server.sql(SUM) == [(100, 5050)]

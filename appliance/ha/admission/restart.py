@@ -20,7 +20,7 @@ from appliance.ha.election.eligibility import initialised_check, reachable, unkn
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import Conflicts, Outcome
-from appliance.ha.model.copies import sound_members, too_few_copies, why_needed
+from appliance.ha.model.copies import restorable, sound_members, too_few_copies, why_needed
 from appliance.ha.model.free_space import spare_after_copy
 from appliance.ha.model.observation import Pending
 from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config
@@ -288,7 +288,16 @@ def _space_checks(request: requests.Reinit, context: RequestContext) -> tuple[Ch
     if kept and not request.in_place:
         detail = f"{lack}; its directory must stay, because {kept}: add disk space, or give it up with --in-place"
         return (Check("member.no_space", name, False, detail),)
-    return (Check("member.no_space", name, True, f"{lack}, so its data directory will be overwritten"),)
+    overwritten = f"{lack}, so its data directory will be overwritten"
+    if request.in_place:
+        return (Check("member.no_space", name, True, overwritten),)
+    from_backup = context.policy.backup.enabled and bool(restorable(state)) and not request.source
+    blocked = next((alert for alert in source.report.alerts if alert.code == "member.copy_blocked"), None)
+    if blocked is not None and not from_backup:
+        doubt = f"its directory must stay, because its source {source.report.node} reports that {blocked.message}"
+        remedy = "fix that, choose another source with --from, or give the directory up with --in-place"
+        return (Check("member.no_space", name, False, f"{lack}; {doubt}: {remedy}"),)
+    return (Check("member.no_space", name, True, f"{overwritten} if a trial shows that the copy succeeds"),)
 
 
 def reinit_command(request: requests.Reinit, context: RequestContext) -> StartOperation | BeginTask:

@@ -39,9 +39,11 @@ def _directory(state: ClusterState, seen: Observation) -> Iterator[Alert]:
         hint = f"correct postgresql.data_dir in node.yml, or replace that directory with `appliance reinit {name}`"
         yield Alert("member.foreign_directory", "its data_dir holds a server that it has never managed", hint)
     notes, copies = seen.notes, seen.job is not None and seen.job.running and seen.job.done_bytes
-    if notes.way is Way.BLOCKED and not copies:
+    has_data = bool(seen.directory.system_identifier or seen.directory.problem)
+    is_refused = notes.way is Way.IN_PLACE and has_data and bool(notes.lacks_space) and seen.job is None
+    if is_refused or (notes.way is Way.BLOCKED and not copies):
         consent = f", or give up its data directory with `appliance reinit {name} --in-place`"
-        hint = f"add disk space on {name}{consent * bool(seen.directory.system_identifier or seen.directory.problem)}"
+        hint = f"add disk space on {name}{consent * has_data}"
         yield Alert("member.no_space", f"{notes.way_reason}; but {notes.lacks_space}", hint)
     if seen.directory.reverted:
         message = "its data directory has less WAL than it had before: it was restored from a snapshot or backup"

@@ -47,7 +47,13 @@ def after_failure(notes: Notes, source: str, error: str, *, has_data: bool = Tru
         if not notes.lacks_space:
             return replace(notes, lacks_space=error)
         notes = replace(notes, lacks_space=error, restores_failed=0)  # the repository may work again
-    if not (error.startswith(DAMAGED_PAGES) or (notes.clone_optional and error.startswith(NEEDS_SPACE))):
+        is_final = notes.clone_optional
+    else:
+        failed_trial = notes.way is Way.IN_PLACE and notes.clone_optional  # R12a
+        is_final = failed_trial or error.startswith(DAMAGED_PAGES)
+        if not has_data:  # the space was measured beside a directory that is gone
+            notes = replace(notes, lacks_space="", way=Way.BESIDE if notes.way is Way.BLOCKED else notes.way)
+    if not is_final:
         return notes
     others = (name for name in notes.damaged_sources if name != source)
     return replace(notes, damaged_sources=(*others, source), damage=error)

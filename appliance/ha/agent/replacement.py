@@ -26,7 +26,6 @@ _SHORT_REPLAY_BYTES = 1 << 30
 def replacement(state: ClusterState, seen: Observation, policy: Policy, donor: str, *, claimed: bool) -> Decision:
     """Choose between a delta restore and a base backup from `donor`. A `claimed` directory always stays (R23)."""
     notes, turn = seen.notes, state.turn(seen.me.name, OperationKind.REINIT)
-    request = request_of(turn[0], Reinit) if turn is not None else None
     from_backup = policy.backup.enabled and bool(restorable(state)) and notes.restores_failed < RESTORES_BEFORE_CLONE
     from_backup = from_backup and not (turn is not None and turn[0].source)
     failed = f" after {notes.restores_failed} failed restores" if notes.restores_failed else ""
@@ -47,7 +46,7 @@ def replacement(state: ClusterState, seen: Observation, policy: Policy, donor: s
         return in_place("a base backup does not fit") if from_backup and notes.lacks_space else beside("")
     if claimed:
         return beside("it has commits that stay until `appliance lost drop`")
-    if request is not None and request.in_place:
+    if has_consent(state, seen.me.name):
         return in_place("an operator has asked for that")
     if seen.rebuild is None or not (from_backup or notes.lacks_space):
         return beside("")
@@ -57,6 +56,13 @@ def replacement(state: ClusterState, seen: Observation, policy: Policy, donor: s
         return Decision("checking whether other copies have all of its data")
     why = "a second copy does not fit, and " * bool(notes.lacks_space) + "two other sound copies exist"
     return beside(found) if found else in_place(why)
+
+
+def has_consent(state: ClusterState, name: str) -> bool:
+    """Return whether an operator has given up this member's directory with `reinit --in-place`."""
+    turn = state.turn(name, OperationKind.REINIT)
+    request = request_of(turn[0], Reinit) if turn is not None else None
+    return request is not None and request.in_place
 
 
 def _worth_keeping(state: ClusterState, seen: Observation) -> str:

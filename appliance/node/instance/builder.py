@@ -10,6 +10,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.zones.values import ZoneLoss
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
+from appliance.ha.agent.replacement import has_consent
 from appliance.ha.model.observation import LostSeen
 from appliance.node.instance.archive_settings import restore_command
 from appliance.node.instance.connections import Connections
@@ -106,6 +107,7 @@ class DirectoryBuilder:
         spec = self._clone(state, self._connections.conninfo(state, source), database, keep_present=keep_present)
         record = LostRecord(loss.operation, loss.fork) if loss is not None and loss.fork is not None else None
         slot = slot_name(self._config.name) if source == state.leader else ""
+        spec = replace(spec, consented=has_consent(state, self._config.name))
         self._begin_copy(state, source, replace(spec, slot=slot, lost=record, usable=usable, in_place=in_place))
 
     def _clone(self, state: ClusterState, conninfo: str, database: str, *, keep_present: bool) -> Clone:

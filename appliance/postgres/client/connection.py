@@ -3,7 +3,7 @@
 import re
 import select
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Self
@@ -191,6 +191,28 @@ class SqlConnection:
         """Yield the rows of a COPY TO STDOUT."""
         self.send(sql, (), until_s)
         self._expect(pq.ExecStatus.COPY_OUT, until_s)
+        yield from self._copy_data(until_s)
+        self.answer(until_s)
+
+    def remaining_copy_data(self, on_notice: Callable[[str], None], until_s: Deadline) -> Iterator[bytes]:
+        """Yield the messages of every COPY that follows `leading_results`. `on_notice` may raise to end that."""
+        notices = list[str]()  # an exception cannot pass through libpq
+        self._connection.notice_handler = lambda notice: notices.append(notice.get_error_message())
+
+        def forward_notices() -> None:
+            while notices:
+                on_notice(notices.pop(0))
+
+        while (result := self._result(until_s)) is not None:
+            forward_notices()
+            if result.status == pq.ExecStatus.FATAL_ERROR:
+                raise PostgresError("replication", None, result.error_message.decode(errors="replace").splitlines())
+            if result.status == pq.ExecStatus.COPY_OUT:
+                for message in self._copy_data(until_s):
+                    forward_notices()
+                    yield message
+
+    def _copy_data(self, until_s: Deadline) -> Iterator[bytes]:
         with _Broken(self):
             while (row := self._connection.get_copy_data(1))[0] >= 0:
                 if row[0]:
@@ -198,7 +220,6 @@ class SqlConnection:
                 else:
                     self._wait(select.POLLIN, until_s)
                     self._connection.consume_input()
-        self.answer(until_s)
 
     def _expect(self, status: pq.ExecStatus, until_s: Deadline) -> pq.abc.PGresult:
         result = self._result(until_s)

@@ -235,13 +235,22 @@ def _remove_copy(copy: Path, data_dir: Path) -> Path | None:
     """
     if not copy.exists():
         return None
-    others = [_parts(other) for other in (data_dir, *_kept(data_dir)) if other != copy]
-    for part in _parts(copy).difference(*others):
-        # An inner tablespace goes with its directory. An absolute link to it now leads into another copy.
-        if all(inside(part, home) is None for home in (copy, data_dir, *_kept(data_dir))):
-            remove_part(part, copy)
+    for part in _own_parts(copy, data_dir):
+        remove_part(part, copy)
     shutil.rmtree(copy, ignore_errors=True)
     return copy.rename(own_name(copy)) if copy.exists() else None
+
+
+def _own_parts(copy: Path, data_dir: Path) -> list[Path]:
+    homes = {copy, data_dir, *_kept(data_dir)}
+    unshared = _parts(copy).difference(*map(_parts, homes - {copy}))
+    # An inner tablespace goes with its directory. An absolute link to it now leads into another copy.
+    return [part for part in unshared if all(inside(part, home) is None for home in homes)]
+
+
+def removed_with(copy: Path, data_dir: Path) -> list[Path]:
+    """List the entries of WAL directories and tablespaces outside `copy` that `discard` removes with it."""
+    return [path for part in _own_parts(copy, data_dir) for path in _made_in(part, copy)]
 
 
 def remove_part(part: Path, copy: Path) -> None:

@@ -2,8 +2,8 @@
 
 import errno
 import re
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from appliance.frozen import replace
@@ -14,6 +14,7 @@ from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.settings import CONTROLLED, write_standby_signal
 from appliance.postgres.datadir import host_files
 from appliance.postgres.datadir.control import read_control
+from appliance.postgres.datadir.freed_space import freed_by_removal
 from appliance.postgres.datadir.incarnation import write_incarnation
 from appliance.postgres.datadir.layout import check_replaceable, holds_data
 from appliance.postgres.datadir.lost import LostRecord, is_claimed, record_file, write_record
@@ -32,13 +33,21 @@ from appliance.postgres.datadir.swap import (
     surplus_copy,
     unmark_finished,
 )
-from appliance.postgres.jobs.copy_space import allocated, identify, needed_space, shortage
+from appliance.postgres.jobs.copy_space import estimated_sizes, identify, needed_space, shortage, with_measured
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.page_headers import verify_pages
 from appliance.postgres.jobs.placement import Placement, move_in, plan, tablespace_link
 from appliance.postgres.jobs.progress import Progress
-from appliance.postgres.jobs.source import Source, accepts_replication, read_replication_source, read_source, unreadable
+from appliance.postgres.jobs.source import (
+    Source,
+    accepts_replication,
+    check_readable,
+    read_replication_source,
+    read_source,
+    unreadable,
+)
 from appliance.postgres.jobs.specs import Clone
+from appliance.postgres.jobs.trial_backup import read_base_backup
 from appliance.postgres.jobs.verify import manifest_options, verify_files, verify_links
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.stall import Stall
@@ -51,6 +60,7 @@ _PREPARING = """
 SELECT FROM pg_stat_progress_basebackup JOIN pg_stat_activity USING (pid)
 WHERE phase = 'estimating backup size' OR wait_event ~ '^Checkpoint'
 """
+_TRIAL = "testing the source"
 _NO_SPACE = "No space left on device"
 _FILE = re.compile(r'"(/[^"]+)"')
 _PROGRESS = re.compile(r"(\d+)/(\d+) kB")
@@ -77,7 +87,7 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None
     growing = begin_copy(data_dir, placement.written.values()) if kept is None else new_copy(data_dir)
     try:
         if kept is None:
-            _make_room(spec, data_dir, source, placement)
+            _make_room(spec, data_dir, source, placement, progress)
             _grow(spec, growing, source, placement, progress)
             mark_finished(data_dir, origin, {name: str(path) for name, path in placement.written.items()})
         else:
@@ -93,6 +103,7 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None
         discard_attempt(data_dir)  # pg_basebackup does not clean up the tablespace directories
         surplus = _expendable(spec, data_dir)
         if surplus is not None and any(shares_disk(surplus, path) for path in without_space(error)):
+            _prove_copy(spec, surplus, source, placement, progress)
             _give_up(spec, surplus, data_dir)  # for the next attempt
         elif without_space(error):
             raise PostgresError(f"{NEEDS_SPACE} more disk space{_space_hint(data_dir)}: {error}") from error
@@ -117,14 +128,8 @@ def _grow(spec: Clone, growing: Path, source: Source, placement: Placement, prog
     progress.phase("waiting for a checkpoint")
     copying = _Watch(progress, "copying")
     stall = Stall(waits=lambda: not copying.total_bytes and _source_prepares(spec))
-    try:
+    with copying.explaining():
         stream(_basebackup(spec, growing, source, placement), copying.said, stall)
-    except PostgresError as error:
-        if any(_UNREADABLE.search(line) for line in error.lines):
-            raise unreadable(error) from error
-        if copying.damage:
-            raise PostgresError(DAMAGED_PAGES, None, copying.damage) from error
-        raise
     progress.phase("verifying")
     verify_links(growing, placement.written, spec.binaries.major)
     verify_files(spec.binaries, growing, progress, _Watch(progress, "verifying").said)
@@ -184,23 +189,83 @@ def without_space(error: Exception) -> list[Path]:
     return [Path(match[1]) for line in here if (match := _FILE.search(line))]
 
 
-def _make_room(spec: Clone, data_dir: Path, source: Source, placement: Placement) -> None:
-    """Check the free disk space before hours of copying. Remove an old directory only if the copy then fits.
+def _make_room(spec: Clone, data_dir: Path, source: Source, placement: Placement, progress: Progress) -> None:
+    """Check the free disk space before hours of copying. Remove an old directory only if the copy then succeeds.
 
     That is the one that was given up (R12a), or else the one that would be removed at the end anyway (R12).
     """
-    needed, wal_bytes = needed_space(spec, source, placement)
-    has_old = (data_dir / "PG_VERSION").exists()
-    in_place = spec.in_place and has_old and not is_claimed(data_dir)
-    if not in_place and not shortage(needed, wal_bytes, {}, beside=has_old):
+    sizes = estimated_sizes(spec, source)
+    in_place = spec.in_place and (data_dir / "PG_VERSION").exists() and not is_claimed(data_dir)
+    problem = _shortage(spec, sizes, placement)
+    if not in_place and not problem:
         return
     surplus = data_dir if in_place else _expendable(spec, data_dir)
-    freed = allocated(surplus, spec.binaries.major) if surplus else {}
-    if problem := shortage(needed, wal_bytes, freed, beside=has_old and surplus != data_dir):
-        untouched = "; the old data directory is untouched" * has_old
-        raise PostgresError(f"{problem}{untouched}{_space_hint(data_dir)}")
-    if surplus is not None:
-        _give_up(spec, surplus, data_dir)
+    if surplus is None:
+        raise PostgresError(problem)
+    if spec.source_database:
+        check_readable(spec.source_database)
+    if not (in_place and spec.consented):
+        _prove_copy(spec, surplus, source, placement, progress)
+    elif problem := _shortage(spec, sizes, placement, surplus):
+        raise PostgresError(problem)
+    _give_up(spec, surplus, data_dir)
+
+
+def _shortage(
+    spec: Clone, sizes: Mapping[str, int], placement: Placement, surplus: Path | None = None, *, proven: bool = False
+) -> str:
+    """Describe why the copy does not fit once `surplus` is removed; empty if it does."""
+    data_dir = spec.data_dir.resolve()
+    freed = freed_by_removal(surplus, data_dir, spec.binaries.major, proven=proven) if surplus else {}
+    beside = (data_dir / "PG_VERSION").exists() and surplus != data_dir
+    problem = shortage(needed_space(spec, sizes, placement), sizes["pg_wal"], freed, beside=beside)
+    return problem and problem + _space_hint(data_dir)
+
+
+def _prove_copy(spec: Clone, surplus: Path, source: Source, placement: Placement, progress: Progress) -> None:
+    """Raise PostgresError unless the source can be copied, and the copy fits without `surplus`."""
+    sizes = estimated_sizes(spec, source)
+
+    def expect_space(data_bytes: int, wal_bytes: int) -> None:
+        measured = with_measured(sizes, data_bytes, wal_bytes)
+        if problem := _shortage(spec, measured, placement, surplus, proven=True):
+            doubt = f"removing {surplus} may not free its space, as open files or snapshots can hold it"
+            certain = _shortage(spec, measured, placement, surplus)
+            raise PostgresError(certain or f"{problem}; {doubt} (`appliance reinit --in-place` removes it anyway)")
+
+    expect_space(0, 0)
+    progress.phase(_TRIAL)
+    data_bytes = _try_start(spec, source, placement, progress)
+    expect_space(data_bytes, 0)
+    watch = _Watch(progress, _TRIAL)
+    with watch.explaining():
+        read_bytes, wal_bytes = read_base_backup(spec, watch.said, lambda done: progress.bytes(done, data_bytes))
+    expect_space(max(data_bytes, read_bytes), wal_bytes)
+
+
+def _try_start(spec: Clone, source: Source, placement: Placement, progress: Progress) -> int:
+    """Run pg_basebackup until data arrive, which tests its options, its two connections and this host's directories.
+
+    Return the size that the source announces; 0 if the disk is too full to get that far.
+    """
+    data_dir = spec.data_dir.resolve()
+    watch = _Watch(progress, _TRIAL)
+
+    def until_started(line: str) -> None:
+        watch.said(line)
+        if watch.total_bytes:
+            raise InterruptedError
+
+    argv = _basebackup(spec, new_copy(data_dir), source, placement)
+    try:
+        with suppress(InterruptedError), watch.explaining():
+            stream(argv, until_started, Stall(waits=lambda: _source_prepares(spec)))
+    except PostgresError as error:
+        if not any(_NO_SPACE in line and "ERROR:" not in line for line in error.lines):
+            raise
+    finally:
+        discard_attempt(data_dir)
+    return watch.total_bytes
 
 
 def _basebackup(spec: Clone, growing: Path, source: Source, placement: Placement) -> list[str]:
@@ -250,6 +315,17 @@ class _Watch:
         self._begun = False
         self.total_bytes = 0
         self.damage: list[str] = []
+
+    @contextmanager
+    def explaining(self) -> Iterator[None]:
+        try:
+            yield
+        except PostgresError as error:
+            if any(_UNREADABLE.search(line) for line in error.lines):
+                raise unreadable(error) from error
+            if self.damage:
+                raise PostgresError(DAMAGED_PAGES, None, self.damage) from error
+            raise
 
     def said(self, line: str) -> None:
         # A skipped directory is missing from the manifest too, so no later check would notice.

@@ -6,14 +6,12 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
-from stat import S_ISDIR
 
 from appliance.cluster.lsn import parse_lsn
 from appliance.ha.model.damage import NEEDS_SPACE
 from appliance.ha.model.free_space import spare_after_copy
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.status_query import COPY_NAME
-from appliance.postgres.datadir.layout import entries_below, inside, is_tablespace_data, storage_links
 from appliance.postgres.jobs.placement import Placement, tablespace_link
 from appliance.postgres.jobs.source import Source, accepts_replication
 from appliance.postgres.jobs.specs import Clone
@@ -34,15 +32,30 @@ def identify(spec: Clone) -> tuple[str | None, ...]:
         return tuple(wire.ask("IDENTIFY_SYSTEM", (), until_s)[0][:3])
 
 
-def needed_space(spec: Clone, source: Source, placement: Placement) -> tuple[Mapping[Path, int], int]:
-    """Return the bytes for each file system, by one of its directories, and how many of them are WAL."""
+def wal_position(spec: Clone) -> int:
+    return parse_lsn(str(identify(spec)[2]))
+
+
+def estimated_sizes(spec: Clone, source: Source) -> dict[str, int]:
+    """Return the bytes by the name of their link. Those of any other name are stored in the data directory."""
     sizes = {"": source.size_bytes} if source.size_bytes is not None else _sizes(spec)
     sizes["pg_wal"] = _wal_bytes(spec, sum(sizes.values()))
+    return sizes
+
+
+def with_measured(sizes: Mapping[str, int], data_bytes: int, wal_bytes: int) -> dict[str, int]:
+    """Raise an estimate to what a trial has measured. A base backup also has files outside tablespaces, like logs."""
+    other_bytes = max(0, data_bytes - (sum(sizes.values()) - sizes["pg_wal"]))
+    return {**sizes, "": sizes.get("", 0) + other_bytes, "pg_wal": max(sizes["pg_wal"], wal_bytes)}
+
+
+def needed_space(spec: Clone, sizes: Mapping[str, int], placement: Placement) -> Mapping[Path, int]:
+    """Return the bytes for each file system, by one of its directories."""
     needed, disks = Counter[Path](), dict[int, Path]()
     for name, count in sizes.items():
         place = next(each for each in placement.written.get(name, spec.data_dir.resolve()).parents if each.exists())
         needed[disks.setdefault(place.stat().st_dev, place)] += count
-    return needed, sizes["pg_wal"]
+    return needed
 
 
 def _sizes(spec: Clone) -> dict[str, int]:
@@ -52,22 +65,23 @@ def _sizes(spec: Clone) -> dict[str, int]:
 
 
 def _wal_bytes(spec: Clone, data_bytes: int) -> int:
-    copy_s = data_bytes / _copy_rate(spec.arguments)
+    copy_s = data_bytes / min(max_rate(spec.arguments) or _COPY_BYTES_PER_S, _COPY_BYTES_PER_S)
     if (sample_s := min(copy_s / 20, _SAMPLE_S[1])) < _SAMPLE_S[0]:
         return 0
-    began_s, first_lsn = time.monotonic(), parse_lsn(str(identify(spec)[2]))
+    began_s, first_lsn = time.monotonic(), wal_position(spec)
     time.sleep(sample_s)
-    written_bytes = max(0, parse_lsn(str(identify(spec)[2])) - first_lsn)
+    written_bytes = max(0, wal_position(spec) - first_lsn)
     return int(written_bytes * copy_s / (time.monotonic() - began_s))
 
 
-def _copy_rate(arguments: tuple[str, ...]) -> float:
+def max_rate(arguments: tuple[str, ...]) -> float | None:
+    """Return the operator's limit in bytes per second."""
     limit = next((each.partition("=")[2].strip() for each in reversed(arguments) if each.startswith("--max-rate=")), "")
     try:
         rate = float(limit.rstrip("kM")) * (1 << 20 if limit.endswith("M") else 1 << 10)
     except ValueError:  # none, or one that pg_basebackup will refuse
-        return _COPY_BYTES_PER_S
-    return rate if 0 < rate < _COPY_BYTES_PER_S else _COPY_BYTES_PER_S
+        return None
+    return rate if rate > 0 else None
 
 
 def shortage(needed: Mapping[Path, int], wal_bytes: int, freed: Mapping[int, int], *, beside: bool) -> str:
@@ -81,16 +95,3 @@ def shortage(needed: Mapping[Path, int], wal_bytes: int, freed: Mapping[int, int
             wal = f" (the source writes about {wal_bytes >> 20} MiB of WAL meanwhile)" if wal_bytes >> 20 else ""
             return f"{NEEDS_SPACE} {count >> 20} MiB and {place} has {free_bytes >> 20} MiB free{old}{wal}"
     return ""
-
-
-def allocated(directory: Path, major: int) -> Mapping[int, int]:
-    """Return by device what removing a data directory frees. A file with another hard link frees nothing."""
-    tops, freed = [directory], Counter[int]()
-    for link in storage_links(directory):
-        if inside(link, directory) is None and link.is_dir():
-            own = (each for each in link.iterdir() if is_tablespace_data(each.name, major))
-            tops += [link] if link.name == "pg_wal" else own
-    for one in (entry.stat(follow_symlinks=False) for top in tops for entry in entries_below(top)):
-        if one.st_nlink == 1 or S_ISDIR(one.st_mode):
-            freed[one.st_dev] += one.st_blocks * 512
-    return freed

@@ -79,6 +79,8 @@ class Clone:
     """The current directory needs no rebuild, so it is removed first only with `in_place` (R12)."""
     in_place: bool = False
     """Remove the current directory first, if the copy then fits (R12a)."""
+    consented: bool = False
+    """An operator has given up the current directory, so it may be removed without a trial of the copy."""
 
 
 @frozen

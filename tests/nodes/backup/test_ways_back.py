@@ -115,6 +115,20 @@ def test_r12a_a_member_without_two_other_copies_waits_for_consent(tight):
     expect_sound(tight, rows(primary))
 
 
+def test_r12a_a_reinit_keeps_the_directory_if_its_source_cannot_be_copied(tight):
+    primary, member = tight.primary(), tight.standbys()[0]
+    before = identity(member.data_dir)
+    (unreadable := primary.data_dir / "base/1/note").touch(0)
+    try:
+        said = " ".join(run(primary, "reinit", member.name, "--from", primary.name, "--yes", code=1).split())
+    finally:
+        unreadable.unlink()
+    assert "Permission denied" in said
+    assert "continues with its existing data" in said
+    expect_sound(tight, rows(primary))
+    assert identity(member.data_dir) == before
+
+
 def _dry_reinit(primary, member):
     return str(primary.post("reinits", {"member": member.name}, dry_run="true").body)
 

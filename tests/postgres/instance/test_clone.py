@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import time
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from appliance.postgres.datadir.swap import discard_replaced, new_copy, replaced
 from appliance.postgres.jobs.runner import Job
 from appliance.postgres.jobs.specs import Discard
 from tests.postgres.instance.conftest import ended
+from tests.postgres.instance.test_damaged_source import PAGE, overwrite, table
 
 
 def test_a_clone_streams_from_its_source(pair):
@@ -123,7 +125,7 @@ def test_a_disk_that_is_too_small_is_noticed_before_it_is_full(primary, member, 
     small_disk(20 << 20)
     job = standby.clone(primary)
     assert not job.ok
-    assert "MiB free; the old data directory is untouched" in job.error
+    assert job.error.endswith("MiB free")
     small_disk(1 << 20)
     kept(standby)
 
@@ -135,13 +137,88 @@ def test_r12a_a_copy_in_place_removes_the_old_directory_only_if_it_then_fits(pri
     spec = replace(standby.clone_of(primary), in_place=True)
     small_disk(20 << 20)
     primary.sql("CREATE UNLOGGED TABLE public.large AS SELECT repeat('x', 1000) FROM generate_series(1, 90000)")
-    assert "MiB in an old directory; the old data directory is untouched" in ended(standby.job(spec)).error
+    assert ended(standby.job(spec)).error.endswith("MiB in an old directory")
     assert (standby.data_dir / "global" / "pg_control").exists()
     primary.sql("DROP TABLE public.large")
     job = ended(standby.job(spec))
     assert job.ok, job.error
     assert (standby.data_dir / "server.key").read_text() == "local"
     assert not replaced(standby.data_dir).exists()
+
+
+def link_in_base(primary):
+    (primary.data_dir / "base/99999").symlink_to(primary.root)
+
+
+def one_walsender(primary):
+    primary.stop()
+    primary.settings = replace(primary.settings, parameters={**primary.settings.parameters, "max_wal_senders": "1"})
+    primary.start()
+
+
+def damage(offset, content):
+    return lambda primary: overwrite(primary.data_dir / table(primary), 2 * PAGE + offset, content)
+
+
+UNCOPYABLE = {
+    "unreadable": (lambda primary: (primary.data_dir / "base/1/note").touch(0), "make that file readable"),
+    "link": (link_in_base, "symbolic link"),
+    "walsenders": (one_walsender, "max_wal_senders"),
+    "checksum": (damage(4000, b"\xff" * 16), "the source has damaged pages"),
+    "header": (damage(0, bytes(512)), "block 2"),
+    "position": (damage(0, b"\x7f"), "block 2"),
+    "logs": (lambda primary: (primary.data_dir / "old.log").write_bytes(bytes(80 << 20)), "the base backup needs"),
+}
+
+
+@pytest.mark.parametrize(
+    "case", [pytest.param(name, marks=() if name == "unreadable" else pytest.mark.slow) for name in UNCOPYABLE]
+)
+def test_r12a_a_directory_stays_if_its_source_cannot_be_copied(primary, member, small_disk, case):
+    standby = standby_on(small_disk(100 << 20), member, primary)
+    small_disk(20 << 20)
+    spoil, expected = UNCOPYABLE[case]
+    spoil(primary)
+    assert expected in ended(standby.job(replace(standby.clone_of(primary), in_place=True))).error
+    standby.follow(None)
+    kept(standby)
+
+
+@pytest.mark.slow
+def test_r12a_only_consent_removes_a_directory_whose_files_are_open(primary, member, small_disk):
+    standby = standby_on(small_disk(100 << 20), member, primary)
+    spec = replace(standby.clone_of(primary), in_place=True)
+    with ExitStack() as files:
+        small_disk(50 << 20)
+        held = files.enter_context((standby.data_dir / "base/held").open("wb", buffering=0))
+        held.write(bytes(45 << 20))
+        primary.sql(
+            "CREATE TABLE public.t WITH (fillfactor = 10) AS SELECT repeat('x', 500) FROM generate_series(1, 4000)"
+        )
+        assert "--in-place" in ended(standby.job(spec)).error
+        assert (standby.data_dir / "global/pg_control").exists()
+        assert not ended(standby.job(replace(spec, consented=True))).ok, "the doubt was right"
+        assert not standby.data_dir.exists()
+    assert ended(standby.job(spec)).ok
+
+
+@pytest.mark.slow
+def test_r12a_the_trial_reads_tablespaces_also_from_a_standby(pair, member, root):
+    primary, source = pair
+    target = member("pg3")
+    assert target.clone(source).ok
+    job = ended(target.job(replace(target.clone_of(source), in_place=True, arguments=("--max-rate=900M",))))
+    assert job.ok, job.error
+    source.stop()
+    (root / "space").mkdir()
+    primary.sql(f"CREATE TABLESPACE s LOCATION '{root / 'space'}'")
+    primary.sql("SET default_tablespace = s")
+    name = table(primary)
+    spec = replace(target.clone_of(primary), in_place=True)
+    assert ended(target.job(spec)).ok
+    overwrite(primary.data_dir / name, 2 * PAGE, bytes(512))
+    assert "block 2 of PG_" in ended(target.job(spec)).error
+    assert (target.data_dir / name).exists()
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ import re
 import shutil
 import stat
 from collections import Counter
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,8 +30,19 @@ class NoSpaceError(PostgresError):
     """A disk has too little space for a restore."""
 
 
-def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: bool, reuses_copy: bool = False) -> str:
-    """Describe the space that a restore needs. Raise NoSpaceError if a disk has too little."""
+def check_space(
+    site: Site,
+    plan: RestorePlan,
+    contents: Contents,
+    *,
+    delta: bool,
+    reuses_copy: bool = False,
+    freed: Mapping[int, int] | None = None,
+) -> str:
+    """Describe the space that a restore needs. Raise NoSpaceError if a disk has too little.
+
+    `freed` has further bytes that become available, by device.
+    """
     data_dir = Path(site.data_dir).resolve()
     places = {oid: _existing(location_of(path)) for oid, path in contents.tablespaces.items()}
     places[""] = _existing(data_dir.parent)
@@ -53,6 +65,7 @@ def check_space(site: Site, plan: RestorePlan, contents: Contents, *, delta: boo
         tops += [reused / name for name in ("global", "pg_xact", "pg_multixact", "pg_commit_ts", "pg_wal")]
         for top in filter(Path.is_dir, tops):
             needed[top.stat().st_dev] -= _size_bytes(top)
+    needed.subtract(freed or {})
     shown = []
     for device, place in disks.items():
         free_bytes = available_bytes(place)

@@ -222,6 +222,8 @@ class CreateStandby:
     keep_present: bool
     slot_lsn: int
     """the primary retains the WAL from here on for this member"""
+    consented: bool = False
+    """an operator has given up the old directory, so `delta` need not read the backup first"""
 
 
 @frozen

@@ -6,12 +6,16 @@ from pathlib import Path
 from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.cluster.lsn import format_lsn
 from appliance.features.backup import windows
-from appliance.features.backup.jobs.damage import noting_damage
+from appliance.features.backup.jobs.damage import noting_damage, verified_backup, verified_wal
 from appliance.features.backup.jobs.files import restore_files
 from appliance.features.backup.jobs.listing import Reader
+from appliance.features.backup.jobs.space import check_space
 from appliance.features.backup.jobs.specs import CreateStandby, Result, Site
+from appliance.features.backup.repository import FILES_NOTE, Repository
 from appliance.frozen import replace
 from appliance.postgres.datadir import host_files
+from appliance.postgres.datadir.directory import rewind_mark
+from appliance.postgres.datadir.freed_space import freed_by_removal
 from appliance.postgres.datadir.incarnation import write_incarnation
 from appliance.postgres.datadir.layout import check_replaceable
 from appliance.postgres.datadir.lost import is_claimed
@@ -31,6 +35,9 @@ def create_standby(site: Site, binaries: Binaries, spec: CreateStandby, progress
     check_replaceable(data_dir)
     plan = spec.plan or _up_to_slot(site, binaries, spec, "", progress)
     delta = spec.delta and not is_claimed(data_dir)  # R23
+    is_intact = (data_dir / "PG_VERSION").exists() and not rewind_mark(data_dir).exists()
+    if delta and is_intact and not spec.consented:
+        _prove_restore(site, binaries, plan, progress)
     try:
         with noting_damage(site, plan):
             replay = restore_files(site, binaries, plan, data_dir.resolve(), progress, delta=delta)
@@ -46,6 +53,33 @@ def create_standby(site: Site, binaries: Binaries, spec: CreateStandby, progress
     host_files.forget(data_dir)
     progress.note(f"restored backup {plan.backup.label}{' by delta' * delta}")
     return Result()
+
+
+def _prove_restore(site: Site, binaries: Binaries, plan: RestorePlan, progress: Progress) -> None:
+    """Raise PostgresError unless the backup fits in place of the data directory, and it and its WAL are intact."""
+    data_dir = Path(site.data_dir).resolve()
+    repository = Repository(site, plan.stanza)
+    label = plan.backup.label
+    contents = repository.contents(label)
+
+    def expect_space() -> None:
+        freed = freed_by_removal(data_dir, data_dir, binaries.major, proven=True)
+        check_space(site, plan, contents, delta=False, freed=freed)
+
+    discard_attempt(data_dir)
+    expect_space()
+    stanza = repository.describe()
+    if stanza is None or label not in stanza.details:
+        raise PostgresError(f"backup {label} is no longer in the repository")
+    stanza = verified_backup(repository, stanza, plan.backup, progress, again=True)
+    for each in stanza.details[label].chain:
+        if fault := stanza.details[each].notes.get(FILES_NOTE):
+            raise PostgresError(f"backup {each} is damaged: {fault}")
+    history = windows.History(plan.timeline, plan.history, plan.segment_bytes)
+    checked = verified_wal(repository, stanza, history, (plan.backup.start_lsn, plan.end_lsn), progress)
+    if damaged := checked.damaged_segments - stanza.damaged_segments:
+        raise PostgresError(f"WAL segment {min(damaged)} is missing or damaged in the repository")
+    expect_space()  # reading may have taken hours
 
 
 def _up_to_slot(site: Site, binaries: Binaries, spec: CreateStandby, label: str, progress: Progress) -> RestorePlan:

@@ -3,6 +3,7 @@
 from appliance.features.backup.host import prepare, prepare_for, site_of
 from appliance.features.backup.jobs import specs
 from appliance.features.backup.runtime.context import MODULE, listing_of
+from appliance.ha.agent.replacement import has_consent
 from appliance.ha.model.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
 from appliance.node.agent.action_context import ActionContext, Handlers
 from appliance.node.runtime.local_state import new_incarnation
@@ -29,8 +30,10 @@ def _restore_standby(action: RestoreStandby, context: ActionContext) -> bool:
     prepare(context.local.config)
     slot_lsn = state.last_known.lsn if state.last_known is not None else 0
     incarnation = new_incarnation(state.recovery.number)
+    # Only `reinit --from backup` has a plan, and it overwrites the directory only with --delta or --in-place.
+    consented = action.plan is not None or has_consent(state, context.local.config.name)
     spec = specs.CreateStandby(
-        listing_of(state, {}), action.plan, incarnation, action.delta, action.keep_present, slot_lsn
+        listing_of(state, {}), action.plan, incarnation, action.delta, action.keep_present, slot_lsn, consented
     )
     return _launch(context, "clone", spec)
 

@@ -14,7 +14,15 @@ from appliance.ha.agent.decide import decide
 from appliance.ha.agent.replacement import replacement
 from appliance.ha.agent.upstream import needs_archive
 from appliance.ha.agent.votes import cast_vote
-from appliance.ha.model.actions import Clone, Follow, NoteFetching, NoteNeedsClone, StopMode, StopPostgres
+from appliance.ha.model.actions import (
+    Clone,
+    Follow,
+    NoteFetching,
+    NoteNeedsClone,
+    RenewIncarnation,
+    StopMode,
+    StopPostgres,
+)
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.copies import sound_members
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -171,3 +179,20 @@ def test_r6_a_standby_does_not_vote_while_its_restore_command_may_run():
     assert cast_vote(vacant(), busy) is None
     assert decide(vacant(), busy, ENABLED).actions == (StopPostgres(StopMode.KILL),)
     assert cast_vote(vacant(), seen) == cast_vote(vacant(), replace(busy, started_detached=True)) is not None
+
+
+def test_r12a_a_failed_trial_ends_a_reinit_with_the_old_data():
+    notes = after_failure(replace(TIGHT, clone_optional=True, way=Way.IN_PLACE), "pg1", "Permission denied")
+    assert decide(requested(LEAVING), waiting(notes), ENABLED).actions == ()
+    assert decide(LEAVING, waiting(notes), ENABLED).actions == (RenewIncarnation(),)
+
+
+def test_a_refused_copy_in_place_names_the_consent():
+    (alert,) = alerts(LEAVING, waiting(after_failure(replace(TIGHT, way=Way.IN_PLACE), "pg1", FULL)))
+    assert "`appliance reinit pg3 --in-place`" in alert.hint
+
+
+def test_the_space_beside_a_removed_directory_is_no_longer_reported():
+    notes = after_failure(replace(TIGHT, way=Way.IN_PLACE), "pg1", "Permission denied", has_data=False)
+    seen = waiting(with_way(notes, *BESIDE, "again"), {"kind": DirectoryKind.MISSING})
+    assert alerts(LEAVING, seen) == ()
