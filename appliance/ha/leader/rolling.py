@@ -106,7 +106,7 @@ def _no_intact_source(now: Situation, report: Report) -> str:
     if (source or state.leader) not in damaged or now.leader.leading_s <= now.policy.failure_timeout_s:
         return ""
     then = "continues with its existing data" if report.notes.clone_optional else "keeps trying"
-    hint = "repair the source, or accept the damage with no-verify-checksums in postgresql.basebackup"
+    hint = "repair the source; no-verify-checksums in postgresql.basebackup accepts damaged pages"
     return f"no intact copy from {' or '.join(damaged)}: {report.notes.damage}; {name} {then}; {hint}"
 
 

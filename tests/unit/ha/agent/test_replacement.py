@@ -26,11 +26,14 @@ from appliance.ha.model.actions import (
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.copies import sound_members
 from appliance.ha.model.directory_kind import DirectoryKind
-from appliance.ha.model.observation import Notes
+from appliance.ha.model.observation import Alert, Notes
 from appliance.ha.model.rebuild import RebuildSeen, Way
+from appliance.ha.model.requests import Reinit
 from appliance.ha.model.restore_actions import RestoreStandby
+from appliance.ha.model.storage import PlaceSeen, StorageSeen
 from appliance.ha.slots.actions import AdvanceSlots
 from tests.unit.cluster.building import BACKUP, LSN, STANZA, SWITCH, state, vacant
+from tests.unit.features.backup.test_admission import refusals
 from tests.unit.ha.building import (
     ALL,
     LEAVING,
@@ -196,3 +199,14 @@ def test_the_space_beside_a_removed_directory_is_no_longer_reported():
     notes = after_failure(replace(TIGHT, way=Way.IN_PLACE), "pg1", "Permission denied", has_data=False)
     seen = waiting(with_way(notes, *BESIDE, "again"), {"kind": DirectoryKind.MISSING})
     assert alerts(LEAVING, seen) == ()
+
+
+@pytest.mark.parametrize(
+    ("blocked", "in_place", "refused"), [(True, False, True), (True, True, False), (False, False, False)]
+)
+def test_r12a_a_source_with_a_known_obstacle_needs_consent_on_a_tight_disk(blocked, in_place, refused):
+    obstacles = (Alert("member.copy_blocked", "a file is not readable", ""),) if blocked else ()
+    source = report("pg1", copy_bytes=1 << 30, alerts=obstacles)
+    tight = report("pg3", storage=StorageSeen(PlaceSeen(free_bytes=1 << 20)))
+    found = refusals(Reinit("pg3", in_place=in_place), replace(state(), format=4), {**ALL, **heard(source, tight)})
+    assert found == ["member.no_space"] * refused
