@@ -7,6 +7,7 @@ import errno
 import os
 import re
 import socket
+import struct
 
 from raft.errors import ListenError, ReplicaError
 
@@ -16,6 +17,10 @@ _ADDRESS = re.compile(
     r"(?:(?P<host>[A-Za-z0-9._*-]*)|\[(?P<inner>[0-9A-Fa-f:.]+(?:%[A-Za-z0-9._-]+)?)\]):(?P<port>[0-9]{1,5})"
 )
 """Printable characters only: addresses also come from other members, and end up in logs and certificates."""
+_TCP_THIN_LINEAR_TIMEOUTS = 16
+"""Delays the doubling of the retransmission timeout: https://docs.kernel.org/networking/tcp-thin.html"""
+_TCP_INFO = struct.Struct("=100xI112xI")
+"""tcpi_total_retrans and tcpi_dsack_dups of struct tcp_info in linux/tcp.h"""
 
 
 def parse(address: str) -> tuple[str, int]:
@@ -65,6 +70,17 @@ def tune(connection: socket.socket, silence_s: float) -> None:
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, max(1, int(silence_s)))
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(silence_s * 1000))
+    with contextlib.suppress(OSError):  # an emulated kernel may lack it
+        connection.setsockopt(socket.IPPROTO_TCP, _TCP_THIN_LINEAR_TIMEOUTS, 1)
+
+
+def retransmitted(connection: socket.socket) -> int:
+    """Count the packets that were sent again, without those that were only late. Return 0 if that is unknown."""
+    try:
+        resent, needless = _TCP_INFO.unpack(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
+    except (OSError, struct.error):  # closed, or a kernel with fewer fields
+        return 0
+    return max(0, int(resent - needless))
 
 
 def shut(connection: socket.socket) -> None:

@@ -181,6 +181,8 @@ class PeerStatus:
     """The peer's last refusal, even if it has not been reached since; None if it accepts this replica as a member."""
     encrypted: bool | None = None
     """Whether the connection to the peer uses TLS; None while there is no connection."""
+    retransmitted: int = 0
+    """How many lost packets TCP has sent again on the current connections to the peer."""
 
 
 @dataclass(frozen=True, slots=True)

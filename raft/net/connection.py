@@ -99,6 +99,10 @@ class Connection:
     def encrypted(self) -> bool:
         return not isinstance(self._cipher, Clear)
 
+    @property
+    def retransmitted(self) -> int:
+        return address.retransmitted(self._socket)
+
     # -- opening: its own thread, until begin() --------------------------------------------------------
 
     def starts_tls(self) -> bool:

@@ -88,6 +88,11 @@ class Link:
         return None if connection is None else connection.encrypted
 
     @property
+    def retransmitted(self) -> int:
+        connection = self._connection
+        return 0 if connection is None else connection.retransmitted
+
+    @property
     def problem(self) -> str | None:
         """Why there is no connection; None while connected."""
         return self._problem

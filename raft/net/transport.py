@@ -156,6 +156,7 @@ class Transport:
                 problem=peer.raft.problem,
                 refused_us=peer.request.heard,  # not `peer.raft`, which also accepts guests
                 encrypted=peer.raft.encrypted,
+                retransmitted=peer.raft.retransmitted + peer.request.retransmitted,
             )
             for name, peer in sorted(self._peers.items())
             if self._introducer.is_peer(name)

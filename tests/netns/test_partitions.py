@@ -68,6 +68,20 @@ def test_a_raft_leader_that_only_small_packets_reach_is_replaced(cluster, networ
     expect_same_everywhere(cluster)
 
 
+def test_a_raft_leader_that_loses_packets_gives_way_and_the_primary_stays(cluster, network):
+    primary, others = sides(cluster)
+    leader = others[1]
+    cluster.lead(leader)
+    with Ledger(cluster, enter=network.enter(), sides=[[primary]]) as ledger:
+        ledger.wait_for_writes(5)
+        network.lose_packets(leader.name, 0.2)
+        time.sleep(30)
+        network.heal()
+        audit = ledger.audit(cluster.wait_whole())
+    audit.expect_uninterrupted()
+    assert cluster.raft_leader() is not leader
+
+
 def test_r9_a_lost_host_is_replaced_before_its_lease_ends(cluster, network, speed):
     old, others = sides(cluster)
     with Ledger(cluster, enter=network.enter(), sides=[[old], others]) as ledger:

@@ -1,8 +1,10 @@
 """Keep Raft leadership off the primary's host, so that losing that host costs one timeout instead of two.
 
-A Raft leader that is also the primary transfers leadership to another voter. Only an operator ever transfers it to a
-primary, so it cannot move back and forth. A witness that is alone in its zone is preferred to any other Raft leader.
+A Raft leader that is also the primary transfers leadership to another voter. Only an operator or packet loss moves it
+to a primary.
+A witness that is alone in its zone is preferred to any other Raft leader.
 An election that cannot end without the old primary goes to a voter that still reaches it.
+A Raft leader that loses packets gives way at once, because the lease renewals would wait for retransmissions.
 A wrong decision here only leaves the leadership where it is. No I/O.
 """
 
@@ -26,6 +28,9 @@ KEEP_S = 60.0
 An operator may have wanted the leadership there, or the other voters could not keep it.
 """
 KEEP_LONGEST_S = 3600.0
+_STALLED_S = 3.0
+LOSSY_TRIES = 3
+"""After this many transfers in an epoch, packet loss waits like any other reason: the whole network may have it."""
 
 
 @frozen
@@ -36,13 +41,18 @@ class Tries:
     count: int = 0
     last_s: float = -math.inf
     """on the caller's clock"""
+    last_to: str = ""
 
     def of(self, epoch: int) -> "Tries":
         """Reset the count when the epoch changes."""
         return self if epoch == self.epoch else Tries(epoch)
 
-    def again(self, now_s: float) -> "Tries":
-        return Tries(self.epoch, self.count + 1, now_s)
+    def again(self, now_s: float, to: str = "") -> "Tries":
+        return Tries(self.epoch, self.count + 1, now_s, to)
+
+    def just_tried(self, now_s: float) -> frozenset[str]:
+        """Return the target of a transfer that has just failed. The connection to it may still be stalled."""
+        return frozenset({self.last_to} if now_s - self.last_s < _STALLED_S else ())
 
 
 @frozen
@@ -58,6 +68,7 @@ class LeadershipSeen:
     """since its last transfer attempt in this epoch; infinite if there was none"""
     tries: int = 0
     electing: bool = False
+    loses_packets: bool = False
 
 
 def heir(
@@ -75,10 +86,15 @@ def heir(
         return next(bridges, None)
     if held is None or not held.opened or state.primary is None:
         return None
-    if state.election is not None or state.running_operation() is not None or _joins(replicas):
-        return None
     known = (state.members.get(name) for name in sorted(others.intersection(caught_up)))
     able = [member for member in known if member is not None and votes_in_raft(state, member)]
+    if loses_packets(state, replicas):
+        # The primary comes last. It need not be reporting, because its reports are what the loss delays.
+        primary_ready = state.primary in replicas.voters.intersection(caught_up)
+        return _nearest(state.members[state.primary], able) or (state.primary if primary_ready else None)
+    if state.election is not None or state.running_operation() is not None or _joins(replicas):
+        return None
+    able = [member for member in able if member.name not in replicas.lossy]
     apart = [member for member in able if _is_witness_apart(state, member.name)]
     connected = [m.name for m in apart if _reaches(reports, m.name, replicas.up)]
     if connected and not _is_witness_apart(state, replicas.leader):
@@ -86,6 +102,19 @@ def heir(
     if state.primary != replicas.leader or 2 * len(others) <= len(replicas.voters):
         return None  # without a quorum of the other hosts, a transfer would not help
     return max(able, key=_aptitude).name if able else None
+
+
+def loses_packets(state: ClusterState, replicas: Replicas) -> bool:
+    """Return whether the Raft leader loses packets to the primary and to a majority, so that the cause is near it."""
+    affected = replicas.lossy & replicas.voters
+    return state.election is None and state.primary in replicas.lossy and 2 * len(affected) > len(replicas.voters)
+
+
+def _nearest(primary: Member, voters: Collection[Member]) -> str | None:
+    """Choose a voter other than the primary, in its zone if there is one."""
+    others = [member for member in voters if member.name != primary.name]
+    neighbors = [member for member in others if zone_of(member) == zone_of(primary)]
+    return max(neighbors or others, key=_aptitude).name if others else None
 
 
 def _reaches(reports: Mapping[str, ReportSeen], name: str, members: Set[str]) -> bool:
@@ -116,6 +145,8 @@ def may_hand_over(seen: LeadershipSeen) -> bool:
     """Allow a transfer once the choice is stable, but not soon after leadership returned or a transfer failed."""
     if seen.electing:
         return min(seen.suited_s, seen.tried_s) >= BRIDGE_S
+    if seen.loses_packets:
+        return seen.tries < LOSSY_TRIES or seen.tried_s >= keep_s(seen.tries)
     came_later = seen.opened_s >= seen.leading_s
     undisturbed_s = min(seen.tried_s, seen.leading_s if came_later else math.inf)
     return seen.suited_s >= SUITED_S and undisturbed_s >= keep_s(seen.tries)

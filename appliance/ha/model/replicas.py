@@ -22,6 +22,8 @@ class Replicas:
     addresses: Mapping[str, str] = field(default_factory=dict)
     disconnected: Mapping[str, str] = field(default_factory=dict)
     """the reason, for each peer without a connection"""
+    lossy: frozenset[str] = frozenset()
+    """the peers to which the Raft leader has recently lost packets"""
 
     @property
     def voters(self) -> frozenset[str]:

@@ -23,7 +23,7 @@ from appliance.frozen import replace
 from appliance.ha.election.clock_drift import Track, compared, heard
 from appliance.ha.election.sync_selection import standing
 from appliance.ha.leader.plan import plan
-from appliance.ha.leader.raft_leadership import LeadershipSeen, Tries, heir, may_hand_over
+from appliance.ha.leader.raft_leadership import LeadershipSeen, Tries, heir, loses_packets, may_hand_over
 from appliance.ha.leader.raft_membership import ChangeRole, DropReplica, HandOver, MembershipChange, next_change
 from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.replicas import ReplicaRole, Replicas, seen_by
@@ -31,6 +31,7 @@ from appliance.ha.model.reports import ClockReading, ClockSeen, LeaderSeen, Repo
 from appliance.ha.model.situation import Plan, Situation, silence_s
 from appliance.ha.model.waiting import ProgressClock
 from appliance.node.leader.missed_failovers import MissedFailovers
+from appliance.node.leader.packet_loss import LossWatch
 from appliance.node.leader.report_relay import ReportRelay
 from appliance.node.runtime.clock import boottime_s, wall_s, wall_time
 from appliance.node.runtime.counters import writable_age_s
@@ -151,6 +152,7 @@ class Coordinator:
         self._turns: dict[tuple[object, ...], float] = {}
         self._opened, self._heir = Watch(), Watch()
         self._tries = Tries()
+        self._loss = LossWatch()
         self._no_winner = (0, 0.0, "")
         """the last election that had no possible winner: its number, duration in seconds and reason"""
         self._missed_failovers = MissedFailovers(log)
@@ -305,16 +307,20 @@ class Coordinator:
         """Transfer Raft leadership to a voter other than the primary, when nothing else is in progress."""
         now_s, epoch = boottime_s(), view.state.epoch
         reports = self.reports()
-        to = heir(view.state, replicas_of(consensus, reports), caught_up(consensus), reports)
-        suited_s = self._heir.age_s((view.term, epoch, to), now_s)
         self._tries = self._tries.of(epoch)
+        replicas = replace(replicas_of(consensus, reports), lossy=self._loss.lossy(consensus.peers, now_s))
+        to = heir(view.state, replicas, caught_up(consensus) - self._tries.just_tried(now_s), reports)
+        suited_s = self._heir.age_s((view.term, epoch, to), now_s)
         electing = view.state.election is not None
         seen = LeadershipSeen(leading_s, opened_s, suited_s, now_s - self._tries.last_s, self._tries.count, electing)
-        if to is None or not idle or not may_hand_over(seen):
+        seen = replace(seen, loses_packets=loses_packets(view.state, replicas))
+        urgent = seen.loses_packets and self._changing is None
+        if to is None or not (idle or urgent) or not may_hand_over(seen):
             return
-        self._tries = self._tries.again(now_s)
+        self._tries = self._tries.again(now_s, to)
         why = f"{consensus.name} is the primary" if view.state.primary == consensus.name else "it is alone in its zone"
         why = "it is connected to the last primary" if electing else why
+        why = f"{consensus.name} loses packets to most voters" if seen.loses_packets else why
         self._said = self._change_reason = f"transferring Raft leadership to {to} because {why}"
         self._log("coordinator.proposed", "leadership", self._change_reason)
         self._changing = self._begin_change(MembershipChange(self._change_reason, HandOver(to)))

@@ -71,7 +71,11 @@ class Replica:
         facts, connected = self._engine.facts, self.world.network.connected
         peers = [
             SimpleNamespace(
-                name=name, connected=connected(self.name, name), match_index=facts.match_index.get(name), problem=""
+                name=name,
+                connected=connected(self.name, name),
+                match_index=facts.match_index.get(name),
+                problem="",
+                retransmitted=self.world.network.retransmitted(self.name, name),
             )
             for name in sorted(self.targets)
         ]

@@ -1,6 +1,5 @@
 """What the manual promises about outages. Each function tries one promise on a cluster in any state."""
 
-from appliance.cluster.records import Phase
 from appliance.ha.model import requests
 from appliance.status import fault_tolerance
 from tests.simulation.raft.checks import Violation
@@ -83,6 +82,7 @@ def keeps_max_stop(world, request, *, excusable):
     If no safe way keeps the limit (`excusable`), the operation must say that it was exceeded.
     """
     checks = world.checks
+    primary = checks.writer
     name = world.operator.next_id
     checks.disturbed()
     checks.longest_outage_s = 0.0
@@ -99,12 +99,12 @@ def keeps_max_stop(world, request, *, excusable):
         return not world.active.state.under_way and checks.acknowledged_s > world.now_s - STEP_S
 
     def reported():
-        return "--max-stop" in operation().message
+        return "longer than --max-stop" in operation().message
 
     if not _wait_for(world, lambda: exceeded() or ended(), 600.0):
         raise Violation(f"the operation does not end: {operation()}")
     if not exceeded():
-        return "kept" if operation().phase is Phase.DONE else "refused"
+        return "refused" if primary.alive else "kept"
     problem = f"writes stop for longer than --max-stop {request.max_stop_s:g}s"
     if not excusable:
         raise Violation(problem)

@@ -32,6 +32,7 @@ def impair(world, random, name, kinds=CONDITIONS):
             world.lose_packets(name, random.choice((0.01, 0.05, 0.2)))
         case "hang":
             host.hangs.add(random.choice(("checkpoint", "shutdown", "archiving")))
+            world.tell("fault", f"on {name}, these will hang: {sorted(host.hangs)}")
         case "freeze":
             world.tell("fault", f"PostgreSQL on {name} is suspended")
             host.postgres_stands_until_s = inf

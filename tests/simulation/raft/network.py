@@ -89,6 +89,10 @@ class Network:
         connection = self._connections.get((begin, end))
         return connection is not None and connection.up
 
+    def retransmitted(self, begin, end):
+        """No single packets are lost here."""
+        return 0
+
     def send(self, process, target, frames):
         """Frames of one step, in order."""
         connection = self._connections.get((process.name, target))

@@ -12,8 +12,10 @@ from appliance.cluster.values import LeaseStatus, NodeRole
 from appliance.ha.leader.raft_leadership import (
     KEEP_LONGEST_S,
     KEEP_S,
+    LOSSY_TRIES,
     SUITED_S,
     LeadershipSeen,
+    Tries,
     heir,
     keep_s,
     may_hand_over,
@@ -149,3 +151,41 @@ def test_who_gets_it_back_again_and_again_keeps_it_longer_each_time():
         assert not may_hand_over(replace(back, leading_s=keep_s(tries) - 0.01, tries=tries))
     assert waits == [KEEP_S, KEEP_S, 2 * KEEP_S, 4 * KEEP_S, 8 * KEEP_S, 16 * KEEP_S]
     assert keep_s(1000) == KEEP_LONGEST_S
+
+
+# Packet loss
+
+
+def losing(leader, *peers, of=THREE):
+    return replace(of, leader=leader, lossy=frozenset(peers))
+
+
+def test_a_raft_leader_that_loses_packets_gives_way_and_to_the_primary_last():
+    lossy = losing("pg3", "pg1", "pg2")
+    assert heir(state(), lossy, NAMES) == "pg2"
+    assert heir(state(), up("pg2", "pg3", of=lossy), {"pg1"}) == "pg1"
+    assert heir(state(), lossy, ()) is None
+
+
+def test_loss_that_may_be_another_members_moves_nothing():
+    assert heir(state(), losing("pg3", "pg1"), NAMES) is None
+    assert heir(OF_FIVE, losing("pg3", "pg1", "pg2", of=FIVE), FIVE.up) is None
+    assert heir(OF_FIVE, losing("pg3", "pg2", "pg4", "pg5", of=FIVE), FIVE.up) is None
+
+
+def test_the_primary_does_not_transfer_across_a_lossy_path():
+    assert heir(state(), losing("pg1", "pg3"), NAMES) == "pg2"
+    assert heir(state(), losing("pg1", "pg2", "pg3"), NAMES) is None
+
+
+def test_loss_everywhere_does_not_keep_the_leadership_moving():
+    seen = LeadershipSeen(leading_s=1.0, opened_s=90.0, suited_s=0.0, tried_s=1.0, loses_packets=True)
+    assert may_hand_over(replace(seen, tries=LOSSY_TRIES - 1))
+    assert not may_hand_over(replace(seen, tries=LOSSY_TRIES))
+    assert may_hand_over(replace(seen, tries=LOSSY_TRIES, tried_s=keep_s(LOSSY_TRIES)))
+
+
+def test_the_target_of_a_failed_transfer_is_left_out_briefly():
+    tries = Tries().again(100.0, "pg2")
+    assert tries.just_tried(101.0) == {"pg2"}
+    assert not tries.just_tried(110.0)
