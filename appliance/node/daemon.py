@@ -39,6 +39,7 @@ from appliance.node.agent.reporter import ANSWER_LIMIT_S, Reporter
 from appliance.node.agent.site_lease import SiteLease
 from appliance.node.api_loader import ApiLoader
 from appliance.node.diagnostics.config_validator import ConfigValidator
+from appliance.node.diagnostics.metrics_role import MetricsRole
 from appliance.node.diagnostics.threads import ThreadWatch
 from appliance.node.features.scheduler import Scheduler
 from appliance.node.features.service import LinkConnection, Node
@@ -241,6 +242,7 @@ class _Node:
         self._validator = validator = ConfigValidator(config, self._binaries, lambda: local.desired.parameters)
         self._router = Router(config, vips, self._binaries, self._replica, self._events)
         self._passwords = PasswordSync(local, self._replica, self._events)
+        self._metrics_role = MetricsRole(config.postgresql.socket_dir, config.postgresql.port, cluster)
         self._peer_handler = PeerHandler(
             self._coordinator,
             handler,
@@ -252,6 +254,7 @@ class _Node:
             self._events,
             self._router.pause,
             self._features,
+            self._metrics_role.answer,
         )
         self._gateway = NodeGateway(config, self._replica, self._join_server, self._binaries)
         self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, self._events)
@@ -338,7 +341,9 @@ class _Node:
             return None
         from appliance.node.diagnostics.sql_metrics import SqlMetrics
 
-        return SqlMetrics(file, section.socket_dir, section.port, self._role, self._on_query_failed)
+        return SqlMetrics(
+            file, section.socket_dir, section.port, self._role, self._on_query_failed, self._metrics_role.request
+        )
 
     def _on_query_failed(self, query: str, problem: str) -> None:
         self._events.emit("metrics.failed", "warning", query=query, problem=problem)
