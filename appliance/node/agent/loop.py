@@ -42,7 +42,7 @@ from appliance.node.instance.manager import LocalPostgres
 from appliance.node.instance.observer import Observer
 from appliance.node.leader.coordinator import Coordinator
 from appliance.node.runtime.clock import boottime_s, wall_s
-from appliance.node.runtime.counters import counted, writable_age_s
+from appliance.node.runtime.counters import counted, known_reports, writable_age_s
 from appliance.node.runtime.defect_log import DefectLog, contained
 from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.local_state import NotesFile
@@ -411,7 +411,7 @@ class ControlLoop:
         answer = self._observer.answer
         done = Round(taken_s, wall_s(), view, policy, seen, answer, report, decision, coordinating)
         shown = published(self._config, done, self._heard(view.state, taken_s), status, self._shown)
-        writable_s = writable_age_s(view.state, policy, shown.reports)
+        writable_s = writable_age_s(view.state, policy, known_reports(shown))
         self._meter = counted(self._meter, began_s, taken_s, writable_s=writable_s)
         self._coordinator.saw_writes(writable_s, shown.reports.get(view.state.primary or ""))
         with contained("the status samples", self.defects.record):
