@@ -11,6 +11,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.disk import Disk
 from tests.harness.ledger import Ledger
 from tests.harness.node import APPLICATION
+from tests.harness.places import give
 from tests.harness.slow_postgres import Delay, SlowPostgres
 from tests.harness.throttle import throttled
 
@@ -44,7 +45,7 @@ class Scene(ExitStack):
         self.message = ""
         self._command = None
 
-    def start(self, size=3, *, disk="", own_wal=True, own_state=True, witness=False, **settings):
+    def start(self, size=3, *, disk="", own_wal=True, own_state=True, own_journal=True, witness=False, **settings):
         """Start the cluster. The member `disk` has its data on a loop disk."""
         self._is_asynchronous = settings.get("synchronous_mode") == "off"
         settings["postgresql"] = {
@@ -61,6 +62,10 @@ class Scene(ExitStack):
             place = Disk(node.directory / "disk" if own_state else node.directory, 4096).place
             node.data_dir = place / "data"
             node.config["postgresql"]["data_dir"] = str(node.data_dir)
+            if own_journal:
+                (journal := self.cluster.directory / "journal").mkdir()
+                give(journal)
+                node.config["raft"]["dir"] = str(journal)
             if own_wal:
                 node.config["postgresql"]["wal_dir"] = str(Disk(self.cluster.directory / "wal", 4096).place / "wal")
         self.primary = self.cluster.up().primary()

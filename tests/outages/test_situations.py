@@ -1,6 +1,7 @@
 """Writes resume while the cause of the outage lasts, no commit is lost, and the message names that cause."""
 
 import os
+import time
 
 import pytest
 
@@ -36,6 +37,15 @@ def test_a_standby_with_a_busy_disk_is_named_and_blocks_no_failover(run, own_sta
     outcome = run(situations.busy_standby, own_state=own_state)
     assert outcome.primary == "n3"
     assert "write to the data directory" in outcome.message
+
+
+def test_status_promises_no_failover_while_a_raft_journal_is_on_a_busy_disk(scene):
+    cluster = scene.start(disk="n2", own_state=False, own_journal=False)
+    scene.throttle(cluster["n2"], checkpoint=True)
+    time.sleep(situations.NOTICED_S)
+    scene.ledger.wait_for_writes(STOP_S, [scene.primary])
+    view = scene.primary.view()
+    assert (view["verdict"], view["can_lose"]) == ("degraded", 0)
 
 
 def test_a_standby_votes_without_its_data_disk(scene, run):
@@ -83,7 +93,7 @@ def test_a_frozen_consumer_is_ended_and_not_the_server(scene, run, situation):
 
 @pytest.mark.parametrize(
     "options",
-    [{}, {"own_state": False}, {"switching": True}, {**ASYNCHRONOUS, "limit_s": 20.0}],
+    [{}, {"own_state": False, "own_journal": False}, {"switching": True}, {**ASYNCHRONOUS, "limit_s": 20.0}],
     ids=["data", "data and state", "in a switchover", "asynchronous"],
 )
 def test_a_failover_does_not_wait_for_the_disk_of_the_primary(scene, run, options):

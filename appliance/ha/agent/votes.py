@@ -58,7 +58,7 @@ def replay_pending(seen: Observation) -> bool:
 
 def not_promotable(seen: Observation) -> str:
     """Explain why a node that votes from its WAL files must not win yet; empty if it may."""
-    if seen.postmaster is None:
+    if seen.postmaster is None or seen.postmaster.dead:
         return "PostgreSQL is not running"
     if seen.instance is None and seen.replay_still_s < REPLAY_IDLE_S:
         return "PostgreSQL is still in recovery and accepts no connections"

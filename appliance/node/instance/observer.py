@@ -447,7 +447,7 @@ class Observer:
         held, instance, told = state.appointment, seen.instance, self._local.files.told
         detached = self._local.files.started_detached and seen.postmaster is not None
         if instance is None:
-            final = detached or seen.postmaster is None
+            final = detached or seen.postmaster is None or seen.postmaster.dead
         else:
             final = instance.detached and not (instance.replayed_all or instance.received_whole)
         promoting = held is not None and not held.opened and state.primary == self.me.name

@@ -114,7 +114,7 @@ class Monitor:
 
     def _look(self, until_s: float) -> ServerStatus:
         wire = self._connected(until_s)
-        rows = wire.ask_prepared(LOOK, [self._known.conf_load_time], until_s)
+        rows = wire.ask_prepared(LOOK, [self._known.conf_load_time, self._known.server], until_s)
         seen, self._known = read_answer(rows[0][0] or "", self._known, wire.server_version)
         self.backend_pid = wire.backend_pid
         return seen
@@ -306,11 +306,11 @@ class Monitor:
         """Close the connection. The next call reconnects."""
         if self._wire is not None:
             self._wire.close()
-        self._wire, self._known = None, StatusCache()
+        self._wire, self._known = None, self._known.for_new_session()
 
     def _connected(self, until_s: float) -> SqlConnection:
         if self._wire is None or self._wire.closed:
-            self._known = StatusCache()
+            self._known = self._known.for_new_session()
             self._wire = self._connect(_OPTIONS, until_s)
         return self._wire
 

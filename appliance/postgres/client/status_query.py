@@ -6,7 +6,7 @@ from dataclasses import field
 from typing import Any
 
 from appliance.cluster.lsn import parse_lsn
-from appliance.frozen import frozen
+from appliance.frozen import frozen, replace
 from appliance.postgres.config import commit_wait
 from appliance.postgres.config.credentials import METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.pending_restart import FixedParameter
@@ -69,9 +69,13 @@ SELECT row_to_json(seen) FROM (
     current_setting('{ADMITS}', true) AS admits, current_setting('{HELD}', true) AS held,
     (SELECT count(*) {APPLICATIONS}) AS applications,
     pg_snapshot_xmax(pg_current_snapshot()) AS transactions,
-    c.timeline_id AS checkpoint_timeline,
-    c.redo_lsn, pg_size_bytes(current_setting('shared_buffers')) AS buffer_bytes,
-    v.min_recovery_end_timeline AS recovery_timeline,
+    pg_postmaster_start_time()::text AS server,
+    CASE WHEN pg_postmaster_start_time()::text IS DISTINCT FROM $2
+        OR NOT EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event LIKE 'ControlFile%')
+      THEN (SELECT json_build_object('checkpoint_timeline', c.timeline_id, 'redo_lsn', c.redo_lsn,
+          'recovery_timeline', v.min_recovery_end_timeline)
+        FROM pg_control_checkpoint() AS c, pg_control_recovery() AS v) END AS control,
+    pg_size_bytes(current_setting('shared_buffers')) AS buffer_bytes,
     CASE WHEN r.in_recovery THEN coalesce(
       (SELECT row_to_json(w) FROM (SELECT pid, status, received_tli FROM pg_stat_wal_receiver) AS w),
       (SELECT json_build_object('pid', pid, 'status', '{CONNECTING}')
@@ -98,14 +102,16 @@ SELECT row_to_json(seen) FROM (
           END AS filed
         FROM pg_settings AS s WHERE pending_restart OR name IN ({_NAMES})
       ) AS fixed) END AS fixed
-  FROM (SELECT pg_is_in_recovery() AS in_recovery) AS r,
-    pg_control_checkpoint() AS c, pg_control_recovery() AS v
+  FROM (SELECT pg_is_in_recovery() AS in_recovery) AS r
 ) AS seen
 """  # noqa: S608
 """$1 is the configuration load time for which pending restarts are already known.
 
 pg_settings costs more than all the rest, so it is read only after a reload. PostgreSQL never marks command-line
 parameters as pending, because no file overrides them.
+
+$2 is the start time of the server whose control data are already known. They are not read again while a process syncs
+that file or waits for its lock, which on a busy disk would block the query, and with it the member's vote.
 """
 
 
@@ -224,14 +230,22 @@ class StatusCache:
 
     conf_load_time: str | None = None
     fixed: tuple[FixedParameter, ...] = ()
+    server: str | None = None
+    control: Mapping[str, Any] = field(default_factory=dict)
+
+    def for_new_session(self) -> "StatusCache":
+        return StatusCache(server=self.server, control=self.control)
 
 
 def read_answer(answer: str, known: StatusCache, server_version: int) -> tuple[ServerStatus, StatusCache]:
-    """Parse the result of LOOK, which must have been run with `known.conf_load_time`."""
+    """Parse the result of LOOK, which must have been run with `known.conf_load_time` and `known.server`."""
     row: dict[str, Any] = json.loads(answer)
     receiver = row["receiver"]
     if row["conf_load_time"] != known.conf_load_time:
-        known = StatusCache(row["conf_load_time"], tuple(_fixed(parameter) for parameter in row["fixed"] or ()))
+        known = replace(known, conf_load_time=row["conf_load_time"], fixed=tuple(map(_fixed, row["fixed"] or ())))
+    if row.get("control"):
+        known = replace(known, server=row["server"], control=row["control"])
+    row |= known.control
     seen = ServerStatus(
         in_recovery=row["in_recovery"],
         timeline=_timeline(row),
