@@ -11,7 +11,7 @@ from appliance.cluster import progress, synchronous
 from appliance.cluster.values import Member, NodeRole, Position
 from appliance.config.sections import NO_WATCHDOG
 from appliance.frozen import replace
-from appliance.ha.agent import storage
+from appliance.ha.agent import busy_disk
 from appliance.ha.agent.connection_gate import admits
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
 from appliance.ha.agent.upstream import upstream
@@ -19,7 +19,7 @@ from appliance.ha.leader import failover
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Durability, JobSeen, Observation, PostmasterSeen
 from appliance.ha.model.reports import ClockReading
-from appliance.ha.model.storage import Room, refusing, successors
+from appliance.ha.model.storage import Room, may_hang, refusing, successors
 from appliance.node.agent import executor, failsafe, loop, publish, reporter
 from appliance.node.agent import slot_actions as slots
 from appliance.node.agent.executor import Executor
@@ -82,7 +82,7 @@ def lent(clock):
             for name in ("encode", "decode"):
                 stack.enter_context(patch.object(module, name, lambda message: message))
         stack.enter_context(patch.object(loop, "make_report", _in_own_format(clock, loop.make_report)))
-        stack.enter_context(patch.object(storage, "put_off", _watched_put_off(clock, storage.put_off)))
+        stack.enter_context(patch.object(busy_disk, "put_off", _watched_put_off(clock, busy_disk.put_off)))
         stack.enter_context(
             patch.object(failover, "for_want_of_room", _watched_choice(clock, failover.for_want_of_room))
         )
@@ -102,7 +102,7 @@ def _in_own_format(clock, make_report):
 def _watched_put_off(clock, put_off):
     def watched(decision, seen):
         left = put_off(decision, seen)
-        if left is not decision:
+        if len(left.actions) < len(decision.actions):
             clock.host.world.count("put off for the disk")
         return left
 
@@ -284,6 +284,24 @@ class Local:
             self._mortal()
             self._guard.reload()
             self.loaded, self._reloaded_s = conf, self.world.now_s
+
+    def follow_aside(self, state, policy, source):
+        self.started_detached &= not source
+        changes = {"upstream": source, "application_name": self.conf(state, source).application_name}
+        self._override(changes)
+        self.loaded = self.loaded and replace(self.loaded, **changes)
+
+    def load_sync_aside(self, state, policy):
+        conf = self.conf(state, "")
+        self._override({"names": conf.names, "version": conf.version})
+
+    def _override(self, changes):
+        conf = replace(self.host.directory.conf, **changes)
+        if conf != self.host.directory.conf or self.world.now_s - self._reloaded_s > settings_files.RELOAD_AGAIN_S:
+            self.host.directory.conf = conf
+            self._mortal()
+            self._guard.reload()
+            self._reloaded_s = self.world.now_s
 
     def start_primary(self, state, policy, deadline):
         self.host.directory.standby_signal = False
@@ -506,6 +524,8 @@ class Observer:
         )
         seen = self._with_features(self._with_wal_end(seen, state, now_s), state, policy, reports)
         self._local.admits = admits(state, seen)
+        if instance is not None and not instance.in_recovery and may_hang(stored):
+            seen = replace(seen, sync_names_changed=self._local.conf(state, "").names != server.session_conf.names)
         return replace(seen, settings_changed=instance is not None and self._differ(state, notes, instance))
 
     def _with_features(self, seen, state, policy, reports):
