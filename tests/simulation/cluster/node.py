@@ -684,7 +684,7 @@ class Node:
         self.world.clock.host = self.host
         began = self._pending_actions.checkpointing
         try:
-            pause_s = self.loop.step()
+            pause_s = self._iterate()
         except Crash:
             self.world.tell(self.host.name, "node process dies in the middle of a step")
             self.world.kill_node(self.host)
@@ -692,6 +692,9 @@ class Node:
         if self._pending_actions.checkpointing and not began:
             self._pending_actions.checkpoint_server = self.host.server
         self._at(self.world.now_s + pause_s / self.host.rate)
+
+    def _iterate(self):
+        return self.loop.step()
 
     def _mortal(self):
         """Between two things that it does, a process may be killed."""

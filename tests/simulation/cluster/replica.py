@@ -181,13 +181,19 @@ class Replica:
             return
         stirred = [self._take(*item) for item in inbox]
         if any(stirred) or self.world.now_s >= self._due_s:
-            wait_s = self._engine.step()
+            wait_s = self._step()
             self._due_s = self.world.now_s + max(wait_s / self.host.rate, 0.0) + 0.0005
+        if self.host.journal_stands_until_s > self.world.now_s:
+            self._wait_for_journal([])
+            return
         outbox, self._outbox = self._outbox, {}
         for peer in sorted(outbox):
             self.world.network.send(self, peer, outbox[peer])
         if self.alive:
             self._wake(max(0.0, self._due_s - self.world.now_s))
+
+    def _step(self):
+        return self._engine.step()
 
     def _wait_for_journal(self, inbox):
         """Its thread hangs in a write. What nodes ask each other goes on, in threads of its own."""

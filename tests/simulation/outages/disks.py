@@ -29,6 +29,7 @@ class Probe(core.Probe):
     def __init__(self, world, host):
         super().__init__(world, host)
         self._try("wal")
+        self._try("state")
 
     def look(self, patience_s):
         self.flushed_lsn = self._host.directory.wal.flushed
@@ -37,14 +38,13 @@ class Probe(core.Probe):
     def _try(self, place):
         if place == "door":
             super()._try(place)
+        elif place == "state" and self._host.state_disk is self._host.data_disk:
+            self._say(place, ended=True)
         elif self._alive:
-            disk = self._host.data_disk if place == "data" else self._host.wal_disk
+            disk = getattr(self._host, f"{place}_disk")
             self._say(place, thread=1, device=disk)
             self._world.schedule.after(disk.sync_s, self._synced, place, disk)
 
     def _synced(self, place, disk):
-        if self._host.disk_stands_until_s > self._world.now_s:
-            self._world.at_latest(self._host.disk_stands_until_s, self._synced, place, disk)
-            return
         self._say(place, ended=True, free=disk.free_bytes, total=disk.total_bytes)
         self._world.schedule.after(EVERY_S, self._try, place)

@@ -14,6 +14,7 @@ from tests.simulation.raft.checks import Violation
 
 NOTICED_S = 5.0
 """A claim rests on probes and reports, so it cannot cover what has only just begun."""
+DISKS = (("data",), ("data",), ("wal",), ("data", "wal"), ("data", "state"), ("data", "wal", "state"))
 CONDITIONS = ("queue", "queue", "queue", "tight", "dirty", "client", "loss")
 
 
@@ -21,7 +22,7 @@ def impair(world, random, name, kinds=CONDITIONS):
     host = world.hosts[name]
     match random.choice(kinds):
         case "queue":
-            world.queue(name, random.choice(("data", "data", "wal", "shared")), random.choice((0.3, 3, 20, 150)))
+            world.queue(name, random.choice(DISKS), random.choice((0.3, 3, 20, 150)))
         case "tight":
             world.tighten(name, random.choice((50, 80, 150, 150, 300)), random.choice((20, 100, 200)))
         case "dirty":
@@ -62,7 +63,7 @@ def _max_stop(world, random):
     for _ in range(random.choice((1, 2))):
         impair(world, random, "n1", ("client", "client", "client", "dirty", "hang"))
     if random.random() < 0.3:
-        world.queue(random.choice(sorted(world.hosts)), "data", random.choice((3, 20)))
+        world.queue(random.choice(sorted(world.hosts)), ("data",), random.choice((3, 20)))
     world.wait(NOTICED_S)
     limit_s = random.choice((5.0, 5.0, 10.0))
     in_place = random.random() < 0.25

@@ -18,14 +18,29 @@ class Server(slow.Server):
     def begin(self):
         self.clients = []
         """the titles of those that run; the shutdown checkpoint waits for all of them"""
+        self._consumer_signalled = False
         super().begin()
+
+    def terminate(self, process):
+        """After the first SIGTERM, a walsender waits until its consumer takes the error message."""
+        if process == CLIENTS["consuming"] and process in self.clients:
+            if self._consumer_signalled:
+                self.clients.remove(process)
+            self._consumer_signalled = True
+
+    def waits_to_send(self, process):
+        link = self._senders().get(process)
+        return link is None or link.sent < self.sendable
+
+    def _senders(self):
+        return {f"walsender {link.user} {link.target.host.name}({link.pid}) streaming": link for link in self.links}
 
     def write(self, commit):
         if not self.world.checks.idle:
             super().write(commit)
 
     def processes(self):
-        return [*super().processes(), *self.clients]
+        return [*super().processes(), *self._senders(), *self.clients]
 
     def process_io(self, process):
         if process == CLIENTS["writing"]:

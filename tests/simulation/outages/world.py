@@ -12,7 +12,7 @@ from tests.simulation.cluster import clients
 from tests.simulation.features.ledger import rows_of
 from tests.simulation.outages.disks import MIB, Disk
 from tests.simulation.outages.network import Network
-from tests.simulation.outages.node import BEGIN_LSN, Node, lent
+from tests.simulation.outages.node import BEGIN_LSN, Node, lent, wall_clock
 from tests.simulation.outages.server import CLIENTS
 from tests.simulation.slow import checks
 from tests.simulation.slow import world as slow
@@ -25,6 +25,7 @@ WRITES_PER_S = 20.0
 class Host(slow.Host):
     data_disk: Disk = field(default_factory=Disk)
     wal_disk: Disk = field(default_factory=Disk)
+    state_disk: Disk = field(default_factory=Disk)
     redo_lsn: int = BEGIN_LSN
     slots: dict = field(default_factory=dict)
     """the position from which each slot retains WAL"""
@@ -74,7 +75,7 @@ class World(slow.World):
     @contextmanager
     def healthy(self, **document):
         """Yield a settled cluster whose primary is n1, and whose Raft leader is another member."""
-        with self.formed(), patch.object(clients, "RATE", WRITES_PER_S):
+        with self.formed(), patch.object(clients, "RATE", WRITES_PER_S), wall_clock(self):
             self.until(lambda: len(self.active.state.sync_now.wanted.members) == self.members - 1, "no standbys")
             if document:
                 self.operator.configure(document)
@@ -88,13 +89,14 @@ class World(slow.World):
         leader = self.active.leader()
         return leader.name if leader is not None else ""
 
-    def queue(self, name, disk, sync_s):
-        """Let each sync wait on the member's "data" disk, its "wal" disk, or a "shared" one."""
-        self.tell("fault", f"the {disk} disk of {name} takes {sync_s} s for a sync")
+    def queue(self, name, directories, sync_s):
+        """Put some of the directories "data", "wal" and "state" on one disk, on which each sync waits."""
+        self.tell("fault", f"the disk for {' and '.join(directories)} of {name} takes {sync_s} s for a sync")
         host = self.hosts[name]
-        if disk == "shared":
-            host.wal_disk = host.data_disk
-        (host.wal_disk if disk == "wal" else host.data_disk).sync_s = sync_s
+        disk = getattr(host, f"{directories[0]}_disk")
+        disk.sync_s = sync_s
+        for directory in directories:
+            setattr(host, f"{directory}_disk", disk)
 
     def tighten(self, name, free_mib, wal_mib):
         """Give the member one disk of 700 MiB, and all members this much WAL since their last checkpoint."""
