@@ -10,7 +10,7 @@ from appliance.ha.election.candidates import successor
 from appliance.ha.election.eligibility import leader_candidates
 from appliance.ha.election.fitness import fit_check
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.slow_disk import why_slow
+from appliance.ha.model.slow_disk import has_slow_journal, why_slow
 from appliance.ha.model.storage import is_able
 from appliance.status import durability
 from appliance.status.current import CurrentStatus
@@ -27,6 +27,11 @@ def votes(present: CurrentStatus, without: frozenset[str] = frozenset()) -> tupl
     return sum(raft.peers.get(name, True) for name in voters & present.heard().keys() - without), len(voters)
 
 
+def slow_voters(present: CurrentStatus) -> frozenset[str]:
+    """Return the members whose Raft journal is on a slow disk. Each log entry waits for it once a quorum needs them."""
+    return frozenset(name for name, seen in present.heard().items() if has_slow_journal(seen.report.storage))
+
+
 def can_lose(present: CurrentStatus) -> int:
     """Return how many nodes, whichever they are, may fail at once while writes continue without an operator.
 
@@ -38,7 +43,7 @@ def can_lose(present: CurrentStatus) -> int:
         return 0
     if state.synchronous and durability.undermined(present):
         return 0
-    there, voters = votes(present)
+    there, voters = votes(present, without=slow_voters(present))
     if state.primary is None:
         spare = set(leader_candidates(state, present.heard())) - {state.standby_leader}
         return max(0, min(there - voters // 2 - 1, len(spare)))

@@ -30,6 +30,14 @@ def can_pledge(storage: StorageSeen | None) -> bool:
     return state_wait_s(storage) <= SLOW_WRITE_S
 
 
+def has_slow_journal(storage: StorageSeen | None) -> bool:
+    """Return whether a write to the state directory is slow, or has been recently."""
+    if storage is None:
+        return False
+    place = storage.state or storage.data
+    return max(place.waited_s, place.recent_s) > SLOW_WRITE_S
+
+
 def why_slow(storage: StorageSeen | None) -> str:
     """Name the disk that would delay this member's vote or promotion; empty if there is none."""
     for name, place in _directories(storage).items():
