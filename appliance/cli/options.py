@@ -51,7 +51,11 @@ WaitForMember = Annotated[
 Timeout = Annotated[str, typer.Option(metavar="DURATION", help="Stop waiting after this time, such as 30s or 2min.")]
 MaxStop = Annotated[
     str | None,
-    typer.Option(metavar="DURATION", help="Refuse if writes are expected to stop for longer, or if that is unknown."),
+    typer.Option(
+        metavar="DURATION",
+        help="Refuse if writes are expected to stop for longer, or if that is unknown."
+        " End a slower shutdown if a synchronous standby can take over.",
+    ),
 ]
 Interval = Annotated[str, typer.Option(metavar="DURATION", help="Refresh at this interval.")]
 Reason = Annotated[str, typer.Option(metavar="TEXT", help="Record this reason in the event history.")]

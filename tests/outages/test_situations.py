@@ -76,7 +76,7 @@ def test_a_client_does_not_hold_a_switchover(scene, run, kind):
 
 
 def test_a_client_does_not_hold_an_asynchronous_switchover(run):
-    assert "a session ignored the shutdown" in run(situations.stuck_client, "writes", **ASYNCHRONOUS).message
+    assert "a session held up its shutdown" in run(situations.stuck_client, "writes", **ASYNCHRONOUS).message
 
 
 @pytest.mark.parametrize("words", [("switchover",), ("restart", "n1")], ids=["switchover", "restart"])

@@ -172,22 +172,24 @@ def test_a_failover_waits_for_standbys_that_are_in_crash_recovery(start):
     assert large.finish(crashed=list(large.cluster)).longest_gap_s() > 0.9 * SLOW_S, "the recovery was not slow"
 
 
-def test_status_says_that_commits_wait_for_a_checkpoint_after_the_last_standby_has_stalled(start):
+def test_commits_do_not_wait_for_a_checkpoint_after_the_last_standby_has_stalled(start):
     large = start()
     old, receivers = large.primary, [node.walreceiver() for node in large.standbys]
-
-    def reported():
-        return any(problem["code"] == "sync.checkpoint" for problem in old.view()["problems"])
-
     large.slow_down(Delay.BACKLOG, old)
-    assert old.post("switchovers").status == 202
+    with pytest.raises(psycopg.errors.QueryCanceled):
+        old.order("SET statement_timeout = 500; CHECKPOINT")
     large.wait(lambda: "checkpoint starting" in large.log(old), "the checkpoint has started")
     stop(receivers)
-    large.wait(reported, "status reports the blocked commits")
-    large.slow[old].reset()
-    large.wait(lambda: not reported(), "the finding is gone")
     large.ledger.wait_for_writes(LIMIT_S)
+    assert "checkpoint complete" not in large.log(old)
+    assert "commits are synchronous" not in old.view()["summary"]
+
     go_on(receivers)
+    large.cluster.wait_whole(LIMIT_S)
+    old.lose_host()
+    failover(large)
+    old.start()
+    large.finish(crashed=[old])
 
 
 def test_the_primary_can_be_lost_soon_after_a_stall_of_replication(start):

@@ -54,7 +54,7 @@ def test_an_asynchronous_primary_commits_during_a_restartpoint_that_began_before
         new.order("SET statement_timeout = 500; CHECKPOINT")
     large.wait(lambda: "restartpoint starting" in large.log(new), "the restartpoint has started")
     large.run("switchover", "--to", "n2")
-    large.wait(lambda: "n3" in names(), "a standby may confirm commits")
+    large.wait(lambda: "no standby" in names(), "the node confirms commits")
     large.ledger.wait_for_writes(LIMIT_S)
     assert "restartpoint complete" not in large.log(new).rpartition("restartpoint starting")[2]
     large.slow[new].reset()

@@ -5,7 +5,7 @@ the operator has set. The work of a client is no progress, because it will be ro
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from appliance.cluster import elections
 from appliance.cluster.config import Policy
@@ -118,24 +118,33 @@ def end_hung_recovery(state: ClusterState, seen: Observation, policy: Policy) ->
 def why_kill(state: ClusterState, seen: Observation, policy: Policy) -> str:
     """Return why the shutdown in progress must be cut short, or an empty string."""
     cause = _why_replace(state, seen) or _why_stalled(state, seen, policy)
-    if not cause:
-        return ""
-    sessions = (seen.activity.clients or seen.activity.consumers) if seen.activity is not None else ()
-    obstacle = f"it waited for {describe_sessions(sessions)}" if sessions else why_slow(seen.storage)
-    return f"{cause}: {obstacle}" if obstacle else cause
+    obstacles = ", and ".join(_obstacles(seen))
+    return f"{cause}: {obstacles}" if cause and obstacles else cause
+
+
+def _obstacles(seen: Observation) -> Iterator[str]:
+    """Name the disk and the sessions that the shutdown waits for."""
+    activity = seen.activity
+    sessions = (activity.clients or activity.consumers) if activity is not None else ()
+    if slow := why_slow(seen.storage):
+        yield slow
+    elif activity is not None and activity.busy and not sessions and seen.shut_down_s is None:
+        yield "it was still writing to the data directory"
+    if sessions:
+        yield f"it waited for {describe_sessions(sessions)}"
 
 
 def _why_replace(state: ClusterState, seen: Observation) -> str:
     """Return why a shutdown must end although it may complete by itself. That needs a standby with every commit."""
     primary = is_writable(seen)
-    if _must_be_clean(state) or (primary and not _standby_has_commits(state, seen)):
+    if primary and not _standby_has_commits(state, seen):
         return ""
     stopping_s = seen.stopping_s or 0.0
     activity = seen.activity
     if activity is not None and activity.clients and stopping_s > CLIENT_S:
         others_exit = activity.stalled_s < _EXITING_S and stopping_s <= BLOCKED_S
         if not others_exit:
-            return "a session ignored the shutdown request"
+            return "a session held up its shutdown"
     limit = stop_limit(state) if primary else None
     if limit is not None and not (state.synchronous or limit.is_failover):
         return ""  # a process that outlives the kill would delay the election until the lease has expired
@@ -153,15 +162,11 @@ def _standby_has_commits(state: ClusterState, seen: Observation) -> bool:
     return seen.activity is not None and seen.activity.sent_all and not seen.caught_up.isdisjoint(wanted)
 
 
-def _must_be_clean(state: ClusterState) -> bool:
-    """A restore or an upgrade fails without a clean shutdown and a complete archive."""
-    return state.frozen or state.restore_in(Phase.STOPPING) is not None
-
-
 def _why_stalled(state: ClusterState, seen: Observation, policy: Policy) -> str:
     stopping_s, activity, primary = seen.stopping_s or 0.0, seen.activity, is_writable(seen)
     stalled_s = stopping_s if activity is None else activity.stalled_s
-    must_be_clean = _must_be_clean(state)
+    # A restore or an upgrade fails without a clean shutdown and a complete archive.
+    must_be_clean = state.frozen or state.restore_in(Phase.STOPPING) is not None
     if primary and not must_be_clean and policy.stop_timeout_set and stopping_s > policy.primary_stop_timeout_s:
         return f"its shutdown took longer than primary_stop_timeout ({policy.primary_stop_timeout_s:g} s)"
     if not primary and delays_election(seen):

@@ -330,6 +330,6 @@ def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | Non
 def _end(now: Situation, operation: Operation, phase: Phase, detail: str) -> Plan:
     moves = {f"{operation.id}-{number}" for number, step in enumerate(operation.steps) if step.by_switchover}
     stops = (operation, *(other for other in now.state.operations if other.id in moves and other.phase is Phase.DONE))
-    overruns = "".join(overrun_warning(each, now.wall_s) for each in stops)
+    overruns = "".join(overrun_warning(now.state, each, now.wall_s) for each in stops)
     command = AdvanceOperation(operation.id, phase, now.wall_time, detail + step_warnings(operation) + overruns)
     return Plan(f"{operation.kind} {operation.id}: {detail}", (command,))

@@ -41,7 +41,7 @@ def advance_operation(now: Situation) -> Plan | None:
         return None
     phase, detail = step
     if phase.ended:
-        detail += overrun_warning(operation, now.wall_s)
+        detail += overrun_warning(now.state, operation, now.wall_s)
     command = AdvanceOperation(operation.id, phase, now.wall_time, detail)
     return Plan(f"{operation.kind} {operation.id}: {detail}", (command,))
 
@@ -54,7 +54,8 @@ def _next_phase(now: Situation, operation: Operation) -> tuple[Phase, str] | Non
         return _after_appointment(now, operation)
     if state.lease is not LeaseStatus.HELD:
         if operation.phase in {Phase.REQUESTED, Phase.STOPPING}:
-            return (Phase.ELECTING, f"{held.node} has stopped" if operation.source else "there is no primary")
+            stopped = "has stopped" if state.lease is LeaseStatus.RELEASED else "has lost its lease"
+            return (Phase.ELECTING, f"{held.node} {stopped}" if operation.source else "there is no primary")
         return _fail_without_winner(now, operation, now.leader.phase_s)
     if operation.phase is Phase.REQUESTED:
         return _may_stop(now, operation)

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from appliance.cluster.commands import AdvanceOperation
 from appliance.cluster.events import parse_unix_s
 from appliance.cluster.records import Operation, OperationKind, Phase
+from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.model.activity import StopEstimate
 from appliance.ha.model.checks import Check
@@ -62,15 +63,17 @@ def max_stop_of(operation: Operation) -> float:
     return request.max_stop_s if request is not None else 0.0
 
 
-def overrun_warning(operation: Operation, now_unix_s: float) -> str:
+def overrun_warning(state: ClusterState, operation: Operation, now_unix_s: float) -> str:
     """Say that the operation has not kept its --max-stop; empty if it has."""
     marks = operation.marks
     first = next((index for index, mark in enumerate(marks) if mark.phase is Phase.STOPPING), None)
     if first is None or not (max_stop_s := max_stop_of(operation)):
         return ""
-    back = next((mark for mark in marks[first:] if mark.phase is Phase.RUNNING or mark.phase.ended), None)
+    ends = [mark.at for mark in marks[first:] if mark.phase is Phase.RUNNING or mark.phase.ended]
+    if operation.kind is OperationKind.RESTART:  # after a kill, a standby takes over long before the member is back
+        ends += [entry.opened_at for entry in state.history if entry.opened_at > marks[first].at]
     try:
-        stopped_s = (parse_unix_s(back.at) if back is not None else now_unix_s) - parse_unix_s(marks[first].at)
+        stopped_s = min(map(parse_unix_s, ends), default=now_unix_s) - parse_unix_s(marks[first].at)
     except ValueError:  # the mark has no time
         return ""
     if stopped_s <= max_stop_s:

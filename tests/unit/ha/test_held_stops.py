@@ -48,7 +48,7 @@ def limited(present, max_stop_s):
 
 @pytest.mark.parametrize(
     ("present", "successors", "limit_s"),
-    [(SWITCHOVER, BOTH, 3), (synchronous(), frozenset(), 60), (backups.stopping(), BOTH, 60)],
+    [(SWITCHOVER, BOTH, 3), (synchronous(), frozenset(), 60), (backups.stopping(synchronous()), BOTH, 3)],
     ids=["a standby can take over", "the only copy", "a restore"],
 )
 def test_a_client_is_named_when_its_time_is_up(present, successors, limit_s):
@@ -85,9 +85,10 @@ def test_max_stop_counts_the_drain_and_needs_a_synchronous_standby():
 
 
 def test_an_operation_says_that_it_has_exceeded_max_stop():
-    running = limited(state(), 8.0).running_operation()
-    assert not overrun_warning(running, parse_unix_s(AT) + 8.0)
-    assert "29.0 s, longer than --max-stop (8 s)" in overrun_warning(running, parse_unix_s(AT) + 29.0)
+    present = limited(state(), 8.0)
+    running = present.running_operation()
+    assert not overrun_warning(present, running, parse_unix_s(AT) + 8.0)
+    assert "29.0 s, longer than --max-stop (8 s)" in overrun_warning(present, running, parse_unix_s(AT) + 29.0)
 
 
 def test_a_failover_runs_a_checkpoint_only_if_it_needs_a_clean_shutdown():
