@@ -15,7 +15,7 @@ from appliance.cluster.values import NodeRole
 from appliance.ha.model.actions import Action, Checkpoint, Decision
 from appliance.ha.model.archiving import ARCHIVE_SLOT
 from appliance.ha.model.links import FEEDBACK_SLOT, SITE_SLOT
-from appliance.ha.model.observation import Observation
+from appliance.ha.model.observation import InstanceSeen, Observation
 from appliance.ha.model.predicates import may_complete_archive, me, wait_after_failed_checkpoint
 from appliance.ha.model.rebuild import Way
 from appliance.ha.model.reports import Report, ReportSeen, SlotSeen
@@ -27,6 +27,7 @@ _PAUSE_S = 5.0
 """Retry failed slot creation after this time. Other clients may be using all available slots."""
 _STEP_BYTES = 16 << 20
 """WAL is kept in whole segments: smaller steps would free nothing."""
+_RESTARTPOINT_PAUSE_S = 5.0
 _AT_ONCE = 16
 """Creating or dropping a slot takes several fsyncs, and an iteration of the control loop must stay short."""
 
@@ -204,11 +205,10 @@ def clear_slot_xmin(state: ClusterState, seen: Observation, policy: Policy) -> D
 
 
 def release_wal(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Drop the idle slots of members before a full disk blocks writes (R15).
+    """Release the WAL of members' idle slots before a full disk blocks writes (R15).
 
-    Those members are reinitialized when they return. An offline member's slot is also dropped when its WAL fills a
-    quarter of the disk. The re-created slot retains only new WAL. Active slots are left to PostgreSQL's own limit,
-    which it enforces at checkpoints.
+    Those members are reinitialized when they return. An offline member's slot is also released when its WAL fills a
+    quarter of the disk. Active slots are left to PostgreSQL's own limit, which it enforces at checkpoints.
     """
     instance = seen.instance
     if instance is None or seen.checkpointing or wait_after_failed_checkpoint(seen):
@@ -216,24 +216,50 @@ def release_wal(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     floors, share = wal_floors(seen.storage), slot_share_bytes(seen.storage)
     if floors is None:
         return None
-    short, kept = floors < YIELD_FLOORS, hoards(seen.storage, instance.slot_wal)
-    idle = {
-        name: kept[slot] for name in state.members if (slot := slot_name(name)) in instance.idle_slots & kept.keys()
-    }
+    short = floors < YIELD_FLOORS
+    kept = hoards(seen.storage, _releasable(instance))
+    idle = {name: kept[slot] for name in state.members if (slot := slot_name(name)) in kept}
     members = tuple(sorted(name for name, much in idle.items() if short or (name in seen.away and much > share)))
     if members:
         much = sum(idle[name] for name in members) // MIB
         reason = f"{least_room(seen.storage)}; releasing {much} MiB of WAL retained for {', '.join(members)}"
-        return Decision(reason, (DropSlots(tuple(map(slot_name, members))), Checkpoint()))
+        return Decision(reason, _release(seen, tuple(map(slot_name, members))))
     if state.site is not None and (much := kept.get(SITE_SLOT, 0)) and (short or much > share):
         reason = f"{least_room(seen.storage)}; releasing {much // MIB} MiB of WAL retained for site {state.site.peer}"
-        return Decision(reason, (DropSlots((SITE_SLOT, *(instance.idle_slots & {FEEDBACK_SLOT}))), Checkpoint()))
-    # A standby can make a restartpoint only after it has replayed another checkpoint.
-    purpose = f"invalidating slots at {instance.replayed_lsn // _STEP_BYTES}" if instance.in_recovery else ""
-    if short and instance.doomed_slots and not (purpose and seen.checkpointed_operation == purpose):
-        doomed = ", ".join(sorted(instance.doomed_slots))
-        return Decision(
-            f"{least_room(seen.storage)}; running a checkpoint to remove the excess WAL retained by {doomed}",
-            (Checkpoint(purpose),),
-        )
-    return None
+        return Decision(reason, _release(seen, (SITE_SLOT, *(_releasable(instance).keys() & {FEEDBACK_SLOT}))))
+    return _invalidate_doomed(seen) if short and instance.doomed_slots else None
+
+
+def _releasable(instance: InstanceSeen) -> dict[str, int]:
+    """Return the bytes of WAL that each idle slot can give up. A standby keeps what it has not replayed in any case."""
+    unreplayed_bytes = max(0, instance.lsn - instance.replayed_lsn) if instance.in_recovery else 0
+    idle = instance.idle_slots - instance.lost_slots
+    return {name: kept - unreplayed_bytes for name, kept in instance.slot_wal.items() if name in idle}
+
+
+def _release(seen: Observation, names: tuple[str, ...]) -> tuple[Action, ...]:
+    """Drop the slots on a primary, and advance them on a standby.
+
+    A re-created slot starts at the last checkpoint. A standby cannot move that, so the slot would retain the same WAL.
+    """
+    instance = seen.instance
+    assert instance is not None
+    if instance.in_recovery and seen.logical.listed.isdisjoint(names):  # R21
+        return AdvanceSlots(tuple((name, instance.replayed_lsn) for name in names)), Checkpoint()
+    return DropSlots(names), Checkpoint()
+
+
+def _invalidate_doomed(seen: Observation) -> Decision | None:
+    instance = seen.instance
+    assert instance is not None
+    purpose = ""
+    if instance.in_recovery:
+        # A standby can make a restartpoint only after it has replayed another checkpoint.
+        purpose = f"invalidating slots at {instance.replayed_lsn // _STEP_BYTES}"
+        # Only the last purpose is remembered, so this rule would take turns with another that wants a restartpoint.
+        just_made = bool(seen.checkpointed_operation) and seen.checkpointed_s < _RESTARTPOINT_PAUSE_S
+        if just_made or seen.checkpointed_operation == purpose:
+            return None
+    doomed = ", ".join(sorted(instance.doomed_slots))
+    reason = f"{least_room(seen.storage)}; running a checkpoint to remove the excess WAL retained by {doomed}"
+    return Decision(reason, (Checkpoint(purpose),))

@@ -18,7 +18,7 @@ from appliance.ha.model.checks import refusal
 from appliance.ha.model.free_space import floor_bytes
 from appliance.ha.model.observation import FailedCheckpoint, LeaseSeen, Notes, PlaceSeen, StorageSeen, SyncProgress
 from appliance.ha.model.storage import LITTLE_ROOM, NO_ROOM, ROOM, Room, hung_after_s, level, room, successors
-from appliance.ha.slots.actions import DropSlots
+from appliance.ha.slots.actions import AdvanceSlots, DropSlots
 from tests.unit.cluster.building import LSN, SWITCH, member, state, sync, synchronous, vacant, vote, with_members
 from tests.unit.ha.building import (
     ALL,
@@ -351,7 +351,8 @@ def test_r15_a_standby_gives_up_what_it_keeps_for_others_too():
     kept = instance(idle_slots=frozenset(slots_of("pg3")), slot_wal=dict.fromkeys(slots_of("pg3"), 5 * GIB))
     decision = decide(state(), standby(storage=full(3 * 1024 - 1), instance=kept), POLICY)
 
-    assert (decision.rule, decision.actions) == ("release_wal", (DropSlots(slots_of("pg3")), Checkpoint()))
+    advance = AdvanceSlots(((slot_name("pg3"), kept.replayed_lsn),))
+    assert (decision.rule, decision.actions) == ("release_wal", (advance, Checkpoint()))
 
 
 def test_r15_a_member_that_is_away_has_a_quarter_of_the_disk_and_one_that_reports_all_there_is():
