@@ -51,6 +51,7 @@ from appliance.node.instance.manager import LocalPostgres
 from appliance.node.instance.observer import Observer
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.probe_client import ProbeClient
+from appliance.node.instance.space_keeper import SpaceKeeper
 from appliance.node.instance.upgrade_steps import UpgradeSteps
 from appliance.node.instance.witness import NoGuard, NoPostgres
 from appliance.node.leader.coordinator import Coordinator
@@ -310,6 +311,7 @@ class _Node:
         if config.role is not NodeRole.WITNESS:
             observer.health = HealthWatch(Checker(config, monitor, local.log_file), self._loop.defects.record)
         handler.on_defect = self._loop.defects.record
+        self._space = SpaceKeeper(config, self._events, self._loop.defects.record)
         self._state: ClusterState | None = None
 
     def _observe_upgrade(self, state: ClusterState) -> UpgradeSeen | None:
@@ -408,7 +410,7 @@ class _Node:
         self._route_clients(shown)
         self._site_lease.policy = shown.policy
         self._features.step(shown)
-        for part in (self._passwords, self._callbacks):
+        for part in (self._passwords, self._callbacks, self._space):
             with contained(type(part).__name__, self._loop.defects.record):
                 part.see(shown)
         self._api.start(shown.taken_s, renewing=shown.seen.lease is not None and shown.seen.lease.adopted)

@@ -359,7 +359,7 @@ def decide(state: ClusterState, seen: Observation, policy: Policy) -> Decision:
     directory, so no later rule starts or replaces that.
     """
     defects: dict[Rule, Defect] = {}
-    decision = storage.end_fillers(_first(state, seen, policy, defects), seen)
+    decision = _first(state, seen, policy, defects)
     if not defects:
         return decision
     commands = (_abort(rule, state, seen, f"{seen.me.name}: {defect}") for rule, defect in defects.items())

@@ -12,7 +12,6 @@ from appliance.ha.model.actions import (
     ApplySettings,
     Checkpoint,
     Decision,
-    EndFillers,
     NoteFenced,
     StopMode,
     StopPostgres,
@@ -37,16 +36,6 @@ _USELESS_RESTART_S = 3600.0
 """The pause after a start that has not made logins work."""
 _RELEASED_BYTES = 64 * MIB
 """One checkpoint is run for each such amount of released WAL."""
-
-
-def end_fillers(decision: Decision, seen: Observation) -> Decision:
-    """Extend a decision to end the transactions that are about to fill the disk, whichever rule has made it.
-
-    Refusing writes stops only new transactions. A running one would go on to fill the standbys' disks as well.
-    """
-    if seen.fillers is None or any(isinstance(action, StopPostgres) for action in decision.actions):
-        return decision
-    return replace(decision, actions=(EndFillers(seen.fillers.pids, seen.fillers.all_writers), *decision.actions))
 
 
 def give_up_stalled(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

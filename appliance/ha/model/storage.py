@@ -30,10 +30,6 @@ _WARN_S = 900.0
 _YIELD_S = 300.0
 """WAL is also released this long before the disk is full, because the checkpoint that removes it may take minutes."""
 _USEFUL_S = 60.0
-_REACTION_S = 2.0
-"""Time enough to notice a loss of space, and to end its cause."""
-_BURST_FLOORS = 8
-"""No burst counts for more. Another program's preallocations look like a rate that no transaction reaches."""
 _LIFT_FLOORS = 1.5
 _STEPS = 4
 _SLOT_WAL_SHARE = 4
@@ -160,14 +156,6 @@ def full_in_s(place: PlaceSeen) -> float:
     )
 
 
-def runs_out(place: PlaceSeen, margin: float = 1) -> bool:
-    """Return whether half of the minimum would be used up before the node could react again."""
-    if place.free_bytes is None or not place.total_bytes:
-        return False
-    floor = floor_bytes(place.total_bytes)
-    return place.free_bytes < margin * (floor / 2 + min(_REACTION_S * place.burst_bytes_per_s, _BURST_FLOORS * floor))
-
-
 def level(storage: StorageSeen | None, policy: Policy) -> int:
     """Rate the storage's fitness for a primary. Unknown values do not count against a node."""
     if stalled_s(storage) > hung_after_s(policy):
@@ -203,7 +191,7 @@ def room(storage: StorageSeen | None, before: Room) -> Room:
     """
     refuses = before.refuses_writes
     if _known_floors(storage):
-        refuses = lacks_room(storage, before=refuses) or any(runs_out(place) for _, place in places(storage))
+        refuses = lacks_room(storage, before=refuses)
     wal = wal_floors(storage)
     limited = before.slot_wal_mb is not None
     if wal is None:
@@ -276,8 +264,7 @@ def least_room(storage: StorageSeen | None) -> str:
         return "free disk space is unknown"
     _, name, place = min(known, key=lambda found: (not is_filling(found[2]), found[0]))
     minimum = f"{_FLOOR_INODES} inodes" if _lacks_inodes(place) else f"{floor_bytes(place.total_bytes or 0) // MIB} MiB"
-    sooner = ", and while it fills this fast" * (runs_out(place) and (_floors(place) or 0) >= 1)
-    return f"{free_room(name, place)} (writes are refused below {minimum}{sooner})"
+    return f"{free_room(name, place)} (writes are refused below {minimum})"
 
 
 def free_room(name: str, place: PlaceSeen) -> str:

@@ -34,7 +34,6 @@ from appliance.ha.model.actions import (
     Disarm,
     DiscardReplaced,
     EndApplications,
-    EndFillers,
     EndReceiver,
     EndSenders,
     EndSessions,
@@ -81,7 +80,6 @@ from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.hooks import NO_HOOK, Hook
 from appliance.node.runtime.local_state import NotesFile, new_incarnation
 from appliance.node.runtime.rpc import AskCredentials, CredentialsAnswer, MessageError, decode, encode
-from appliance.postgres.client.fillers import end_fillers
 from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.datadir.incarnation import Incarnation, forget_incarnation, write_incarnation
 from appliance.postgres.util.errors import PostgresError, SettingsError
@@ -208,10 +206,6 @@ class Executor:
                 self._follow(action, state, policy)
             case EndApplications():
                 self._local.monitor.end_applications()
-            case EndFillers(pids, all_writers):
-                if ended := end_fillers(self._local.monitor, pids, all_writers=all_writers):
-                    self._events.emit("sessions.terminated", "error", sessions="; ".join(ended))
-                return bool(ended)
             case FreeReplay():
                 return self._local.monitor.free_replay()
             case Promote(epoch, timeline):

@@ -60,7 +60,6 @@ from appliance.node.instance.watches.adoption import AdoptionWatch
 from appliance.node.instance.watches.cascade import CascadeWatch
 from appliance.node.instance.watches.durability import QUIET_S, DurabilityWatch
 from appliance.node.instance.watches.executable import is_replaced, outdated_alerts
-from appliance.node.instance.watches.fillers import FillerWatch
 from appliance.node.instance.watches.lag import LagWatch
 from appliance.node.instance.watches.late_checkpointer import LateCheckpointerWatch
 from appliance.node.instance.watches.latent_faults import LatentFaults
@@ -82,7 +81,7 @@ from appliance.postgres.datadir.control import ControlData
 from appliance.postgres.datadir.directory import Directory, beside, inspect, postmaster_pid
 from appliance.postgres.wal.records import comes_whole
 from appliance.postgres.wal.segments import end_of_wal, oldest_lsn, timeline_at
-from appliance.postgres.wal.timeline_history import read_history, real_histories, without_empty
+from appliance.postgres.wal.timeline_history import read_history, without_empty
 from appliance.postgres.wal.wal_end import last_record, last_record_end
 
 LOOK_LIMIT_S = 0.5
@@ -145,7 +144,7 @@ class Observer:
         self._readiness = ReadinessWatch(local.binaries, local.data_dir, pre_promote)
         self._checkpointer = LateCheckpointerWatch(local.monitor)
         self._durability = DurabilityWatch(local.monitor)
-        self._lag, self._fillers = LagWatch(local.monitor), FillerWatch()
+        self._lag = LagWatch(local.monitor)
         self._adoption = AdoptionWatch(local.config, local.monitor)
         own_session = Monitor(local.config.postgresql.socket_dir, local.config.postgresql.port)
         self._archive = ArchiveKeeper(local.config.state_dir, local.data_dir, own_session)
@@ -330,9 +329,6 @@ class Observer:
             seen,
             lag=self._lag.observe(state, seen, self.answer, reports, now_s),
             unarchived=self._lag.unarchived(seen, segment_bytes, now_s),
-            fillers=self._fillers.observe(
-                seen.storage, self._pid, (self.answer.flushed_lsn or 0) if self.answer else 0, reports.values()
-            ),
             alerts=(*alerts, *archiving_disabled(self.answer, self.me.name, reports)),
         )
 
@@ -547,7 +543,7 @@ class Observer:
         silent_s = now_s - self._silent_since_s
         if not seen.upstream or silent_s < SILENT_LIMIT_S:
             return replace(seen, silent_s=silent_s)
-        return replace(seen, silent_s=silent_s, histories=real_histories(wal_dir, seen.timeline))
+        return replace(seen, silent_s=silent_s, histories=self._local.server.histories_for_restart(seen.timeline))
 
     def _oldest_lsn(self, seen: InstanceSeen, control: ControlData) -> int:
         """Return the start of the WAL on disk. It is cached, because there may be tens of thousands of files."""
@@ -585,7 +581,7 @@ class Observer:
         try:
             end_lsn = end_of_wal(wal_dir, control.checkpoint_lsn, control.wal_segment_bytes)
             last = last_record(wal_dir, control.checkpoint_lsn, end_lsn, control.wal_segment_bytes)
-            histories = real_histories(wal_dir, last.timeline) if last is not None else frozenset()
+            histories = self._local.server.histories_for_restart(last.timeline) if last is not None else frozenset()
         except OSError:  # PostgreSQL cannot read it either, and logs that
             return directory
         return replace(directory, wal_end_lsn=end_lsn, last_record=last, histories=histories)

@@ -39,8 +39,14 @@ from appliance.postgres.datadir.tablespaces import check_mounted, make_missing
 from appliance.postgres.util.files import remove_durably
 from appliance.postgres.util.log_errors import last_words
 from appliance.postgres.util.process_io import parent
+from appliance.postgres.wal.listing import WalFiles
 from appliance.postgres.wal.partial_segments import remove_shadows
-from appliance.postgres.wal.timeline_history import place_placeholders, remove_placeholders_above_real, settle_history
+from appliance.postgres.wal.timeline_history import (
+    place_placeholders,
+    real_histories,
+    remove_placeholders_above_real,
+    settle_history,
+)
 
 PROMOTE_SIGNAL = "promote"
 """PostgreSQL removes a leftover one at its start."""
@@ -71,6 +77,7 @@ class Server:
         self._monitor = monitor
         self._log_file = log_file
         self._data_dir = config.postgresql.data_dir
+        self._histories_at_start = frozenset[str]()
         self.log_begin = 0
         """The size of the log before the last start by this process; 0 if unknown."""
         self._started_s: float | None = None
@@ -98,9 +105,19 @@ class Server:
             self._desired.settings(state, policy, upstream), admits=self._desired.conditions.standby_admits
         )
         self._files.prepare_archive(state, settings)
+        self._histories_at_start = self._history_files()
         self.start(settings, None, self._installation.floor())
         self._files.note_detached(detached=not upstream)
         return self._desired.needs_logical(policy)
+
+    def histories_for_restart(self, above: int) -> frozenset[int]:
+        """Return the timelines above this one, unless the last start had the same files and so made the same choice."""
+        if self._history_files() == self._histories_at_start:
+            return frozenset()
+        return real_histories(self._data_dir / "pg_wal", above)
+
+    def _history_files(self) -> frozenset[str]:
+        return frozenset(WalFiles(self._data_dir / "pg_wal").ending(".history"))
 
     def _prepare_start(self, state: ClusterState, policy: Policy) -> None:
         """After a failed start, remove what PostgreSQL refuses; if that is nothing, try its last working settings."""

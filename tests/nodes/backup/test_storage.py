@@ -47,7 +47,7 @@ def test_drop_wal_keeps_the_primary_writable_and_shows_the_gap(small):
     repository.chmod(0)
     for _ in range(45):  # more than the disk holds
         assert write_segment(node)
-        time.sleep(0.8)  # a burst that would fill the disk within seconds is refused in any case
+        time.sleep(0.8)  # dropping WAL needs a checkpoint
         cluster.wait_until(lambda: disk.free_mib > 120, 60, "WAL was dropped in time")
     dropped = node.logged("archive.dropped")
     assert dropped
@@ -64,7 +64,7 @@ def test_refuse_writes_keeps_all_wal_and_accepts_writes_again_by_itself(small):
     node = cluster["n1"]
     repository.chmod(0)
     while disk.free_mib >= 60:
-        cluster.wait_until(lambda: disk.free_mib < 60 or write_segment(node), 30, "only a burst is refused")
+        cluster.wait_until(lambda: disk.free_mib < 60 or write_segment(node), 30, "a segment is written")
     read_only = "SELECT current_setting('default_transaction_read_only')::bool"
     cluster.wait_until(lambda: node.order(read_only) == [(True,)], 30, "writes are refused")
     assert not write_segment(node)

@@ -3,8 +3,9 @@ orders and looks go on.
 """
 
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
+from functools import partial
 
 import psycopg
 import pytest
@@ -87,6 +88,17 @@ def test_with_all_connections_taken_looks_go_on_and_the_postmaster_still_answers
     assert not seen.in_recovery
 
 
+def test_a_small_writer_and_an_idle_transaction_outlive_the_largest_writer(primary):
+    end = partial(end_fillers, primary.monitor, device=primary.data_dir.stat().st_dev)
+    with closing(connect(primary)) as small, closing(connect(primary)) as large:
+        for session in (small, large):
+            session.execute("BEGIN; SELECT pg_current_xact_id()")
+        written = {small.info.backend_pid: 16, large.info.backend_pid: 100}
+        time.sleep(1.1)
+        assert end(written, least_temporary_bytes=1) == []
+        assert [int(line.split()[1]) for line in end(written, all_writers=True)] == [large.info.backend_pid]
+
+
 def test_a_reader_is_a_filler_only_with_temporary_files(primary):
     spill = "SET work_mem = 64; DECLARE c CURSOR FOR SELECT * FROM generate_series(1, 50000); FETCH c"
     with connect(primary) as reader, connect(primary) as writer, connect(primary) as spiller:
@@ -94,7 +106,9 @@ def test_a_reader_is_a_filler_only_with_temporary_files(primary):
         for session, statement in sessions.items():
             session.execute(f"BEGIN; {statement}")
         pids = [session.info.backend_pid for session in sessions]
-        ended = end_fillers(primary.monitor, pids, all_writers=True)
+        ended = end_fillers(
+            primary.monitor, dict.fromkeys(pids, 1), device=primary.data_dir.stat().st_dev, all_writers=True
+        )
         writer.close()
         spiller.close()
         assert {int(line.split()[1]) for line in ended} == {*pids[1:]}

@@ -121,6 +121,11 @@ def test_r6_the_node_removes_shadows_whenever_it_starts_postgresql(pair):
     local.server.start_standby(ClusterState(), Policy(), "")
     assert there == [(False, True)]
 
+    told_of(standby, 7, 1, SEGMENT)
+    assert local.server.histories_for_restart(6) == {7}
+    local.server.start_standby(ClusterState(), Policy(), "")
+    assert not local.server.histories_for_restart(6), "R14: another restart would choose the same timeline"
+
 
 def test_r14_a_standby_that_waits_for_a_dead_timeline_streams_when_it_is_started_anew(primary, member):
     """It was told of timeline 2, and 3 left 1. The first part is about PostgreSQL: a running one never gets over it."""

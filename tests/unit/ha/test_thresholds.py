@@ -1,8 +1,6 @@
 """Lag, disk space and disk stalls are judged by time: from a node's measurements to checks and findings."""
 
 import math
-import os
-import subprocess
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -15,7 +13,7 @@ from appliance.ha.agent.storage import give_up_stalled, restart_for_logins
 from appliance.ha.election.eligibility import candidate_checks
 from appliance.ha.election.ranking import would_appoint
 from appliance.ha.model import storage
-from appliance.ha.model.actions import ApplySettings, EndFillers, StartStandby
+from appliance.ha.model.actions import StartStandby
 from appliance.ha.model.activity import Activity, Work
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.lag import replay_left_s
@@ -23,7 +21,6 @@ from appliance.ha.model.observation import (
     Backlog,
     FailedLogins,
     FailedStart,
-    Fillers,
     Lag,
     PlaceSeen,
     PostmasterSeen,
@@ -31,8 +28,9 @@ from appliance.ha.model.observation import (
 )
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.slots.physical import release_wal
+from appliance.node.instance.space_keeper import is_short
 from appliance.node.instance.watches.disk import FillRate, QueuedWrite
-from appliance.node.instance.watches.fillers import FillerWatch
+from appliance.node.instance.watches.fillers import FillerWatch, Sample
 from appliance.node.instance.watches.lag import BacklogMeter, LagWatch
 from appliance.status.current import CurrentStatus
 from appliance.status.findings import findings
@@ -157,9 +155,9 @@ def test_one_large_file_is_no_rate(free, rate):
     assert meter.bytes_per_s == rate
 
 
-def test_a_fast_writer_is_stopped_above_the_minimum():
-    seen = primary(storage=disk(1200 * MB, burst_bytes_per_s=400 * MB), fillers=Fillers((7,)))
-    assert decide(state(), seen, POLICY).actions == (EndFillers((7,), False), ApplySettings())
+def test_a_fast_writer_makes_no_other_transaction_read_only():
+    seen = primary(storage=disk(1200 * MB, burst_bytes_per_s=400 * MB))
+    assert decide(state(), seen, POLICY).actions == ()
 
 
 def test_wal_is_released_in_time_for_a_checkpoint_but_only_if_that_helps():
@@ -226,12 +224,11 @@ def test_a_forecast_costs_no_slot_that_retains_less_than_the_free_space(free_gb,
     [(50 * GB, MB, 2 * MB, True), (TB, MB, 2 * MB, False), (50 * GB, TB, 2 * MB, False), (50 * GB, MB, 0, False)],
 )
 def test_a_writer_is_ended_before_its_wal_fills_every_standby(own, other, wal, ended):
-    watch, reports = FillerWatch(), heard(report("pg2", storage=disk(MB)), report("pg3", storage=disk(other))).values()
-    watch.observe(disk(own), os.getpid(), LSN, reports)
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as writer:
-        writer.stdin.write(bytes(4 * MB))
-        fillers = watch.observe(disk(own - 4 * MB), os.getpid(), LSN + wal, reports)
-    assert (fillers is not None and writer.pid in fillers.pids) == ended
+    watch = FillerWatch()
+    standbys = [report("pg2", storage=disk(MB)), report("pg3", storage=disk(other))]
+    watch.observe(Sample(0.0, own, {}, LSN), GB, standbys)
+    suspects = watch.observe(Sample(0.5, own - 4 * MB, {7: 4 * MB}, LSN + wal), GB, standbys)
+    assert (is_short(disk(own).data) and suspects is not None and 7 in suspects.written_bytes) == ended
 
 
 def test_a_standby_that_has_failed_on_a_full_disk_waits_for_space():
