@@ -44,7 +44,7 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
         current=present.writable or present.in_contact() or is_fenced or _follows_without_quorum(present),
         term=state.site.term.number if state.site is not None else 0,
         site=state.site.term.owner if state.site is not None else present.published.cluster,
-        order=(state.recovery.number, _epoch(state)),
+        order=(state.recovery.number, _epoch(present)),
         elected=elected,
         primary="" if drain and elected else _primary(present),
         refuses_writes=primary is not None and primary.report.refuses_writes,
@@ -58,13 +58,18 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
     )
 
 
-def _epoch(state: ClusterState) -> int:
+def _epoch(present: CurrentStatus) -> int:
     """Return the epoch by which routers rank this view.
 
-    An open election outranks the last primary only until the lease expires. A primary that still accepts writes then
-    runs in failsafe mode or in a pause, and the election cannot end until it stops (R16, R17).
+    An open election outranks the last primary only until that should have fenced itself. A primary that still accepts
+    writes then runs in failsafe mode or in a pause, and the election cannot end until it stops (R16, R17).
     """
-    if state.lease is LeaseStatus.EXPIRED and state.appointment is not None:
+    state = present.state
+    # An election that relies on the votes to fence (R9) does not record the lease's expiry.
+    lasts = (
+        state.lease is LeaseStatus.CONTESTED and present.published.seen.electing_s > present.policy.failure_timeout_s
+    )
+    if state.appointment is not None and (lasts or state.lease is LeaseStatus.EXPIRED):
         return state.appointment.epoch
     return state.epoch
 

@@ -72,6 +72,7 @@ def route(*values):
 def test_a_primary_that_outlives_its_lease_outranks_an_open_election(lease, address):
     voter = published("pg3", state=state(epoch=5, lease=lease, election=Election(5, "pg1 is unreachable")))
     assert route(published(), voter) == address
+    assert route(published(), seen(voter, electing_s=3)) == PRIMARY
     assert route(voter) == ""
 
 
