@@ -243,6 +243,8 @@ class ClusterView:
     """set if the configuration declares roles or databases"""
     routers: RoutersSeen | None
     """set if a router token exists"""
+    failed_views: dict[str, str]
+    """the error by feature, if this node could not fill in its fields; they then look unused"""
 
 
 def cluster_view(
@@ -259,6 +261,7 @@ def cluster_view(
     views["citus"] = views["citus"] and _with_own_group(views["citus"], found, members)
     return ClusterView(
         **views,
+        failed_views=features.failed_views(),
         name=published.cluster,
         node=published.node,
         version=published.version,

@@ -64,6 +64,10 @@ class FeatureCalls:
         feature = next(each for each in FEATURES if name in each.page)
         return self.call(feature, "status page", feature.page[name], *arguments, always=True)
 
+    def failed_views(self) -> dict[str, str]:
+        """Return the problem of each feature whose view is missing."""
+        return {name: problem for (name, part, _), problem in self._failed.copy().items() if part == "view"}
+
     def failures(self, node: str) -> Iterator[Finding]:
         """Yield one finding for each feature. It names no member, or maintenance would hide it."""
         failed = self._failed.copy()

@@ -14,7 +14,6 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
 from appliance.frozen import replace
 from appliance.ha.admission.restart import switchover_refusals
-from appliance.ha.agent.connection_gate import HOLDS_CLIENTS
 from appliance.ha.election import clock_drift
 from appliance.ha.model import slow_disk, storage
 from appliance.ha.model.activity import Work, progresses
@@ -272,7 +271,7 @@ def _gated(name: str, report: Report) -> Finding:
     )
     if report.health is not None and report.health.holds_gate:
         hint = "this takes a minute at most; `appliance switchover --dry-run` shows what the standbys lack"
-    if report.gate == HOLDS_CLIENTS:
+    if report.holds_clients or old_texts.holds_clients(report.gate):
         hint = "see `appliance operations list` and `appliance citus status`"
     return Finding("primary.gated", "critical", name, f"{name} {report.gate}", hint)
 

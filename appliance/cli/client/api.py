@@ -14,6 +14,7 @@ from appliance.cli.client.http import Answer, NoAnswerError, call
 from appliance.cli.client.target import Endpoint, find_target
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.progress import waiting
+from appliance.cluster import old_texts
 from appliance.frozen import frozen, replace
 
 READ_LIMIT_S = 4.0
@@ -269,9 +270,12 @@ def expect_features(view: Document, *features: str) -> Document:
 
 
 def view_failure(view: Document, *features: str) -> str:
-    for problem in view["problems"]:
-        failed = problem["code"] == "feature.failed" and "its view" in problem["message"]
-        if failed and any(f"the feature {name} " in problem["message"] for name in features):
+    for name, error in view.get("failed_views", {}).items():
+        if name in features:
+            return f"{view['node']}: the feature {name} fails: {error}"
+    for problem in view["problems"]:  # a node before 0.5.0
+        failed = problem["code"] == "feature.failed"
+        if failed and any(old_texts.is_view_failure(name, problem["message"]) for name in features):
             return str(problem["message"])
     return ""
 

@@ -7,7 +7,6 @@ from itertools import takewhile
 NO_SPACE = re.compile(r"No space left|Disk quota exceeded|507 \(Insufficient Storage\)")
 KILLED = re.compile(r"signal \d|terminated unexpectedly")
 """How PostgreSQL and pgBackRest report that one of their own processes was killed."""
-ARCHIVER_STALLED = "the archiver has made no progress"
 BAD_CONTENT = re.compile(
     r"(?:zst|lz4|bz2) error|zlib threw error|unexpected eof in compressed data|does not match expected checksum"
     r"|cipher header (?:missing|invalid)|unable to flush"

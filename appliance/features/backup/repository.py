@@ -15,9 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from appliance.cluster.backup.values import Backup
+from appliance.cluster.causes import Failure
 from appliance.cluster.lsn import parse_lsn
 from appliance.features.backup import stored_config
-from appliance.features.backup.errors import ARCHIVER_STALLED, BAD_CONTENT, explain, for_second, without_noise
+from appliance.features.backup.errors import BAD_CONTENT, explain, for_second, without_noise
 from appliance.features.backup.jobs.specs import Serve, Site, TakeBackup
 from appliance.features.backup.probe import control_file
 from appliance.features.backup.versions import NEEDED, OLDEST, format_version, parse_version
@@ -367,8 +368,9 @@ class Repository:
         def waits() -> bool:
             if awaited and not archiver.progresses() and self._archiver_position(awaited)[1]:
                 raise PostgresError(
-                    f"WAL segment {awaited} is not archived, and {ARCHIVER_STALLED} for"
-                    f" {_ARCHIVER_STALL_S:g} s; see postgres.log on the primary"
+                    f"WAL segment {awaited} is not archived, and the archiver has made no progress for"
+                    f" {_ARCHIVER_STALL_S:g} s; see postgres.log on the primary",
+                    cause=Failure.ARCHIVER_STALLED,
                 )
             remote_checkpoint = step == "start" and spec.server is not None  # the primary's node watches its disk
             return remote_checkpoint or (bool(awaited) and archiver.progresses())
@@ -561,12 +563,16 @@ class Repository:
         except PostgresError as error:
             if (error.exit_code or 0) < 0:
                 errors.append(f"killed by signal {-(error.exit_code or 0)}")
-            raise self._explained(command, errors or error.lines[-2:] or [str(error)]) from None
+            raise self._explained(command, errors or error.lines[-2:] or [str(error)], error.cause) from None
 
-    def _explained(self, command: str, lines: Sequence[str]) -> PostgresError:
+    def _explained(self, command: str, lines: Sequence[str], cause: Failure | None = None) -> PostgresError:
         text = self.redacted("\n".join(lines))
         message = f"pgbackrest {command}: {explain(without_noise(text).splitlines())}"
-        return PostgresError(message if self._config_file == self.site.config_file else for_second(message))
+        if command == "restore" and BAD_CONTENT.search(message):
+            cause = Failure.DAMAGED_BACKUP
+        return PostgresError(
+            message if self._config_file == self.site.config_file else for_second(message), cause=cause
+        )
 
     def redacted(self, text: str) -> str:
         for secret in _SECRET_OPTION.findall(read_text(self._config_file) or ""):

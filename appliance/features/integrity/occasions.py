@@ -3,12 +3,13 @@
 from collections.abc import Iterator
 
 from appliance.cluster import old_texts
+from appliance.cluster.causes import Failure
 from appliance.cluster.integrity.commands import BeginPageCheck
 from appliance.cluster.integrity.values import SINCE_FORMAT, Scope
 from appliance.cluster.records import OperationKind, Order
 from appliance.features.integrity.feature import scheduled_s
 from appliance.ha.election.fitness import faults
-from appliance.ha.model.damage import DAMAGED_PAGES, NOTICED
+from appliance.ha.model.damage import NOTICED
 from appliance.status.snapshot import NodeSnapshot
 
 _DAY_S = 86400
@@ -38,7 +39,7 @@ def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, 
         if name not in damaged and ready and logged:
             day = (shown.wall_time // _DAY_S, known.episodes_s[-1:] if known else ())
             yield OperationKind.VERIFY, (name,), f"{NOTICED} on {name}", day
-        for source in report.notes.damaged_sources if report.notes.damage.startswith(DAMAGED_PAGES) else ():
+        for source in report.notes.damaged_sources if report.notes.copy_failure is Failure.DAMAGED_PAGES else ():
             yield OperationKind.VERIFY, (), f"a base backup from {source} had damaged pages", shown.wall_time // _DAY_S
     for each in [each for each in state.backups.damage if each.kind == "pages" and not damaged][-1:]:
         yield OperationKind.VERIFY, (), f"backup {each.name} has damaged pages", ""

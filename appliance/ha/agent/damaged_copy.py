@@ -1,10 +1,11 @@
 """A member whose base backup had damaged pages tries the other sources, and then returns to its old data (R12)."""
 
+from appliance.cluster import old_texts
+from appliance.cluster.causes import Failure
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.model.actions import Action, Clone, Decision, NoteFetching, RenewIncarnation
-from appliance.ha.model.damage import DAMAGED_PAGES, NEEDS_SPACE
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Notes, Observation
 from appliance.ha.model.predicates import needs_rebuild, same_cluster
@@ -21,7 +22,7 @@ def marked(notes: Notes, state: ClusterState, seen: Observation, *, needed: bool
 
 def unmarked(notes: Notes) -> Notes:
     notes = replace(notes, way=Way.NONE, way_reason="", lacks_space="", restores_failed=0)
-    return replace(notes, needs_clone=False, clone_optional=False, damaged_sources=(), damage="")
+    return replace(notes, needs_clone=False, clone_optional=False, damaged_sources=(), damage="", damage_cause=None)
 
 
 def with_way(notes: Notes, action: Action, reason: str) -> Notes:
@@ -38,25 +39,28 @@ def with_way(notes: Notes, action: Action, reason: str) -> Notes:
     return replace(notes, way=way, way_reason=reason if way else "")
 
 
-def after_failure(notes: Notes, source: str, error: str, *, has_data: bool = True) -> Notes:
+def after_failure(
+    notes: Notes, source: str, error: str, *, cause: Failure | None = None, has_data: bool = True
+) -> Notes:
     """Record why a copy failed. A second lack of space ends the attempts, if the member can return to its old data."""
     notes = replace(notes, clone_optional=notes.clone_optional and has_data)
     if notes.way is Way.BACKUP:
         return replace(notes, restores_failed=notes.restores_failed + 1)
-    if error.startswith(NEEDS_SPACE):
+    cause = cause or old_texts.job_failure(error)  # the job of an older release may have been adopted
+    if cause is Failure.NO_SPACE:
         if not notes.lacks_space:
             return replace(notes, lacks_space=error)
         notes = replace(notes, lacks_space=error, restores_failed=0)  # the repository may work again
         is_final = notes.clone_optional
     else:
         failed_trial = notes.way is Way.IN_PLACE and notes.clone_optional  # R12a
-        is_final = failed_trial or error.startswith(DAMAGED_PAGES)
+        is_final = failed_trial or cause is Failure.DAMAGED_PAGES
         if not has_data:  # the space was measured beside a directory that is gone
             notes = replace(notes, lacks_space="", way=Way.BESIDE if notes.way is Way.BLOCKED else notes.way)
     if not is_final:
         return notes
     others = (name for name in notes.damaged_sources if name != source)
-    return replace(notes, damaged_sources=(*others, source), damage=error)
+    return replace(notes, damaged_sources=(*others, source), damage=error, damage_cause=cause)
 
 
 def instead_of_clone(state: ClusterState, seen: Observation, donor: str) -> Decision | None:
@@ -66,7 +70,7 @@ def instead_of_clone(state: ClusterState, seen: Observation, donor: str) -> Deci
         return None
     reason = f"the base backup from {notes.damaged_sources[-1]} failed: {notes.damage}"
     if state.turn(name, OperationKind.REINIT) is not None:
-        return Decision(reason) if donor in notes.damaged_sources or notes.damage.startswith(NEEDS_SPACE) else None
+        return Decision(reason) if donor in notes.damaged_sources or notes.copy_failure is Failure.NO_SPACE else None
     intact = directory.kind is DirectoryKind.CLUSTER and not (directory.problem or directory.half_rewound)
     superseded = name in state.reclone or directory.timeline < state.backups.restored_timeline
     if notes.clone_optional and intact and same_cluster(state, seen) and not superseded:

@@ -7,6 +7,7 @@ repeated, whichever process is killed in between.
 from collections.abc import Callable, Iterable
 
 from appliance.cluster import old_texts
+from appliance.cluster.causes import Failure
 from appliance.cluster.commands import (
     AdvanceOperation,
     BeginScheduled,
@@ -30,7 +31,6 @@ from appliance.ha.leader.switchover import begin_due
 from appliance.ha.leader.unclean_stop import kill_warning, step_warnings
 from appliance.ha.model.activity import STALL_LIMIT_S, Work
 from appliance.ha.model.checks import first_failed, refusal
-from appliance.ha.model.damage import NEEDS_SPACE
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.rebuild import Way
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_config
@@ -99,7 +99,7 @@ def _has_no_own_directory(state: ClusterState, report: Report) -> bool:
 
 def _no_intact_source(now: Situation, report: Report) -> str:
     state, name, damaged = now.state, report.node, report.notes.damaged_sources
-    if report.notes.damage.startswith(NEEDS_SPACE):
+    if report.notes.copy_failure is Failure.NO_SPACE:
         hint = "free disk space there and try again" + ", or add --in-place" * (report.notes.way is Way.BLOCKED)
         return f"{report.notes.damage}; {name} continues with its existing data; {hint}"
     source = SOURCE if state.standby_leader == name else donor(state, now.reports, now.policy, name, damaged)

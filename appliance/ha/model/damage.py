@@ -1,4 +1,4 @@
-"""How a base backup reports damage or a full disk. A 0.1.0 node process accepts no new field in a job's result."""
+"""How messages about damage or a full disk begin. Releases up to 0.4.0 recognize the cause by these words."""
 
 DAMAGED_PAGES = "the source has damaged pages"
 NEEDS_SPACE = "the base backup needs"

@@ -6,6 +6,8 @@
 from collections.abc import Mapping
 from dataclasses import field
 
+from appliance.cluster import old_texts
+from appliance.cluster.causes import Failure
 from appliance.cluster.values import Member, Position
 from appliance.frozen import frozen
 from appliance.ha.model.activity import Activity, StopEstimate, Work
@@ -351,6 +353,7 @@ class JobSeen:
     """what it kept, or could not verify"""
     earlier_s: float = 0.0
     """the part of `seconds` before `done_bytes` began to count"""
+    cause: Failure | None = None
 
 
 @frozen
@@ -460,6 +463,12 @@ class Notes:
     """why a base backup of this rebuild did not fit"""
     restores_failed: int = 0
     """the failed attempts of this rebuild to restore a backup"""
+    damage_cause: Failure | None = None
+    """the cause of `damage`; never set before 0.5.0, so rules read `copy_failure`"""
+
+    @property
+    def copy_failure(self) -> Failure | None:
+        return self.damage_cause or old_texts.job_failure(self.damage)
 
 
 @frozen

@@ -496,7 +496,9 @@ class Executor:
         elif job.kind == "clone":
             has_data = seen.directory.kind is DirectoryKind.CLUSTER
             self._notes.write(
-                damaged_copy.after_failure(notes, self._local.jobs.clone_source, job.error, has_data=has_data)
+                damaged_copy.after_failure(
+                    notes, self._local.jobs.clone_source, job.error, cause=job.cause, has_data=has_data
+                )
             )
         elif job.kind == "rewind":
             # An unreachable source is not this directory's fault, so a rewind is tried with the next primary too.

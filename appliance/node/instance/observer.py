@@ -419,7 +419,7 @@ class Observer:
         self._readiness.observe(now_s, standbys, idle=idle and seen.job is None)
         self._archive_mode = self._archive_mode if answer is None else answer.archive_mode
         primary_runs = state.primary == self.me.name and seen.postmaster is not None
-        unsafe = "fsync is off" if "fsync" in durability.problem else self._readiness.unfit
+        unsafe = "fsync is off" if "fsync" in durability.unsafe_settings else self._readiness.unfit
         foreign = self._senders.observe(state, policy, answer, reports, now_s)
         impersonated = frozenset(sender.counts_as for sender in foreign if sender.lasting and sender.counts_as)
         return replace(
@@ -662,6 +662,7 @@ class Observer:
             needs_clone=seen.needs_clone,
             source_away=seen.source_away,
             note=seen.note,
+            cause=seen.cause,
             earlier_s=seen.earlier_s,
         )
 

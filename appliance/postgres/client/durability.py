@@ -22,11 +22,11 @@ ORDER BY 1, 2, 3
 """
 
 
-def server_problem(monitor: Monitor) -> str:
-    """Return the server-wide settings in force that defeat durability, as text. Raises PostgresError."""
+def unsafe_settings(monitor: Monitor) -> dict[str, str]:
+    """Return the server-wide settings in force that defeat durability. Raises PostgresError."""
     rows = [(name, value or "") for name, value in monitor.ask_with_defaults(_SERVER)]
     wrong = (row for row in rows if not (waits_for_flush(row[1]) if row[0] == "synchronous_commit" else row[1] == "on"))
-    return ", ".join(f"{name} = {value}" for name, value in wrong)
+    return {str(name): value for name, value in wrong}
 
 
 def exceptions(monitor: Monitor) -> tuple[tuple[str, ...], tuple[tuple[str, str], ...]]:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from appliance.cluster.causes import Failure
 from appliance.frozen import replace
 from appliance.ha.model.damage import DAMAGED_PAGES, NEEDS_SPACE
 from appliance.postgres.client.connection import ask
@@ -106,7 +107,9 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None
             _prove_copy(spec, surplus, source, placement, progress)
             _give_up(spec, surplus, data_dir)  # for the next attempt
         elif without_space(error):
-            raise PostgresError(f"{NEEDS_SPACE} more disk space{_space_hint(data_dir)}: {error}") from error
+            raise PostgresError(
+                f"{NEEDS_SPACE} more disk space{_space_hint(data_dir)}: {error}", cause=Failure.NO_SPACE
+            ) from error
         raise
     install_copy(spec.data_dir, keep_present=spec.keep_present)
     host_files.forget(data_dir)
@@ -201,13 +204,13 @@ def _make_room(spec: Clone, data_dir: Path, source: Source, placement: Placement
         return
     surplus = data_dir if in_place else _expendable(spec, data_dir)
     if surplus is None:
-        raise PostgresError(problem)
+        raise PostgresError(problem, cause=Failure.NO_SPACE)
     if spec.source_database:
         check_readable(spec.source_database)
     if not (in_place and spec.consented):
         _prove_copy(spec, surplus, source, placement, progress)
     elif problem := _shortage(spec, sizes, placement, surplus):
-        raise PostgresError(problem)
+        raise PostgresError(problem, cause=Failure.NO_SPACE)
     _give_up(spec, surplus, data_dir)
 
 
@@ -231,7 +234,10 @@ def _prove_copy(spec: Clone, surplus: Path, source: Source, placement: Placement
         if problem := _shortage(spec, measured, placement, surplus, proven=True):
             doubt = f"removing {surplus} may not free its space, as open files or snapshots can hold it"
             certain = _shortage(spec, measured, placement, surplus)
-            raise PostgresError(certain or f"{problem}; {doubt} (`appliance reinit --in-place` removes it anyway)")
+            raise PostgresError(
+                certain or f"{problem}; {doubt} (`appliance reinit --in-place` removes it anyway)",
+                cause=Failure.NO_SPACE,
+            )
 
     expect_space(0, 0)
     progress.phase(_TRIAL)
@@ -324,7 +330,7 @@ class _Watch:
             if any(_UNREADABLE.search(line) for line in error.lines):
                 raise unreadable(error) from error
             if self.damage:
-                raise PostgresError(DAMAGED_PAGES, None, self.damage) from error
+                raise PostgresError(DAMAGED_PAGES, None, self.damage, cause=Failure.DAMAGED_PAGES) from error
             raise
 
     def said(self, line: str) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from tarfile import BLOCKSIZE, TarInfo
 
+from appliance.cluster.causes import Failure
 from appliance.cluster.lsn import parse_lsn
 from appliance.ha.model.damage import DAMAGED_PAGES
 from appliance.postgres.client.connection import SqlConnection
@@ -112,4 +113,6 @@ class _Pages:
 
 
 def _damaged(name: str, block: int) -> PostgresError:
-    return PostgresError(DAMAGED_PAGES, None, [f"invalid header in block {block} of {name}"])
+    return PostgresError(
+        DAMAGED_PAGES, None, [f"invalid header in block {block} of {name}"], cause=Failure.DAMAGED_PAGES
+    )

@@ -3,10 +3,14 @@
 import os
 import shutil
 from dataclasses import replace
+from threading import Event
 
+import psycopg
 import pytest
 
+from appliance.postgres.config.credentials import REWIND_ROLE
 from appliance.postgres.datadir.directory import rewind_mark
+from appliance.postgres.jobs.rewind_relay import relayed
 from tests.postgres.instance.test_rewind import failed_over, rejoins
 
 pytestmark = pytest.mark.slow
@@ -88,3 +92,15 @@ def test_the_diverged_segment_does_not_pass_for_the_new_timelines(forked):
     job = old.rewind(new, 3)
     assert job.needs_clone
     assert "recovery needs WAL from" in job.error
+
+
+def test_the_relay_tells_an_unsupported_request_from_the_sources_error(copies):
+    source = copies("pg1")
+    source.start()
+    unsupported = Event()
+    database = source.conninfo(REWIND_ROLE, source, dbname="postgres")
+    with relayed(database, None, unsupported) as relay, psycopg.connect(relay, autocommit=True) as client:
+        client.pgconn.exec_(b"SELECT 'the relay does not support'::int")
+        assert not unsupported.is_set()
+        client.pgconn.exec_params(b"SELECT 1", [])  # it asks for results as text
+        assert unsupported.is_set()

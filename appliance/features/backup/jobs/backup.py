@@ -4,8 +4,9 @@ import time
 from contextlib import suppress
 
 from appliance.cluster.backup.values import Backup
+from appliance.cluster.causes import Failure
 from appliance.features.backup import windows
-from appliance.features.backup.errors import ARCHIVER_STALLED, NO_SPACE
+from appliance.features.backup.errors import NO_SPACE
 from appliance.features.backup.jobs.expire import remove_expired
 from appliance.features.backup.jobs.listing import expect_owner, list_repository
 from appliance.features.backup.jobs.specs import Expire, Result, Site, TakeBackup
@@ -31,7 +32,7 @@ def take_backup(site: Site, binaries: Binaries, spec: TakeBackup, progress: Prog
             repository.back_up(replace(spec, full=_is_full(spec, found)), progress.bytes)
         except PostgresError as error:
             # Make space for WAL and for the next attempt. A full repository usually stops the archiver first.
-            if NO_SPACE.search(str(error)) or ARCHIVER_STALLED in str(error):
+            if NO_SPACE.search(str(error)) or error.cause is Failure.ARCHIVER_STALLED:
                 with suppress(PostgresError, OSError):
                     remove_expired(site, binaries, expiry, progress, free_space=True)
             raise

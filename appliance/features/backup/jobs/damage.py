@@ -11,7 +11,7 @@ from functools import partial
 
 from appliance.cluster.backup.policy import DAY_S
 from appliance.cluster.backup.values import Backup, Damage, RestorePlan
-from appliance.features.backup.errors import BAD_CONTENT
+from appliance.cluster.causes import Failure
 from appliance.features.backup.jobs.archive_index import parallel_map
 from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import FILES_NOTE, MANIFEST, WAL_NOTE, Repository, Stanza
@@ -132,7 +132,7 @@ def noting_damage(site: Site, plan: RestorePlan) -> Iterator[None]:
     try:
         yield
     except PostgresError as error:
-        if str(error).startswith("pgbackrest restore") and BAD_CONTENT.search(str(error)):
+        if error.cause is Failure.DAMAGED_BACKUP:
             with suppress(PostgresError):
                 Repository(site, plan.stanza).annotate(plan.backup.label, FILES_NOTE, "a restore met a corrupt file")
         raise

@@ -26,6 +26,7 @@ class DurabilityWatch:
         self._checked: object = None
         self._tried_s = self._verified_s = -_VALID_S
         self._exceptions: tuple[str, ...] | None = None
+        self.unsafe_settings: dict[str, str] = {}
         self.problem = ""
         self.seen: Durability | None = None
         """Set on a primary only; None if not verified."""
@@ -55,7 +56,9 @@ class DurabilityWatch:
         self._tried_s = now_s
         try:
             if loaded != self._checked:
-                self.problem, self._checked = durability.server_problem(self._monitor), loaded
+                self.unsafe_settings = durability.unsafe_settings(self._monitor)
+                self.problem = ", ".join(f"{name} = {value}" for name, value in self.unsafe_settings.items())
+                self._checked = loaded
             if primary:
                 self._exceptions, self.weak_subscriptions = durability.exceptions(self._monitor)
         except PostgresError:

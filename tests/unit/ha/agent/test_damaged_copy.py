@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from appliance.cluster.causes import Failure
 from appliance.cluster.records import OperationKind, Phase
 from appliance.ha.agent.damaged_copy import after_failure, marked
 from appliance.ha.agent.startup import rebuild
@@ -71,3 +72,12 @@ def test_lack_of_space_fails_the_request_after_one_more_way_unless_the_directory
     assert (actions(REQUESTED, notes), actions(REBUILDING, notes)) == ((), (RenewIncarnation(),))
     notes = failed("pg1", "pg1", error=error, seen=stopped(SOUND, reverted=True))
     assert (actions(REQUESTED, notes), plan(notes)) == ((Clone("pg1"),), None)
+
+
+@pytest.mark.parametrize("cause", [Failure.DAMAGED_PAGES, Failure.NO_SPACE])
+def test_the_cause_decides_and_not_the_text(cause):
+    notes = failed()
+    for _ in range(2):
+        notes = after_failure(notes, "pg1", "reworded", cause=cause)
+    assert (notes.damaged_sources, notes.copy_failure) == (("pg1",), cause)
+    assert bool(notes.lacks_space) is (cause is Failure.NO_SPACE)
