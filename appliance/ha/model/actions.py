@@ -66,14 +66,6 @@ class Follow:
 
 
 @frozen
-class EndFillers:
-    """Terminate the sessions that fill the disk."""
-
-    pids: tuple[int, ...]
-    all_writers: bool
-
-
-@frozen
 class EndApplications:
     """Terminate the client sessions that connected before the gate closed (R5a)."""
 
@@ -295,7 +287,6 @@ Action = (
     | StartStandby
     | Follow
     | EndApplications
-    | EndFillers
     | FreeReplay
     | Promote
     | Checkpoint

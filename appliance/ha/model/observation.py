@@ -388,15 +388,6 @@ class PlaceSeen:
 
 
 @frozen
-class Fillers:
-    """The processes that have just used up some of the last free disk space."""
-
-    pids: tuple[int, ...]
-    all_writers: bool = False
-    """ending such processes has not helped, and WAL still grows"""
-
-
-@frozen
 class FailedLogins:
     seconds: float
     """from the first failure to the last one, without a success in between"""
@@ -654,7 +645,6 @@ class Observation:
     linked: Linked = UNLINKED
     lag: Lag | None = None
     unarchived: Backlog | None = None
-    fillers: Fillers | None = None
     health: Health | None = None
     rebuild: RebuildSeen | None = None
     fetch_idle_s: float = 0.0
