@@ -26,10 +26,12 @@ def election_facts(entry: HistoryEntry, operator_reason: str = "") -> ElectionFa
     killed = warning.removesuffix(", so asynchronous commits may be lost")
     has_last_wal = killed == warning if killed else "; no data lost" in summary
     cause = StopCause.CRASH if f"PostgreSQL ended on {entry.previous}" in summary else StopCause.OTHER
+    gap = re.search(r" may be lost \(at least (\d{1,20}) bytes of WAL\)$", summary)
     return ElectionFacts(
         stop=PrimaryStop(cause, killed),
         wal_end=entry.start if has_last_wal else None,  # the true end is at or before it
         synchronous=re.search("; no (acknowledged|synchronous) commit lost", summary) is not None,
+        gap_bytes=int(gap[1]) if gap else 0,
     )
 
 

@@ -226,6 +226,8 @@ class ElectionFacts:
     """its shutdown checkpoint; None if it is not known to have written one"""
     synchronous: bool = False
     """the votes prove that the winner has every synchronous commit"""
+    gap_bytes: int = 0
+    """the WAL that is known to have existed beyond the winner's, acknowledged or not"""
 
     def is_complete_at(self, position: Position) -> bool:
         """Return whether WAL up to `position` has every commit, also the asynchronous ones."""

@@ -80,7 +80,8 @@ def _election_cause(entry: HistoryEntry) -> LossCause:
 
 def _lost_bytes(entry: HistoryEntry, kept: Sequence[KeptDirectory]) -> int:
     """Return the most WAL that is known to have existed beyond the new primary's."""
-    known = [entry.lost.bytes or 0] if entry.lost is not None else []
+    facts = entry.facts or old_texts.election_facts(entry)
+    known = [facts.gap_bytes if entry.lost is None else entry.lost.bytes or 0]
     for directory in kept:
         # The vote may end inside a record. The timeline then forks before it, at `entry.lsn`.
         same_timeline = entry.start is not None and entry.start.timeline == directory.fork.timeline

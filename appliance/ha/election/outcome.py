@@ -78,9 +78,13 @@ def _loss_in_words(loss: Loss, state: ClusterState, winner: Vote, votes: tuple[V
     }[loss]
 
 
-def _known_gap(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:
+def known_gap_bytes(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> int:
     known = elections.latest(state.last_known, *(vote.position for vote in votes)) or winner.position
-    gap_bytes = data_loss.lacking(state.timelines, known, winner.position)
+    return data_loss.lacking(state.timelines, known, winner.position) or 0
+
+
+def _known_gap(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:
+    gap_bytes = known_gap_bytes(state, winner, votes)
     return f" (at least {gap_bytes} bytes of WAL)" if gap_bytes else ""
 
 

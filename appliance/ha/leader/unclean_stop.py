@@ -6,7 +6,7 @@ from appliance.cluster.records import ElectionFacts, HistoryEntry, Operation, Op
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, Position, Vote
 from appliance.frozen import replace
-from appliance.ha.election.outcome import Loss, possible_loss
+from appliance.ha.election.outcome import Loss, known_gap_bytes, possible_loss
 from appliance.ha.model.situation import Situation
 
 _SO_LOST = ", so asynchronous commits may be lost"
@@ -38,7 +38,7 @@ def election_facts(now: Situation, winner: Vote, votes: tuple[Vote, ...]) -> Ele
         stop = replace(stop, killed=seen.report.killed)
         wal_end = seen.report.killed_after
     synchronous = state.synchronous and possible_loss(state, held, winner, votes) in {Loss.NONE, Loss.UNACKNOWLEDGED}
-    return ElectionFacts(stop, wal_end, synchronous)
+    return ElectionFacts(stop, wal_end, synchronous, known_gap_bytes(state, winner, votes))
 
 
 def with_kill(reason: str, member: str, facts: ElectionFacts, winner: Vote) -> str:

@@ -25,7 +25,9 @@ def losses(*history, **known):
     ("entry", "loss"),
     [
         ({}, LossView("unknown", "unconfirmed")),
-        ({"facts": SYNCHRONOUS}, NO_LOSS),
+        ({"facts": ElectionFacts(gap_bytes=64)}, LossView("known", "unconfirmed", 64)),
+        ({"facts": None, "reason": "x may be lost (at least 64 bytes of WAL)"}, LossView("known", "unconfirmed", 64)),
+        ({"facts": replace(SYNCHRONOUS, gap_bytes=64)}, NO_LOSS),
         ({"facts": ElectionFacts(wal_end=START)}, NO_LOSS),
         ({"facts": replace(SYNCHRONOUS, stop=PrimaryStop(killed="it hung"))}, LossView("unknown", "killed")),
         ({"facts": None, "reason": "Failover from pg1 to pg2: lost; no acknowledged commit lost"}, NO_LOSS),
