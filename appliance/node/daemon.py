@@ -179,7 +179,7 @@ def _probe_of(config: NodeConfig) -> ProbeClient | None:
     if config.role is NodeRole.WITNESS:
         return None
     section = config.postgresql
-    return ProbeClient(section.data_dir, section.socket, config.state_dir)
+    return ProbeClient(section.data_dir, section.socket, config.state_dir, config.raft.dir)
 
 
 class _Node:

@@ -92,6 +92,11 @@ def try_state(data_dir: str, state_dir: str) -> Result:
     return room(state_dir)
 
 
+def try_journal(_: str, raft_dir: str) -> Result:
+    write(raft_dir)
+    return room(raft_dir)
+
+
 def try_new_files(data_dir: str, _: str) -> Result:
     """Create a file in the data directory, in pg_wal and in each tablespace. Return the fullest tablespace's space."""
     if not runs(data_dir):
@@ -158,6 +163,7 @@ TRIES: dict[str, Callable[[str, str], Result]] = {
     "door": try_door,
     "other": try_new_files,
     "state": try_state,
+    "journal": try_journal,
 }
 
 BROKEN = {errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.ESTALE, errno.EUCLEAN}

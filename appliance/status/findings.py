@@ -314,9 +314,9 @@ def _unwatched(name: str, report: Report) -> Iterator[Finding]:
 
 
 def _delays_failover(present: CurrentStatus, name: str, report: Report) -> bool:
-    """Return whether a slow disk matters. A primary needs only its state directory to replace a lost standby."""
-    state = report.storage.state if report.storage is not None else None
-    return name != present.state.primary or (state is not None and not slow_disk.can_pledge(report.storage))
+    """Return whether a slow disk matters. To replace a lost standby, a primary needs its state and its journal."""
+    is_standby = name != present.state.primary
+    return is_standby or slow_disk.has_slow_journal(report.storage) or not slow_disk.can_pledge(report.storage)
 
 
 def _stalled(present: CurrentStatus, name: str, report: Report) -> Iterator[Finding]:

@@ -72,7 +72,7 @@ def test_a_switchover_ends_though_something_of_the_old_primary_outlives_sigkill(
             (node.directory / "archive").mkdir(parents=True)
             give(node.directory / "archive")
         disk = Disk(cluster["n1"].directory / "archive", 200)
-        old = cluster.up().primary()
+        cluster.up()
         with Ledger(cluster) as ledger:
             ledger.wait_for_writes(5)
             try:
@@ -82,8 +82,7 @@ def test_a_switchover_ends_though_something_of_the_old_primary_outlives_sigkill(
                     assert "was killed because" in done.stdout
                     new = cluster.primary()
                     ledger.wait_for_writes(10, [new])
-                    (noted,) = old.logged("action.done", action="NoteFenced", rule="hand_over")
-                    assert "one of its processes is stuck in the kernel" in noted["because"]
+                    assert "has outlived its kill" in new.get("history")["history"][-1]["reason"]
             finally:
                 disk.thaw()
             assert cluster.wait_whole() is new

@@ -83,6 +83,7 @@ def test_a_client_does_not_hold_an_asynchronous_switchover(run):
 def test_max_stop_ends_the_shutdown(scene, run, words):
     outcome = run(situations.stuck_client, "writes", (*words, "--max-stop", "4s"), limit_s=4.0)
     assert f"--max-stop 4s allows: it waited for session {scene.client} " in outcome.message
+    assert "asynchronous commits may be lost" in outcome.message
 
 
 @pytest.mark.parametrize("situation", [situations.frozen_logical_consumer, situations.frozen_physical_consumer])

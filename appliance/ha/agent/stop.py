@@ -25,6 +25,8 @@ BLOCKED_S = 5.0
 """A server whose processes neither run nor wait for a disk for this long waits for something that will not come."""
 CLIENT_S = 3.0
 """A session that has not exited by then ignores interrupts. Only the end of the whole server ends it."""
+_CLUSTER_CLIENT_S = 8.0
+"""The same where a kill fails the operation, whose preparation may have taken hours."""
 _EXITING_S = 1.0
 """While sessions exit at shorter intervals, the others may just be waiting for CPU time."""
 _DRAIN_SHARE = 1 / 3
@@ -86,9 +88,12 @@ def await_stop(state: ClusterState, seen: Observation, reason: str) -> Decision:
     """Wait for the shutdown, and terminate the sessions that hold it up."""
     activity = seen.activity
     sessions = () if activity is None else activity.clients
-    # An upgrade needs every member, and keeps only the logical slots that were read to the end.
+    # An upgrade keeps only the logical slots that were read to the end.
     if activity is not None and (not state.frozen or activity.stalled_s > STALL_LIMIT_S / 2):
         sessions += activity.consumers
+    # A member cannot connect again, so it is given up only if it is not the one that needs the last WAL.
+    if activity is not None and not _stops_cluster(state) and _successor_keeps_up(state, seen):
+        sessions += activity.stuck_members
     if not sessions:
         return Decision(f"{reason}: waiting for PostgreSQL to stop")
     ending = EndSessions(tuple(session.pid for session in sessions))
@@ -117,7 +122,7 @@ def end_hung_recovery(state: ClusterState, seen: Observation, policy: Policy) ->
 
 def why_kill(state: ClusterState, seen: Observation, policy: Policy) -> str:
     """Return why the shutdown in progress must be cut short, or an empty string."""
-    cause = _why_replace(state, seen) or _why_stalled(state, seen, policy)
+    cause = _why_replace(state, seen, policy) or _why_stalled(state, seen, policy)
     obstacles = ", and ".join(_obstacles(seen))
     return f"{cause}: {obstacles}" if cause and obstacles else cause
 
@@ -125,7 +130,7 @@ def why_kill(state: ClusterState, seen: Observation, policy: Policy) -> str:
 def _obstacles(seen: Observation) -> Iterator[str]:
     """Name the disk and the sessions that the shutdown waits for."""
     activity = seen.activity
-    sessions = (activity.clients or activity.consumers) if activity is not None else ()
+    sessions = activity.holders if activity is not None else ()
     if slow := why_slow(seen.storage):
         yield slow
     elif activity is not None and activity.busy and not sessions and seen.shut_down_s is None:
@@ -134,14 +139,17 @@ def _obstacles(seen: Observation) -> Iterator[str]:
         yield f"it waited for {describe_sessions(sessions)}"
 
 
-def _why_replace(state: ClusterState, seen: Observation) -> str:
+def _why_replace(state: ClusterState, seen: Observation, policy: Policy) -> str:
     """Return why a shutdown must end although it may complete by itself. That needs a standby with every commit."""
     primary = is_writable(seen)
     if primary and not _standby_has_commits(state, seen):
         return ""
     stopping_s = seen.stopping_s or 0.0
     activity = seen.activity
-    if activity is not None and activity.clients and stopping_s > CLIENT_S:
+    client_s = _CLUSTER_CLIENT_S if _stops_cluster(state) else CLIENT_S
+    if policy.stop_timeout_set:
+        client_s = max(client_s, policy.primary_stop_timeout_s)
+    if activity is not None and activity.clients and stopping_s > client_s:
         others_exit = activity.stalled_s < _EXITING_S and stopping_s <= BLOCKED_S
         if not others_exit:
             return "a session held up its shutdown"
@@ -155,8 +163,16 @@ def _why_replace(state: ClusterState, seen: Observation) -> str:
 
 def _standby_has_commits(state: ClusterState, seen: Observation) -> bool:
     """Return whether a standby could take over from this stopping primary with every commit that it has flushed."""
-    if state.synchronous:
-        return bool(seen.successors)
+    return bool(seen.successors) if state.synchronous else _successor_keeps_up(state, seen)
+
+
+def _stops_cluster(state: ClusterState) -> bool:
+    """Return whether an upgrade, a restore or a demotion stops the primary, so that no member is meant to take over."""
+    return state.frozen or state.restore_in(Phase.STOPPING) is not None or state.standby is not None
+
+
+def _successor_keeps_up(state: ClusterState, seen: Observation) -> bool:
+    """Return whether one walsender has sent all WAL, and the next primary has received as much."""
     operation = state.running_operation()
     wanted = {operation.target} if operation is not None and operation.target else seen.successors
     return seen.activity is not None and seen.activity.sent_all and not seen.caught_up.isdisjoint(wanted)

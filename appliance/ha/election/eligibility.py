@@ -311,8 +311,16 @@ def failover_checks(
         votes = votes_check(state, able)
         if allow_data_loss and not votes.ok:
             votes = replace(votes, ok=True, detail=f"{votes.detail} (accepted)")
-        checks.append(votes if votes.ok else replace(votes, detail=f"{votes.detail}: {_REMEDY}"))
+        checks.append(votes if votes.ok else replace(votes, detail=f"{votes.detail}: {_votes_remedy(state, reports)}"))
     return tuple(checks)
+
+
+def _votes_remedy(state: ClusterState, reports: Mapping[str, ReportSeen]) -> str:
+    """Suggest no data loss while a standby that has its data only waits for a disk."""
+    for name, member in sorted(state.members.items()):
+        if name != state.primary and keeps_data(member, reports.get(name)) and not can_vote(member, reports[name]):
+            return f"on {name}, {why_slow(reports[name].report.storage)}; try again when that disk responds"
+    return _REMEDY
 
 
 def _needless(state: ClusterState, reports: Mapping[str, ReportSeen], hung: str | None) -> Check:

@@ -67,7 +67,9 @@ def possible_loss(state: ClusterState, held: Appointment, winner: Vote, votes: t
 
 def _loss_in_words(loss: Loss, state: ClusterState, winner: Vote, votes: tuple[Vote, ...], facts: ElectionFacts) -> str:
     at_risk = f"commits after {data_loss.shown(winner.position)} may be lost{_known_gap(state, winner, votes)}"
-    cut_short = facts.stop.killed and not facts.is_complete_at(winner.position)
+    operation = state.running_operation()
+    abandons_primary = operation is not None and operation.kind is OperationKind.FAILOVER and operation.source
+    cut_short = (facts.stop.killed or abandons_primary) and not facts.is_complete_at(winner.position)
     return {
         Loss.NONE: "no data lost",
         Loss.UNACKNOWLEDGED: "no synchronous commit lost" if cut_short else "no acknowledged commit lost",

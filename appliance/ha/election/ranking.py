@@ -9,13 +9,13 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position, Vote
 from appliance.cluster.zones.members import members_in, primary_zone
 from appliance.ha.election import clock_drift
-from appliance.ha.election.eligibility import voters
 from appliance.ha.election.fitness import faults
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replay_left_s
 from appliance.ha.model.reports import ready_slots
 from appliance.ha.model.situation import Situation
 from appliance.ha.model.slow_disk import longest_wait_s, why_slow
 from appliance.ha.model.storage import NO_ROOM, hung_after_s, lack, level, steps
+from appliance.ha.model.voters import keeps_data
 
 _ENDLESS_S = 1e6
 TARGET_WAIT_S = 5.0
@@ -194,7 +194,7 @@ def _would_not_open(now: Situation, node: str) -> str:
 
 def awaited(now: Situation) -> set[str]:
     """Return the members that are known to be up and to have data, so that their vote is worth a short wait."""
-    able = voters(now.state, now.reports)
+    able = (name for name, member in now.state.members.items() if keeps_data(member, now.reports.get(name)))
     return {name for name in able if _may_win(now, name) or _shows_commits(now.state, name)}
 
 

@@ -28,7 +28,7 @@ from appliance.ha.election.cascade import donor
 from appliance.ha.election.eligibility import describe, switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.switchover import begin_due
-from appliance.ha.leader.unclean_stop import kill_warning, step_warnings
+from appliance.ha.leader.unclean_stop import kill_warning, step_warnings, takeover_warning
 from appliance.ha.model.activity import STALL_LIMIT_S, Work
 from appliance.ha.model.checks import first_failed, refusal
 from appliance.ha.model.directory_kind import DirectoryKind
@@ -331,5 +331,6 @@ def _end(now: Situation, operation: Operation, phase: Phase, detail: str) -> Pla
     moves = {f"{operation.id}-{number}" for number, step in enumerate(operation.steps) if step.by_switchover}
     stops = (operation, *(other for other in now.state.operations if other.id in moves and other.phase is Phase.DONE))
     overruns = "".join(overrun_warning(now.state, each, now.wall_s) for each in stops)
-    command = AdvanceOperation(operation.id, phase, now.wall_time, detail + step_warnings(operation) + overruns)
+    warnings = step_warnings(operation) + takeover_warning(now.state, operation) + overruns
+    command = AdvanceOperation(operation.id, phase, now.wall_time, detail + warnings)
     return Plan(f"{operation.kind} {operation.id}: {detail}", (command,))

@@ -63,10 +63,10 @@ def result_of_move(state: ClusterState, operation: Operation, summary: str) -> t
         return Phase.DONE, summary + warning
     if facts.stop.killed:
         return Phase.FAILED if planned else Phase.DONE, summary + warning + _SO_LOST
-    if not planned:
+    if not (planned or operation.source):
         return Phase.DONE, summary
     warning = f"; warning: the last WAL of {operation.source} is not confirmed{_SO_LOST}"
-    return Phase.DONE if facts.synchronous else Phase.FAILED, summary + warning
+    return Phase.DONE if facts.synchronous or not planned else Phase.FAILED, summary + warning
 
 
 def _has_last_wal(state: ClusterState, entries: list[HistoryEntry], wal_end: Position | None) -> bool:
@@ -86,3 +86,13 @@ def step_warnings(operation: Operation) -> str:
             killed = old_texts.step_kill(operation, step.member) if step.killed is None else step.killed
             warnings.append(kill_warning(step.member, killed))
     return "".join(dict.fromkeys(warnings))
+
+
+def takeover_warning(state: ClusterState, operation: Operation) -> str:
+    """Say that a standby has replaced the primary that this operation stopped for a restart in place."""
+    stopped = any(mark.phase is Phase.STOPPING for mark in operation.marks)
+    moves = [entry for entry in state.history if entry.epoch > operation.epoch and entry.primary != entry.previous]
+    in_place = {step.member for step in operation.steps if not step.by_switchover}
+    if not stopped or not moves or moves[0].previous not in in_place:
+        return ""
+    return f"; {moves[0].primary} took over as primary{_SO_LOST}, and unlogged tables are empty"

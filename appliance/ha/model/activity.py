@@ -59,6 +59,8 @@ class Activity:
     """the oldest sessions that a shutdown has told to exit, and still waits for; their work is no progress"""
     consumers: tuple[Session, ...] = ()
     """the walsenders that hold up a shutdown, because their peers read nothing"""
+    stuck_members: tuple[Session, ...] = ()
+    """the same for members and linked sites, which may need the rest of the WAL"""
     sent_all: bool = False
     """in a shutdown: the walsender of some member has nothing left to send"""
 
@@ -69,10 +71,15 @@ class Activity:
             return None
         return self.seconds * (self.total_bytes - self.done_bytes) / self.done_bytes
 
+    @property
+    def holders(self) -> tuple[Session, ...]:
+        """The sessions that a shutdown waits for now. It turns to the walsenders when the clients have exited."""
+        return self.clients or self.consumers + self.stuck_members
+
     def __str__(self) -> str:
         parts = [f"{self.work} running for {self.seconds:.0f} s"]
-        if self.clients or self.consumers:
-            parts.append(f"held up by {describe_sessions(self.clients or self.consumers)}")
+        if self.holders:
+            parts.append(f"held up by {describe_sessions(self.holders)}")
         elif self.left_s is not None and self.total_bytes:
             share = f"{100 * self.done_bytes / self.total_bytes:.0f} % of about {self.total_bytes / 2**20:.0f} MiB"
             parts += [share, f"{self.left_s:.0f} s left" if self.left_s < 120 else f"{self.left_s / 60:.0f} min left"]

@@ -414,6 +414,8 @@ class StorageSeen:
     logins: FailedLogins | None = None
     state: PlaceSeen | None = None
     """the node's state directory; None: in the file system of the data directory, or its release is older than 0.5.0"""
+    journal: PlaceSeen | None = None
+    """the directory of the Raft journal; None: in the file system of the state directory"""
 
 
 @frozen
@@ -532,7 +534,7 @@ class Observation:
     end_holders: frozenset[str] = frozenset()
     """the standbys that have received this stopping primary's shutdown checkpoint"""
     caught_up: frozenset[str] = frozenset()
-    """the streaming standbys that have the WAL which this stopping primary had when it last answered"""
+    """the streaming standbys that have all WAL which this stopping primary is known to have flushed"""
     vote_awaited: bool = False
     """another member, which seems to have all of this standby's WAL, is ready to win the open election"""
     shut_down_s: float | None = None

@@ -31,10 +31,10 @@ def can_pledge(storage: StorageSeen | None) -> bool:
 
 
 def has_slow_journal(storage: StorageSeen | None) -> bool:
-    """Return whether a write to the state directory is slow, or has been recently."""
+    """Return whether a write to the Raft journal's disk is slow, or has been recently."""
     if storage is None:
         return False
-    place = storage.state or storage.data
+    place = storage.journal or storage.state or storage.data
     return max(place.waited_s, place.recent_s) > SLOW_WRITE_S
 
 
@@ -51,6 +51,7 @@ def _directories(storage: StorageSeen | None) -> dict[str, PlaceSeen]:
     if storage is None:
         return {}
     found = {"the data directory": storage.data, "pg_wal": storage.wal, "the state directory": storage.state}
+    found["raft.dir"] = storage.journal
     if storage.other is not None:
         found[storage.other.path] = storage.other
     return {name: place for name, place in found.items() if place is not None}

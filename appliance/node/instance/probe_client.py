@@ -68,8 +68,14 @@ class _Place:
 class ProbeClient:
     """Used by the control loop only."""
 
-    def __init__(self, data_dir: Path, socket_file: Path, state_dir: Path | None = None) -> None:
-        tests = [f"state={state_dir or data_dir}" if name == "state" else name for name in probe.TRIES]
+    def __init__(
+        self, data_dir: Path, socket_file: Path, state_dir: Path | None = None, raft_dir: Path | None = None
+    ) -> None:
+        tests = ["data", "wal", "door", "other"]
+        if state_dir is not None:
+            tests.append(f"state={state_dir}")
+            if raft_dir is not None and raft_dir.stat().st_dev != state_dir.stat().st_dev:
+                tests.append(f"journal={raft_dir}")
         self._arguments = [str(data_dir), str(socket_file), str(os.getpid()), *tests, probe.SPACE]
         self._process: subprocess.Popen[bytes] | None = None
         self._left_behind: subprocess.Popen[bytes] | None = None
@@ -103,6 +109,7 @@ class ProbeClient:
         known_other = other.total_bytes is not None or other.exhausted or other.waited_s
         state = self._seen(self._places["state"], now_s)
         known_state = state.total_bytes is not None or state.waited_s > SLOW_WRITE_S
+        journal = self._seen(self._places["journal"], now_s)
         return StorageSeen(
             data=data,
             wal=wal if known_wal else None,
@@ -110,6 +117,7 @@ class ProbeClient:
             unwatched=unwatched,
             other=other if known_other else None,
             state=state if known_state else None,
+            journal=journal if journal.total_bytes is not None or journal.waited_s else None,
         )
 
     def _follow_queues(self, now_s: float) -> None:

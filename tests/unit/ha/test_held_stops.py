@@ -48,7 +48,7 @@ def limited(present, max_stop_s):
 
 @pytest.mark.parametrize(
     ("present", "successors", "limit_s"),
-    [(SWITCHOVER, BOTH, 3), (synchronous(), frozenset(), 60), (backups.stopping(synchronous()), BOTH, 3)],
+    [(SWITCHOVER, BOTH, 3), (synchronous(), frozenset(), 60), (backups.stopping(synchronous()), BOTH, 8)],
     ids=["a standby can take over", "the only copy", "a restore"],
 )
 def test_a_client_is_named_when_its_time_is_up(present, successors, limit_s):
@@ -73,6 +73,17 @@ def test_an_asynchronous_primary_is_killed_only_when_the_target_has_its_wal(caug
 def test_a_stuck_consumer_is_ended_and_not_the_server():
     seen = stopping(4.0, stalled_s=4.0, consumers=EXPORT)
     assert decide(SWITCHOVER, seen, WAITING).actions == (EndSessions((77,)),)
+
+
+@pytest.mark.parametrize(("caught_up", "ended"), [({"pg2"}, True), ({"pg3"}, False), (set(), False)])
+def test_a_stuck_member_is_disconnected_only_if_the_target_keeps_up(caught_up, ended):
+    seen = replace(stopping(4.0, stuck_members=EXPORT, sent_all=True), caught_up=frozenset(caught_up))
+    assert decide(SWITCHOVER, seen, WAITING).actions == ((EndSessions((77,)),) if ended else ())
+
+
+def test_the_timeout_of_the_operator_applies_to_clients_too():
+    policy = replace(WAITING, stop_timeout_set=True, primary_stop_timeout_s=30.0)
+    assert not why_kill(SWITCHOVER, stopping(29.0, stalled_s=29.0, clients=EXPORT), policy)
 
 
 def test_max_stop_counts_the_drain_and_needs_a_synchronous_standby():

@@ -6,7 +6,7 @@ import pytest
 
 from appliance.cluster.values import NodeRole
 from appliance.ha.agent.decide import decide
-from appliance.ha.election.eligibility import switchover_checks, voters
+from appliance.ha.election.eligibility import failover_checks, switchover_checks, voters
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.plan import plan
 from appliance.ha.leader.raft_membership import ChangeRole, next_change
@@ -14,6 +14,7 @@ from appliance.ha.model.actions import ApplySettings, Follow, MarkWal
 from appliance.ha.model.checks import refusal
 from appliance.ha.model.observation import PlaceSeen, StorageSeen, SyncProgress
 from appliance.ha.model.replicas import Replicas
+from appliance.ha.model.slow_disk import has_slow_journal
 from tests.unit.cluster.building import contested, member, state, synchronous, vacant, vote, with_members
 from tests.unit.ha.building import ALL, JOINT, WAITING, heard, instance, primary, report, situation, streaming, voter
 
@@ -23,6 +24,7 @@ SLOW = {
     "data": BUSY_DATA,
     "data with the state": StorageSeen(BUSY, FINE),
     "state": StorageSeen(FINE, state=BUSY),
+    "journal": StorageSeen(FINE, journal=BUSY),
     "tablespace": StorageSeen(FINE, other=replace(BUSY, path="/srv/big")),
     "between two slow writes": StorageSeen(PlaceSeen(recent_s=5.0)),
 }
@@ -49,6 +51,17 @@ def test_a_slow_standby_loses_to_an_equal_one_and_the_history_names_the_disk(sto
 def test_only_the_disk_of_the_state_directory_keeps_a_member_from_voting():
     unable = {name for name, storage in SLOW.items() if not voters(state(), heard(report("pg2", storage=storage)))}
     assert unable == {"data with the state", "state"}
+
+
+def test_a_journal_is_judged_by_its_own_disk():
+    assert has_slow_journal(SLOW["journal"])
+    assert not has_slow_journal(StorageSeen(BUSY, journal=FINE))
+
+
+def test_a_slow_voter_is_no_reason_to_suggest_data_loss():
+    reports = heard(report("pg2"), report("pg3", storage=SLOW["state"]))
+    failed = refusal(failover_checks(contested(), reports, WAITING, "pg2", allow_data_loss=False))
+    assert failed.detail.endswith("the state directory has waited for 20.0 s; try again when that disk responds")
 
 
 def test_a_switchover_to_a_saturated_disk_is_refused():

@@ -102,6 +102,7 @@ class ActivityWatch:
             if work is Work.SHUTDOWN:
                 run.clients = _clients(titles)
                 run.senders.observe(_walsenders(pid), now_s)
+                self.reached_lsn = max(self.reached_lsn, run.senders.sent_lsn)
             senders = _awaited_senders(pid, titles)
             titles, run.lacks_standby = titles | (senders or {}), senders == {}
             advanced = _sample(run, titles) | (work is Work.RECOVERY and self._recovers(run, titles, segment_bytes))
@@ -122,6 +123,7 @@ class ActivityWatch:
             lacks_standby=run.lacks_standby,
             clients=run.clients,
             consumers=run.senders.stuck,
+            stuck_members=run.senders.stuck_members,
             sent_all=run.senders.sent_all,
         )
 

@@ -3,6 +3,9 @@
 The shutdown checkpoint begins only when every walsender has emptied its buffer, and every logical one has exited.
 """
 
+import re
+
+from appliance.cluster.lsn import parse_lsn
 from appliance.ha.model.activity import Session
 from appliance.postgres.config.credentials import REPLICATION_ROLE
 from appliance.postgres.util.process_io import ProcessIo, process_io, waits_to_send
@@ -11,7 +14,7 @@ from appliance.postgres.util.process_titles import session_name
 _PAGE_BYTES = 8192
 _STUCK_S = 1.0
 _MEMBER_STUCK_S = 3.0
-"""A member gets longer, because it may be the next primary, and cannot connect again."""
+_SENT = re.compile(r" streaming ([0-9A-F]{1,8}/[0-9A-F]{1,8}) *$")
 
 
 class ShutdownSenders:
@@ -21,12 +24,18 @@ class ShutdownSenders:
         self._last: dict[int, tuple[ProcessIo, float]] = {}
         """By pid: the sample that last showed progress, and its time."""
         self.stuck: tuple[Session, ...] = ()
+        self.stuck_members: tuple[Session, ...] = ()
         self.sent_all = False
+        self.sent_lsn = 0
+        """The furthest position that a walsender's title has shown; 0 without update_process_title."""
 
     def observe(self, titles: dict[int, str], now_s: float) -> None:
         stuck = []
+        stuck_members = []
         self.sent_all = False
         for pid, title in titles.items():
+            if sent := _SENT.search(title):
+                self.sent_lsn = max(self.sent_lsn, parse_lsn(sent[1]))
             if (found := process_io(pid)) is None:
                 continue
             if pid not in self._last or found.read_bytes - self._last[pid][0].read_bytes >= _PAGE_BYTES:
@@ -34,8 +43,12 @@ class ShutdownSenders:
                 continue
             name = session_name(title)
             serves_member = name.startswith(f"walsender {REPLICATION_ROLE} ")
+            stalled_s = now_s - self._last[pid][1]
             if not waits_to_send(pid):
                 self.sent_all |= serves_member and found.state == "S"
-            elif now_s - self._last[pid][1] >= (_MEMBER_STUCK_S if serves_member else _STUCK_S):
+            elif serves_member and stalled_s >= _MEMBER_STUCK_S:
+                stuck_members.append(Session(pid, name))
+            elif not serves_member and stalled_s >= _STUCK_S:
                 stuck.append(Session(pid, name))
         self.stuck = tuple(stuck)
+        self.stuck_members = tuple(stuck_members)
