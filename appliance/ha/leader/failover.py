@@ -148,7 +148,9 @@ def _restarts(now: Situation, node: str) -> bool:
 def drop_target(now: Situation) -> Plan | None:
     """Reopen the election to all members if the requested target does not vote, or cannot win, in time."""
     election = now.state.election
-    if election is None or not election.target or now.leader.election_s <= TARGET_WAIT_S:
+    if election is None or not election.target:
+        return None
+    if now.leader.election_s <= TARGET_WAIT_S and not _is_outvoted(now, election.target):
         return None
     held, choice = now.state.appointment, choose(now, counted_votes(now))
     if held is None or (choice is not None and choice.node == election.target):
@@ -156,6 +158,19 @@ def drop_target(now: Situation) -> Plan | None:
     dropped = f"the target {election.target} could not win election {election.number} in {now.leader.election_s:.1f} s"
     reason = f"{election.reason}; {dropped}"
     return Plan(reason, (OpenElection(now.state.epoch + 1, held.epoch, reason, at=now.wall_time),))
+
+
+def _is_outvoted(now: Situation, target: str) -> bool:
+    """Return whether a failover's target has less WAL than another standby. Votes are final, so waiting is useless."""
+    operation = now.state.running_operation()
+    if operation is None or operation.kind is not OperationKind.FAILOVER or operation.allow_data_loss:
+        return False
+    positions = {vote.node: vote.position for vote in counted_votes(now) if vote.node != operation.source}
+    all_voted = awaited(now) - {operation.source} <= positions.keys()
+    if not now.state.synchronous or not all_voted or target not in positions:
+        return False
+    _, choice = best(now)
+    return choice is None and positions[target] < max(positions.values())
 
 
 def appoint(now: Situation) -> Plan | None:
