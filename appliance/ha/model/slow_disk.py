@@ -7,6 +7,8 @@ from appliance.ha.model.observation import PlaceSeen, StorageSeen
 
 SLOW_WRITE_S = 2.0
 """A vote or a promotion needs several synced writes, so a disk that is slower would dominate the failover."""
+SLOW_JOURNAL_S = 0.5
+"""The shortest default Raft election timeout. A quorum that needs a slower journal keeps losing its Raft leader."""
 RECENT_S = 10.0
 """For this long after a slow write, the next one is expected to be slow too."""
 
@@ -34,8 +36,12 @@ def has_slow_journal(storage: StorageSeen | None) -> bool:
     """Return whether a write to the Raft journal's disk is slow, or has been recently."""
     if storage is None:
         return False
-    place = storage.journal or storage.state or storage.data
-    return max(place.waited_s, place.recent_s) > SLOW_WRITE_S
+    place = _journal(storage)
+    return place.waited_s > SLOW_WRITE_S or place.recent_s >= SLOW_JOURNAL_S
+
+
+def _journal(storage: StorageSeen) -> PlaceSeen:
+    return storage.journal or storage.state or storage.data
 
 
 def why_slow(storage: StorageSeen | None) -> str:
@@ -44,6 +50,8 @@ def why_slow(storage: StorageSeen | None) -> str:
         if (seconds := max(place.waited_s, place.recent_s)) > SLOW_WRITE_S:
             last_error = f" (last error: {place.error})" if place.error else ""
             return f"a write to {name} has waited for {seconds:.1f} s{last_error}"
+    if storage is not None and has_slow_journal(storage):
+        return f"a write to the Raft journal's disk takes {_journal(storage).recent_s:.1f} s"
     return ""
 
 

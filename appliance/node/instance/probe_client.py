@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
-from appliance.ha.model.slow_disk import RECENT_S, SLOW_WRITE_S
+from appliance.ha.model.slow_disk import RECENT_S, SLOW_JOURNAL_S, SLOW_WRITE_S
 from appliance.node import probe
 from appliance.node.instance.watches.disk import FillRate, QueuedWrite
 from appliance.node.runtime.clock import boottime_s
@@ -42,6 +42,8 @@ class _Place:
     queued: QueuedWrite | None = None
     slow_write: tuple[float, float] = (0.0, 0.0)
     """When a slow write was last seen waiting, and for how long it had waited by then."""
+    took_s: tuple[float, float] = (0.0, 0.0)
+    """The durations of the last two attempts."""
     burst: FillRate = field(default_factory=lambda: FillRate(0.35, periods=5, needed=2))
     fill: FillRate = field(default_factory=lambda: FillRate(20.0, periods=3, needed=3))
 
@@ -60,6 +62,8 @@ class _Place:
             if self.failing_since_s is None:
                 self.failing_since_s = message["at"]
             return
+        if self.began_s is not None:
+            self.took_s = (self.took_s[1], message["at"] - self.began_s)
         self.began_s, self.result = None, message
         if not message.get("broken"):
             self.failing_since_s = None
@@ -170,8 +174,11 @@ class ProbeClient:
         if waited_s > SLOW_WRITE_S:
             place.slow_write = (now_s, waited_s)
         slow_at_s, slow_s = place.slow_write
+        recent_s = slow_s if now_s - slow_at_s < RECENT_S else 0.0
+        if min(place.took_s) > SLOW_JOURNAL_S:  # a shorter wait counts only if it repeats
+            recent_s = max(recent_s, min(place.took_s))
         return PlaceSeen(
-            recent_s=round(slow_s, 1) if now_s - slow_at_s < RECENT_S else 0.0,
+            recent_s=round(recent_s, 1),
             stalled_s=round(stalled_s, 1),
             queued_s=round(waited_s - stalled_s, 1),
             burst_bytes_per_s=place.burst.bytes_per_s,

@@ -27,6 +27,7 @@ SLOW = {
     "journal": StorageSeen(FINE, journal=BUSY),
     "tablespace": StorageSeen(FINE, other=replace(BUSY, path="/srv/big")),
     "between two slow writes": StorageSeen(PlaceSeen(recent_s=5.0)),
+    "too slow for Raft": StorageSeen(FINE, state=PlaceSeen(recent_s=0.8)),
 }
 
 
