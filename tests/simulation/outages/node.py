@@ -21,6 +21,9 @@ BEGIN_LSN = 1 << 30
 
 @contextmanager
 def lent(world):
+    def waits_to_send(process):
+        return world.clock.host.server.waits_to_send(process)
+
     pace = {name: getattr(loop, name) for name in ("BUSY_LOOK_S", "PROMOTION_LOOK_S")}
     with (
         slow.lent(world),
@@ -29,7 +32,7 @@ def lent(world):
         patch.multiple(
             shutdown_senders,
             process_io=activity.process_io,
-            waits_to_send=lambda process: world.clock.host.server.waits_to_send(process),
+            waits_to_send=waits_to_send,
         ),
         patch.object(probe_client, "QueuedWrite", QueuedWrite),
         patch.object(wal, "BEGIN_LSN", BEGIN_LSN),

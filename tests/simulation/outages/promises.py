@@ -6,7 +6,9 @@ from tests.simulation.raft.checks import Violation
 
 RESUME_S = 10.0
 RESUME_ASYNCHRONOUS_S = 14.0
-"""Both are stated in docs/reference/times.md."""
+SYNCS = 12
+UNNOTICED_SYNC_S = 2.0
+"""These four are stated in docs/reference/times.md."""
 RETRANSMISSIONS_S = 20.0
 """Packet loss allows no strict limit. This much more is accepted while a member that is left loses packets."""
 CLIENT_PAUSE_S = 0.5
@@ -39,17 +41,27 @@ def survives_loss(world, victims):
 
 
 def fails_over(world, target):
-    """Expect a manual failover to a ready synchronous standby to bring writes there in time."""
+    """Expect a manual failover to a ready synchronous standby to move the writes in time.
+
+    Another standby may win only if it has more WAL, which can hold acknowledged commits.
+    """
+    old = world.checks.writer.host
     world.checks.disturbed()
     answer = world.operator.ask(requests.Failover(target))
     if answer.outcome != "accepted":
         raise Violation(f"the failover is {answer.outcome}: {answer.message}")
-    _in_time(world, lambda: world.checks.writer.host.name == target, f"the failover to {target} was accepted")
+    _in_time(world, lambda: world.checks.writer.host is not old, f"the failover to {target} was accepted")
+    winner = world.checks.writer.host.name
+    votes = world.active.state.history[-1].votes
+    if winner != target and target in votes and votes[winner] <= votes[target]:
+        raise Violation(f"{winner} is promoted instead of {target}, which has as much WAL")
 
 
 def _in_time(world, writes, promise):
     limit_s = RESUME_S if world.active.state.synchronous else RESUME_ASYNCHRONOUS_S
     limit_s += RETRANSMISSIONS_S if world.network.loss else 0.0
+    disks = (disk for host in world.hosts.values() if not host.off for disk in host.disks)
+    limit_s += SYNCS * max((disk.sync_s for disk in disks if disk.sync_s <= UNNOTICED_SYNC_S), default=0.0)
     if not _wait_for(world, writes, limit_s):
         raise Violation(f"{promise}, but writes have not resumed after {limit_s:g} s")
     world.checks.verify(world.checks.writer)

@@ -12,7 +12,7 @@ from tests.simulation.outages.server import CLIENTS
 from tests.simulation.outages.world import World
 from tests.simulation.raft.checks import Violation
 
-NOTICED_S = 5.0
+NOTICED_S = 7.0
 """A claim rests on probes and reports, so it cannot cover what has only just begun."""
 DISKS = (("data",), ("data",), ("wal",), ("data", "wal"), ("data", "state"), ("data", "wal", "state"))
 CONDITIONS = ("queue", "queue", "queue", "tight", "dirty", "client", "loss")
@@ -22,7 +22,7 @@ def impair(world, random, name, kinds=CONDITIONS):
     host = world.hosts[name]
     match random.choice(kinds):
         case "queue":
-            world.queue(name, random.choice(DISKS), random.choice((0.3, 3, 20, 150)))
+            world.queue(name, random.choice(DISKS), random.choice((0.3, 0.8, 1.5, 3, 20, 150)))
         case "tight":
             world.tighten(name, random.choice((50, 80, 150, 150, 300)), random.choice((20, 100, 200)))
         case "dirty":
@@ -45,6 +45,10 @@ def _can_lose(world, random):
     for _ in range(random.choice((1, 1, 2, 3))):
         impair(world, random, random.choice(names))
     world.wait(NOTICED_S + random.choice((1, 25)) * random.random())
+    if random.random() < 0.3:
+        restart = requests.Restart(RestartWish((random.choice(names),)))
+        world.operator.ask(random.choice((requests.Switchover(), restart)))
+        world.wait(1 + 3 * random.random())
     random.shuffle(names)
     if random.random() < 0.7:
         names.sort(key=lambda name: name != world.active.state.primary)
@@ -55,7 +59,7 @@ def _idle(world, random):
     for _ in range(random.choice((1, 2, 3))):
         impair(world, random, random.choice(sorted(world.hosts)), ("tight", "tight", "queue", "client"))
     world.wait(3 * random.random())
-    slowest_s = max(max(host.data_disk.sync_s, host.wal_disk.sync_s) for host in world.hosts.values())
+    slowest_s = max(disk.sync_s for host in world.hosts.values() for disk in host.disks)
     promises.comes_to_rest(world, 40.0 + 2 * slowest_s)
 
 
@@ -71,7 +75,7 @@ def _max_stop(world, random):
         request = requests.Restart(RestartWish(("n1",)), max_stop_s=limit_s)
     else:
         request = requests.Switchover(random.choice(("", "n2")), max_stop_s=limit_s)
-    world.count(promises.keeps_max_stop(world, request, excusable=in_place or not world.active.state.synchronous))
+    world.count(promises.keeps_max_stop(world, request, excusable=not world.active.state.synchronous))
 
 
 def _failover(world, random):

@@ -30,6 +30,10 @@ class Host(slow.Host):
     slots: dict = field(default_factory=dict)
     """the position from which each slot retains WAL"""
 
+    @property
+    def disks(self):
+        return self.data_disk, self.wal_disk, self.state_disk
+
     def flush_s(self):
         return super().flush_s() + self.wal_disk.sync_s
 
@@ -82,6 +86,7 @@ class World(slow.World):
                 self.wait(4.0)
             self.until(lambda: self.raft_leader not in {"", "n1"}, "the primary keeps the Raft leadership")
             self.settle()
+            self.checks.longest_outage_s = 0.0
             yield self
 
     @property
