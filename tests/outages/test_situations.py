@@ -109,3 +109,27 @@ def test_an_asynchronous_primary_without_a_standby_commits_while_its_checkpointe
     new = scene.cluster["n2"]
     assert "appliance: no standby" in (new.directory / "postgres.log").read_text()
     scene.cluster.wait_until(lambda: new.order("SHOW synchronous_standby_names") == [("",)], 60, "the set is empty")
+
+
+def test_a_failover_leaves_a_slow_disk_during_a_pause(run):
+    def paused(scene):
+        scene.start(disk="n1", own_wal=False)
+        assert scene.primary.command("pause", "--yes").returncode == 0
+        scene.throttle(scene.primary, checkpoint=False)
+        scene.command("failover", "--to", "n2")
+        return scene.outcome("n2")
+
+    assert run(paused).exit_code == 0
+
+
+def test_a_primary_that_a_restart_kills_during_a_pause_starts_again(run):
+    def paused(scene):
+        scene.start(primary_stop_timeout="6s")
+        assert scene.primary.command("pause", "--yes").returncode == 0
+        scene.stuck_client("sleeps")
+        scene.command("restart", "n1", "--max-stop", "4s")
+        return scene.outcome("n1")
+
+    message = run(paused).message
+    assert "primary_stop_timeout" in message
+    assert "longer than --max-stop" in message

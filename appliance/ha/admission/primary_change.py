@@ -34,7 +34,7 @@ def write_stop_check(
     estimate = estimate_of(context.reports.get(context.state.primary or ""))
     candidates = (context.reports[name].report for name in _ready(checks))
     check = stop_check(estimate, request.max_stop_s, candidates, final=final)
-    can_enforce = has_lossless_successor(context.state, context.reports, context.policy)
+    can_enforce = context.state.pause is None and has_lossless_successor(context.state, context.reports, context.policy)
     return with_enforcement(check, request.max_stop_s, can_enforce=can_enforce)
 
 

@@ -41,6 +41,10 @@ def fence_newer_epoch(state: ClusterState, seen: Observation, policy: Policy) ->
     """
     if not is_writable(seen) or state.appointment is None or may_resume(state, seen) is not None:
         return None
+    held = appointed(state, seen)
+    all_killed = seen.postmaster is not None and seen.postmaster.dead and (seen.killed_s or 0.0) > KILLED_WAIT_S
+    if held is not None and held.unguarded and state.lease in UNENDED and all_killed:
+        return release_after_stop(state, seen, held, "a paused primary's lease does not expire")
     reason = f"epoch {state.appointment.epoch} belongs to {state.appointment.node}, and its lease is {state.lease}"
     stops = StopPostgres(StopMode.IMMEDIATE)
     taken = seen.instance.timeline if seen.instance is not None else 0
@@ -121,6 +125,8 @@ def crashed(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
         return None
     if restarts_in_place(state, seen) or started_on_request(state, seen):
         return None
+    if state.pause is not None and state.turn(held.node, OperationKind.RESTART) is not None:
+        return None  # the restart has killed it, and no election would follow (R17)
     restart_failed = seen.failed_start is not None and seen.failed_start.in_a_row > 1  # the crash counts as the first
     if crash_loop(seen) and (postmaster is None or seen.answer_age_s <= KILLED_WAIT_S) and not restart_failed:
         return None  # the cause follows the primary role, so another failover would only add a timeline

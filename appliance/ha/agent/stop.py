@@ -25,15 +25,13 @@ BLOCKED_S = 5.0
 """A server whose processes neither run nor wait for a disk for this long waits for something that will not come."""
 CLIENT_S = 3.0
 """A session that has not exited by then ignores interrupts. Only the end of the whole server ends it."""
-_CLUSTER_CLIENT_S = 8.0
-"""The same where a kill fails the operation, whose preparation may have taken hours."""
 _EXITING_S = 1.0
 """While sessions exit at shorter intervals, the others may just be waiting for CPU time."""
 _DRAIN_SHARE = 1 / 3
 """The part of a limited stop that open transactions in the poolers may use."""
 KILLED_WAIT_S = 3.0
 """A process that is still there this long after SIGKILL is stuck in the kernel."""
-HANGS = "one of its processes is stuck in the kernel, so the lease is left to expire"
+HANGS = "one of its processes is stuck in the kernel, so the lease is no longer renewed"
 _LAST_RECORD_S = 1.0
 """A streaming standby receives the last record of a shut-down primary in much less time."""
 _CHECKPOINT_AGAIN_S = 10.0
@@ -146,7 +144,8 @@ def _why_replace(state: ClusterState, seen: Observation, policy: Policy) -> str:
         return ""
     stopping_s = seen.stopping_s or 0.0
     activity = seen.activity
-    client_s = _CLUSTER_CLIENT_S if _stops_cluster(state) else CLIENT_S
+    # A kill turns a restart into a failover, and fails a restore or an upgrade.
+    client_s = CLIENT_S if state.running_operation() is not None else BLOCKED_S
     if policy.stop_timeout_set:
         client_s = max(client_s, policy.primary_stop_timeout_s)
     if activity is not None and activity.clients and stopping_s > client_s:

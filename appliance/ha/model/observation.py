@@ -283,7 +283,7 @@ class PostmasterSeen:
     """the start time that PostgreSQL reports (RFC 3339), which identifies the instance that a restart replaces; empty:
     it has not responded yet"""
     dead: bool = False
-    """it has exited, but a child is stuck in the kernel despite SIGKILL; nothing can start until that is gone"""
+    """all of its processes were killed, but one is stuck in the kernel; nothing can start until that is gone"""
     outdated: bool = False
     """a package update has replaced its executable, so it may be unable to load the installed libraries"""
 

@@ -220,6 +220,8 @@ def successors(state: ClusterState, reports: Mapping[str, ReportSeen], policy: P
     """Return the members that could take over from this primary, by their last reports; empty in doubt (R7, R10)."""
     others = {m.name: m for m in state.members.values() if m.name != me and is_able(m, reports.get(m.name), policy)}
     operation = state.running_operation()
+    if state.pause is not None and operation is None:
+        return frozenset()  # R17: no election would open
     target = operation.target if operation is not None else ""
     fit = {name for name in others if name == target or elections.excluded(state, name) is None}
     if state.synchronous:

@@ -13,7 +13,7 @@ from appliance.frozen import replace
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits, standby_admits
 from appliance.ha.agent.page_repair import READY_FILE, STAGED_DIRECTORY
-from appliance.ha.agent.stop import with_peers
+from appliance.ha.agent.stop import KILLED_WAIT_S, with_peers
 from appliance.ha.agent.sync_apply import needs_no_standby
 from appliance.ha.agent.upstream import SILENT_LIMIT_S, needs_archive
 from appliance.ha.election.cascade import donor, streaming_addresses
@@ -79,6 +79,7 @@ from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.config.settings import needed
 from appliance.postgres.datadir.control import ControlData
 from appliance.postgres.datadir.directory import Directory, beside, inspect, postmaster_pid
+from appliance.postgres.util.process_io import was_killed
 from appliance.postgres.wal.records import comes_whole
 from appliance.postgres.wal.segments import end_of_wal, oldest_lsn, timeline_at
 from appliance.postgres.wal.timeline_history import read_history, without_empty
@@ -511,6 +512,10 @@ class Observer:
             self._started = postmaster.pid, started_at(self.answer)
         pid, started = self._started
         seen = postmaster_seen(postmaster, guard, now_s, started if pid == postmaster.pid else "")
+        kill_s = self._pending_actions.kill_s
+        is_overdue = guard is not None and guard.ending and kill_s is not None and now_s - kill_s > KILLED_WAIT_S
+        if is_overdue and was_killed(postmaster.pid):  # the guard kills it last, and it may be stuck on the disk too
+            seen = replace(seen, dead=True)
         return replace(seen, outdated=is_replaced(postmaster.pid))
 
     def _instance(self, state: ClusterState, answer: Answer, control: ControlData | None) -> InstanceSeen | None:

@@ -6,6 +6,7 @@ Nothing here touches the process's disk. The files are described in https://docs
 import os
 import re
 import select
+import signal
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,6 +17,7 @@ _PAGE_BYTES = 4096
 _IDLE_BYTES = 256 << 10
 """A process that waits for an event reads less when it retries a WAL page or reloads its configuration."""
 _EPOLL_EVENTS = re.compile(r"^tfd: +\d+ events: +([0-9a-f]+)", re.MULTILINE)
+_PENDING_SIGNALS = re.compile(r"^(?:Sig|Shd)Pnd:\s+([0-9a-f]+)", re.MULTILINE)
 _STATUS = re.compile(r"^State:\s+(\w).*^voluntary_ctxt_switches:\s+(\d+)", re.DOTALL | re.MULTILINE)
 
 
@@ -68,6 +70,12 @@ def waits_to_send(pid: int) -> bool:
             if any(int(mask, 16) & select.EPOLLOUT for mask in _EPOLL_EVENTS.findall(_read(pid, f"fdinfo/{number}"))):
                 return True
     return False
+
+
+def was_killed(pid: int) -> bool:
+    """Return whether the process has received SIGKILL, so that it will run none of its own code any more."""
+    masks = _PENDING_SIGNALS.findall(_read(pid, "status"))
+    return any(int(mask, 16) & (1 << (signal.SIGKILL - 1)) for mask in masks)
 
 
 def children(pid: int) -> list[int]:

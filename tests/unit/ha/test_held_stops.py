@@ -14,9 +14,10 @@ from appliance.ha.agent.decide import decide
 from appliance.ha.agent.stop import why_kill
 from appliance.ha.election.eligibility import failover_checks
 from appliance.ha.leader.plan import plan
-from appliance.ha.model.actions import Checkpoint, EndSessions
+from appliance.ha.model.actions import Checkpoint, EndSessions, Propose
 from appliance.ha.model.activity import Activity, Session, Work
 from appliance.ha.model.checks import refusal
+from appliance.ha.model.observation import Notes, PostmasterSeen
 from appliance.ha.model.requests import Switchover
 from appliance.ha.model.write_stop import overrun_warning
 from tests.unit.cluster import backups
@@ -48,7 +49,7 @@ def limited(present, max_stop_s):
 
 @pytest.mark.parametrize(
     ("present", "successors", "limit_s"),
-    [(SWITCHOVER, BOTH, 3), (synchronous(), frozenset(), 60), (backups.stopping(synchronous()), BOTH, 8)],
+    [(SWITCHOVER, BOTH, 3), (synchronous(), frozenset(), 60), (backups.stopping(synchronous()), BOTH, 5)],
     ids=["a standby can take over", "the only copy", "a restore"],
 )
 def test_a_client_is_named_when_its_time_is_up(present, successors, limit_s):
@@ -150,3 +151,11 @@ def test_a_failover_replaces_a_stuck_operation(present, state_format, target, re
         [Phase.CANCELLED, Phase.REQUESTED] if replaces else [Phase.STOPPING]
     )
     assert [event.subject for event in after.events] == (["op1", "op2"] if replaces else [])
+
+
+@pytest.mark.parametrize(("unguarded", "dead"), [(True, True), (True, False), (False, True)])
+def test_r4_only_a_paused_primary_releases_its_lease_beside_a_killed_process(unguarded, dead):
+    present = replace(FAILOVER, appointment=replace(FAILOVER.appointment, unguarded=unguarded))
+    seen = replace(stopping(9.0), killed_s=4.0, notes=Notes(4, 4, 4), postmaster=PostmasterSeen(99.0, dead=dead))
+    releases = any(isinstance(action, Propose) for action in decide(present, seen, WAITING).actions)
+    assert releases is (unguarded and dead)
