@@ -124,12 +124,12 @@ def test_a_failover_leaves_a_slow_disk_during_a_pause(run):
 
 def test_a_primary_that_a_restart_kills_during_a_pause_starts_again(run):
     def paused(scene):
-        scene.start(primary_stop_timeout="6s")
+        scene.start()
         assert scene.primary.command("pause", "--yes").returncode == 0
         scene.stuck_client("sleeps")
         scene.command("restart", "n1", "--max-stop", "4s")
         return scene.outcome("n1")
 
     message = run(paused).message
-    assert "primary_stop_timeout" in message
+    assert "a session held up its shutdown" in message
     assert "longer than --max-stop" in message

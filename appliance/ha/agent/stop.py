@@ -120,7 +120,7 @@ def end_hung_recovery(state: ClusterState, seen: Observation, policy: Policy) ->
 
 def why_kill(state: ClusterState, seen: Observation, policy: Policy) -> str:
     """Return why the shutdown in progress must be cut short, or an empty string."""
-    cause = _why_replace(state, seen, policy) or _why_stalled(state, seen, policy)
+    cause = _why_held(state, seen, policy) or _why_overdue(state, seen) or _why_stalled(state, seen, policy)
     obstacles = ", and ".join(_obstacles(seen))
     return f"{cause}: {obstacles}" if cause and obstacles else cause
 
@@ -137,32 +137,32 @@ def _obstacles(seen: Observation) -> Iterator[str]:
         yield f"it waited for {describe_sessions(sessions)}"
 
 
-def _why_replace(state: ClusterState, seen: Observation, policy: Policy) -> str:
-    """Return why a shutdown must end although it may complete by itself. That needs a standby with every commit."""
-    primary = is_writable(seen)
-    if primary and not _standby_has_commits(state, seen):
-        return ""
-    stopping_s = seen.stopping_s or 0.0
+def _why_held(state: ClusterState, seen: Observation, policy: Policy) -> str:
+    """Give up on a client after some seconds, unless an asynchronous failover could then lose commits."""
     activity = seen.activity
-    # A kill turns a restart into a failover, and fails a restore or an upgrade.
-    client_s = CLIENT_S if state.running_operation() is not None else BLOCKED_S
+    if activity is None or not activity.clients:
+        return ""
+    moves = state.running_operation() is not None
+    restarts = not moves and state.turn(seen.me.name, OperationKind.RESTART) is not None
+    if is_writable(seen) and not (state.synchronous or restarts or _successor_keeps_up(state, seen)):
+        return ""
+    # A kill costs a restart its unlogged tables, and fails a restore or an upgrade, so those wait longer.
+    limit_s = CLIENT_S if moves and activity.stalled_s >= _EXITING_S else BLOCKED_S
     if policy.stop_timeout_set:
-        client_s = max(client_s, policy.primary_stop_timeout_s)
-    if activity is not None and activity.clients and stopping_s > client_s:
-        others_exit = activity.stalled_s < _EXITING_S and stopping_s <= BLOCKED_S
-        if not others_exit:
-            return "a session held up its shutdown"
-    limit = stop_limit(state) if primary else None
-    if limit is not None and not (state.synchronous or limit.is_failover):
-        return ""  # a process that outlives the kill would delay the election until the lease has expired
-    if limit is not None and seen.drained_s + stopping_s > limit.seconds:
-        return f"its shutdown took longer than {limit.source} allows"
-    return ""
+        limit_s = max(limit_s, policy.primary_stop_timeout_s)
+    return "a session held up its shutdown" if (seen.stopping_s or 0.0) > limit_s else ""
 
 
-def _standby_has_commits(state: ClusterState, seen: Observation) -> bool:
-    """Return whether a standby could take over from this stopping primary with every commit that it has flushed."""
-    return bool(seen.successors) if state.synchronous else _successor_keeps_up(state, seen)
+def _why_overdue(state: ClusterState, seen: Observation) -> str:
+    """Keep the limit of a failover or of --max-stop, if a standby with every flushed commit can take over."""
+    limit = stop_limit(state) if is_writable(seen) else None
+    if limit is None or seen.drained_s + (seen.stopping_s or 0.0) <= limit.seconds:
+        return ""
+    if state.synchronous:
+        can_take_over = bool(seen.successors)
+    else:  # the election may have to wait for the lease to expire, so a kill would not keep --max-stop
+        can_take_over = limit.is_failover and _successor_keeps_up(state, seen)
+    return f"its shutdown took longer than {limit.source} allows" if can_take_over else ""
 
 
 def _stops_cluster(state: ClusterState) -> bool:

@@ -49,8 +49,13 @@ def limited(present, max_stop_s):
 
 @pytest.mark.parametrize(
     ("present", "successors", "limit_s"),
-    [(SWITCHOVER, BOTH, 3), (synchronous(), frozenset(), 60), (backups.stopping(synchronous()), BOTH, 5)],
-    ids=["a standby can take over", "the only copy", "a restore"],
+    [
+        (SWITCHOVER, BOTH, 3),
+        (synchronous(), frozenset(), 5),
+        (state(), BOTH, 60),
+        (backups.stopping(synchronous()), BOTH, 5),
+    ],
+    ids=["a standby can take over", "the only copy", "asynchronous standbys lag", "a restore"],
 )
 def test_a_client_is_named_when_its_time_is_up(present, successors, limit_s):
     def after(seconds):
