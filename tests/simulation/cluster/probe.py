@@ -23,6 +23,8 @@ class Probe(ProbeClient):
         self._alive = False
 
     def _hear(self, now_s):
+        if self._host.own_state_disk:
+            self._say("state", ended=True, free=TOTAL_BYTES, total=TOTAL_BYTES)
         said, self._said = self._said, []
         if said:
             self._heard_s = now_s

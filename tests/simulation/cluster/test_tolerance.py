@@ -13,6 +13,7 @@ from appliance.cluster.names import standby_name
 from appliance.node.instance.watches.latent_faults import LOOK_AGAIN_S
 from appliance.status import fault_tolerance
 from tests.simulation.cluster.scenarios import healthy, wait
+from tests.simulation.cluster.world import World, lines
 from tests.simulation.raft.checks import Violation
 
 STALE_S = LOOK_AGAIN_S + 3.0
@@ -28,6 +29,11 @@ def _bad_line(kind):
     return lambda world, host: setattr(host.server, "bad_line", kind)
 
 
+def _hang_data_disk(world, host):
+    host.own_state_disk = True
+    host.disk_stands_until_s = 1e9
+
+
 IMPAIRMENTS = {
     "slow replay": lambda world, host: setattr(host, "replay_record_s", 0.08),
     "paused replay": _block("paused"),
@@ -37,7 +43,7 @@ IMPAIRMENTS = {
     "permanent line": _bad_line("permanent"),
     "replaced directory": lambda world, host: world.outside.connect(standby_name(host.name, "replaced")),
     "plain name": lambda world, host: world.outside.connect(host.name),
-    "hung disk": lambda world, host: setattr(host, "disk_stands_until_s", 1e9),
+    "hung disk": _hang_data_disk,
     "offline": lambda world, host: world.power_off(host, restart=False),
 }
 
@@ -83,3 +89,14 @@ def test_claims_hold_with_two_impaired_standbys(kind):
     claims[judge(0, {"n2": kind}, "n1")] += 1
     # Without a third Raft voter nothing can be lost; with any other single impairment the claim is made.
     assert claims[True] == 0 if kind == "offline" else claims[True] >= 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("profile", ["disks", "quorum"])
+def test_no_commit_is_lost_when_votes_bypass_the_data_disk(profile, seed):
+    world = World(seed, profile)
+    for host in world.hosts.values():
+        host.own_state_disk = True
+    result = world.run()
+    assert result.violation is None, "\n".join(list(lines(result))[-60:])

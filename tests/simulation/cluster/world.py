@@ -62,6 +62,8 @@ class Host:
     postgres_stands_until_s: float = 0.0
     disk_stands_until_s: float = 0.0
     journal_stands_until_s: float = 0.0
+    own_state_disk: bool = False
+    """the probe finds the state directory on another disk, which does not hang with PostgreSQL's"""
     disk_slow_until_s: float = 0.0
     disk_full_until_s: float = 0.0
     full_floors: float = 0.0

@@ -1,7 +1,9 @@
 """A simulated PostgreSQL that waits for its disks and its clients, and whose slots retain WAL."""
 
+from appliance.cluster.lsn import format_lsn
 from appliance.frozen import replace
 from appliance.postgres.util.process_io import ProcessIo
+from tests.simulation.cluster.wal import lsn_of
 from tests.simulation.outages.disks import MIB
 from tests.simulation.slow import server as slow
 
@@ -27,13 +29,19 @@ class Server(slow.Server):
             if self._consumer_signalled:
                 self.clients.remove(process)
             self._consumer_signalled = True
+        elif link := self._senders().get(process):
+            self.end_senders(pid=link.pid)
 
     def waits_to_send(self, process):
         link = self._senders().get(process)
         return link is None or link.sent < self.sendable
 
     def _senders(self):
-        return {f"walsender {link.user} {link.target.host.name}({link.pid}) streaming": link for link in self.links}
+        return {f"walsender {link.user} {link.target.host.name}({link.pid})": link for link in self.links}
+
+    def title(self, process):
+        link = self._senders().get(process)
+        return super().title(f"{process} streaming {format_lsn(lsn_of(link.sent))}" if link else process)
 
     def write(self, commit):
         if not self.world.checks.idle:

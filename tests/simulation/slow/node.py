@@ -24,6 +24,9 @@ def lent(world):
     def children(_):
         return world.clock.host.server.processes()
 
+    def title(name):
+        return world.clock.host.server.title(name)
+
     def process_io(name):
         return world.clock.host.server.process_io(name)
 
@@ -37,7 +40,7 @@ def lent(world):
             activity,
             children=children,
             descendants=lambda _: [],
-            title=lambda name: f"postgres: {name} ",
+            title=title,
             process_io=process_io,
         ),
         patch.multiple(

@@ -53,6 +53,9 @@ class Server(core.Server):
         replays = self.standby and not self.stopping
         return [name for name in PROCESSES if name != "startup" or replays or name in self.tasks]
 
+    def title(self, process):
+        return f"postgres: {process} "
+
     def process_io(self, process):
         task = self.tasks.get(process)
         works = task is not None and process not in self.hung
