@@ -154,7 +154,7 @@ DEFECTS = {
         "keeps acting.*DropSlots on n2",
     ),
     client_in_a_switchover: (
-        together(everywhere("_why_replace", constant(""), stop), everywhere("_clients", constant(()), activity)),
+        together(everywhere("stop_limit", constant(None), stop), everywhere("_clients", constant(()), activity)),
         "longer than --max-stop",
     ),
     hung_shutdown_without_a_synchronous_standby: (
