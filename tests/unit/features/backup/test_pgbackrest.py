@@ -21,7 +21,9 @@ def member(tmp_path, name, passphrase):
     (home := tmp_path / name).mkdir()
     cipher = f"repo1-cipher-type=aes-256-cbc\nrepo1-cipher-pass={passphrase}\n" if passphrase else ""
     options = f"repo1-path={tmp_path}/repository\nlog-level-file=off\nlog-timestamp=n\n"
-    options += "allow-root=y\n" * ("--allow-root" in run(["pgbackrest", "--config=/dev/null", "help", "info"], limit_s=30))
+    options += "allow-root=y\n" * (
+        "--allow-root" in run(["pgbackrest", "--config=/dev/null", "help", "info"], limit_s=30)
+    )
     (home / Site.CONFIG_FILE).write_text(f"[global]\n{options}{cipher}")
     return Repository(Site("pgbackrest", str(home), "", str(home / "data"), "", "", 1), f"{PROBE_PREFIX}1-pg1.east")
 
