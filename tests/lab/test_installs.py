@@ -48,7 +48,8 @@ def release(home, monkeypatch):
 def test_a_checkout_and_a_wheel_install_the_same_locked_packages(home, release):
     packages = release(REPOSITORY)
     assert release(*home.glob("*.whl")) == packages
-    assert {name for name, _ in packages - {*locked("runtime"), *locked("build")}} == {"pg-appliance", "pip"}
+    pins = {pin[:2] for pin in (*locked("runtime"), *locked("build"))}
+    assert {name for name, _ in packages - pins} == {"pg-appliance", "pip"}
 
 
 def test_a_host_without_an_index_installs_its_own_wheels(home, release, monkeypatch):
@@ -60,7 +61,9 @@ def test_a_host_without_an_index_installs_its_own_wheels(home, release, monkeypa
 
 
 def test_a_download_with_another_hash_is_refused(home, release):
-    (home / "source/appliance/lock/build.txt").write_text(f"{'=='.join(locked('build')[0])} --hash=sha256:{'0' * 64}")
+    (home / "source/appliance/lock/build.txt").write_text(
+        f"{'=='.join(locked('build')[0][:2])} --hash=sha256:{'0' * 64}"
+    )
     with pytest.raises(AssertionError, match=r"DO NOT MATCH THE HASHES.*set appliance_source"):
         release(home / "source")
     assert not list(home.glob("releases/*/complete"))
