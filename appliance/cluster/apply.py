@@ -83,7 +83,14 @@ from appliance.cluster.commands import (
     StartUnheld,
     UseToken,
 )
-from appliance.cluster.config import needing_format_2, needing_format_3, needing_format_4, read_policy, stored_policy
+from appliance.cluster.config import (
+    needing_format_2,
+    needing_format_3,
+    needing_format_4,
+    needing_format_5,
+    read_policy,
+    stored_policy,
+)
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.declared import steps as declared
 from appliance.cluster.declared.commands import DeclareDrops, EndDrops
@@ -253,7 +260,7 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
         case AddApiToken():
             return api_tokens.add(state, command)
         case SetRouterToken():
-            return router_tokens.store(state, command.token)
+            return router_tokens.store(state, command)
         case DropApiToken():
             return api_tokens.drop(state, command)
         case IssueToken():
@@ -592,6 +599,8 @@ def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None
         return f"config.invalid: {key}: this value needs state format 3; upgrade every member first"
     if state.format < 4 and (key := needing_format_4(document)) is not None:
         return f"config.invalid: {key}: needs state format 4; upgrade every member first"
+    if state.format < 5 and (key := needing_format_5(document)) is not None:
+        return f"config.invalid: {key}: needs state format 5; upgrade every member first"
     try:
         policy = read_policy(document)
     except ConfigError as error:

@@ -29,6 +29,7 @@ from appliance.cluster.records import (
     Receipt,
     RestartWish,
     RouterToken,
+    RouterTokenTerms,
     Standstill,
 )
 from appliance.cluster.sites.commands import SiteCommand
@@ -404,6 +405,12 @@ class SetRouterToken:
 
 
 @frozen
+class AddRouterToken(SetRouterToken):
+    since_format: ClassVar[int] = 5
+    terms: RouterTokenTerms
+
+
+@frozen
 class DropApiToken:
     id: str
     order: Order = BY_ITSELF
@@ -530,6 +537,7 @@ Command = (
     | ReleaseWithCause
     | AppointWithFacts
     | EndStepWithKill
+    | AddRouterToken
 )
 
 

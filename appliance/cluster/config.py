@@ -71,6 +71,8 @@ class Policy:
     synchronous_mode_strict: bool = False
     synchronous_node_count: int = 1
     commit_wait: str = "off"
+    pooled_sessions: str = "report"
+    drain_timeout_s: float = 3.0
     maximum_lag_on_syncnode_bytes: int | None = None
     """None: any streaming standby can be synchronous, whatever its lag"""
     fencing: str = "quorum"
@@ -193,6 +195,8 @@ _TOP: Mapping[str, tuple[str, read.Reader]] = {
     "synchronous_mode_strict": ("synchronous_mode_strict", read.flag),
     "synchronous_node_count": ("synchronous_node_count", read.count),
     "commit_wait": ("commit_wait", read.choice("auto", "required", "off")),
+    "pooled_sessions": ("pooled_sessions", read.choice("refuse", "report", "off")),
+    "drain_timeout": ("drain_timeout_s", read.drain_timeout_s),
     "maximum_lag_on_syncnode": ("maximum_lag_on_syncnode_bytes", read.lag),
     "zones": ("zones", read.zones),
     "synchronous_cross_site": ("synchronous_cross_site", read.choice("any", "prefer_remote", "prefer_local")),
@@ -327,6 +331,11 @@ def needing_format_3(document: Mapping[str, object]) -> str | None:
 def needing_format_4(document: Mapping[str, object]) -> str | None:
     """Return the first setting that a replica of format 3 would refuse."""
     return next((key for key, _ in _settings(document) if key in {"postgresql.parameters_tuned", "commit_wait"}), None)
+
+
+def needing_format_5(document: Mapping[str, object]) -> str | None:
+    """Return the first setting that a replica of format 4 would refuse."""
+    return next((key for key, _ in _settings(document) if key in {"pooled_sessions", "drain_timeout"}), None)
 
 
 def _slots(document: Mapping[str, object]) -> Mapping[str, object]:

@@ -56,6 +56,13 @@ def duration_s(key: str, value: object) -> float:
     return _quantity(key, value, _DURATION_UNITS_S, "s", "2s or 500ms")
 
 
+def drain_timeout_s(key: str, value: object) -> float:
+    """New transactions wait meanwhile, and a router holds them for 30 s by default."""
+    if not 0 < (seconds := duration_s(key, value)) <= 25:
+        raise ConfigError(f"{key}: must be above 0s and at most 25s")
+    return seconds
+
+
 def typed_duration_s(key: str, value: object) -> float:
     """Parse a duration in any spelling. Stored values use `duration_s`, which every release reads alike."""
     if readings := spelling.duration_readings(value):

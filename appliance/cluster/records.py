@@ -363,6 +363,18 @@ class RouterToken:
 
 
 @frozen
+class RouterTokenTerms:
+    """What format 5 adds to a router token."""
+
+    requester: str
+    at: str
+    sites: tuple[str, ...]
+    """the clusters that the token's text names"""
+    expires_unix_s: float | None = None
+    """None: valid until revoked"""
+
+
+@frozen
 class ApiToken:
     """A token for the HTTP API. The secret itself is not stored."""
 

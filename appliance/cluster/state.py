@@ -25,6 +25,7 @@ from appliance.cluster.records import (
     Phase,
     Receipt,
     RouterToken,
+    RouterTokenTerms,
     Standstill,
     Step,
 )
@@ -138,6 +139,8 @@ class ClusterState:
     """of the recent requests and of all kept operations, newest last; empty before format 4"""
     router_tokens: tuple[RouterToken, ...] = ()
     """with the revoked ones; empty before format 4"""
+    router_token_terms: Mapping[str, RouterTokenTerms] = field(default_factory=dict)
+    """by ID, for the valid tokens that were created in format 5 or later"""
 
     @property
     def primary(self) -> str | None:

@@ -21,6 +21,7 @@ NAMES = (
     "prewarm",
     "integrity",
     "commit_wait",
+    "sessions",
     "router",
 )
 FEATURES: tuple[Feature, ...] = tuple(import_module(f"{__package__}.{name}.feature").FEATURE for name in NAMES)

@@ -32,6 +32,7 @@ from appliance.status.feature_views import (
     LogicalSlotView,
     LostView,
     PeerLostView,
+    PooledSessionsView,
     SiteView,
     SlotView,
     StandbyView,
@@ -243,6 +244,7 @@ class ClusterView:
     """set if the configuration declares roles or databases"""
     routers: RoutersSeen | None
     """set if a router token exists"""
+    pooled_sessions: PooledSessionsView | None
     failed_views: dict[str, str]
     """the error by feature, if this node could not fill in its fields; they then look unused"""
 

@@ -259,8 +259,19 @@ class PeerLostView(LostView):
     host: str
 
 
+@frozen
+class PooledSessionsView:
+    mode: str
+    """the setting pooled_sessions"""
+    routers_unprotected: tuple[str, ...]
+    """why clients of the routers' pooled ports share their session state; empty if each keeps its own"""
+    poolers_unprotected: tuple[str, ...]
+    """the same for the members' PgBouncers"""
+
+
 UNUSED: Mapping[str, object] = {
     **dict.fromkeys(("backup", "citus", "integrity", "declared", "routers", "site", "standby", "upgrade")),
+    "pooled_sessions": None,
     **dict.fromkeys(("links", "logical_slots", "lost", "lost_unknown", "peer_lost", "slots", "zones"), ()),
 }
 """The value of each field without its feature."""

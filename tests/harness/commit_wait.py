@@ -1,16 +1,16 @@
-"""Build the commit wait module for the tests' servers, so that clusters run as the playbooks install them."""
+"""Build the C modules for the tests' servers, so that clusters run as the playbooks install them."""
 
 import fcntl
 import os
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from unittest.mock import patch
 
-from appliance.features.commit_wait.build import build
-from appliance.postgres.config.commit_wait import VARIABLE
+from appliance.features.commit_wait.build import SOURCES, build
+from appliance.postgres.config.modules import VARIABLE
 from appliance.postgres.util.binaries import find
 from appliance.postgres.util.errors import PostgresError
 from tests.suite import servers
@@ -34,20 +34,31 @@ def _try_to_build(directories):
         build_all(directories)
 
 
-def build_all(directories):
-    """Compile with warnings as errors. The caller may have given up root, except for its saved user ID."""
+@contextmanager
+def as_root():
+    """The caller may have given up root, except for its saved user ID."""
     users = os.getresuid()
     os.setresuid(*[users[2]] * 3)
     try:
-        with Path(sys.prefix, "commit-wait.lock").open("w") as lock, patch.dict(os.environ, CC="cc -Werror"):
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            for binaries in {each.major: each for each in map(find, directories)}.values():
-                try:
-                    build(binaries, DIRECTORY, download=True)
-                except PostgresError as error:
-                    if "apt-get" not in str(error):
-                        raise
-                    subprocess.run(["apt-get", "-qq", "update"], check=False)
-                    build(binaries, DIRECTORY, download=True)
+        yield
     finally:
         os.setresuid(*users)
+
+
+def build_all(directories):
+    """Compile with warnings as errors."""
+    with as_root(), Path(sys.prefix, "commit-wait.lock").open("w") as lock, patch.dict(os.environ, CC="cc -Werror"):
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        for binaries in {each.major: each for each in map(find, directories)}.values():
+            for name in SOURCES:
+                _build(name, binaries)
+
+
+def _build(name, binaries):
+    try:
+        build(name, binaries, DIRECTORY, download=True)
+    except PostgresError as error:
+        if "apt-get" not in str(error):
+            raise
+        subprocess.run(["apt-get", "-qq", "update"], check=False)
+        build(name, binaries, DIRECTORY, download=True)

@@ -90,11 +90,13 @@ class Router:
     def console(self, name):
         return Console(self.directory / name, self.port + ENDPOINTS.index(name))
 
-    def setting(self, key, name="writes"):
+    def show(self, what, name="writes"):
         place = f"host={self.directory / name} port={self.port + ENDPOINTS.index(name)} user=pgbouncer"
-        argv = [find().tool("psql"), "-XAt", place, "-c", "SHOW CONFIG"]
-        lines = subprocess.check_output(argv, cwd="/", user=self.directory.stat().st_uid, text=True).splitlines()
-        return dict(line.split("|")[:2] for line in lines)[key]
+        argv = [find().tool("psql"), "-XAt", place, "-c", f"SHOW {what}"]
+        return subprocess.check_output(argv, cwd="/", user=self.directory.stat().st_uid, text=True).splitlines()
+
+    def setting(self, key, name="writes"):
+        return dict(line.split("|")[:2] for line in self.show("CONFIG", name))[key]
 
     def children(self):
         return [pid_at(self.console(name).file) for name in ENDPOINTS]

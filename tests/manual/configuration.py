@@ -56,6 +56,7 @@ NODE_TYPES = (
     (values.Zone, "name"),
 )
 CLUSTER_TYPES = {
+    readers.drain_timeout_s: "duration",
     backup._archive_timeout_s: "duration",
     backup._days: "days",
     backup.schedule: "schedule",

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from appliance.postgres.config.commit_wait import VARIABLE
+from appliance.postgres.config.modules import VARIABLE
 from tests.harness import backups, commit_wait
 from tests.harness.cluster import Cluster
 from tests.harness.findings import await_finding

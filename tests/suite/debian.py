@@ -91,3 +91,14 @@ def _newest(directory: Path, name: str) -> None:
 def newest_program(name: str) -> Path:
     """Return postgres, pgbackrest, pgbouncer or haproxy from Debian unstable or experimental, installed only once."""
     return _newest(name) / "path" / name
+
+
+@cached
+def _stable_pgbouncer(directory: Path) -> None:
+    with TemporaryDirectory() as home:
+        unpack(private_apt(Path(home), ("deb", "trixie")), directory, "usr/sbin/pgbouncer", "pgbouncer")
+
+
+def stable_pgbouncer() -> Path:
+    """Return PgBouncer 1.24 from Debian 13, installed only once."""
+    return _stable_pgbouncer() / "path/pgbouncer"

@@ -179,7 +179,7 @@ AREAS = {
     "drivers": ("netns/drivers", "nodes/test_pooled_clients.py"),
     "router": (
         *("unit/features/router", "nodes/router", "netns/test_router.py", "netns/drivers/test_router.py"),
-        "postgres/instance/test_pooler.py",
+        *("postgres/instance/test_pooler.py", "postgres/instance/sessions", "unit/features/sessions"),
     ),
     "commit-wait": tuple(
         f"{each}/test_commit_wait.py" for each in ("model", "postgres/instance", "nodes", "netns/drivers")
@@ -252,7 +252,8 @@ AREA_SOURCES = {
     "ha": ("appliance/ha/", "appliance/cluster/"),
     "node": ("appliance/node/", "appliance/guard/", "appliance/config/", "appliance/input/"),
     "postgres": ("appliance/postgres/", *_feature("prewarm")),
-    **{name: _feature(name) for name in ("integrity", "backup", "slots", "router", "zones", "standby", "declared")},
+    **{name: _feature(name) for name in ("integrity", "backup", "slots", "zones", "standby", "declared")},
+    "router": _feature("router", "sessions"),
     "adopt": _feature("adopt", "adoption"),
     "drivers": ("appliance/node/routing/",),
     "commit-wait": _feature("commit_wait"),

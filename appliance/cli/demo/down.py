@@ -61,7 +61,7 @@ def _remove(layout: Layout) -> None:
             shutil.rmtree(directory)
     for file in (supervisor_log(layout.directory), layout.supervisor_file, layout.ready_file, layout.bundle):
         file.unlink(missing_ok=True)
-    for file in layout.directory.glob("appliance_commit_wait-*"):
+    for file in (*layout.directory.glob("appliance_commit_wait-*"), *layout.directory.glob("appliance_sessions-*")):
         file.unlink()
     (layout.directory / MANIFEST).unlink()
     _remove_if_empty(layout.directory)

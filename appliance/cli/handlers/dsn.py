@@ -111,6 +111,8 @@ def dsn(role: Role, form: Form, output: Format, ca: str, via: Via, login: Login)
     hosts = member_hosts(view)
     if via is not Via.MEMBERS:
         hosts = _by_way_of(via, role, hosts, own_file(f"--via {via}"))
+    if via is Via.PGBOUNCER:
+        _warn_if_unprotected(view, "poolers_unprotected")
     return _print(hosts, _printable(target, view, form, via, login), role, form, output, ca)
 
 
@@ -126,9 +128,18 @@ def router(role: str, form: Form, output: Format, listen: str | None, login: Log
     target = find_target()
     if listen is None and target.demo is not None:
         port = Layout.load(target.demo).router.port() or port
-    application = _printable(target, Client(target.endpoints).cluster(), form, Via.ROUTER, login)
+    view = Client(target.endpoints).cluster()
+    application = _printable(target, view, form, Via.ROUTER, login)
+    if role != "session":
+        _warn_if_unprotected(view, "routers_unprotected")
     plain = replace(application, ca="", options=dict.fromkeys(("target_session_attrs", *CLIENT_PATIENCE), ""))
     return _print([(host, port + _ROUTER_PORTS[role])], plain, Role.RW, form, output, "")
+
+
+def _warn_if_unprotected(view: Document, field: str) -> None:
+    causes = (view.get("pooled_sessions") or {}).get(field, ["the member that answered has no session module"])
+    if causes:
+        say(sys.stderr, f"appliance: clients of this port share their settings, role and locks: {'; '.join(causes)}")
 
 
 def all_sites(role: Role, form: Form, output: Format, ca: str, bundle: str, login: Login) -> int:

@@ -17,6 +17,7 @@ from appliance.config.model import NodeConfig
 from appliance.ha.model.lag import LAG_LIMIT_S
 from appliance.node.routing.pgbouncer_version import driver_settings, version_of
 from appliance.node.routing.pooler import DATABASES, LISTEN, USERS
+from appliance.node.routing.sessions import tracked_parameters, tracking_line
 from appliance.postgres.config.settings import CA_BUNDLE
 from appliance.words import CONTROLS
 
@@ -52,6 +53,7 @@ _PGBOUNCER = """\
 %include {directory}/{databases}
 
 [pgbouncer]
+{tracked}\
 %include {directory}/{listen}
 listen_port = {port}
 unix_socket_dir = {directory}
@@ -159,7 +161,9 @@ def _pgbouncer(config: NodeConfig, *, citus: bool = False) -> str:
         raise CommandError(Code.REFUSED, message)
     text = _PGBOUNCER if config.tls is None else _PGBOUNCER + _PGBOUNCER_TLS + (_PGBOUNCER_CITUS if citus else "")
     files = {"directory": config.pgbouncer_dir, "databases": DATABASES, "users": USERS, "listen": LISTEN}
-    files["drivers"] = driver_settings(version_of("pgbouncer") or version_of("/usr/sbin/pgbouncer"))
+    version = version_of("pgbouncer") or version_of("/usr/sbin/pgbouncer")
+    files["drivers"] = driver_settings(version)
+    files["tracked"] = tracking_line(tracked_parameters(version, has_module=False))  # the node's file can extend it
     for path in (config.pgbouncer_dir, *((config.tls.ca, config.tls.cert, config.tls.key) if config.tls else ())):
         _path(str(path))
     # While TLS is being enabled, clients and the primary may not have it yet.

@@ -1,4 +1,4 @@
-"""Compile the module for one PostgreSQL installation. It is installed only after its trial."""
+"""Compile a module for one PostgreSQL installation. It is installed only after its trial."""
 
 import hashlib
 import os
@@ -8,22 +8,35 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
-from appliance.postgres.config.commit_wait import UNLOADABLE_PATH, build_record, check_works, fingerprint, module_path
+from appliance.postgres.config.modules import (
+    COMMIT_WAIT,
+    SESSIONS,
+    UNLOADABLE_PATH,
+    build_record,
+    check_works,
+    fingerprint,
+    module_path,
+)
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
 
-SOURCE = Path(__file__).with_name("commit_wait.c")
+SOURCES = {
+    COMMIT_WAIT: (Path(__file__).with_name("commit_wait.c"),),
+    SESSIONS: tuple(sorted(Path(__file__).parents[1].glob("sessions/module/*.[ch]"))),
+}
+_OWN_FLAGS = {COMMIT_WAIT: (), SESSIONS: ("-fvisibility=hidden", "-ldl")}
 _FLAGS = ("-shared", "-fPIC", "-O2", "-Wall", "-D_GNU_SOURCE", "-fno-strict-aliasing", "-fwrapv", "-Wl,-z,now")
 _LIMIT_S = 300.0
-"""Bounds the compilation of one file and the download of one package; neither grows with the database."""
+"""Bounds the compilation of one module and the download of one package; neither grows with the database."""
 
 
 def build(
-    binaries: Binaries, directory: Path | None = None, *, headers: Path | None = None, download: bool = False
+    name: str, binaries: Binaries, directory: Path | None = None, *, headers: Path | None = None, download: bool = False
 ) -> tuple[Path, bool]:
     """Return the module, and whether it had to be built. Raises PostgresError or OSError."""
-    module, source = module_path(binaries.major, directory), hashlib.sha256(SOURCE.read_bytes()).hexdigest()
+    module = module_path(name, binaries.major, directory)
+    source = hashlib.sha256(b"".join(file.read_bytes() for file in SOURCES[name])).hexdigest()
     with suppress(OSError):
         if build_record(module) == [source, fingerprint(binaries, module)]:
             return module, False
@@ -35,12 +48,14 @@ def build(
     if not module.parent.exists():
         module.parent.mkdir(parents=True, exist_ok=True)
         module.parent.chmod(0o755)
-    with tempfile.TemporaryDirectory(dir=module.parent, prefix=".build-") as name:
-        work, new = Path(name), Path(name, module.name)
+    with tempfile.TemporaryDirectory(dir=module.parent, prefix=".build-") as scratch:
+        work = Path(scratch)
+        new = work / module.name
         work.chmod(0o755)
-        include = ("-isystem", str(_headers(binaries, headers, work if download else None)), "-idirafter", name)
+        include = ("-isystem", str(_headers(binaries, headers, work if download else None)), "-idirafter", scratch)
         (work / "xlocale.h").touch()  # glibc 2.26 has removed it, but a PostgreSQL built on an older one includes it
-        run([*compiler, *_FLAGS, *include, "-o", str(new), str(SOURCE)], limit_s=_LIMIT_S)
+        files = [str(file) for file in SOURCES[name] if file.suffix == ".c"]
+        run([*compiler, *_FLAGS, *include, "-o", str(new), *files, *_OWN_FLAGS[name]], limit_s=_LIMIT_S)
         new.chmod(0o755)
         check_works(binaries, new)
         record = new.with_suffix(".tested")

@@ -24,16 +24,22 @@ def build(
         bool, typer.Option("--download-headers", help="Fetch missing headers with apt, without installing them.")
     ] = False,
     out: Annotated[
-        Path | None, typer.Option(metavar="DIR", help="Write the module here, to copy it to other hosts.")
+        Path | None, typer.Option(metavar="DIR", help="Write the modules here, to copy them to other hosts.")
     ] = None,
 ) -> int:
-    """Compile, test and install the commit wait module on this host.
+    """Compile, test and install the commit wait module and the session module on this host.
 
-    Run this as root on each data node. PostgreSQL loads the module at its next start, unless `commit_wait` is off.
+    Run this as root on each data node. PostgreSQL loads them at its next start, unless `commit_wait` or
+    `pooled_sessions` is off. If only the session module fails, the command warns and succeeds.
     """
     from appliance.features.commit_wait.build import build as build_module
-    from appliance.postgres.util.binaries import MAJORS, find, find_major
+    from appliance.postgres.config.modules import COMMIT_WAIT, SESSIONS
+    from appliance.postgres.util.binaries import MAJORS, Binaries, find, find_major
     from appliance.postgres.util.errors import PostgresError
+
+    def provide(name: str, binaries: Binaries) -> None:
+        module, built = build_module(name, binaries, out, headers=headers, download=download_headers)
+        say(sys.stdout, f"PostgreSQL {binaries.version}: {module} is {'built' if built else 'up to date'}")
 
     directories, problems = list[Path | None](), []
     for major in () if bin_dir else MAJORS:
@@ -42,10 +48,14 @@ def build(
     for directory in directories or [bin_dir and bin_dir.absolute()]:
         try:
             binaries = find(directory)
-            module, built = build_module(binaries, out, headers=headers, download=download_headers)
-            say(sys.stdout, f"PostgreSQL {binaries.version}: {module} is {'built' if built else 'up to date'}")
+            provide(COMMIT_WAIT, binaries)
         except (OSError, ValueError, PostgresError) as error:
             problems.append(f"{error}{'; run this as root, or pass --out' * isinstance(error, PermissionError)}")
+            continue
+        try:
+            provide(SESSIONS, binaries)
+        except (OSError, PostgresError) as error:
+            say(sys.stderr, f"appliance: warning: cannot build the session module for {binaries.version}: {error}")
     if problems:
         raise CommandError(Code.FAILED, "cannot build the commit wait module", list(dict.fromkeys(problems)))
     return Code.DONE

@@ -2,7 +2,6 @@
 
 import os
 import signal
-import subprocess
 import sys
 import tempfile
 import time
@@ -10,36 +9,21 @@ from pathlib import Path
 
 from appliance.node.runtime.privileges import drop
 from appliance.postgres.client.connection import SqlConnection
-from appliance.postgres.client.conninfo import keywords
-from appliance.postgres.config.commit_wait import check_loads, preloaded
-from appliance.postgres.config.settings import SUPERUSER, server_environment
+from appliance.postgres.jobs.scratch_server import LIMIT_S, scratch_server
 from appliance.postgres.util.binaries import Binaries, find
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.log_errors import last_words
-from appliance.postgres.util.subprocesses import run
-from appliance.postgres.util.temporary_server import abort, is_ready, wait_until
 
-_LIMIT_S, _REACTION_S = 60.0, 0.2
+_REACTION_S = 0.2
 _WAITS = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
 
 def trial(binaries: Binaries, module: Path, data_dir: Path) -> None:
-    check_loads(binaries, module, _LIMIT_S)
-    run([binaries.tool("initdb"), "-N", "-U", SUPERUSER, "-A", "trust", "-D", str(data_dir)], limit_s=_LIMIT_S)
-    (data_dir / "postgresql.conf").write_text("synchronous_standby_names = absent\nshared_buffers = 1MB\n")
-    argv = [binaries.tool("postgres"), "-F", "-D", str(data_dir), "-h", "", "-k", str(data_dir)]
-    with (data_dir / "log").open("wb") as log:
-        server = subprocess.Popen(argv, stdout=log, stderr=log, env=preloaded(server_environment(), module))
-    try:
-        if not wait_until(server, lambda: is_ready(data_dir), "start"):
-            raise PostgresError(f"PostgreSQL does not start with the module: {last_words(data_dir / 'log')}")
-        _interrupt(keywords({"host": str(data_dir), "user": SUPERUSER, "options": "-c log_min_messages=fatal"}))
-    finally:
-        abort(server)
+    with scratch_server(binaries, module, data_dir, "synchronous_standby_names = absent\n") as conninfo:
+        _interrupt(conninfo)
 
 
 def _interrupt(conninfo: str) -> None:
-    until_s = time.monotonic() + _LIMIT_S
+    until_s = time.monotonic() + LIMIT_S
     observer, *writers = (SqlConnection.connect(conninfo, until_s) for _ in range(3))
     observer.ask("CHECKPOINT", (), until_s)  # commits wait once the checkpointer runs
     for count, (writer, number) in enumerate(zip(writers, (signal.SIGINT, signal.SIGTERM), strict=True), 1):

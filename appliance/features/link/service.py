@@ -6,7 +6,6 @@ from typing import Protocol
 
 from appliance.cluster import router_tokens
 from appliance.cluster.apply import apply
-from appliance.cluster.commands import SetRouterToken
 from appliance.cluster.joint.values import SINCE_FORMAT as JOINT_SINCE_FORMAT
 from appliance.cluster.links.card import card_of
 from appliance.cluster.links.commands import UseInvitation
@@ -129,9 +128,12 @@ class LinkService(Service):
         return Watcher(link.id, link.card, own, question, on_answer)
 
     def _merge(self, link: Link, answer: Answer, _: object) -> None:
-        for each in router_tokens.missing(self._cluster.view().state, answer.router_tokens):
+        state = self._cluster.view().state
+        for each in router_tokens.missing(state, answer.router_tokens):
             if self._cluster.view().is_leader:
-                self._cluster.propose(SetRouterToken(each, Order(link.peer, "", wall_time())), PROPOSE_LIMIT_S)
+                terms = answer.router_token_terms.get(each.id)
+                command = router_tokens.command_for(state, each, terms, Order(link.peer, "", wall_time()))
+                self._cluster.propose(command, PROPOSE_LIMIT_S)
 
     def _log(self, problem: str) -> None:
         if boottime_s() - self._logged_s > _LOG_EVERY_S:
@@ -162,7 +164,9 @@ class LinkService(Service):
         if view.state.format < JOINT_SINCE_FORMAT:
             return answer
         if link.kind is LinkKind.SITE:
-            answer = replace(answer, router_tokens=view.state.router_tokens)
+            answer = replace(
+                answer, router_tokens=view.state.router_tokens, router_token_terms=view.state.router_token_terms
+            )
         standing = view.state.joint.standing if view.state.joint and link.id in view.state.joint.links else None
         working = bool(self._progress.progressing(boottime_s()) - {link.id})
         return replace(answer, capabilities=(*answer.capabilities, JOINT), joint=standing, working=working)

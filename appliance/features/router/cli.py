@@ -12,8 +12,11 @@ from appliance.cli.term.output import Format, Table, emit, say
 _COLUMNS = ("name", "address", "state", "primary", "clients", "waiting", "pgbouncer", "problem")
 
 
-def invite(name: str, roles: list[str], output: Format) -> int:
-    answer = connect().change("/api/v1/routers/invitations", {"name": name, "roles": roles})
+def invite(name: str, roles: list[str], valid_for: str, output: Format) -> int:
+    body: dict[str, object] = {"name": name, "roles": roles}
+    if valid_for:  # earlier releases refuse this field
+        body["valid_for"] = valid_for
+    answer = connect().change("/api/v1/routers/invitations", body)
     if not answer.ok:
         raise refused("router invite", answer)
     cells = [answer.body[key] for key in ("id", "name", "token")]
@@ -26,17 +29,25 @@ def invite(name: str, roles: list[str], output: Format) -> int:
 def list_routers(output: Format) -> int:
     found = connect().read("/api/v1/routers")
     rows = [
-        [token["name"], ",".join(token["roles"]), *(str(router.get(key, "")) or "-" for key in _COLUMNS)]
+        [
+            token["name"],
+            ",".join(token["roles"]),
+            *(str(router.get(key, "")) or "-" for key in _COLUMNS),
+            *(token.get(key) or "-" for key in ("requester", "expires_at")),
+        ]
         for token in found["tokens"]
         for router in [each for each in found["routers"] if each["token"] == token["id"]] or [{}]
     ]
-    table = Table(["TOKEN", "ROLES", "ROUTER", *map(str.upper, _COLUMNS[1:])], rows)
+    table = Table(["TOKEN", "ROLES", "ROUTER", *map(str.upper, _COLUMNS[1:]), "BY", "EXPIRES"], rows)
     emit(
         found,
         table,
         output,
         text=table.lines() if rows else ["no router token exists; see `appliance router invite --role ROLE`"],
     )
+    for router in found["routers"]:
+        if output is Format.TABLE and router.get("unprotected") and router["state"] not in {"starting", "lost"}:
+            say(sys.stderr, f"appliance: pooled clients of {router['name']} share settings: {router['unprotected']}")
     return Code.DONE
 
 

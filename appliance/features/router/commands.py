@@ -16,16 +16,22 @@ def invite(
         list[str], typer.Option("--role", metavar="ROLE", help="Let this PostgreSQL role log in. Repeat it for more.")
     ],
     name: Annotated[str, typer.Argument(metavar="[NAME]", help="Give the token this name.")] = "",
+    valid_for: Annotated[
+        str,
+        typer.Option(
+            metavar="DURATION", help="Expire the token after this time, such as 90d. Default: valid until revoked."
+        ),
+    ] = "",
     output: Output = Format.TABLE,
 ) -> int:
     """Create a token for routers.
 
-    Several routers can share the token. It is valid until it is revoked. Keep it secret: it gives access to the
-    password verifiers of its roles.
+    Several routers can share the token. They stop when it is revoked or expires. Keep it secret: it gives access to
+    the password verifiers of its roles.
     """
     from appliance.features.router import cli
 
-    return cli.invite(name, roles, output)
+    return cli.invite(name, roles, valid_for, output)
 
 
 @app.command()

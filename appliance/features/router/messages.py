@@ -9,6 +9,7 @@ from dataclasses import field
 
 from appliance.cluster.json_values import from_json, to_json
 from appliance.frozen import frozen
+from appliance.node.routing.sessions import Sessions
 
 PROTOCOL = "router-protocol1"
 HEARTBEAT_S = 0.5
@@ -69,7 +70,32 @@ class View:
     """its PostgreSQL has not answered for long"""
     unreachable: tuple[str, ...] = ()
     connections: int = 0
-    """each router's share of max_connections"""
+    """an equal share of max_connections, for the routers and members that know no Grant"""
+    grants: bool = False
+    """it answers a Status with a Grant"""
+    sessions: Sessions | None = Sessions()
+    """what its own PostgreSQL offers; None: not known yet"""
+
+
+@frozen
+class Usage:
+    """The server connections of one of a router's PgBouncers."""
+
+    open: int = 0
+    wanted: int = 0
+    limit: int = 0
+    """the grant that is in force"""
+    on_standby: bool = False
+    """they lead to the member that gets this; otherwise to the primary"""
+
+
+@frozen
+class Grant:
+    """The server connections that a router may have, by endpoint. It is sent on each change."""
+
+    connections: Mapping[str, int]
+    return_idle: tuple[str, ...] = ()
+    """the endpoints whose unused connections another router waits for"""
 
 
 @frozen
@@ -84,19 +110,24 @@ class Hello:
     secret: str = field(repr=False)
     instance: str
     name: str
+    reports_usage: bool = False
 
 
 @frozen
 class Status:
     drained: int = 0
     state: str = "starting"
-    """starting, routing, holding or stopped"""
+    """starting, routing, holding, refused or stopped"""
     primary: str = ""
     clients: int = 0
     waiting: int = 0
     version: str = ""
     pgbouncer: str = ""
     problem: str = ""
+    unprotected: str = "the router is older than 0.5.0"
+    """why its pooled ports pass session state between clients; empty if they do not"""
+    usage: Mapping[str, Usage] = field(default_factory=dict)
+    """by endpoint, without the reads that go to another standby"""
 
 
 @frozen
@@ -113,16 +144,18 @@ class RouterView:
     token: str
     address: str
     state: str
-    """starting, routing, holding or lost"""
+    """starting, routing, holding, refused or lost"""
     primary: str
     clients: int
     waiting: int
     version: str
     pgbouncer: str
     problem: str
+    unprotected: str = "the member is older than 0.5.0"
+    """why its pooled ports pass session state between clients; empty if they do not"""
 
 
-_KINDS: Mapping[str, type] = {kind.__name__: kind for kind in (Directory, View, Refusal, Hello, Status)}
+_KINDS: Mapping[str, type] = {kind.__name__: kind for kind in (Directory, View, Grant, Refusal, Hello, Status)}
 
 
 def encode(message: object) -> bytes:

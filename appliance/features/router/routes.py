@@ -3,7 +3,9 @@
 import asyncio
 import json
 import secrets
+import time
 from contextlib import suppress
+from datetime import UTC, datetime
 from typing import Annotated
 
 from pydantic import Field
@@ -11,14 +13,14 @@ from starlette.responses import JSONResponse
 
 from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.http.problem import ProblemError, problem
-from appliance.api.v1.dependencies import TOKEN, AtDesk, Submitted, answer
+from appliance.api.v1.dependencies import TOKEN, AtDesk, Submitted, answer, parse_duration_s
 from appliance.api.v1.maintenance import ORDERED, submit_order
 from appliance.api.v1.router import Router
 from appliance.api.v1.schemas import Body, DryRun, Name, ReasonBody
 from appliance.api.v1.submission import accepted, create_token, responses
 from appliance.cluster.api_tokens import digest
 from appliance.cluster.json_values import from_json
-from appliance.cluster.records import RouterToken
+from appliance.cluster.records import RouterToken, RouterTokenTerms
 from appliance.features.router.messages import AskRouters, Directory, RouterView
 from appliance.features.router.rules.admission import InviteRouter, RevokeRouter
 from appliance.features.router.token import Token
@@ -26,12 +28,16 @@ from appliance.frozen import frozen, replace
 from raft.errors import ReplicaError
 
 _ASK_LIMIT_S = 3.0
+_LONGEST_S = 36500 * 86400
 router = Router(prefix="/api/v1/routers", dependencies=[TOKEN])
 
 
 class RouterInviteBody(Body):
     name: Annotated[str, Field(pattern=r"^([A-Za-z0-9][A-Za-z0-9._-]{0,62})?$", description="Default: its ID.")] = ""
     roles: Annotated[tuple[str, ...], Field(min_length=1, max_length=100, description="The roles that may log in.")]
+    valid_for: Annotated[
+        str, Field(max_length=40, description="The lifetime, such as `90d`. Empty means until revoked.")
+    ] = ""
 
 
 class RouterRevocationBody(ReasonBody):
@@ -43,6 +49,10 @@ class RouterTokenView:
     id: str
     name: str
     roles: tuple[str, ...]
+    at: str | None
+    requester: str | None
+    """both are null for a token from before 0.5.0"""
+    expires_at: str | None
 
 
 @frozen
@@ -70,11 +80,32 @@ async def _ask(dispatcher: Dispatcher, question: AskRouters) -> bytes:
     raise ProblemError(problem(503, "router.unavailable", "no member has answered", hint="try again"))
 
 
+def _time(unix_s: float) -> str:
+    return datetime.fromtimestamp(unix_s, UTC).isoformat(timespec="seconds")
+
+
+def _view(token: RouterToken, terms: RouterTokenTerms | None) -> RouterTokenView:
+    if terms is None:
+        return RouterTokenView(token.id, token.name, token.roles, None, None, None)
+    expires_at = None if terms.expires_unix_s is None else _time(terms.expires_unix_s)
+    return RouterTokenView(token.id, token.name, token.roles, terms.at, terms.requester, expires_at)
+
+
+def _expiry_unix_s(valid_for: str) -> float | None:
+    if not valid_for:
+        return None
+    if not 0 < (seconds := parse_duration_s("valid_for", valid_for)) <= _LONGEST_S:
+        raise ProblemError(problem(422, "request.invalid", "valid_for: must be above 0s and at most 36500d"))
+    return time.time() + seconds
+
+
 @router.get("", response_model=Routers)
 async def list_routers(dispatcher: AtDesk) -> JSONResponse:
     """List the router tokens without their secrets, and the routers that the primary knows."""
-    stored = dispatcher.gateway.published().state.router_tokens
-    tokens = tuple(RouterTokenView(each.id, each.name, each.roles) for each in stored if not each.revoked)
+    state = dispatcher.gateway.published().state
+    tokens = tuple(
+        _view(each, state.router_token_terms.get(each.id)) for each in state.router_tokens if not each.revoked
+    )
     found = json.loads(await _ask(dispatcher, AskRouters())) if tokens else []
     return answer(Routers(tokens, from_json(tuple[RouterView, ...], found)))
 
@@ -84,8 +115,9 @@ async def invite_router(asked: Submitted, body: RouterInviteBody) -> JSONRespons
     """Create a token with which routers follow this cluster."""
     secret, number = secrets.token_urlsafe(32), secrets.token_hex(6)
     stored = RouterToken(number, body.name or number, tuple(sorted(set(body.roles))), digest(secret))
-    asked, request = asked.as_given(body), InviteRouter(stored)
-    reply = await accepted(asked.dispatcher, replace(asked.for_(request), dry_run=True))
+    terms = RouterTokenTerms(asked.requester.name, _time(time.time()), (), _expiry_unix_s(body.valid_for))
+    asked = asked.as_given(body)
+    reply = await accepted(asked.dispatcher, replace(asked.for_(InviteRouter(stored, terms=terms)), dry_run=True))
     directory: Directory = from_json(Directory, json.loads(await _ask(asked.dispatcher, AskRouters(True)))[1])
     if directory.verifiers is None or not directory.sites:
         raise ProblemError(
@@ -96,10 +128,12 @@ async def invite_router(asked: Submitted, body: RouterInviteBody) -> JSONRespons
         raise ProblemError(problem(409, "router.role", f"role {role!r:.80} cannot use a router", hint=hint))
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
-    await create_token(asked, request)
+    await create_token(asked, InviteRouter(stored, terms=replace(terms, sites=tuple(sorted(directory.sites)))))
     await asked.dispatcher.caught_up()
     token = Token(number, secret, asked.dispatcher.gateway.published().cluster, directory.sites)
-    return answer(RouterInvited(number, stored.name, stored.roles, token.encode()), 201)
+    view = _view(stored, terms)
+    invited = RouterInvited(view.id, view.name, view.roles, view.at, view.requester, view.expires_at, token.encode())
+    return answer(invited, 201)
 
 
 @router.post("/revocations", response_model=None, responses=ORDERED)

@@ -4,38 +4,50 @@ import json
 import math
 import socket
 import ssl
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, suppress
 from hmac import compare_digest
 
+from appliance.cluster import router_tokens
+from appliance.cluster.commands import SetRouterToken
 from appliance.cluster.joint.roles import drains
 from appliance.cluster.json_values import to_json
-from appliance.cluster.records import RouterToken
+from appliance.cluster.records import Order, RouterToken
 from appliance.cluster.state import ClusterState
 from appliance.features.link.token import digest
 from appliance.features.router import messages
+from appliance.features.router.budget import Budget
 from appliance.features.router.hub import MOST_ROUTERS, RECORD_BYTES, Hub, Peer
 from appliance.features.router.messages import HEARTBEAT_S, AskRouters, Directory, Hello, Refusal, RouterView, encode
-from appliance.features.router.rules.routing import most_connections
+from appliance.features.router.rules.routing import ENDPOINTS
+from appliance.features.router.rules.shares import floor_of
 from appliance.features.router.view import planned_stop, sites_of, view_of
 from appliance.frozen import replace
 from appliance.ha.model.reports import Report, RoutersSeen
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
-from appliance.node.runtime.clock import boottime_s
+from appliance.node.routing.targets import drain_timeout_s, schema_changes
+from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
 
-DRAIN_S = 3.0
 _ROLES_S = 2.0
+_GRANT_S = 0.1
+_EXPIRY_S = 5.0
+_INVITE = "run `appliance router invite --role ROLE`"
 _RECONNECT_S = 1.0
 """Routers connect to a new node process within this time."""
 _BUDGET = """
 SELECT sum(setting::int * CASE name WHEN 'max_connections' THEN 0.8 ELSE -1 END)::int
 FROM unnest('{max_connections,superuser_reserved_connections,reserved_connections}'::text[]) name,
   current_setting(name, true) setting
+"""
+_SESSIONS = """
+SELECT count(*) FROM pg_stat_activity
+WHERE backend_type = 'client backend' AND usename IN (SELECT json_array_elements_text($1::json))
 """
 
 
@@ -45,7 +57,10 @@ class RouterService(Service):
         self._hub, self._began_s = Hub(), boottime_s()
         self._monitor = Monitor(node.config.postgresql.socket_dir, node.config.postgresql.port)
         self._verifiers: Mapping[str, str] | None = None
-        self._settings, self._budget = "", 0
+        self._settings = ""
+        self._budget = Budget()
+        self._granted_s = 0.0
+        self._granted_for: object = None
         self._directories: tuple[object, dict[str, bytes]] = (None, {})
         self._summary = RoutersSeen()
         self._drain = self._drained = 0
@@ -69,6 +84,8 @@ class RouterService(Service):
             yield Job("hub", self._serve, math.inf, autonomous=True)
             if snapshot.report.running:
                 yield Job("roles", self._read_roles, 30.0)
+            if any(terms.expires_unix_s is not None for terms in snapshot.state.router_token_terms.values()):
+                yield Job("expiry", self._revoke_expired, 30.0)
 
     def delays_stop(self, state: ClusterState) -> bool:
         """Delay only planned work. The stop of a standby may be needed for an election."""
@@ -82,8 +99,8 @@ class RouterService(Service):
         if not self._drain or (reason is not None and reason != self._drain_reason):
             self._drain, self._drain_reason, self._drain_began_s = int(now_s * 1000) + 1, reason, now_s
             self._hub.wake()
-        self._stop_asked_s, section = now_s, self.node.config.pgbouncer
-        limit_s = DRAIN_S if section is None else section.drain_timeout
+        self._stop_asked_s = now_s
+        limit_s = drain_timeout_s(state, self.node.config.pgbouncer)
         return self._drained != self._drain and now_s - self._drain_began_s < limit_s
 
     def amend(self, report: Report) -> Report:
@@ -113,20 +130,44 @@ class RouterService(Service):
             stack.pop_all()
 
     def _refusal(self, hello: Hello) -> Refusal | None:
-        token = next((each for each in self.node.cluster.view().state.router_tokens if each.id == hello.token), None)
+        state = self.node.cluster.view().state
+        token = next((each for each in state.router_tokens if each.id == hello.token), None)
         if token is None or not compare_digest(token.digest, digest(hello.secret)):
-            return Refusal("the token is unknown; run `appliance router invite --role ROLE`")
+            return Refusal(f"the token is unknown; {_INVITE}")
         if token.revoked:
-            return Refusal(f"router token {token.name} is revoked; run `appliance router invite --role ROLE`", True)
+            return Refusal(f"router token {token.name} is revoked or has expired; {_INVITE}", True)
+        if router_tokens.has_expired(state, token, time.time()):  # one member's clock must not end a router
+            return Refusal(f"router token {token.name} has expired; {_INVITE}")
         if len(self._hub.peers) >= MOST_ROUTERS and (hello.token, hello.instance) not in self._hub.peers:
             return Refusal(f"the limit of {MOST_ROUTERS} routers is reached")
         return None
 
     def _read_roles(self, _: IsCurrent) -> float:
         with suppress(PostgresError):
-            self._budget = max(1, int(self._monitor.execute(_BUDGET)[0][0] or 0))
+            self._budget.total = max(1, int(self._monitor.execute(_BUDGET)[0][0] or 0))
             self._settings, self._verifiers = read_settings_digest(self._monitor), read_verifiers(self._monitor)
-        return _ROLES_S
+            self._count_sessions()
+        return _ROLES_S / 2 if self._summary.lost else _ROLES_S
+
+    def _count_sessions(self) -> None:
+        peers = list(self._hub.peers.values())
+        sessions = 0
+        if any(peer.socket is None for peer in peers):
+            roles = {role for token in _valid(self.node.cluster.view().state).values() for role in token.roles}
+            sessions = int(self._monitor.execute(_SESSIONS, [json.dumps(sorted(roles))])[0][0] or 0)
+        snapshot = self.runtime.snapshot
+        self._budget.measure(
+            peers, sessions, is_standby=snapshot is not None and snapshot.state.leader != snapshot.node
+        )
+
+    def _revoke_expired(self, _: IsCurrent) -> float:
+        """A revocation stops the routers, and also reaches a linked site that does not know the expiry."""
+        view = self.node.cluster.view()
+        for token in _valid(view.state).values():
+            if view.is_leader and router_tokens.has_expired(view.state, token, time.time()):
+                order = Order(self.node.config.name, "it has expired", wall_time())
+                self.node.cluster.propose(SetRouterToken(replace(token, revoked=True), order), _EXPIRY_S)
+        return _EXPIRY_S
 
     def _serve(self, is_current: IsCurrent) -> float:
         beat_s, own = 0.0, messages.View()
@@ -138,13 +179,14 @@ class RouterService(Service):
                 beat_s = now_s + HEARTBEAT_S
                 self._review(_valid(self.node.cluster.view().state))
             peers = [peer for peer in self._hub.peers.values() if peer.socket is not None]
-            own = view_of(present, drain, self._share, own)
+            own = view_of(present, drain, self._budget.equal_share(list(self._hub.peers.values())), own)
             view, directories = encode(own), self._encoded_directories(present.state)
             for peer in peers:
                 directory = directories.get(peer.hello.token, b"")
                 if beats or peer.view != view or peer.directory != directory:
                     self._hub.send(peer, directory * (peer.directory != directory) + view)
                     peer.view, peer.directory = view, directory
+            self._grant(peers, now_s, always=beats)
             is_due = drain not in {0, self._drained} and now_s - self._began_s > _RECONNECT_S
             # A router that has just disconnected may be restarting.
             awaited = (peer for peer in self._hub.peers.values() if now_s - peer.heard_s < messages.SILENCE_S)
@@ -153,27 +195,38 @@ class RouterService(Service):
                 self.node.wake()
         return HEARTBEAT_S
 
-    @property
-    def _share(self) -> int:
-        return self._budget and max(1, self._budget // max(1, len(self._hub.peers)))
+    def _grant(self, connected: list[Peer], now_s: float, *, always: bool) -> None:
+        knows_all_routers = now_s - self._began_s > 2 * _RECONNECT_S
+        usage = [peer.status.usage for peer in connected]
+        is_due = always or (usage != self._granted_for and now_s - self._granted_s > _GRANT_S)
+        if not (self._budget.total and knows_all_routers and is_due):
+            return
+        self._granted_s = now_s
+        self._granted_for = usage
+        grants = self._budget.grant(list(self._hub.peers.values()))
+        for peer in connected:
+            if (grant := grants.get(peer.key)) is not None and grant != peer.grant:
+                peer.grant = grant
+                self._hub.send(peer, encode(grant))
 
     def _review(self, tokens: Mapping[str, RouterToken]) -> None:
         self._hub.expire(lambda peer: peer.hello.token in tokens)
         peers = self._hub.peers.values()
         connected = [peer.status for peer in peers if peer.socket is not None]
-        needed = sum(most_connections(self._share, len(tokens[peer.hello.token].roles)) for peer in peers)
+        roles = sum(len(tokens[peer.hello.token].roles) for peer in peers if peer.socket is not None)
         self._summary = RoutersSeen(
             connected=len(connected),
             lost=len(peers) - len(connected),
             failing=sum(bool(status.problem) for status in connected),
             clients=sum(_count(status.clients) for status in connected),
             waiting=sum(_count(status.waiting) for status in connected),
-            over_budget=0 < self._budget < needed,
+            over_budget=0 < self._budget.total < roles * sum(map(floor_of, ENDPOINTS)),
+            unprotected=sum(bool(status.unprotected) for status in connected if status.state != "starting"),
         )
 
     def _encoded_directories(self, state: ClusterState) -> Mapping[str, bytes]:
         snapshot = self.runtime.snapshot
-        loaded = snapshot and snapshot.report.config_version
+        loaded = snapshot and (snapshot.report.config_version, schema_changes(snapshot.report))
         inputs = state, self._verifiers, self._settings, self.node.site_lease.authorities(), loaded
         if inputs != self._directories[0]:
             self._directories = (
@@ -191,7 +244,8 @@ class RouterService(Service):
             known = {role: known[role] for role in token.roles if role in known}
         loaded = (snapshot and snapshot.report.config_version) or state.config.version
         sites = sites_of(state, self.node.config.cluster, own.pem) if own is not None else {}
-        return Directory(sites, known, f"{self._settings} {loaded}")
+        changes = schema_changes(snapshot.report) if snapshot is not None else 0
+        return Directory(sites, known, f"{self._settings} {loaded}" + (f" {changes}" if changes else ""))
 
     def _usable_roles(self) -> Mapping[str, str] | None:
         section = self.node.config.postgresql
@@ -226,4 +280,5 @@ def _describe(peer: Peer) -> RouterView:
         version=text(status.version),
         pgbouncer=text(status.pgbouncer),
         problem=text(status.problem, 300),
+        unprotected=text(status.unprotected, 300),
     )

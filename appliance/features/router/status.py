@@ -1,8 +1,11 @@
 """Routers in `status` and `/metrics`. They are not trusted, so they never change the cluster's health."""
 
+import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from appliance.cluster.links.values import LinkKind
+from appliance.cluster.sites.roles import link_of
 from appliance.ha.model.reports import RoutersSeen
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
@@ -12,6 +15,8 @@ if TYPE_CHECKING:
     from appliance.api.http.prometheus import Page
 
 _LIST = "see `appliance router list`"
+_REPLACE = "run `appliance router invite --role ROLE`, start the routers with that token, and revoke this one"
+_WARNING_S = 14 * 86400
 
 
 def routers_view(present: CurrentStatus) -> RoutersSeen | None:
@@ -29,6 +34,22 @@ def notices(present: CurrentStatus) -> Iterator[Finding]:
     if seen.over_budget:
         message = "the routers' smallest pools exceed their share of max_connections"
         yield Finding("router.connections", "advice", "", message, "raise max_connections, or run fewer routers")
+
+
+def token_notices(present: CurrentStatus) -> Iterator[Finding]:
+    state = present.state
+    link = link_of(state, LinkKind.SITE)
+    other_site = link.card.cluster if link is not None and link.card is not None else None
+    for token in state.router_tokens:
+        if (terms := state.router_token_terms.get(token.id)) is None:
+            continue
+        if other_site is not None and not {other_site, state.name} <= set(terms.sites):
+            message = f"router token {token.name} predates the link to {other_site}; a new router finds only one site"
+            yield Finding("router.token_outdated", "advice", "", message, _REPLACE)
+        if terms.expires_unix_s is not None and (left_s := terms.expires_unix_s - time.time()) < _WARNING_S:
+            days = counted(max(0, int(left_s // 86400)) + 1, "day")
+            message = f"router token {token.name} expires within {days}, which stops its routers"
+            yield Finding("router.token_expires", "advice", "", message, _REPLACE)
 
 
 def metrics(page: "Page", present: CurrentStatus) -> None:

@@ -37,3 +37,23 @@ def decode(line: str) -> Token:
     if token is None or not reader.eof or token.cluster not in token.sites:
         raise ValueError("this is not a router token, or it is damaged; copy its whole line")
     return token
+
+
+def why_outdated(token: Token, sites: Mapping[str, Site]) -> str:
+    """Return why a router with only this token could miss the primary; empty if it would find it."""
+    for name, site in sorted(sites.items()):
+        if (known := token.sites.get(name)) is None:
+            return f"the token is older than the link to {name}"
+        if _raft_addresses(site).isdisjoint(_raft_addresses(known)):
+            return f"the token names no current member of {name}"
+        if _certificates(site).isdisjoint(_certificates(known)):
+            return f"the token lacks the current CA of {name}"
+    return ""
+
+
+def _raft_addresses(site: Site) -> set[str]:
+    return {place.raft for place in site.members.values()}
+
+
+def _certificates(site: Site) -> set[str]:
+    return set(map(str.strip, site.ca.split("-----END CERTIFICATE-----"))) - {""}

@@ -12,6 +12,7 @@ from appliance.cluster.values import LeaseStatus
 from appliance.cluster.zones.members import zone_of
 from appliance.features.router.messages import Place, Site, View
 from appliance.node.routing import targets
+from appliance.node.routing.sessions import Sessions
 from appliance.status.current import CurrentStatus
 
 _HUNG_S = 10.0
@@ -40,6 +41,7 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
     is_fenced = elected and present.published.seen.postmaster is None and present.in_contact(2 * present.policy.ttl_s)
     primary = present.report(state.primary or "")
     upgrade = state.upgrade if state.upgrade and (state.frozen or state.catches_up or state.upgrade.gated) else None
+    module = present.published.report.session_module
     return View(
         current=present.writable or present.in_contact() or is_fenced or _follows_without_quorum(present),
         term=state.site.term.number if state.site is not None else 0,
@@ -55,6 +57,8 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
         longer_s=upgrade.plan.max_stop_s + OPEN_LIMIT_S if upgrade is not None else 0.0,
         unreachable=tuple(sorted(state.members.keys() - heard.keys())),
         connections=connections,
+        grants=True,
+        sessions=None if module is None else Sessions(present.policy.pooled_sessions, has_module=module.loaded),
     )
 
 

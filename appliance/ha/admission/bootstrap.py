@@ -90,6 +90,8 @@ def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> B
         document["integrity"] = {"verify": WEEKLY, **given}
     if context.state.format >= 4:
         document.setdefault("commit_wait", "auto")
+    if context.state.format >= 5:
+        document.setdefault("pooled_sessions", "refuse")
     begin = BeginBootstrap(request.cluster, request.node, document, context.id, order=context.order)
     restore = BootstrapDamaged if request.allow_damage else BootstrapFromBackup
     return begin if request.plan is None else restore(begin, request.plan)

@@ -96,6 +96,12 @@ def _losses(before: Policy, policy: Policy) -> Iterator[Check]:
     if before.commit_wait != policy.commit_wait == "off":
         detail = "STOPS commit_wait at the next restart; a failover can then lose a cancelled commit"
         yield Check("config.gives_up", "", True, detail)
+    if before.pooled_sessions != policy.pooled_sessions == "off":
+        detail = "STOPS pooled_sessions: pooled clients with settings are disconnected, and later ones share theirs"
+        yield Check("config.gives_up", "", True, detail)
+    elif before.pooled_sessions == "refuse" and policy.pooled_sessions == "report":
+        detail = "STOPS refusing LISTEN, session advisory locks and similar state on pooled connections"
+        yield Check("config.gives_up", "", True, detail)
     was, now = before.backup, policy.backup
     if was.enabled and not now.enabled:
         yield Check("config.gives_up", "", True, "STOPS backups and WAL archiving; later commits cannot be restored")

@@ -1,8 +1,11 @@
 """The link messages that confirm a site's term (R25)."""
 
+from collections.abc import Mapping
+from dataclasses import field
+
 from appliance.cluster.joint.values import Standing
 from appliance.cluster.links.values import Card
-from appliance.cluster.records import RouterToken
+from appliance.cluster.records import RouterToken, RouterTokenTerms
 from appliance.cluster.values import Position
 from appliance.frozen import frozen
 from appliance.ha.model.citus import GroupView
@@ -53,3 +56,4 @@ class Answer:
     """slow work progresses in this cluster, or behind one of its other links"""
     router_tokens: tuple[RouterToken, ...] = ()
     """of a site"""
+    router_token_terms: Mapping[str, RouterTokenTerms] = field(default_factory=dict)

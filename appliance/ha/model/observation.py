@@ -19,6 +19,7 @@ from appliance.ha.model.health import Health
 from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.logical_slots import NO_LOGICAL, LogicalSeen
 from appliance.ha.model.rebuild import RebuildSeen, Way
+from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.ha.model.source import NO_SOURCE, SourceSeen
 from appliance.ha.model.upgrade import UpgradeSeen
 
@@ -637,6 +638,7 @@ class Observation:
     keeps_unarchived: bool = False
     """archive_mode is `on`, so only a primary archives"""
     commit_wait: CommitWait | None = None
+    session_module: SessionModuleSeen | None = None
     copy_bytes: int | None = None
     """the space that a new copy of the data directory needs; None: unknown"""
     alerts: tuple[Alert, ...] = ()

@@ -36,6 +36,7 @@ from appliance.ha.model.observation import (
     StorageSeen,
     WatchdogSeen,
 )
+from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.ha.model.source import SourceReport
 from appliance.ha.model.upgrade import UpgradeSeen
 
@@ -132,6 +133,8 @@ class RoutersSeen:
     waiting: int = 0
     over_budget: bool = False
     """even their smallest pools could use up the reserve in max_connections"""
+    unprotected: int = 0
+    """connected routers whose pooled ports pass session state between clients"""
 
 
 @frozen
@@ -282,6 +285,11 @@ class Report:
     commit_wait: CommitWait | None = None
     """None: its PostgreSQL has not answered yet, or its release is older than 0.4.0"""
     routers: RoutersSeen | None = None
+    session_module: SessionModuleSeen | None = None
+    """None: its PostgreSQL has not answered yet, or its release is older than 0.5.0"""
+    has_pooler: bool = False
+    pooler_limit: str = ""
+    """why its own PgBouncer cannot keep sessions apart even with the module; never set before 0.5.0"""
 
     @property
     def replay_backlog_bytes(self) -> int:

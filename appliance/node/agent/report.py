@@ -109,6 +109,7 @@ def make_report(
         upstream=source(state, seen) if instance is not None and instance.streaming else "",
         copy_bytes=seen.copy_bytes,
         commit_wait=seen.commit_wait,
+        session_module=seen.session_module,
         copying=copying(seen.job),
         damaged=directory.kind is DirectoryKind.CLUSTER and bool(directory.problem),
         restoring=instance is not None and instance.restoring,

@@ -196,4 +196,5 @@ def _urgent_fields(report: Report) -> tuple[object, ...]:
         report.config_version,
         report.pending,
         report.commit_wait,
+        report.session_module,
     )

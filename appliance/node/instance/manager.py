@@ -15,6 +15,7 @@ from appliance.node.instance.jobs import Jobs
 from appliance.node.instance.passwords import Passwords
 from appliance.node.instance.reserves import Reserves
 from appliance.node.instance.server import Server
+from appliance.node.instance.session_module import SessionModule
 from appliance.node.instance.settings_files import SettingsFiles
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.check_settings import remove_leftovers
@@ -34,6 +35,7 @@ class LocalPostgres:
         self.installation = Installation(config, binaries, monitor)
         self.citus = Access(config)
         self.commit_wait = CommitWaitModule(config.state_dir)
+        self.session_module = SessionModule(config.state_dir)
         self.reserves = Reserves(config)
         self.passwords = Passwords(config)
         self.connections = Connections(config, self.installation, self.passwords.passfile)
@@ -47,6 +49,7 @@ class LocalPostgres:
             self.desired,
             self.files,
             self.commit_wait,
+            self.session_module,
             self.reserves.wal,
             guard,
             monitor,

@@ -404,6 +404,16 @@ class Observer:
             known_lsn = max([known_lsn, *(report.lsn for report in standbys if is_record_end(report.lsn))])
         return self._wal.checked(directory, control, instance, known_lsn)
 
+    def _observe_session_module(self, seen: Observation, state: ClusterState, policy: Policy) -> None:
+        module = self._local.session_module
+        module.configure(wanted=policy.pooled_sessions != "off")
+        if self.answer is None:
+            return
+        if not may_hang(seen.storage):
+            module.check(self._local.binaries, at_once=False)
+        has_routers = any(not token.revoked for token in state.router_tokens)
+        module.observe(self.answer, has_poolers=has_routers or self._local.config.pgbouncer is not None)
+
     def _with_upkeep(
         self, seen: Observation, state: ClusterState, policy: Policy, reports: Mapping[str, ReportSeen], now_s: float
     ) -> Observation:
@@ -416,6 +426,7 @@ class Observer:
         commit_wait.configure(wanted=policy.commit_wait != "off")
         if answer is not None and not may_hang(seen.storage):
             commit_wait.observe(answer, self._local.binaries, held.epoch if held and held.node == self.me.name else 0)
+        self._observe_session_module(seen, state, policy)
         standbys = streaming_addresses(state, reports) if state.primary == self.me.name else {}
         self._readiness.observe(now_s, standbys, idle=idle and seen.job is None)
         self._archive_mode = self._archive_mode if answer is None else answer.archive_mode
@@ -428,6 +439,7 @@ class Observer:
             foreign_senders=foreign,
             durability=durability.seen and replace(durability.seen, impersonated=impersonated),
             commit_wait=commit_wait.seen,
+            session_module=self._local.session_module.seen,
             weak_subscriptions=durability.weak_subscriptions,
             pinned_slots=self._xmin.due(answer, now_s),
             recent_crashes=self._crashes.count(
@@ -480,7 +492,7 @@ class Observer:
         changed = self._settings.differ(state, policy, seen, self.answer)
         instance = seen.instance and replace(
             seen.instance,
-            pending={**self._settings.pending, **self._local.commit_wait.pending},
+            pending={**self._settings.pending, **self._local.commit_wait.pending, **self._local.session_module.pending},
             config_version=self._settings.config_version,
         )
         if changed and may_hang(seen.storage) and not self.answer.in_recovery:

@@ -18,6 +18,7 @@ from appliance.guard.linux import look_at
 from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.desired_settings import DesiredSettings
 from appliance.node.instance.installation import Installation
+from appliance.node.instance.session_module import SessionModule
 from appliance.node.instance.sessions import end_clients
 from appliance.node.instance.settings_files import SettingsFiles
 from appliance.node.instance.wal_reserve import WalReserve
@@ -64,6 +65,7 @@ class Server:
         desired: DesiredSettings,
         files: SettingsFiles,
         commit_wait: CommitWaitModule,
+        session_module: SessionModule,
         reserve: WalReserve,
         guard: GuardClient,
         monitor: Monitor,
@@ -74,6 +76,7 @@ class Server:
         self._desired = desired
         self._files = files
         self._commit_wait = commit_wait
+        self._session_module = session_module
         self._reserve = reserve
         self._guard = guard
         self._monitor = monitor
@@ -147,9 +150,11 @@ class Server:
         remove_shadows(self._data_dir / "pg_wal")
         self.mark_log()
         env = {**server_environment(), "PGDATA": str(self._data_dir)}  # as pg_ctl does, for archive scripts
+        for module in (self._session_module, self._commit_wait):  # the commit wait must end up first in LD_PRELOAD
+            env = module.environment(env, self._installation.binaries, self._desired.conditions.failed_start)
         self._guard.start_postgres(
             server_argv(self._installation.binaries, self._data_dir, settings, floor),
-            env=self._commit_wait.environment(env, self._installation.binaries, self._desired.conditions.failed_start),
+            env=env,
             data_dir=self._data_dir,
             log_file=self._log_file,
             deadline=deadline,

@@ -89,8 +89,11 @@ class Console:
 
     __del__ = close
 
+    def settings(self) -> dict[str, str]:
+        return {row["key"]: row["value"] for row in self.run("SHOW CONFIG")}
+
     def setting(self, name: str) -> str:
-        return next((row["value"] for row in self.run("SHOW CONFIG") if row["key"] == name), "")
+        return self.settings().get(name, "")
 
     def databases(self) -> list[Database]:
         """List the databases that are named in the configuration or have clients."""

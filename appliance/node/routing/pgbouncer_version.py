@@ -31,8 +31,7 @@ def why_untested(version: Version) -> str:
 
 
 def driver_settings(version: Version) -> str:
-    """Accept what drivers do by default: they prepare statements, and PgJDBC sends extra_float_digits."""
-    text = "ignore_startup_parameters = extra_float_digits\n"
-    if (1, 20) <= version < (1, 26, 1):  # with that setting, any client can hang these versions (CVE-2026-107349)
-        text = "track_extra_parameters = IntervalStyle, extra_float_digits\n"
-    return text + "max_prepared_statements = 200\n" * (version >= PREPARED_STATEMENTS)
+    """Accept what drivers do by default. From 1.20 on, PgJDBC's extra_float_digits is a tracked parameter."""
+    if version < (1, 20):  # with this setting, any client can hang 1.20 to 1.26.0 (CVE-2026-107349)
+        return "ignore_startup_parameters = extra_float_digits\n"
+    return "max_prepared_statements = 200\n" * (version >= PREPARED_STATEMENTS)

@@ -15,12 +15,15 @@ from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Target, quoted
 from appliance.node.routing.control import Control, address_of, resolve
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
+from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
+from appliance.node.routing.pooler_sessions import PoolerSessions
+from appliance.node.routing.sessions import Sessions
 from appliance.node.routing.targets import NOWHERE, Destination
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.ssl import Certificate
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
-from appliance.postgres.util.files import write_if_changed
+from appliance.postgres.util.files import read_text, write_if_changed
 
 DATABASES, USERS, LISTEN = "databases.ini", "users.txt", "listen.ini"
 LOOK_S = 2.0
@@ -60,6 +63,10 @@ class Pooler:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for name in (DATABASES, USERS, LISTEN):  # PgBouncer does not start without them
             (self._directory / name).touch()
+        self.drain_timeout_s = self._section.drain_timeout
+        self._old_logins = OldLogins(self._console)
+        written = (read_text(self._directory / name) or "" for name in (LISTEN, DATABASES))
+        self._sessions = PoolerSessions(self._console, *written)
         self.thread = Thread(target=self._work, name="pooler", daemon=True)
         self.thread.start()
 
@@ -74,6 +81,10 @@ class Pooler:
     def paused(self) -> bool:
         return self._console.paused
 
+    @property
+    def session_limit(self) -> str:
+        return self._sessions.limit
+
     def pause(self, epoch: int, longer_s: float = 0.0) -> str:
         """Pause until the next epoch, waiting `drain_timeout` for transactions. Return the error; empty on success.
 
@@ -84,15 +95,20 @@ class Pooler:
                 return ""
             self._paused_epoch = epoch
             try:
-                self._set_deadline(self._section.pause_timeout + longer_s)
+                self._set_deadline(self._pause_timeout_s + longer_s)
                 if longer_s:
                     self._unlimited = True
                     self._console.run(_UNLIMITED)
                 self._console.await_logins()
-                self._console.run("PAUSE", limit_s=self._section.drain_timeout)
+                self._console.run("PAUSE", limit_s=self.drain_timeout_s)
             except (PostgresError, OSError) as error:
                 return str(error)
             return ""
+
+    @property
+    def _pause_timeout_s(self) -> float:
+        """The cluster's drain_timeout can exceed the one that node.yml was checked with."""
+        return self._section.pause_timeout + max(0.0, self.drain_timeout_s - self._section.drain_timeout)
 
     def note_progress(self) -> None:
         """Count `pause_timeout` from now, unless the operator has set it."""
@@ -152,9 +168,10 @@ class Pooler:
 
         Only a closed port makes libpq try the next host, and a reload cannot open or close one.
         """
-        write_if_changed(self._directory / LISTEN, f"listen_addr = {where}\n")
-        if bool(self._console.setting("listen_addr")) == bool(where):
+        write_if_changed(self._directory / LISTEN, f"listen_addr = {where}\n{self._sessions.settings}")
+        if bool(self._console.setting("listen_addr")) == bool(where) and not self._sessions.needs_restart:
             return True
+        self._sessions.needs_restart = False
         with suppress(PostgresUnreachable):
             self._console.start("SHUTDOWN")
         return False
@@ -169,14 +186,14 @@ class Pooler:
         target = split_address(wanted.address)
         if not is_host(target[0]):  # releases before 0.3.0 announce any text
             raise OSError(f"the primary's host {target[0]!r} is invalid; correct postgresql.advertise in its node.yml")
-        if write_if_changed(self._directory / DATABASES, f"[databases]\n* = host={target[0]} port={target[1]}\n"):
-            self._loaded = None
+        self._write_entry(target, wanted.sessions)
         if self._unlimited and self._console.timer is None and time.monotonic() > self._settled_s:
             self._unlimited, self._loaded = False, None
         if self._users is not None:
             write_if_changed(self._directory / USERS, auth_file(self._users, self._directory / USERS))
         tls = self._tls
-        files = (target, self._users, None if tls is None else Certificate.found(tls.ca, tls.cert, tls.key))
+        certificate = None if tls is None else Certificate.found(tls.ca, tls.cert, tls.key)
+        files = (target, self._users, certificate, self._sessions.settings, self._old_logins.keeps_servers)
         self._console.run("SHOW VERSION")
         if not self._listen("*"):
             return
@@ -186,6 +203,9 @@ class Pooler:
                 self._console.await_logins()
             databases = self._reload(target)
             self._loaded = files
+            if self._sessions.is_overruled():
+                self._point_at(wanted, settings_version)
+                return
         self._discard_cache((wanted, settings_version, self._role_settings))
         if wanted.epoch > self._resumed_epoch or self._console.timer is not None:  # also an earlier process's pause
             self._resume()
@@ -203,11 +223,20 @@ class Pooler:
         self._end_abandoned_pause(databases)
         _require_open(databases, target)
 
+    def _write_entry(self, target: Target, offered: Sessions) -> None:
+        with suppress(PostgresUnreachable):  # PgBouncer needs the files even while it is down
+            self._sessions.choose(offered)
+            self._old_logins.observe(self._users or {})
+        entry = f"* = host={target[0]} port={target[1]}{self._sessions.connect_option}"
+        if write_if_changed(self._directory / DATABASES, f"[databases]\n{entry}\n"):
+            self._loaded = None
+
     def _reload(self, target: Target) -> list[Database]:
         """Reload and verify the result: PgBouncer 1.18 reports success even if it could not read its configuration."""
         self._loaded = None
         # The reload restores the timeout, which the waiting clients may have exceeded.
-        self._console.run("RELOAD", *[_UNLIMITED] * self._unlimited, limit_s=RELOAD_LIMIT_S)
+        kept = KEEP_SERVERS if self._old_logins.keeps_servers else ()
+        self._console.run("RELOAD", *[_UNLIMITED] * self._unlimited, *kept, limit_s=RELOAD_LIMIT_S)
         self._settled_s = time.monotonic() + SETTLE_S
         if (found := self._console.default_target()) != target:
             raise OSError(
@@ -225,12 +254,13 @@ class Pooler:
         `default_transaction_read_only`, by which libpq rejects a host. RECONNECT discards them. It also aborts server
         logins in progress, and PgBouncer then rejects clients for `server_login_retry`, so it waits for those to end.
         """
-        if primary == self._cached_for:
+        if primary == self._cached_for and not self._old_logins.reconnect_is_due:
             return
         if time.monotonic() < self._settled_s or "new" in self._console.server_states():
             self._cache_is_stale = True
             return
-        self._console.run("RECONNECT")
+        for command in self._old_logins.reconnect_commands():
+            self._console.run(command)
         self._cached_for, self._settled_s = primary, time.monotonic() + SETTLE_S
 
     def _end_abandoned_pause(self, databases: list[Database]) -> None:
@@ -246,7 +276,7 @@ class Pooler:
             self._blocked_since_s = None
         elif self._blocked_since_s is None:
             self._blocked_since_s = now_s
-        elif now_s - self._blocked_since_s >= self._section.pause_timeout:
+        elif now_s - self._blocked_since_s >= self._pause_timeout_s:
             self._resume()
 
     def _resume(self) -> None:

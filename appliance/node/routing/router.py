@@ -96,6 +96,8 @@ class Router:
             self._events.emit("routing.failed", "error", problem=problem)
 
     def amend(self, report: Report) -> Report:
+        if self._pooler is not None:
+            report = replace(report, has_pooler=True, pooler_limit=self._pooler.session_limit)
         return replace(report, addresses=self._addresses, routing_problem=self._problem)
 
     def drained(self, state: ClusterState) -> bool:
@@ -109,9 +111,10 @@ class Router:
         message = PauseForRestart(held.epoch, restarting) if epoch is None else PausePooler(epoch)
         if message != self._draining[0]:
             order = encode(message)
+            limit_s = targets.drain_timeout_s(state, section)
             self._draining = (
                 message,
-                [self._replica.request(name, order, section.drain_timeout) for name in self._heard],
+                [self._replica.request(name, order, limit_s) for name in self._heard],
             )
         return all(asked.done() for asked in self._draining[1])
 
@@ -119,6 +122,7 @@ class Router:
         """Pause the local PgBouncer. Call it on a thread that may block."""
         if self._pooler is None:
             return b""
+        self._pooler.drain_timeout_s = targets.drain_timeout_s(self._replica.view().state, self._config.pgbouncer)
         if isinstance(message, PauseForRestart):
             with self._restart_changed:  # the end of the restart ends the pause, so this node must have seen its start
                 if not self._restart_changed.wait_for(lambda: self._restarting == message.postmaster_start, PATIENCE_S):

@@ -1,12 +1,16 @@
 """Decide where clients are routed, as pure functions of this node's status (docs/decisions/0027)."""
 
+from appliance.cluster.config import policy_in_force
 from appliance.cluster.joint.roles import drains
 from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
+from appliance.config.sections import PgbouncerSection
 from appliance.frozen import frozen
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.lag import LAG_LIMIT_S
+from appliance.ha.model.reports import Report
+from appliance.node.routing.sessions import Sessions
 from appliance.status.current import CurrentStatus
 
 
@@ -16,6 +20,7 @@ class Destination:
     address: str
     """host:port of PostgreSQL"""
     refuses_writes: bool = False
+    sessions: Sessions = Sessions()
 
 
 NOWHERE = Destination(0, "")
@@ -86,7 +91,9 @@ def destination(present: CurrentStatus) -> Destination | None:
         return None
     if seen.report.gate:
         return None
-    return Destination(held.epoch, state.members[held.node].postgres, seen.report.refuses_writes)
+    module = seen.report.session_module
+    sessions = Sessions(present.policy.pooled_sessions, has_module=module is not None and module.loaded)
+    return Destination(held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions)
 
 
 def primary_progresses(present: CurrentStatus) -> bool:
@@ -97,9 +104,22 @@ def primary_progresses(present: CurrentStatus) -> bool:
 
 
 def settings_version(present: CurrentStatus) -> str:
-    """Return a value that changes whenever the primary restarts or reloads; empty if that is unknown."""
+    """Return a value that changes whenever the primary restarts, reloads or outdates a prepared statement."""
     seen = present.heard().get(present.state.primary or "")
-    return "" if seen is None else f"{seen.report.postmaster_start} {seen.report.conf_load_time}"
+    if seen is None:
+        return ""
+    return f"{seen.report.postmaster_start} {seen.report.conf_load_time} {schema_changes(seen.report)}"
+
+
+def schema_changes(report: Report) -> int:
+    return report.session_module.schema_changes if report.session_module is not None else 0
+
+
+def drain_timeout_s(state: ClusterState, section: PgbouncerSection | None) -> float:
+    """Return how long a planned stop waits for pooled transactions. A value in node.yml overrides the cluster's."""
+    if section is not None and "drain_timeout" in section.model_fields_set:
+        return section.drain_timeout
+    return policy_in_force(state).drain_timeout_s
 
 
 def is_cut_off(present: CurrentStatus, uptime_s: float) -> bool:

@@ -6,13 +6,13 @@ PostgreSQL does not show the flag that decides this. Only the checkpointer chang
 import time
 
 from appliance.postgres.client.connection import SqlConnection
-from appliance.postgres.config import commit_wait
+from appliance.postgres.config import modules
 
 OPTIONS = (
     "synchronous_commit=remote_apply",
     "log_min_messages=error",
     "client_min_messages=error",
-    f"{commit_wait.PARAMETER}=on",
+    f"{modules.COMMIT_WAIT_PARAMETER}=on",
 )
 """For the committing session: the longest wait is the easiest to see, and its cancellation needs no warning."""
 MARKER = "SELECT pg_logical_emit_message(true, 'appliance', '')"

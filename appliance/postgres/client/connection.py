@@ -112,6 +112,10 @@ class SqlConnection:
     def backend_pid(self) -> int:
         return self._connection.backend_pid
 
+    def parameter(self, name: str) -> str:
+        """Return the value that the server has last reported; empty if there is none."""
+        return (self._connection.parameter_status(name.encode()) or b"").decode(errors="replace")
+
     def fileno(self) -> int:
         return self._connection.socket
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from appliance.cluster.lsn import parse_lsn
 from appliance.frozen import frozen, replace
-from appliance.postgres.config import commit_wait
+from appliance.postgres.config import modules
 from appliance.postgres.config.credentials import METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.pending_restart import FixedParameter
 from appliance.postgres.config.settings import (
@@ -38,7 +38,7 @@ FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender') AND 
 """The sessions that a closed connection gate (R5a) would reject. A session has no user name during authentication."""
 CONNECTING = "connecting"
 """pg_stat_wal_receiver omits a WAL receiver until it has connected, but that one can still confirm commits (R6)."""
-_NAMES = ", ".join(f"'{name}'" for name in (*ON_COMMAND_LINE, commit_wait.PARAMETER))
+_NAMES = ", ".join(f"'{name}'" for name in (*ON_COMMAND_LINE, modules.COMMIT_WAIT_PARAMETER))
 
 LOOK = f"""
 SELECT row_to_json(seen) FROM (
@@ -66,6 +66,7 @@ SELECT row_to_json(seen) FROM (
     {SHOWN_SYNC_VERSION} AS sync_version,
     current_setting('{CONFIG_VERSION}', true) AS config_version,
     current_setting('appliance.refuses_writes', true) AS refuses_writes,
+    current_setting('{modules.SESSIONS_PARAMETER}', true) AS session_module,
     current_setting('{ADMITS}', true) AS admits, current_setting('{HELD}', true) AS held,
     (SELECT count(*) {APPLICATIONS}) AS applications,
     pg_snapshot_xmax(pg_current_snapshot()) AS transactions,
@@ -213,6 +214,8 @@ class ServerStatus:
     apply_delay_s: float = 0.0
     buffer_bytes: int = 0
     replay_delayed: bool = False
+    session_module: str = ""
+    """The status that the session module shows; empty if it is not loaded."""
 
     @property
     def position_lsn(self) -> int:
@@ -282,6 +285,7 @@ def read_answer(answer: str, known: StatusCache, server_version: int) -> tuple[S
         buffer_bytes=row.get("buffer_bytes", 0),
         archive_mode=row.get("archive_mode") or "off",
         synchronized_slots=row.get("synchronized_slots") or "",
+        session_module=row.get("session_module") or "",
     )
     return seen, known
 

@@ -110,11 +110,11 @@ def test_it_gets_only_its_roles_and_follows_their_passwords(own):
 
 def test_the_pools_of_all_routers_leave_the_reserve(own):
     def pools(router):
-        return sum(int(router.setting("max_user_connections", name)) for name in ("writes", "sessions"))
+        return sum(int(router.setting("default_pool_size", name)) for name in ("writes", "sessions"))
 
     limit = int(own.primary().order("SHOW max_connections")[0][0])
     with Router(own) as first, Router(own, token=first.token) as second:
-        own.wait_until(lambda: 6 < pools(first) + pools(second) < 0.75 * 0.8 * limit, 20, "they share the connections")
+        own.wait_until(lambda: 6 < pools(first) + pools(second) <= 0.8 * limit, 20, "they share the connections")
 
 
 def test_a_mistake_in_local_settings_is_reported_and_changes_nothing(own):
@@ -183,7 +183,7 @@ def test_the_session_port_applies_or_refuses_a_search_path_but_never_drops_it(ow
             with psycopg.connect(router.dsn("sessions"), options=path and f"-c search_path={path}") as client:
                 return client.execute("SELECT current_setting('search_path'), pg_backend_pid()").fetchone()
 
-        if version_of(program()) < (1, 26):
+        if version_of(program()) < (1, 21):
             with pytest.raises(psycopg.OperationalError, match="unsupported startup parameter"):
                 session("staging")
         else:

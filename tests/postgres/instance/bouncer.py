@@ -14,9 +14,10 @@ from tests.harness.places import give
 class Bouncer:
     """Restarts the process whenever it ends, as `Restart=always` does."""
 
-    def __init__(self, directory: Path, port: int, configuration: str, enter=lambda: None) -> None:
+    def __init__(self, directory: Path, port: int, configuration: str, enter=lambda: None, program="pgbouncer") -> None:
         """`enter` moves the calling thread to the host's network."""
         self.directory, self.port = directory, port
+        self._program = program
         self.file = directory / "pgbouncer.ini"
         self.file.write_text(configuration)
         give(self.file)
@@ -31,7 +32,7 @@ class Bouncer:
         owner = self.directory.stat()
         user = {"user": owner.st_uid, "group": owner.st_gid} if os.geteuid() == 0 else {}
         with (self.directory / "log").open("ab") as log:
-            return subprocess.Popen(["pgbouncer", self.file], cwd=self.directory, stderr=log, **user)
+            return subprocess.Popen([self._program, self.file], cwd=self.directory, stderr=log, **user)
 
     def _supervise(self, enter) -> None:
         enter()

@@ -15,7 +15,7 @@ from appliance.ha.model.observation import FailedStart
 from appliance.node.health.server_log import ServerLog, interrupted_waits
 from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.watches.activity import ActivityWatch
-from appliance.postgres.config import commit_wait
+from appliance.postgres.config import modules
 from appliance.postgres.config.settings import NOBODY
 from appliance.postgres.util.errors import PostgresError
 from tests.harness import commit_wait as built
@@ -31,13 +31,13 @@ ROWS = "SELECT count(*) FROM public.t"
 def module(server):
     """Compiled with warnings as errors."""
     built.build_all([server.directory])
-    return commit_wait.module_path(server.major, built.DIRECTORY)
+    return modules.module_path(modules.COMMIT_WAIT, server.major, built.DIRECTORY)
 
 
 @pytest.fixture
 def alone(copies, module):
     one = copies("pg1", parameters={"max_prepared_transactions": "5"})
-    one.start(environment=commit_wait.preloaded({}, module))
+    one.start(environment=modules.preloaded({}, module))
     table(one)
     load(one, 1, NOBODY)
     checkpointed(one)
@@ -76,7 +76,7 @@ def test_other_cancels_logging_and_child_programs_are_unchanged(alone):
         assert (f"WARNING:  at {level}" in alone.log()) == (level == "warning")
     alone.sql("""COPY (SELECT) TO PROGRAM 'cat; test -z "$LD_PRELOAD"'""")
     with pytest.raises(PostgresError, match="invalid value"):
-        alone.sql(f"ALTER SYSTEM SET {commit_wait.PARAMETER} = on")
+        alone.sql(f"ALTER SYSTEM SET {modules.COMMIT_WAIT_PARAMETER} = on")
     wait_for(alone.monitor.commits_wait)
     wait_for(lambda: not alone.sql("SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'"))
 
@@ -146,12 +146,12 @@ def test_interrupted_waits_are_counted_without_the_module(copies):
     "state", ["tested", "missing", "truncated", pytest.param("untested", marks=pytest.mark.slow), "start fails"]
 )
 def test_postgresql_starts_whatever_the_module_is_like(copies, module, server, tmp_path, monkeypatch, state):
-    monkeypatch.setenv(commit_wait.VARIABLE, str(tmp_path))
+    monkeypatch.setenv(modules.VARIABLE, str(tmp_path))
     if state != "missing":
         (tmp_path / module.name).write_bytes(module.read_bytes()[: 2000 if state == "truncated" else None])
     if state != "untested":
         shutil.copy(module.with_suffix(".tested"), tmp_path)
-    chooser, one = CommitWaitModule(tmp_path), copies("pg1", parameters={commit_wait.PARAMETER: "off"})
+    chooser, one = CommitWaitModule(tmp_path), copies("pg1", parameters={modules.COMMIT_WAIT_PARAMETER: "off"})
     chooser.wanted = True
     failed = FailedStart(0.0, 3, "") if state == "start fails" else None
     one.start(environment=chooser.environment({}, server, failed))
@@ -176,7 +176,7 @@ def test_overwriting_the_installed_module_does_not_crash_the_server(
     copies, module, server, tmp_path, monkeypatch, state_name
 ):
     """A state directory that LD_PRELOAD cannot name must not cost the module."""
-    monkeypatch.setenv(commit_wait.VARIABLE, str(tmp_path))
+    monkeypatch.setenv(modules.VARIABLE, str(tmp_path))
     for file in (module, module.with_suffix(".tested")):
         shutil.copy(file, tmp_path)
     (tmp_path / state_name).mkdir()
@@ -187,25 +187,26 @@ def test_overwriting_the_installed_module_does_not_crash_the_server(
     if state_name == "state":
         shutil.copy(module, tmp_path)  # truncates the file, as cp does
         (tmp_path / module.name).write_bytes(b"another build")
-        commit_wait.private_copy(tmp_path / module.name, tmp_path / state_name / "loaded")
+        modules.private_copy(tmp_path / module.name, tmp_path / state_name / "loaded")
     table(one)
-    assert one.value(f"SELECT count(*) FROM pg_settings WHERE name = '{commit_wait.PARAMETER}'") == "1"
+    assert one.value(f"SELECT count(*) FROM pg_settings WHERE name = '{modules.COMMIT_WAIT_PARAMETER}'") == "1"
     assert "terminated by signal" not in one.log()
 
 
 def test_a_build_names_the_missing_packages(binaries, tmp_path, monkeypatch):
     with pytest.raises(PostgresError, match=f"install postgresql-server-dev-{binaries.major}"):
-        building.build(binaries, tmp_path, headers=tmp_path)
+        building.build(modules.COMMIT_WAIT, binaries, tmp_path, headers=tmp_path)
     monkeypatch.setenv("CC", "no-such-compiler")
     with pytest.raises(PostgresError, match="install gcc and libc6-dev"):
-        building.build(binaries, tmp_path)
+        building.build(modules.COMMIT_WAIT, binaries, tmp_path)
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.slow
 def test_a_module_without_effect_is_not_installed(binaries, tmp_path, monkeypatch):
-    (source := tmp_path / "other.c").write_text(building.SOURCE.read_text().replace('"SyncRepWaitForLSN"', '"other"'))
-    monkeypatch.setattr(building, "SOURCE", source)
+    (original,) = building.SOURCES[modules.COMMIT_WAIT]
+    (source := tmp_path / "other.c").write_text(original.read_text().replace('"SyncRepWaitForLSN"', '"other"'))
+    monkeypatch.setitem(building.SOURCES, modules.COMMIT_WAIT, (source,))
     with pytest.raises(PostgresError, match="SIGINT still ends"):
-        building.build(binaries, tmp_path, download=True)
+        building.build(modules.COMMIT_WAIT, binaries, tmp_path, download=True)
     assert list(tmp_path.iterdir()) == [source]

@@ -57,6 +57,9 @@ def test_pgbouncers_clients_wait_without_its_timeout_until_an_upgrade_has_ended(
     console.resume.side_effect = lambda: console.configure_mock(timer=None, paused=False)
     for name, stand_in in {
         "Control": lambda *_: console,
+        "PoolerSessions": lambda *_: Mock(
+            settings="", connect_option="", needs_restart=False, is_overruled=lambda: False
+        ),
         "Thread": Mock(),
         "time": clock,
     }.items():

@@ -1,14 +1,14 @@
 ---
-# A failure only warns, because the cluster runs without the module. Releases before 0.4.0 lack the command.
+# A failure only warns, because the cluster runs without the modules. Releases before 0.4.0 lack the command.
 # A rescue would not do: with any_errors_fatal, it removes hosts from the play.
-- name: Provide the commit wait module
+- name: Provide the commit wait module and the session module
   when:
     - _appliance_data and appliance_commit_wait_build | bool and not ansible_check_mode
   vars:
     node_builder: "{{ appliance_commit_wait_builder or inventory_hostname }}"
     node_build_program: >-
       {{ node_release.path ~ '/bin/appliance' if node_release.path is defined else _appliance_program }}
-    node_module: /usr/local/lib/pg-appliance/appliance_commit_wait-{{ _appliance_major }}
+    node_modules: /usr/local/lib/pg-appliance
   block:
     - name: Install a C compiler
       ansible.builtin.import_role:
@@ -21,7 +21,7 @@
           - "{{ 'libc6-dev' if _appliance_debian else 'postgresql' ~ _appliance_major ~ '-devel' }}"
       when: node_builder == inventory_hostname
 
-    - name: Build the commit wait module
+    - name: Build the modules
       ansible.builtin.command: >-
         {{ node_build_program }} commit-wait build --download-headers --bin-dir {{ _appliance_bin_dir }}
       register: node_built
@@ -30,19 +30,19 @@
       when: node_builder == inventory_hostname
       throttle: "{{ _appliance_throttle }}"
 
-    - name: Copy the module from the host that built it
+    - name: Copy the modules from the host that built them
       when: node_builder != inventory_hostname
       block:
-        - name: Read the module and its test record
+        - name: Read the modules and their test records
           ansible.builtin.slurp:
-            src: "{{ node_module }}.{{ item }}"
+            src: "{{ node_modules }}/appliance_{{ item.0 }}-{{ _appliance_major }}.{{ item.1 }}"
           delegate_to: "{{ node_builder }}"
-          loop: [tested, so]
+          loop: [[commit_wait, tested], [commit_wait, so], [sessions, tested], [sessions, so]]
           register: node_module_files
           ignore_errors: true
 
         # The copy module would treat the content as text.
-        - name: Install the module and its test record
+        - name: Install the modules and their test records
           ansible.builtin.shell:
             cmd: >-
               set -e; umask 022; file={{ item.source | quote }}; mkdir -p "${file%/*}"; base64 -d >"$file.$$";
@@ -60,4 +60,12 @@
         msg: >-
           WARNING: without the commit wait module, a failover can lose a cancelled commit:
           {{ node_built.stderr | d('it cannot be copied from ' ~ node_builder) }}
-      when: node_built is failed or node_module_files is failed or node_copied is failed
+      when: >-
+        node_built is failed or node_copied is failed or (node_module_files.results | d([]))[:2] | select('failed') | list != []
+
+    - name: Warn that the session module is missing
+      ansible.builtin.debug:
+        msg: >-
+          WARNING: without the session module, pooled clients share their settings:
+          {{ node_built.stderr | d('it cannot be copied from ' ~ node_builder) }}
+      when: node_built.stderr | d('') is search('session module') or node_module_files is failed

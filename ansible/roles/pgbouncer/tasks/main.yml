@@ -27,7 +27,7 @@
       ; Written by pg_appliance.cluster.
       {{ pgbouncer_text.stdout }}
       {% for name, value in appliance_pgbouncer_settings.items() %}
-      {{ name }} = {{ value }}{{ ', extra_float_digits' * (name == 'track_extra_parameters' and pgbouncer_tracks) }}
+      {{ name }} = {{ value }}{{ (', ' ~ pgbouncer_tracked) * (name == 'track_extra_parameters' and pgbouncer_tracks) }}
       {% endfor %}
     group: "{{ _appliance_owner }}"
     mode: "0640"
@@ -67,7 +67,7 @@
   vars:
     # A restart disconnects the clients, so a reworded comment or description must not cause one.
     pgbouncer_settings: (?m)^(?!Description=)\w+=.*
-    # A reload does not apply track_extra_parameters, and PgBouncer would then refuse PgJDBC.
+    # A reload does not apply track_extra_parameters, so PgBouncer would refuse PgJDBC, or mix its clients' settings.
     pgbouncer_differs: >-
       {{ pgbouncer_tracks and pgbouncer_running.stdout | d('') is not search(pgbouncer_tracking)
          or pgbouncer_old.content | d('') | b64decode | regex_findall(pgbouncer_settings)

@@ -1,3 +1,5 @@
 ---
-pgbouncer_tracking: (?m)^track_extra_parameters.*extra_float_digits
-pgbouncer_tracks: "{{ pgbouncer_text.stdout | d('') is search(pgbouncer_tracking) }}"
+pgbouncer_tracked: >-
+  {{ pgbouncer_text.stdout | d('') | regex_findall('(?m)^track_extra_parameters = (.*)') | join }}
+pgbouncer_tracks: "{{ pgbouncer_tracked != '' }}"
+pgbouncer_tracking: "(?m)^track_extra_parameters.*{{ pgbouncer_tracked.split()[-1:] | join | regex_escape }}"

@@ -10,6 +10,7 @@ from appliance.features.citus.runtime import catalog
 from appliance.features.citus.runtime.duty import Duty, Round, Shared
 from appliance.features.citus.runtime.session import APPLICATION
 from appliance.node.leader.coordinator import Watch
+from appliance.node.routing.targets import drain_timeout_s
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client import citus_upgrade
 from appliance.postgres.config.settings import HELD, SUPERUSER
@@ -65,8 +66,8 @@ class Barriers(Duty):
             raise PostgresError("a shard is being moved; see `appliance citus status`")
         if session.column("SELECT current_setting($1, true)", HELD) != ["all" if barrier == DRAINED else SUPERUSER]:
             return False
-        pool = self.shared.config.pgbouncer
-        is_late = barrier == QUIET or waited_s > max(now.policy.cooldown_s, pool.drain_timeout if pool else 0.0)
+        drain_s = drain_timeout_s(now.state, self.shared.config.pgbouncer)
+        is_late = barrier == QUIET or waited_s > max(now.policy.cooldown_s, drain_s)
         return not session.ask(_END_CLIENTS, APPLICATION, is_late) and not (barrier == QUIET and session.ask(_PREPARED))
 
     def _is_connected(self, now: Round, database: str) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 
 from appliance.cluster.addresses import split_address
 from appliance.features.router import messages
-from appliance.features.router.messages import Directory, Hello, Place, Reader, Refusal, Status, View, encode
+from appliance.features.router.messages import Directory, Grant, Hello, Place, Reader, Refusal, Status, View, encode
 from appliance.features.router.rules.routing import Heard
 
 _OPEN_LIMIT_S = 2.0
@@ -28,6 +28,7 @@ class Channel:
         self._hello, self._on_change = hello, on_change
         self.view, self._status, self._heard_s = View(), Status(), time.monotonic()
         self.directory: Directory | None = None
+        self.grant: Grant | None = None
         self.refusal: Refusal | None = None
         self.problem = "no answer yet"
         self._host_answers, self._closed = False, False
@@ -39,9 +40,9 @@ class Channel:
         return Heard(self.cluster, self.member, self.place, self.view, now_s - self._heard_s, self._host_answers)
 
     def report(self, status: Status) -> None:
-        """Send a confirmation at once, and the rest with the next heartbeat."""
+        """Send a confirmation or another usage at once, and the rest with the next heartbeat."""
         before, self._status = self._status, status
-        if status.drained not in {0, before.drained} or status.state == "stopped":
+        if status.drained not in {0, before.drained} or status.state == "stopped" or status.usage != before.usage:
             os.eventfd_write(self._alarm.fileno(), 1)
 
     def close(self) -> None:
@@ -86,6 +87,7 @@ class Channel:
             raise ConnectionError(f"its certificate is not that of {self.member} in {self.cluster}")
 
     def _follow(self, connection: ssl.SSLSocket) -> None:
+        self.grant = None
         connection.sendall(encode(self._hello))
         reader, sent_s = Reader(_LIMIT_BYTES), -messages.REPORT_S
         self._receive(reader.feed(connection.recv(1 << 14)))
@@ -100,15 +102,17 @@ class Channel:
         raise TimeoutError("it sends no heartbeat")
 
     def _receive(self, received: list[object]) -> None:
-        before = self.view, self.directory, self.problem
+        before = self.view, self.directory, self.grant, self.problem
         for message in received:
             if isinstance(message, Refusal):
                 self.refusal = message
                 raise ConnectionError(message.reason)
             if isinstance(message, Directory):
                 self.directory = message
+            elif isinstance(message, Grant):
+                self.grant = message
             elif isinstance(message, View):
                 self.view, self._heard_s = message, time.monotonic()
                 self.problem, self.refusal, self._host_answers = "", None, False
-        if (self.view, self.directory, self.problem) != before:
+        if (self.view, self.directory, self.grant, self.problem) != before:
             self._on_change()

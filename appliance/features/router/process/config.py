@@ -1,24 +1,34 @@
 """The files of one of the router's PgBouncers."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import field
 from pathlib import Path
 
 from appliance.cluster.addresses import is_host, split_address
+from appliance.features.router.process.local_settings import setting_in
 from appliance.features.router.process.store import Options
-from appliance.features.router.rules.routing import ENDPOINTS, READS, SESSIONS, pool_size
+from appliance.features.router.rules.routing import ENDPOINTS, SESSIONS
+from appliance.features.router.rules.shares import Limits
 from appliance.frozen import frozen
+from appliance.node.routing import sessions
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.pgbouncer_version import Version, driver_settings
+from appliance.node.routing.sessions import Sessions
 
 INI, USERS = "pgbouncer.ini", "users.txt"
+LOG = "recent.log"
 MARKER = ("stats_period", "61")
 """The last line. It is in force only if PgBouncer has read the whole file."""
+_NAMEABLE_ROLE = re.compile(r"[A-Za-z0-9_.-]+")
+"""The [users] section has no way to quote other characters."""
 _TEMPLATE = """\
 ; Written by `appliance router`. Put your own settings into ../local.ini.
 [databases]
-* = host={hosts} port={server_port}
+* = host={host} port={server_port}{connect_option}
 
+[users]
+{users}
 [pgbouncer]
 listen_addr = {options.host}
 listen_port = {port}
@@ -28,18 +38,18 @@ auth_file = {directory}/users.txt
 pool_mode = {mode}
 max_client_conn = 10000
 listen_backlog = 1024
-default_pool_size = {size}
-max_user_connections = {size}
+default_pool_size = {limits.pool_size}
+max_user_connections = {other_roles}
 server_idle_timeout = 60
-server_round_robin = {spreads:d}
 server_login_retry = 0.05
-server_tls_sslmode = {verify}
+server_tls_sslmode = verify-full
 server_tls_ca_file = {directory}/ca.crt
 query_wait_timeout = {route.wait_s:g}
 client_login_timeout = {route.wait_s:g}
 tcp_keepidle = 10
 tcp_keepintvl = 5
 tcp_keepcnt = 4
+logfile = {directory}/recent.log
 log_connections = 0
 log_disconnections = 0
 log_stats = 0
@@ -53,11 +63,15 @@ server does not report, such as search_path before PostgreSQL 18. It would not s
 class Route:
     """What one PgBouncer is to do."""
 
-    servers: tuple[str, ...]
+    server: str
     ca: str
     verifiers: Mapping[str, str] = field(repr=False)
-    connections: int
-    standbys: bool = False
+    connections: int | None = None
+    """the server's grant; None: unknown"""
+    returns_idle: bool = False
+    """another router waits for its unused connections"""
+    on_standby: bool = False
+    sessions: Sessions = Sessions()
     settings: str = ""
     refuses_writes: bool = False
     wait_s: float = 120.0
@@ -67,25 +81,76 @@ class Route:
     lost: frozenset[str] = frozenset()
 
 
-def files_of(name: str, route: Route, options: Options, version: Version, own: str) -> dict[str, str]:
+@frozen
+class Process:
+    """What is fixed when a PgBouncer starts."""
+
+    version: Version = ()
+    tracked: tuple[str, ...] = ()
+
+
+@frozen
+class Pools:
+    """How a PgBouncer is to size its pools."""
+
+    limits: Limits
+    closes_idle: bool = False
+    closes_busy: bool = False
+    """PgBouncer shrinks a pool only by its idle connections, and a saturated pool has none."""
+
+
+def tracked_at_start(version: Version, route: Route, own: str) -> tuple[str, ...]:
+    """The operator's list extends that of the router."""
+    names = sessions.tracked_parameters(version, has_module=not route.sessions.why_unprotected)
+    return (*names, *sessions.parameter_names(setting_in(own, "track_extra_parameters") or ""))
+
+
+def why_unprotected(route: Route, process: Process) -> str:
+    return sessions.why_not_carried(process.version, process.tracked) or route.sessions.why_unprotected
+
+
+def files_of(name: str, route: Route, options: Options, process: Process, pools: Pools, own: str) -> dict[str, str]:
     """Return the contents by file name. Raises ValueError."""
-    targets = [split_address(server) for server in route.servers]
-    if not all(is_host(host) for host, _ in targets):
-        raise ValueError(f"{route.servers!r} has an invalid host; correct postgresql.advertise in node.yml")
+    host, server_port = split_address(route.server)
+    if not is_host(host):
+        raise ValueError(f"{route.server!r} has an invalid host; correct postgresql.advertise in node.yml")
+    by_role = pools.limits.by_role
+    named = [role for role in by_role if _NAMEABLE_ROLE.fullmatch(role)]
     text = _TEMPLATE.format(
         options=options,
         route=route,
-        hosts=",".join(host for host, _ in targets),
-        server_port=targets[0][1],
+        limits=pools.limits,
+        host=host,
+        server_port=server_port,
+        connect_option=sessions.connect_option(
+            process.version, process.tracked, route.sessions, dedicated=name == SESSIONS
+        ),
+        users="".join(f"{role} = {_role_limit(by_role[role], own)}\n" for role in named),
+        other_roles=max((count for role, count in by_role.items() if role not in named), default=1),
         port=options.port + ENDPOINTS.index(name),
         directory=Path(options.directory, name),
         mode="session" if name == SESSIONS else "transaction",
-        size=pool_size(name, route.connections, len(route.verifiers), alone=route.standbys),
-        spreads=name == READS,
-        # Before 1.25, PgBouncer compares a certificate with the whole list of hosts.
-        verify="verify-ca" if name == READS and version < (1, 25) else "verify-full",
     )
-    if name == SESSIONS:
-        own += _FRESH_SERVERS  # last, because a lifetime in local.ini is meant for the pooled ports
+    text += driver_settings(process.version) + own + _overriding_settings(name, route, process, pools, own)
     users = auth_file(route.verifiers, Path(options.directory, name, USERS))
-    return {"ca.crt": route.ca, USERS: users, INI: f"{text}{driver_settings(version)}{own}{' = '.join(MARKER)}\n"}
+    return {"ca.crt": route.ca, USERS: users, INI: f"{text}{' = '.join(MARKER)}\n"}
+
+
+def _role_limit(count: int, own: str) -> str:
+    """Always write the entry, because PgBouncer keeps one that has disappeared from its file."""
+    return f"max_user_connections={setting_in(own, 'max_user_connections') or count}"
+
+
+def _overriding_settings(name: str, route: Route, process: Process, pools: Pools, own: str) -> str:
+    """Return the lines that follow those of local.ini."""
+    text = sessions.tracking_line(process.tracked)
+    if pools.closes_idle:
+        text += "server_idle_timeout = 1\n"
+    if name == SESSIONS:
+        return text + _FRESH_SERVERS
+    if pools.closes_busy:
+        text += "server_lifetime = 1\n"
+    always_resets = setting_in(own, "server_reset_query_always") == "1" and setting_in(own, "server_reset_query") != ""
+    if why_unprotected(route, process) and not always_resets:
+        text += sessions.RESET_SETTINGS
+    return text

@@ -8,18 +8,26 @@ from pathlib import Path
 from threading import Event, Lock, Thread
 
 from appliance.cluster.addresses import split_address
-from appliance.features.router.process import child
-from appliance.features.router.process.config import MARKER, USERS, Route, files_of
+from appliance.features.router.messages import Usage
+from appliance.features.router.process import child, config
+from appliance.features.router.process.config import LOG, MARKER, USERS, Pools, Process, Route, files_of
+from appliance.features.router.process.demand import Demand
 from appliance.features.router.process.local_settings import LocalSettings
+from appliance.features.router.process.refusals import Refusals
 from appliance.features.router.process.store import Options
 from appliance.features.router.rules.routing import ENDPOINTS, READS, SESSIONS, WRITES
+from appliance.frozen import replace
 from appliance.node.routing.console import RELOAD_LIMIT_S, Row, Target
 from appliance.node.routing.control import POLL_S, Control, address_of, resolve
+from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pgbouncer_version import Version, parse_version, version_of
+from appliance.node.routing.sessions import drops_startup_parameters, parameter_names
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.files import differs
 
 _CHECK_S = 1.0
+_SHRINKING_S = 0.25
+_RELOAD_KEEPS_SERVERS = (1, 24)
 _HUNG_S = 30.0
 _STOP_S = 3.0
 _STARVED_S = 10
@@ -40,12 +48,35 @@ class Endpoint:
         self._loaded: Mapping[str, str] = {}
         self._pid, self._paused_s, self._answered_s = 0, 0.0, time.monotonic()
         self._addresses: dict[str, frozenset[Target]] = {}
-        self.version: Version = ()
+        self._process = Process()
+        self._demand = Demand(name)
+        self._pools: Pools | None = None
+        self._old_logins = OldLogins(self._control)
+        self._keeps_servers = False
+        self._refusals = Refusals(self._control, self._directory / LOG)
+        self.usage = Usage()
+        self.unprotected = ""
         self.problem, self.warning, self.clients, self.waiting = "", "", 0, 0
         self._changed, self._lock = Event(), Lock()
         self._adopt()
         self.thread = Thread(target=self._run, name=name, daemon=True)
         self.thread.start()
+
+    @property
+    def version(self) -> Version:
+        return self._process.version
+
+    @property
+    def refusal(self) -> str:
+        reason = self._refusals.reason
+        return f"PostgreSQL refuses the logins for {self.name}: {reason}" if reason else ""
+
+    def has_applied(self, route: Route) -> bool:
+        """Ignore the grant, which can change all the time."""
+        applied = self.applied
+        return applied is not None and route == replace(
+            applied, connections=route.connections, returns_idle=route.returns_idle
+        )
 
     def _adopt(self) -> None:
         """Keep the PgBouncer of an earlier router, unless --listen has changed."""
@@ -79,15 +110,17 @@ class Endpoint:
             self._changed.clear()
             if (route := self._route) is None:
                 continue
-            before = self.applied, self.problem
+            before = self.applied, self.problem, self.usage
             try:
                 with self._lock:
                     self._try(route)
                     self.applied, self.problem = route if self._is_drained(route) else None, ""
                 pause_s = _CHECK_S if self.applied else min(0.05, pause_s * 1.2 if pause_s < 0.1 else POLL_S)
+                if self._pools is not None and self._pools.closes_idle:  # other clients wait for the result
+                    pause_s = min(pause_s, _SHRINKING_S)
             except (PostgresError, OSError, ValueError) as error:
                 self.applied, self.problem, pause_s = None, f"PgBouncer for {self.name}: {error}", _CHECK_S
-            if (self.applied, self.problem) != before:
+            if (self.applied, self.problem, self.usage) != before:
                 self._on_change()
 
     def _try(self, route: Route) -> None:
@@ -100,35 +133,59 @@ class Endpoint:
             self._local.rejected = own
             self._apply(route, own := self._local.read())
         self._local.accept(own)
-        starved = f"clients for {self.name} wait for a connection: the pool is full, or a server is unreachable"
-        self.warning = self._local.problem or starved * (self._waited_s >= _STARVED_S)
+        self.warning = self._local.problem or self._pool_warning()
+
+    def _pool_warning(self) -> str:
+        if roles := ", ".join(self._old_logins.roles):
+            return f"all clients of {roles} logged in with an earlier password; connect one with the new password"
+        if self._waited_s >= _STARVED_S:
+            return f"clients for {self.name} wait for a connection: the pool is full, or a server is unreachable"
+        return ""
 
     def _apply(self, route: Route, own: str) -> None:
         self._keep_running(route, own)
         control, last = self._control, self._last
-        moves = last is None or last.servers != route.servers
+        moves = last is None or last.server != route.server
         # A login to a lost server never ends, and each moment without the pause sends it more transactions.
-        is_orderly = last is not None and not route.lost & set(last.servers)
+        is_orderly = last is not None and last.server not in route.lost
         if (left_s := route.paused_until_s - time.monotonic()) > 0:
             if not control.paused and (route.draining or (self.name == READS and is_orderly)):
                 self._stop_logins()
             self._pause(route, left_s)
-        files = files_of(self.name, route, self._options, self.version, own)
-        outdated = last is not None and (last.settings, last.refuses_writes) != (route.settings, route.refuses_writes)
-        if files != self._loaded or outdated:
-            if is_orderly:
-                self._stop_logins() if moves or outdated else control.await_logins()
-            self._reload(files, reconnect=outdated and not moves, is_new=own != self._local.accepted)
+        self._refusals.observe(time.monotonic(), is_changing_server=moves or left_s > 0)
+        self._configure(route, own, moves=moves, is_orderly=is_orderly, is_paused=left_s > 0)
         if left_s <= 0 and (last is None or control.timer is not None):
             if control.paused:
                 control.run("RECONNECT")  # discards the cached server_version and settings
             control.resume()
-        self._resolve(route.servers if moves else set(route.servers) - self._addresses.keys())
+        if moves or route.server not in self._addresses:
+            self._resolve([route.server])
         self._last = route
         if left_s <= 0 and self.name == WRITES:
             control.follow_read_only(route.refuses_writes, (each.name for each in control.databases()))
         if left_s <= 0 or self.name == READS:
             control.close_servers(lambda server: self._is_lost(route, server))
+
+    def _configure(self, route: Route, own: str, *, moves: bool, is_orderly: bool, is_paused: bool) -> None:
+        last, old_logins = self._last, self._old_logins
+        if self.name != SESSIONS:  # a session keeps its server connection anyway
+            old_logins.observe(route.verifiers)
+        if self._pools is None or not is_paused:
+            self._pools = self._demand.pools(route)
+        files = files_of(self.name, route, self._options, self._process, self._pools, own)
+        outdated = last is not None and (last.settings, last.refuses_writes) != (route.settings, route.refuses_writes)
+        outdated = outdated or old_logins.reconnect_is_due
+        if files != self._loaded or outdated or old_logins.keeps_servers != self._keeps_servers:
+            marks_differently = last is not None and last.sessions != route.sessions
+            closes_servers = moves or outdated or marks_differently or self.version < _RELOAD_KEEPS_SERVERS
+            if is_orderly:
+                self._stop_logins() if closes_servers else self._control.await_logins()
+            reconnects = old_logins.reconnect_commands() if outdated and not moves else []
+            kept = KEEP_SERVERS if old_logins.keeps_servers else ()
+            self._reload(files, (*kept, *reconnects), is_new=own != self._local.accepted)
+            self._keeps_servers = old_logins.keeps_servers
+        self.usage = self._demand.usage
+        self.unprotected = "" if self.name == SESSIONS else config.why_unprotected(route, self._process)
 
     def _stop_logins(self) -> None:
         self._loaded = {}  # forces the reload that allows them again
@@ -144,6 +201,8 @@ class Endpoint:
 
     def _keep_running(self, route: Route, own: str) -> None:
         control = self._control
+        if self._must_restart(route, own):
+            child.kill(control.file)
         try:
             pools = control.pools()
         except PostgresUnreachable:
@@ -151,17 +210,27 @@ class Endpoint:
                 raise
             child.kill(control.file)
             child.require_free(self._options.host, self._port)
-            self._write(files_of(self.name, route, self._options, version_of(self._options.pgbouncer), own))
+            version = version_of(self._options.pgbouncer)
+            process = Process(version, config.tracked_at_start(version, route, own))
+            self._write(files_of(self.name, route, self._options, process, self._demand.pools(route), own))
             child.start(self._options.pgbouncer, control)
             pools = []
         if control.pid != self._pid:
-            self.version = parse_version(control.run("SHOW VERSION")[0]["version"])
+            version = parse_version(control.run("SHOW VERSION")[0]["version"])
+            self._process = Process(version, parameter_names(control.setting("track_extra_parameters")))
             self._pid, self._loaded, self._last = control.pid, {}, None
             control.drop_timer()
             control.await_logins()
         self._answered_s, self.waiting = time.monotonic(), sum(int(pool["cl_waiting"]) for pool in pools)
         self._waited_s = 0 if control.paused else max((int(pool["maxwait"]) for pool in pools), default=0)
         self.clients = self.waiting + sum(int(pool["cl_active"]) for pool in pools)
+        self._demand.observe(pools, time.monotonic())
+
+    def _must_restart(self, route: Route, own: str) -> bool:
+        """Return whether PgBouncer would ignore start-up parameters that a new one refuses."""
+        lists = (self._process.tracked, config.tracked_at_start(self.version, route, own))
+        running, new = (drops_startup_parameters(self.version, names, route.sessions) for names in lists)
+        return running and not new
 
     def _write(self, files: Mapping[str, str]) -> None:
         """Overwrite in place and without a sync, so that a full or slow disk does not prevent a failover."""
@@ -172,12 +241,12 @@ class Endpoint:
                     file.truncate(file.write(text.encode(errors="replace")))
                 os.utime(path, (stamp, stamp))
 
-    def _reload(self, files: Mapping[str, str], *, reconnect: bool, is_new: bool) -> None:
+    def _reload(self, files: Mapping[str, str], commands: Iterable[str], *, is_new: bool) -> None:
         """Verify the result: before 1.25, PgBouncer reports no errors of a reload."""
         self._loaded = {}
         self._write(files)
         try:
-            self._control.run(f"SET {MARKER[0]} = 60", "RELOAD", *["RECONNECT"] * reconnect, limit_s=RELOAD_LIMIT_S)
+            self._control.run(f"SET {MARKER[0]} = 60", "RELOAD", *commands, limit_s=RELOAD_LIMIT_S)
         except PostgresUnreachable:
             raise
         except PostgresError as error:
@@ -188,12 +257,12 @@ class Endpoint:
         self._loaded = files
 
     def _is_lost(self, route: Route, server: Row) -> bool:
-        if server["close_needed"] != "1" or self._is_at(route.servers, server):
+        if server["close_needed"] != "1" or self._is_at([route.server], server):
             return False
         if self.name == READS:
             return self._is_at(route.lost, server)
-        self._resolve(route.servers)  # the primary's name may have got another address
-        return route.servers[0] in self._addresses and not self._is_at(route.servers, server)
+        self._resolve([route.server])  # the primary's name may have got another address
+        return route.server in self._addresses and not self._is_at([route.server], server)
 
     def _is_drained(self, route: Route) -> bool:
         """A session has no end that could be awaited."""

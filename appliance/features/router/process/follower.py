@@ -3,11 +3,11 @@
 import socket
 import time
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from appliance import __version__
-from appliance.features.router.messages import Hello, Status, View
+from appliance.features.router.messages import Hello, Status, Usage, View
 from appliance.features.router.process.channel import Channel
 from appliance.features.router.process.config import Route
 from appliance.features.router.process.endpoint import Endpoint
@@ -15,7 +15,9 @@ from appliance.features.router.process.store import Options, Stored, log
 from appliance.features.router.rules import routing
 from appliance.features.router.rules.pause import Pause
 from appliance.features.router.rules.routing import READS, SESSIONS, WRITES, Heard
+from appliance.features.router.token import why_outdated
 from appliance.frozen import replace
+from appliance.node.routing.sessions import Sessions
 from appliance.postgres.util.files import read_text
 
 _SETTLE_S = 10.0
@@ -28,10 +30,15 @@ class Follower:
         self._options, self.stored, self._endpoints, self._on_change = options, stored, endpoints, on_change
         name, machine = f"{socket.gethostname()}:{options.port}", read_text(Path("/etc/machine-id"))
         place = zlib.crc32(ascii((name, machine, options.directory)).encode())  # the directory may be a copy
-        self._hello = Hello(stored.token.id, stored.token.secret, f"{stored.instance}{place:x}", name)
+        self._hello = Hello(
+            stored.token.id, stored.token.secret, f"{stored.instance}{place:x}", name, reports_usage=True
+        )
         self.channels: dict[tuple[str, str], Channel] = {}
         self._pause = Pause(options.pause_timeout_s)
-        self._readers: tuple[str, ...] = ()
+        self._reader = ""
+        self._has_heard = False
+        self._sessions = {stored.primary: stored.sessions}
+        """by server: what it offered when that was last known"""
         self._began_s = self._elected_s = self._small_share_s = time.monotonic()
         self._logged: dict[str, str] = {}
         self.problem = ""
@@ -46,6 +53,7 @@ class Follower:
             self.stored = replace(self.stored, home=home)
         if (best := routing.best_informed(heard, self.stored.home)) is not None:
             self._learn(best, heard, now_s)
+        self._learn_sessions()
         draining = frozenset(each.place.postgres for each in heard if each.view.drain and each.age_s <= routing.FRESH_S)
         view = best.view if best is not None else None
         self._pause.observe(replace(view or View(), primary="") if self.stored.primary in draining else view, now_s)
@@ -85,13 +93,19 @@ class Follower:
             stored, self._small_share_s = replace(stored, connections=share), now_s
         self.stored = stored
 
+    def _learn_sessions(self) -> None:
+        for channel in self.channels.values():
+            if not channel.problem and channel.view.sessions is not None:
+                self._sessions[channel.place.postgres] = channel.view.sessions
+        if (offered := self._sessions.get(self.stored.primary, Sessions())) != self.stored.sessions:
+            self.stored = replace(self.stored, sessions=offered)
+
     def _routes(self, heard: Sequence[Heard], draining: frozenset[str], now_s: float) -> dict[str, Route]:
         stored, options = self.stored, self._options
         route = Route(
-            servers=(stored.primary,),
+            server=stored.primary,
             ca="".join(site.ca for _, site in sorted(stored.directory.sites.items())),
             verifiers=stored.directory.verifiers or {},
-            connections=stored.connections,
             settings=stored.directory.settings,
             refuses_writes=stored.refuses_writes,
             wait_s=self._pause.wait_s(now_s),
@@ -99,32 +113,82 @@ class Follower:
             draining=draining,
             lost=routing.lost(heard),
         )
-        found = routing.readers(heard, stored.home, self._readers, options.max_lag_s, options.zone, stored.instance)
-        self._readers = found
-        reads = replace(route, servers=found, standbys=True, paused_until_s=0.0) if found else route
-        return {WRITES: route, READS: reads, SESSIONS: route}
+        self._reader = routing.reader(
+            heard, stored.home, self._reader, options.max_lag_s, options.zone, stored.instance
+        )
+        reads = replace(route, server=self._reader, on_standby=True, paused_until_s=0.0) if self._reader else route
+        routes = {WRITES: route, READS: reads, SESSIONS: route}
+        return {name: self._with_offer(name, each) for name, each in routes.items()}
+
+    def _with_offer(self, name: str, route: Route) -> Route:
+        """Add what the route's own server offers. Without its grant, the endpoint keeps the last one."""
+        route = replace(route, sessions=self._sessions.get(route.server, Sessions()))
+        # Every member computes the grants for the primary, so another stands in while its node process restarts.
+        usable = (
+            each for each in self.channels.values() if each.place.postgres == route.server or not route.on_standby
+        )
+        connected = [each for each in usable if not each.problem]
+        source = min(connected, key=lambda each: each.place.postgres != route.server, default=None)
+        self._has_heard = self._has_heard or source is not None
+        if not self._has_heard or (source is not None and not source.view.grants):
+            part = routing.fixed_part(name, self.stored.connections, on_standby=route.on_standby)
+            return replace(route, connections=part)
+        grant = source.grant if source is not None else None
+        if grant is None:
+            return route
+        return replace(route, connections=grant.connections.get(name), returns_idle=name in grant.return_idle)
 
     def _report(self, heard: Sequence[Heard], routes: Mapping[str, Route]) -> None:
-        endpoints, no_roles = self._endpoints, "none of the token's roles can log in" * (not routes[WRITES].verifiers)
+        endpoints = self._endpoints
         status = Status(
-            state="holding" if routes[WRITES].paused_until_s else "routing",
+            state=self._state(routes[WRITES]),
             primary=self.stored.primary,
             clients=sum(each.clients for each in endpoints),
             waiting=sum(each.waiting for each in endpoints),
             version=__version__,
             pgbouncer=".".join(map(str, endpoints[0].version)),
-            problem=next(filter(None, (each.problem or each.warning for each in endpoints)), self.problem or no_roles),
+            problem=next(filter(None, self._problems(routes[WRITES])), ""),
+            unprotected=next(filter(None, (each.unprotected for each in endpoints)), ""),
         )
-        drained = routes[WRITES].draining if all(each.applied == routes[each.name] for each in endpoints) else ()
+        drained = routes[WRITES].draining if all(each.has_applied(routes[each.name]) for each in endpoints) else ()
         for each in heard:
+            address = each.place.postgres
             channel = self.channels[each.cluster, each.member]
-            channel.report(replace(status, drained=each.view.drain if each.place.postgres in drained else 0))
+            number = each.view.drain if address in drained else 0
+            channel.report(replace(status, drained=number, usage=self._usage_for(address, routes)))
             self._log(f"{each.member} of {each.cluster}", channel.problem or "connected")
         for name in (WRITES, READS):
-            self._log(name, "holding" if routes[name].paused_until_s else f"to {', '.join(routes[name].servers)}")
-        self._log("share of max_connections", str(self.stored.connections))
+            self._log(name, "holding" if routes[name].paused_until_s else f"to {routes[name].server}")
+        if all(each.version for each in endpoints):
+            shared = f"clients share their settings, role and locks, because {status.unprotected}; use the session port"
+            self._log("pooled ports", shared if status.unprotected else "each client keeps its own settings")
         if status.problem or "problem" in self._logged:
             self._log("problem", status.problem or "none")
+
+    def _state(self, writes: Route) -> str:
+        if writes.paused_until_s:
+            return "holding"
+        if not all(each.version for each in self._endpoints):
+            return "starting"
+        return "refused" if any(each.refusal for each in self._endpoints) else "routing"
+
+    def _problems(self, writes: Route) -> Iterator[str]:
+        """Yield them with the most serious first. An empty text is none."""
+        for each in self._endpoints:
+            yield each.problem or each.refusal or each.warning
+        yield self.problem
+        if not writes.verifiers:
+            yield "none of the token's roles can log in"
+        if reason := why_outdated(self.stored.token, self.stored.directory.sites):
+            yield f"{reason}, so a router with an empty directory may not find the primary; give it a new token"
+
+    def _usage_for(self, address: str, routes: Mapping[str, Route]) -> dict[str, Usage]:
+        """Every member hears of the connections to the primary, so that it has grants ready when it is promoted."""
+        return {
+            each.name: replace(each.usage, on_standby=route.on_standby)
+            for each in self._endpoints
+            if not (route := routes[each.name]).on_standby or route.server == address
+        }
 
     def _log(self, subject: str, text: str) -> None:
         if self._logged.get(subject) != text:

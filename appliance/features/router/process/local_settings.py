@@ -27,6 +27,12 @@ def parse(text: str) -> str:
     return "".join(lines)
 
 
+def setting_in(text: str, name: str) -> str | None:
+    """Return the value that a parsed text gives a setting."""
+    values = re.findall(rf"(?m)^{name} *= *(.*)", text)
+    return values[-1] if values else None
+
+
 def _with_file_times(text: str, directory: Path) -> str:
     """Add a comment that changes with the named files, so that a renewed certificate is loaded."""
     files = (directory / name for name in _FILES.findall(text))

@@ -13,6 +13,7 @@ from appliance.cluster.json_values import from_json, to_json
 from appliance.features.router.messages import Directory
 from appliance.features.router.token import Token
 from appliance.frozen import frozen, replace
+from appliance.node.routing.sessions import Sessions
 from appliance.postgres.util.files import write_if_changed
 
 TOKEN_VARIABLE = "APPLIANCE_ROUTER_TOKEN"  # noqa: S105
@@ -52,6 +53,8 @@ class Stored:
     primary: str = ""
     connections: int = 0
     refuses_writes: bool = False
+    sessions: Sessions = Sessions()
+    """what the primary offers"""
     format: int = _FORMAT
 
 

@@ -2,8 +2,9 @@
 
 from typing import Literal
 
-from appliance.cluster.commands import SetRouterToken
-from appliance.cluster.records import RouterToken
+from appliance.cluster import router_tokens
+from appliance.cluster.commands import AddRouterToken, SetRouterToken
+from appliance.cluster.records import RouterToken, RouterTokenTerms
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
@@ -17,6 +18,7 @@ _LIMIT_BYTES = 32 << 10
 class InviteRouter:
     token: RouterToken
     kind: Literal["router_invite"] = "router_invite"
+    terms: RouterTokenTerms | None = None
 
 
 @frozen
@@ -38,7 +40,7 @@ def _invite_checks(request: InviteRouter, context: RequestContext) -> tuple[Chec
         return (Check("router.tls", "", False, f"routers need TLS, which {plain} lacks; see `appliance certs --help`"),)
     if _named(name, context):
         return (Check("router.exists", "", False, f"router token {name} exists; revoke it, or choose another name"),)
-    if len(ascii([*valid, request.token])) > _LIMIT_BYTES:
+    if len(ascii([*valid, request.token, *context.state.router_token_terms.values()])) > _LIMIT_BYTES:
         return (Check("router.too_many", "", False, "there are too many router tokens; several routers can share one"),)
     return (Check("router.exists", "", True, f"router token {name} can be created"),)
 
@@ -51,7 +53,7 @@ def _revoke_checks(request: RevokeRouter, context: RequestContext) -> tuple[Chec
 
 
 def _invite(request: InviteRouter, context: RequestContext) -> SetRouterToken:
-    return SetRouterToken(request.token, context.order)
+    return router_tokens.command_for(context.state, request.token, request.terms, context.order)
 
 
 def _revoke(request: RevokeRouter, context: RequestContext) -> SetRouterToken:
@@ -59,7 +61,10 @@ def _revoke(request: RevokeRouter, context: RequestContext) -> SetRouterToken:
 
 
 _NEEDS = (ADMIN, Needs(format=SetRouterToken.since_format))
-INVITE = OperationSpec(InviteRouter, _invite_checks, _invite, conflicts=conflicts.NONE, needs=_NEEDS)
+_EXPIRY = Needs(format=AddRouterToken.since_format).only(
+    "--valid-for", lambda request: request.terms is not None and request.terms.expires_unix_s is not None
+)
+INVITE = OperationSpec(InviteRouter, _invite_checks, _invite, conflicts=conflicts.NONE, needs=(*_NEEDS, _EXPIRY))
 REVOKE = OperationSpec(
     RevokeRouter, _revoke_checks, _revoke, needs_reports=False, conflicts=conflicts.NONE, needs=_NEEDS
 )

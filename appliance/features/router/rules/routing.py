@@ -44,23 +44,21 @@ def best_informed(heard: Sequence[Heard], home: str) -> Heard | None:
     return max(current, key=lambda each: (each.view.elected, each.view.primary != "", each.member), default=None)
 
 
-def readers(
-    heard: Sequence[Heard], home: str, present: Sequence[str], max_lag_s: float, zone: str, instance: str
-) -> tuple[str, ...]:
-    """Return the addresses of the standbys for reads. One that has fallen behind returns at half of the limit."""
+def reader(heard: Sequence[Heard], home: str, present: str, max_lag_s: float, zone: str, instance: str) -> str:
+    """Return the address of the standby for reads, or an empty string. One that fell behind returns at half the limit.
+
+    With several hosts, PgBouncer would send a cancel to any of them. So each router takes one, and they spread.
+    """
     fit = [
         each.place
         for each in heard
         if each.cluster == home
         and each.age_s <= FRESH_S
         and each.view.stale_s is not None
-        and each.view.stale_s <= max_lag_s / (1 if each.place.postgres in present else 2)
+        and each.view.stale_s <= max_lag_s / (1 if each.place.postgres == present else 2)
     ]
-    addresses = sorted(place.postgres for place in [place for place in fit if zone and place.zone == zone] or fit)
-    # PgBouncer takes several hosts, but only one port. The routers spread over the ports.
-    ports = (address.rpartition(":")[2] for address in addresses)
-    port = min(ports, key=lambda port: zlib.crc32(f"{instance}{port}".encode()) % 251, default="")
-    return tuple(address for address in addresses if address.endswith(f":{port}"))
+    addresses = (place.postgres for place in [place for place in fit if zone and place.zone == zone] or fit)
+    return min(addresses, key=lambda address: zlib.crc32(f"{instance}{address}".encode()) % 251, default="")
 
 
 def lost(heard: Sequence[Heard]) -> frozenset[str]:
@@ -75,11 +73,6 @@ def lost(heard: Sequence[Heard]) -> frozenset[str]:
     ) | {each.place.postgres for each in current if each.view.hung}
 
 
-def pool_size(endpoint: str, connections: int, roles: int, *, alone: bool = False) -> int:
-    """Return the server connections for each role. On standbys, reads are `alone`. Migrations need two sessions."""
-    share = connections if alone else int(connections * _SHARES[endpoint])
-    return max(2 if endpoint == SESSIONS else 1, share // max(1, roles))
-
-
-def most_connections(connections: int, roles: int) -> int:
-    return sum(roles * pool_size(endpoint, connections, roles) for endpoint in ENDPOINTS)
+def fixed_part(endpoint: str, share: int, *, on_standby: bool) -> int:
+    """Divide the equal share of a member that gives no grants. On a standby, the reads are alone."""
+    return share if on_standby else int(share * _SHARES[endpoint])

@@ -19,7 +19,7 @@ from appliance.features.upgrade.rules.messages import UpgradeChecked
 from appliance.frozen import replace
 from appliance.ha.model.checks import Check
 from appliance.ha.model.free_space import least_stored_bytes
-from appliance.postgres.config import commit_wait
+from appliance.postgres.config import modules
 from appliance.postgres.config.check_values import refused_values
 from appliance.postgres.config.repair import refused_line
 from appliance.postgres.config.settings import SUPERUSER, write_settings
@@ -54,7 +54,7 @@ WHERE relkind = 'r' AND oid < 16384 AND relname <> 'pg_largeobject'
 
 def check(spec: UpgradeSpec, progress: Progress) -> UpgradeChecked:
     server, checks = own_server(spec), list[Check]()
-    stages = [_layout(spec), _space(spec, server), _archive(spec, server), _commit_wait(spec)]
+    stages = [_layout(spec), _space(spec, server), _archive(spec, server), _commit_wait(spec), _sessions(spec)]
     stages += [_replication(spec, server), _citus(spec, server)] if spec.member == spec.plan.primary else []
     stages += [keep_current_checks(spec, server)] if spec.keep_current else []
     for stage in (*stages, _trial(spec, server, progress)):
@@ -140,11 +140,20 @@ def _archive(spec: UpgradeSpec, server: Server) -> _Found:
 
 def _commit_wait(spec: UpgradeSpec) -> _Found:
     mode, major = read_policy(spec.plan.document).commit_wait, spec.new.major
-    is_used = mode == "required" or (mode == "auto" and commit_wait.find_module(spec.old.major))
-    if is_used and not commit_wait.find_module(major):
+    is_used = mode == "required" or (mode == "auto" and modules.find_module(modules.COMMIT_WAIT, spec.old.major))
+    if is_used and not modules.find_module(modules.COMMIT_WAIT, major):
         risk = f"PostgreSQL {major} has no commit wait module, so a failover could lose cancelled commits"
         remedy = f"run `appliance commit-wait build --bin-dir {spec.new.directory}` as root"
         yield "upgrade.programs", mode != "required", f"{risk}; {remedy}"
+
+
+def _sessions(spec: UpgradeSpec) -> _Found:
+    is_wanted = read_policy(spec.plan.document).pooled_sessions != "off"
+    was_installed = modules.find_module(modules.SESSIONS, spec.old.major) is not None
+    if is_wanted and was_installed and not modules.find_module(modules.SESSIONS, spec.new.major):
+        risk = f"PostgreSQL {spec.new.major} has no session module, so pooled clients would share their settings"
+        remedy = f"run `appliance commit-wait build --bin-dir {spec.new.directory}` as root"
+        yield "upgrade.programs", True, f"{risk}; {remedy}"
 
 
 def _replication(spec: UpgradeSpec, server: Server) -> _Found:

@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from appliance.cluster import router_tokens
-from appliance.cluster.records import Operation, OperationKind, Phase, RouterToken
+from appliance.cluster.records import Operation, OperationKind, Order, Phase, RouterToken, RouterTokenTerms
 from appliance.features.router import messages, token
 from appliance.features.router.messages import Place, Site, View
 from appliance.features.router.process.local_settings import parse
@@ -37,9 +37,10 @@ def test_only_a_site_term_moves_the_router_to_another_cluster():
 
 
 def test_reads_prefer_the_zone_and_leave_stale_standbys():
-    def readers(stale_s, *present, zone=""):
+    def readers(stale_s, present="", zone=""):
         members = [heard("a"), heard("b", zone="x", stale_s=stale_s), heard("c", stale_s=0), heard("d", 5, stale_s=0)]
-        return "".join(each[0] for each in routing.readers(members, "east", present, 10, zone, "id"))
+        chosen = {routing.reader(members, "east", present, 10, zone, f"router {number}") for number in range(20)}
+        return "".join(sorted(each[0] for each in chosen))
 
     assert [readers(0), readers(0, zone="x"), readers(11, "b:5432", zone="x")] == ["bc", "b", "c"]
     assert [readers(8, "b:5432"), readers(8)] == ["bc", "c"]
@@ -78,10 +79,14 @@ def test_a_failover_is_no_planned_stop(kind, drains):
 
 def test_the_other_site_cannot_revive_a_revoked_token():
     web, empty = RouterToken("1", "web", ("app",), "d"), state(format=4)
-    valid = router_tokens.store(empty, *router_tokens.missing(empty, [web]))
-    revoked = router_tokens.store(valid, *router_tokens.missing(valid, [replace(web, revoked=True)]))
+
+    def store(present, own):
+        return router_tokens.store(present, router_tokens.command_for(present, own, None, Order()))
+
+    valid = store(empty, *router_tokens.missing(empty, [web]))
+    revoked = store(valid, *router_tokens.missing(valid, [replace(web, revoked=True)]))
     assert router_tokens.missing(revoked, [web]) == router_tokens.missing(state(format=3), [web]) == []
-    assert router_tokens.store(revoked, web).startswith("router.exists")
+    assert store(revoked, web).startswith("router.exists")
 
 
 def test_a_damaged_token_is_refused_or_unchanged():
@@ -116,3 +121,24 @@ def test_local_settings_never_open_a_section_or_change_the_pool_mode():
         with suppress(ValueError):
             names = {line.split("=")[0].strip() for line in parse("".join(dice.choices(parts, k=5))).splitlines()}
             assert all(name.isidentifier() and name != "pool_mode" for name in names)
+
+
+@pytest.mark.parametrize("number", [4, 5])
+def test_a_tokens_terms_are_stored_from_format_5_until_it_is_revoked(number):
+    web, terms = RouterToken("1", "web", ("app",), "d"), RouterTokenTerms("ada", "", ("east",), 100.0)
+    empty = state(format=number)
+    valid = router_tokens.store(empty, router_tokens.command_for(empty, web, terms, Order()))
+    assert [router_tokens.has_expired(valid, web, now_s) for now_s in (99, 100)] == [False, number == 5]
+    revocation = router_tokens.command_for(valid, replace(web, revoked=True), terms, Order())
+    assert router_tokens.store(valid, revocation).router_token_terms == {}
+
+
+def test_a_token_is_outdated_by_a_link_by_new_members_and_by_a_new_ca():
+    def site(ca, *addresses):
+        return Site("".join(f"{each}\n-----END CERTIFICATE-----\n" for each in ca), {a: Place(a) for a in addresses})
+
+    own = token.Token("id", "secret", "east", {"east": site("1", "a", "b")})
+    assert token.why_outdated(own, {"east": site("21", "b", "c")}) == ""
+    assert "link to west" in token.why_outdated(own, {"east": site("1", "a"), "west": site("3", "w")})
+    assert "no current member" in token.why_outdated(own, {"east": site("1", "c")})
+    assert "current CA" in token.why_outdated(own, {"east": site("2", "a")})

@@ -23,6 +23,7 @@ from appliance.node.instance.convert import directory_seen, identified, instance
 from appliance.node.instance.desired_settings import Conditions
 from appliance.node.instance.observer import Observer
 from appliance.node.instance.pending_actions import PendingActions
+from appliance.node.instance.session_module import SessionModule
 from appliance.node.instance.watches import replay
 from appliance.postgres.client.status_query import StatusCache, read_answer
 from appliance.postgres.config.pending_restart import FixedParameter
@@ -156,13 +157,15 @@ def nothing_there(directory):
         config=SimpleNamespace(
             name="pg1",
             adopt=None,
+            pgbouncer=None,
             state_dir=directory,
             postgresql=SimpleNamespace(data_dir=directory / "data", socket_dir=directory, port=5432),
         ),
         data_dir=directory / "data",
-        binaries=None,
+        binaries=SimpleNamespace(major=0),
         log_file=directory / "log",
         commit_wait=CommitWaitModule(directory),
+        session_module=SessionModule(directory),
         monitor=SimpleNamespace(
             checkpointing=False,
             checkpoint_error=None,

@@ -4,6 +4,7 @@ from concurrent.futures import Future
 from unittest.mock import MagicMock, Mock
 
 from appliance.cluster.records import Operation, OperationKind, Phase, Step
+from appliance.config.sections import PgbouncerSection
 from appliance.frozen import replace
 from appliance.node.routing import router
 from appliance.node.runtime.rpc import PauseForRestart, decode
@@ -15,6 +16,8 @@ def test_the_pause_comes_before_the_stop_and_ends_with_the_step(monkeypatch):
     for name, value in {"Pooler": lambda *_: pooler, "boottime_s": lambda: TAKEN_S, "PATIENCE_S": 0}.items():
         monkeypatch.setattr(router, name, value)
     config.name, epoch = "pg1", idle.state.epoch
+    config.pgbouncer = PgbouncerSection()
+    replica.view.return_value.state = idle.state
     routing = router.Router(config, {}, MagicMock(), replica, Mock())
     routing.see(idle)
     for count, started in enumerate(("first", "second")):

@@ -10,6 +10,7 @@ from appliance.cluster.values import LeaseStatus
 from appliance.ha.model.observation import LeaseSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.node.routing import targets
+from appliance.node.routing.sessions import Sessions
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import member, published, report, seen, state
 from tests.unit.ha.building import operation
@@ -68,7 +69,8 @@ def test_the_address_for_reads_needs_a_quorum():
 
 def test_a_pooler_is_led_only_to_a_primary_that_lets_clients_in_and_stays():
     well = published("pg2")
-    assert targets.destination(CurrentStatus(well, 0)) == targets.Destination(4, state().members["pg1"].postgres)
+    expected = targets.Destination(4, state().members["pg1"].postgres, sessions=Sessions("report", has_module=False))
+    assert targets.destination(CurrentStatus(well, 0)) == expected
     for value in (
         told(well, "pg1", gate="waits"),
         told(well, "pg1", in_recovery=True),

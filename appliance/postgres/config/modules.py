@@ -1,6 +1,6 @@
-"""Find the commit wait module and pass it to a postmaster (R5b).
+"""Find the commit wait module (R5b) and the session module, and pass them to a postmaster.
 
-No configuration file names it, so nothing else that opens a data directory or its backup needs it (decision 0070).
+No configuration file names them, so nothing else that opens a data directory or its backup needs them (decision 0070).
 """
 
 import hashlib
@@ -17,8 +17,12 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
 from appliance.postgres.util.subprocesses import run
 
-PARAMETER = "appliance.interruptible_commit"
+COMMIT_WAIT = "commit_wait"
+SESSIONS = "sessions"
+"""A module has the name of the feature that holds its source and its trial."""
+COMMIT_WAIT_PARAMETER = "appliance.interruptible_commit"
 """pg_settings lists it only while the module is loaded."""
+SESSIONS_PARAMETER = "appliance.session_module"
 VARIABLE = "APPLIANCE_COMMIT_WAIT_DIR"
 UNLOADABLE_PATH = re.compile(r"[\s:$]")
 """LD_PRELOAD has no way to quote these characters."""
@@ -27,13 +31,17 @@ _LOAD_LIMIT_S, _TRIAL_LIMIT_S = 2.0, 300.0
 _CHECK_MODE_SINCE = 15
 
 
-def module_path(major: int, directory: Path | None = None) -> Path:
+def module_path(name: str, major: int, directory: Path | None = None) -> Path:
     directory = directory or Path(os.environ.get(VARIABLE) or "/usr/local/lib/pg-appliance")
-    return directory.absolute() / f"appliance_commit_wait-{major}.so"
+    return directory.absolute() / f"appliance_{name}-{major}.so"
 
 
-def find_module(major: int) -> Path | None:
-    return next(filter(os.path.exists, (module_path(major), module_path(major, _PACKAGED))), None)
+def find_module(name: str, major: int) -> Path | None:
+    return next(filter(os.path.exists, (module_path(name, major), module_path(name, major, _PACKAGED))), None)
+
+
+def _name_of(module: Path) -> str:
+    return module.name.removeprefix("appliance_").rpartition("-")[0]
 
 
 def private_copy(module: Path, directory: Path) -> Path:
@@ -83,12 +91,13 @@ def check_loads(binaries: Binaries, module: Path, limit_s: float = _LOAD_LIMIT_S
         Path(directory, "postgresql.conf").write_text("shared_buffers = 1MB\nmax_connections = 10\n")
         argv, env = [binaries.tool("postgres"), *mode, "-F", "-D", directory], preloaded(server_environment(), module)
         output = run(argv, limit_s=limit_s, with_errors=True, env=env)
-    if "commit wait module is loaded" not in output:
+    if _name_of(module) == COMMIT_WAIT and "commit wait module is loaded" not in output:
         raise PostgresError("PostgreSQL does not load the module", None, output.splitlines())
 
 
 def check_works(binaries: Binaries, module: Path) -> None:
-    """Interrupt commits on a scratch server. The child process cleans up even if the caller is killed."""
-    argv = [sys.executable, "-P", "-m", "appliance.features.commit_wait.trial", str(binaries.directory), str(module)]
+    """Try the module on a scratch server. The child process cleans up even if the caller is killed."""
+    trial = f"appliance.features.{_name_of(module)}.trial"
+    argv = [sys.executable, "-P", "-m", trial, str(binaries.directory), str(module)]
     if problem := run(argv, limit_s=_TRIAL_LIMIT_S).strip():
         raise PostgresError(problem)

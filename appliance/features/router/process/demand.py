@@ -1,0 +1,59 @@
+"""Measure the demand on one PgBouncer's pools, and size them within the member's grant."""
+
+from collections import Counter, deque
+from collections.abc import Sequence
+
+from appliance.features.router.messages import Usage
+from appliance.features.router.process.config import Pools, Route
+from appliance.features.router.rules import shares
+from appliance.features.router.rules.shares import Pool
+from appliance.node.routing.console import Row
+
+_PEAK_S = 3.0
+_OPEN = ("sv_active", "sv_idle", "sv_used", "sv_tested", "sv_login")
+
+
+class Demand:
+    def __init__(self, endpoint: str) -> None:
+        self._floor = shares.floor_of(endpoint)
+        self._samples = deque[tuple[float, Counter[Pool]]]()
+        self._open = Counter[Pool]()
+        self._has_waiting = False
+        self._limit: int | None = None
+
+    def observe(self, pools: Sequence[Row], now_s: float) -> None:
+        """Take the rows of SHOW POOLS."""
+        busy = Counter[Pool]()
+        self._open = Counter()
+        for row in pools:
+            pool = (row["user"], row["database"])
+            count = sum(int(row[state]) for state in _OPEN)
+            if count or row["cl_active"] != "0" or row["cl_waiting"] != "0":  # PgBouncer never forgets a pool
+                self._open[pool] = count
+                busy[pool] = int(row["sv_active"]) + int(row["cl_waiting"])
+        self._has_waiting = any(row["cl_waiting"] != "0" for row in pools)
+        self._samples.append((now_s, busy))
+        while self._samples[0][0] < now_s - _PEAK_S:
+            self._samples.popleft()
+
+    def _wants(self) -> dict[Pool, int]:
+        return {pool: shares.with_headroom(max(busy[pool] for _, busy in self._samples)) for pool in self._open}
+
+    @property
+    def usage(self) -> Usage:
+        return Usage(self._open.total(), sum(self._wants().values()), self._limit or 0)
+
+    def pools(self, route: Route) -> Pools:
+        """Before its first grant, a PgBouncer that an earlier router has left keeps what it has open."""
+        if route.connections is not None:
+            self._limit = route.connections
+        elif self._limit is None:
+            self._limit = self._open.total()
+        limits = shares.limits(self._limit, self._floor, tuple(route.verifiers), self._wants())
+        by_role = Counter[str]()
+        for (role, _), count in self._open.items():
+            by_role[role] += count
+        role_is_over = any(by_role[role] > limit for role, limit in limits.by_role.items())
+        pool_is_over = any(count > limits.pool_size for count in self._open.values())
+        must_shrink = (role_is_over or pool_is_over) and (route.returns_idle or self._has_waiting)
+        return Pools(limits, closes_idle=must_shrink or route.returns_idle, closes_busy=must_shrink)

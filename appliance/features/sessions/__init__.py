@@ -1,0 +1,1 @@
+"""The module that keeps each pooled client's settings apart, and its status."""

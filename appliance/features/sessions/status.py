@@ -1,0 +1,104 @@
+"""Pooled sessions in `status`, `doctor`, `dsn` and `/metrics`."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from appliance.ha.model.commit_wait import HINT
+from appliance.ha.model.reports import Report
+from appliance.status.current import CurrentStatus
+from appliance.status.feature_views import PooledSessionsView
+from appliance.status.snapshot import Finding
+from appliance.words import counted
+
+if TYPE_CHECKING:
+    from appliance.api.http.prometheus import Page
+
+_RISK = "pooled clients share their settings, role and locks"
+_NEW_PGBOUNCER = "install PgBouncer 1.21 or later, run `appliance config pgbouncer` again, and restart PgBouncer"
+_USES = {
+    "listen": "LISTEN",
+    "advisory_lock": "session advisory locks",
+    "temporary_object": "lasting temporary tables",
+    "held_cursor": "cursors WITH HOLD",
+    "prepare": "PREPARE",
+    "load": "LOAD",
+    "currval": "currval or lastval",
+}
+
+
+def _running(present: CurrentStatus) -> list[Report]:
+    return [seen.report for _, seen in sorted(present.heard().items()) if seen.report.in_recovery is not None]
+
+
+def _has_poolers(present: CurrentStatus) -> bool:
+    has_routers = any(not token.revoked for token in present.state.router_tokens)
+    return has_routers or any(report.has_pooler for report in _running(present))
+
+
+def _cluster_gaps(present: CurrentStatus) -> Iterator[tuple[str, str]]:
+    """Yield each cause with its fix. A standby counts, because it serves reads and may be promoted."""
+    if present.policy.pooled_sessions == "off":
+        yield "pooled_sessions is off", "run `appliance config set pooled_sessions=refuse`"
+        return
+    lacking = [each for each in _running(present) if each.session_module is None or not each.session_module.loaded]
+    if lacking:
+        problems = (each.session_module.problem for each in lacking if each.session_module is not None)
+        why = next((f" ({problem})" for problem in problems if problem), "")
+        yield f"the session module is not loaded on {', '.join(each.node for each in lacking)}{why}", HINT
+
+
+def _pooler_gaps(present: CurrentStatus) -> Iterator[tuple[str, str]]:
+    for report in _running(present):
+        if report.pooler_limit:
+            yield f"on {report.node}, {report.pooler_limit}", _NEW_PGBOUNCER
+
+
+def _router_gaps(present: CurrentStatus) -> Iterator[tuple[str, str]]:
+    counts = (report.routers.unprotected for report in _running(present) if report.routers is not None)
+    if count := max(counts, default=0):
+        yield f"{counted(count, 'router')} cannot use the session module", "see `appliance router list`"
+
+
+def _gaps(present: CurrentStatus) -> list[tuple[str, str]]:
+    in_cluster = list(_cluster_gaps(present))
+    return [*(in_cluster or _router_gaps(present)), *_pooler_gaps(present)]
+
+
+def view(present: CurrentStatus) -> PooledSessionsView:
+    in_cluster = [cause for cause, _ in _cluster_gaps(present)]
+    return PooledSessionsView(
+        mode=present.policy.pooled_sessions,
+        routers_unprotected=tuple(in_cluster or (cause for cause, _ in _router_gaps(present))),
+        poolers_unprotected=(*in_cluster, *(cause for cause, _ in _pooler_gaps(present))),
+    )
+
+
+def notices(present: CurrentStatus) -> Iterator[Finding]:
+    if not _has_poolers(present):
+        return
+    for cause, hint in _gaps(present):
+        yield Finding("sessions.unprotected", "advice", "", f"{_RISK}: {cause}", hint)
+    used = {use for each in _running(present) if each.session_module for use in each.session_module.unsafe_uses}
+    if present.policy.pooled_sessions == "report" and (names := [text for use, text in _USES.items() if use in used]):
+        message = f"pooled clients have used what does not work there: {', '.join(names)}"
+        hint = "move them to the session port, then run `appliance config set pooled_sessions=refuse`"
+        yield Finding("sessions.unsafe_use", "advice", "", message, hint)
+
+
+def checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    """Check on the primary alone, because `doctor` asks each member."""
+    if present.state.leader != present.me or not _has_poolers(present):
+        return
+    if gaps := _gaps(present):
+        yield "sessions.protected", False, f"{_RISK}: {gaps[0][0]}", gaps[0][1]
+    elif present.policy.pooled_sessions == "report":
+        detail = "LISTEN, session advisory locks and similar state fail silently on pooled connections"
+        yield "sessions.protected", False, detail, "run `appliance config set pooled_sessions=refuse`"
+    else:
+        yield "sessions.protected", True, "each pooled client keeps its own settings", ""
+
+
+def metrics(page: "Page", present: CurrentStatus) -> None:
+    seen = present.published.report.session_module
+    loaded = None if seen is None else seen.loaded
+    page.gauge("appliance_session_module", "1 if this member's PostgreSQL has loaded the session module.", loaded)

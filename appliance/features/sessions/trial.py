@@ -1,0 +1,59 @@
+"""Show on a scratch server that the session module works with one build of PostgreSQL. Prints the problem, if any."""
+
+import os
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from appliance.node.routing.sessions import PIECES
+from appliance.node.runtime.privileges import drop
+from appliance.postgres.client.connection import SqlConnection
+from appliance.postgres.jobs.scratch_server import LIMIT_S, scratch_server
+from appliance.postgres.util.binaries import find
+from appliance.postgres.util.errors import PostgresError
+
+_VALUE = "Tenant " * 40
+_FEATURE_NOT_SUPPORTED = "0A000"
+
+
+def _hand_over(conninfo: str) -> None:
+    """Move a session from one connection to another, as PgBouncer does."""
+    until_s = time.monotonic() + LIMIT_S
+    first, second = (SqlConnection.connect(conninfo, until_s) for _ in range(2))
+    for connection in (first, second):
+        connection.ask("SET appliance.pooler = 'refuse search_path'", (), until_s)
+    second.ask("SET app.other = 'private'", (), until_s)
+    first.ask("SELECT set_config('app.tenant', $1, false)", [_VALUE], until_s)
+    second.ask("BEGIN", (), until_s)
+    for name in PIECES:
+        second.ask(f"SET {name}='{first.parameter(name)}'", (), until_s)
+    second.ask("COMMIT", (), until_s)
+    found = second.ask("SELECT current_setting('app.tenant', true), current_setting('app.other')", (), until_s)
+    if list(found[0]) != [_VALUE, ""]:
+        raise PostgresError("a session's settings do not move to another connection")
+    for statement in ("LISTEN news", "SELECT pg_advisory_lock(1)", "CREATE TEMPORARY TABLE kept ()"):
+        _expect_refusal(second, statement, until_s)
+
+
+def _expect_refusal(connection: SqlConnection, statement: str, until_s: float) -> None:
+    try:
+        connection.ask(statement, (), until_s)
+    except PostgresError as error:
+        if error.sqlstate != _FEATURE_NOT_SUPPORTED:
+            raise
+    else:
+        raise PostgresError(f"{statement} is not refused")
+
+
+if __name__ == "__main__":
+    os.chdir("/")
+    drop()
+    try:
+        with (
+            tempfile.TemporaryDirectory() as directory,
+            scratch_server(find(Path(sys.argv[1])), Path(sys.argv[2]), Path(directory)) as superuser,
+        ):
+            _hand_over(superuser)
+    except (OSError, PostgresError) as error:
+        sys.stdout.write(str(error))

@@ -1,0 +1,15 @@
+"""The state of a member's session module, which keeps each pooled client's settings apart."""
+
+from appliance.frozen import frozen
+
+
+@frozen
+class SessionModuleSeen:
+    loaded: bool = False
+    """by the server that answered last"""
+    problem: str = ""
+    """why the next start cannot load the module, although the configuration asks for it"""
+    schema_changes: int = 0
+    """counts the changes that have outdated a pooled prepared statement"""
+    unsafe_uses: tuple[str, ...] = ()
+    """the kinds of session state that pooled clients were allowed since PostgreSQL started, such as listen"""

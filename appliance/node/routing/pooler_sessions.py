@@ -1,0 +1,66 @@
+"""Choose the session settings of a member's PgBouncer, whose main file belongs to the operator."""
+
+from appliance.node.routing import sessions
+from appliance.node.routing.console import Console
+from appliance.node.routing.pgbouncer_version import parse_version
+from appliance.node.routing.sessions import RESET_QUERY, RESET_SETTINGS, Sessions
+
+_WEAKENS = "so a pooled client can even weaken another's commits"
+
+
+class PoolerSessions:
+    def __init__(self, console: Console, listen_file: str, databases_file: str) -> None:
+        """Start from the texts that an earlier node process has written, because PgBouncer may be down."""
+        self._console = console
+        self.settings = listen_file.partition("\n")[2]
+        """for the [pgbouncer] section"""
+        _, keyword, query = databases_file.rstrip().partition(" connect_query=")
+        self.connect_option = keyword + query
+        self.needs_restart = False
+        self.limit = ""
+        """why this PgBouncer cannot keep sessions apart even with the module"""
+        self._has_own_reset_query = False
+
+    def choose(self, offered: Sessions) -> None:
+        """Raises PostgresError."""
+        version = parse_version(self._console.run("SHOW VERSION")[0]["version"])
+        running = self._console.settings()
+        tracked = sessions.parameter_names(running.get("track_extra_parameters", ""))
+        self.connect_option = sessions.connect_option(version, tracked, offered)
+        self.limit = sessions.why_not_carried(version, tracked)
+
+        # A list in the main file stays in force after a restart, so only the node's own list justifies one.
+        if "track_extra_parameters" in self.settings and sessions.drops_startup_parameters(version, tracked, offered):
+            self.needs_restart = True
+        wanted = sessions.tracked_parameters(version, has_module=not offered.why_unprotected)
+        is_printed = wanted == sessions.tracked_parameters(version, has_module=False)
+        self.settings = "" if is_printed else sessions.tracking_line(wanted)
+
+        if running["pool_mode"] == "session":  # no server connection is shared
+            self.connect_option = ""
+            self.limit = ""
+        elif self._has_session_mode("USERS"):  # the module would refuse what their sessions may do
+            self.connect_option = ""
+            self.limit = f"a PgBouncer user has pool_mode session, {_WEAKENS}"
+        elif self.limit or offered.why_unprotected:
+            self._protect_commits()
+
+    def _protect_commits(self) -> None:
+        if self._has_own_reset_query:
+            self.limit = f"pgbouncer.ini has its own server_reset_query, {_WEAKENS}"
+        elif self._has_session_mode("DATABASES"):  # its sessions need PgBouncer's own reset query
+            self.limit = f"a PgBouncer database has pool_mode session, {_WEAKENS}"
+        else:
+            self.settings += RESET_SETTINGS
+
+    def _has_session_mode(self, table: str) -> bool:
+        return any(row["pool_mode"] == "session" for row in self._console.run(f"SHOW {table}"))
+
+    def is_overruled(self) -> bool:
+        """Call this after a reload. An operator's reset query, such as DISCARD ALL, must not end each transaction."""
+        if RESET_SETTINGS not in self.settings:
+            return False
+        running = self._console.settings()
+        in_force = running["server_reset_query"] == RESET_QUERY and running["server_reset_query_always"] == "1"
+        self._has_own_reset_query = not in_force
+        return not in_force

@@ -1,0 +1,108 @@
+"""The PgBouncer settings that keep the clients' sessions apart. Members and routers share them.
+
+See docs/internals/sessions.md.
+"""
+
+import re
+from collections.abc import Collection
+
+from appliance.frozen import frozen
+
+CARRIES_SINCE = (1, 21)
+_APPLIES_UNREPORTED_SINCE = (1, 26)
+PIECES = tuple(f"appliance.s{number}" for number in range(43))
+"""The module reports a client's settings in these parameters."""
+_CARRIER = ("is_superuser", *PIECES)
+STARTUP_PARAMETERS = (
+    "search_path",
+    "statement_timeout",
+    "lock_timeout",
+    "idle_in_transaction_session_timeout",
+    "transaction_timeout",
+    "default_transaction_isolation",
+    "jit",
+    "work_mem",
+    "plan_cache_mode",
+    "client_min_messages",
+    "bytea_output",
+)
+"""A client may send these when it connects. PgBouncer refuses the parameters that it does not track."""
+RESET_QUERY = "RESET synchronous_commit"
+RESET_SETTINGS = f"server_reset_query = {RESET_QUERY}\nserver_reset_query_always = 1\n"
+"""Without the module, these keep one client from weakening another's commits."""
+_MARKER = "appliance.pooler"
+_REQUIRE_MODULE = (
+    "SELECT pg_catalog.pg_terminate_backend(pg_catalog.pg_backend_pid())"
+    f" WHERE pg_catalog.current_setting('{_MARKER}', true) IS NOT NULL"
+)
+"""The module takes the marker without storing it. A server that has lost the module thus serves no client."""
+
+
+@frozen
+class Sessions:
+    """What the server behind a PgBouncer offers."""
+
+    mode: str = "off"
+    """the setting pooled_sessions"""
+    has_module: bool = False
+
+    @property
+    def why_unprotected(self) -> str:
+        if self.mode == "off":
+            return "pooled_sessions is off, or the member is older than 0.5.0"
+        return "" if self.has_module else "PostgreSQL runs without the session module"
+
+
+def parameter_names(text: str) -> tuple[str, ...]:
+    """Split a value of track_extra_parameters."""
+    return tuple(re.findall(r"[a-z0-9_.]+", text.lower()))
+
+
+def tracked_parameters(version: tuple[int, ...], *, has_module: bool) -> tuple[str, ...]:
+    """Return the names for track_extra_parameters. PgBouncer reads that setting only at its start."""
+    if version < (1, 20):
+        return ()
+    always = ("intervalstyle", "extra_float_digits")  # PgJDBC sends the second
+    if version < CARRIES_SINCE:
+        return always
+    if has_module or version >= _APPLIES_UNREPORTED_SINCE:
+        return (*always, *STARTUP_PARAMETERS, *_CARRIER)
+    return (*always, *_CARRIER)
+
+
+def tracking_line(names: Collection[str]) -> str:
+    """PgBouncer reports a parameter to its clients as it is spelled here."""
+    spelled = ("IntervalStyle" if name == "intervalstyle" else name for name in dict.fromkeys(names))
+    return f"track_extra_parameters = {', '.join(spelled)}\n" if names else ""
+
+
+def drops_startup_parameters(version: tuple[int, ...], tracked: Collection[str], sessions: Sessions) -> bool:
+    """Return whether PgBouncer must be restarted: before 1.26, it accepts and ignores what no module reports."""
+    accepts = set(STARTUP_PARAMETERS) <= set(tracked)
+    return accepts and version < _APPLIES_UNREPORTED_SINCE and bool(sessions.why_unprotected)
+
+
+def why_not_carried(version: tuple[int, ...], tracked: Collection[str]) -> str:
+    """Return why this PgBouncer cannot work with the module; empty if it can."""
+    if version < CARRIES_SINCE:
+        return f"PgBouncer {'.'.join(map(str, version[:2]))} is older than 1.21"
+    if not set(_CARRIER) <= set(tracked):
+        return "PgBouncer was started without the track_extra_parameters of this release"
+    return ""
+
+
+def connect_option(
+    version: tuple[int, ...], tracked: Collection[str], sessions: Sessions, *, dedicated: bool = False
+) -> str:
+    """Return the end of the `*` entry, which marks each server connection for the module."""
+    if sessions.mode not in {"refuse", "report"} or why_not_carried(version, tracked):
+        return ""
+    names = [name for name in tracked if name not in _CARRIER]
+    if version >= _APPLIES_UNREPORTED_SINCE:  # it tracks these without being asked
+        names += ["search_path", "default_transaction_read_only"]
+    mode = "dedicated" if dedicated else sessions.mode
+    query = f"SET {_MARKER} = '{mode} {' '.join(dict.fromkeys(names))}'"
+    if sessions.has_module:
+        query += f"; {_REQUIRE_MODULE}"
+    escaped = query.replace("'", "''")
+    return f" connect_query='{escaped}'"

@@ -1,0 +1,187 @@
+"""Clients with session state, through a real router and the members' PgBouncers of a real cluster."""
+
+import os
+import signal
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+
+import psycopg
+import pytest
+from psycopg.conninfo import make_conninfo
+
+from appliance.features.router.process.child import kill
+from tests.harness import session_judge
+from tests.harness.cluster import HEAL_LIMIT_S, Cluster
+from tests.harness.operating import do
+from tests.harness.places import free_ports
+from tests.harness.router import ENDPOINTS, Clients, Router, current_pgbouncer, invite
+from tests.harness.session_judge import judge, script
+from tests.postgres.instance.bouncer import Bouncer
+from tests.suite.debian import stable_pgbouncer
+
+pytestmark = pytest.mark.timeout(300)
+SESSIONS = int(os.environ.get("APPLIANCE_TEST_SESSIONS", "100"))
+
+
+@pytest.fixture(scope="module")
+def own():
+    """The first member has PgBouncer 1.24."""
+    program = stable_pgbouncer()
+    with Cluster() as cluster, ExitStack() as stack:
+        node = cluster["n1"]
+        (cluster.pooler_port,) = free_ports(1)
+        node.config["pgbouncer"] = {"port": cluster.pooler_port}
+        cluster.start()
+        cluster.bootstrap()
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
+            configuration = node.command("config", "pgbouncer").stdout
+        stack.callback(Bouncer(node.directory / "pgbouncer", cluster.pooler_port, configuration, program=program).stop)
+        with cluster.wait_whole().superuser("app") as connection:
+            connection.execute(session_judge.SCHEMA)
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def router(own):
+    with Router(own, pgbouncer=current_pgbouncer()) as running:
+        yield running
+
+
+def pooler(cluster):
+    dsn = make_conninfo(cluster.dsn([cluster["n1"]]), port=cluster.pooler_port, target_session_attrs="any")
+    cluster.wait_until(lambda: psycopg.connect(dsn).close() is None, HEAL_LIMIT_S, "it accepts clients")
+    return dsn
+
+
+def notices(cluster):
+    return {each["code"]: each["message"] for each in cluster.primary().view()["notices"]}
+
+
+@pytest.mark.parametrize("port", ["writes", "member"])
+def test_random_sessions_through_switchovers(own, router, port):
+    dsn = pooler(own) if port == "member" else router.dsn()
+    steps = script(port, SESSIONS, switches=2)
+    counts = judge(steps, dsn, lambda: own.dsn([own.wait_whole()]), lambda: do(own.wait_whole(), "switchover"))
+    assert 0 < counts["refused"] < counts["equal"] / 10
+    assert "sessions.unprotected" not in notices(own)
+
+
+def test_random_sessions_on_the_read_port_and_the_session_port(own, router):
+    own.wait_whole()
+    own.wait_until(lambda: router.server("reads") != router.server(), 30, "reads go to a standby")
+    standby = next(node for node in own.standbys() if router.server("reads").endswith(f":{node.place.postgres_port}"))
+    direct = make_conninfo(own.dsn([standby]), target_session_attrs="any")
+    assert judge(script("reads", SESSIONS), router.dsn("reads"), lambda: direct)["equal"]
+    assert not judge(script("sessions", 20), router.dsn("sessions"), lambda: own.dsn([own.primary()]))["refused"]
+
+
+def test_settings_survive_a_failover(own, router):
+    with router.connect() as client:
+        client.execute("SET ROLE reader; SET app.tenant = 'A'")
+        old = own.wait_whole()
+        old.lose_host()
+        own.wait_until(
+            lambda: router.server() not in {None, f"{old.place.host}:{old.place.postgres_port}"}, 60, "it follows"
+        )
+        assert client.execute("SELECT current_user, tenant FROM secret").fetchall() == [("reader", "A")]
+    old.start()
+
+
+@pytest.mark.parametrize("port", ["writes", "member"])
+def test_a_new_connection_can_prepare_after_a_change_of_a_parameters_type(own, router, port):
+    own.wait_whole()
+    dsn = pooler(own) if port == "member" else router.dsn()
+
+    def rows():
+        with psycopg.connect(dsn) as client:
+            return client.execute(f"SELECT * FROM {port} WHERE id = %s", ["1"], prepare=True).fetchall()
+
+    own.primary().sql(f"CREATE TABLE {port} AS SELECT 1 AS id")
+    assert rows() == [(1,)]
+    own.primary().sql(f"ALTER TABLE {port} ALTER id TYPE text, ADD note text")
+    own.wait_until(lambda: rows() == [("1", None)], 20, "the poolers have reconnected")
+
+
+def test_a_cancel_on_the_read_port_reaches_its_query(own, router):
+    own.wait_whole()
+    for _ in range(4):
+        with router.connect("reads") as client, ThreadPoolExecutor(1) as pool:
+            query = pool.submit(client.execute, "SELECT pg_sleep(20)")
+            time.sleep(0.5)
+            client.cancel()
+            assert isinstance(query.exception(), psycopg.errors.QueryCanceled)
+
+
+def test_status_dsn_and_the_router_say_what_is_not_protected(own, router):
+    primary = own.wait_whole()
+    assert "share" not in primary.command("dsn", "--via", "router").stderr
+    with Router(own, token=router.token) as old:
+        own.wait_until(lambda: "1 router cannot" in notices(own).get("sessions.unprotected", ""), 30, "it is reported")
+        assert "PgBouncer 1.18 is older than 1.21" in old.log()
+        assert "older than 1.21" in primary.command("router", "list").stderr
+        assert "share their settings" in primary.command("dsn", "--via", "router").stderr
+        assert "pooled clients share" in primary.command("doctor").stdout
+        old.end()
+    do(primary, "config", "set", "pooled_sessions=report")
+    with router.connect() as client:
+        own.wait_until(lambda: client.execute("SELECT pg_advisory_lock(1), pg_advisory_unlock(1)"), 30, "it is allowed")
+    own.wait_until(lambda: "advisory locks" in notices(own).get("sessions.unsafe_use", ""), 30, "it is reported")
+    do(primary, "config", "set", "pooled_sessions=refuse")
+
+
+def test_a_busy_router_gets_the_connections_of_idle_and_dead_ones_and_gives_them_back(own, router):
+    def active():
+        return int(own.primary().order("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'")[0][0])
+
+    def load(through):
+        return Clients(through.dsn(), "SELECT 1 FROM pg_sleep(0.2)", busy=70, idle=0, pause_s=0)
+
+    def servers(of):
+        return len(of.show("SERVERS"))
+
+    own.wait_whole()
+    with ExitStack() as stack:
+        other, dead = (
+            stack.enter_context(Router(own, token=router.token, pgbouncer=current_pgbouncer())) for _ in "ab"
+        )
+        dead.server()
+        dead.end(signal.SIGKILL)
+        for name in ENDPOINTS:
+            kill(dead.console(name).file)
+        with load(router) as first:
+            own.wait_until(lambda: active() > 60, 30, "it has more than its equal share")
+            with load(other) as second:
+                own.wait_until(lambda: 30 < servers(other) < 45 > servers(router), 30, "the two share equally")
+                assert (
+                    int(own.primary().order("SELECT count(*) FROM pg_stat_activity WHERE usename = 'app'")[0][0]) <= 80
+                )
+        first.expect_no_error()
+        second.expect_no_error()
+        other.end()
+
+
+def test_the_drain_timeout_of_the_cluster_holds_for_routers(own, router):
+    primary = own.wait_whole()
+    do(primary, "config", "set", "drain_timeout=20s")
+    with closing(psycopg.connect(router.dsn())) as slow, ThreadPoolExecutor(1) as pool:
+        slow.execute("INSERT INTO written DEFAULT VALUES")
+        pauses = router.log().count("writes: holding")
+        switchover = pool.submit(do, primary, "switchover")
+        own.wait_until(lambda: router.log().count("writes: holding") > pauses, 60, "it drains")
+        slow.execute("SELECT pg_sleep(5)")
+        slow.commit()
+        switchover.result()
+
+
+def test_a_token_names_its_creator_and_stops_its_router_when_it_expires(own):
+    primary = own.wait_whole()
+    assert primary.command("router", "invite", "--role", "app", "--valid-for", "0s").returncode == 2
+    with Router(own, token=invite(primary, "brief", "--valid-for", "15s")) as brief:
+        (listed,) = (each for each in primary.get("routers")["tokens"] if each["name"] == "brief")
+        assert listed["requester"]
+        assert listed["at"] < listed["expires_at"]
+        assert "brief expires" in notices(own)["router.token_expires"]
+        assert brief.process.wait(60) == 6
+        assert "has expired" in brief.log()

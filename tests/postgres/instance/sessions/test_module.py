@@ -1,0 +1,224 @@
+"""What the session module refuses, and how it fails."""
+
+import time
+
+import psycopg
+import pytest
+from psycopg import errors
+
+from appliance.node.routing.sessions import PIECES, Sessions
+from tests.lab.host import wait_until
+
+
+def value(client, statement, **options):
+    return client.execute(statement, **options).fetchone()[0]
+
+
+def test_state_that_cannot_move_is_refused_at_once_and_the_client_goes_on(rig):
+    rig.administer("CREATE SEQUENCE counter; GRANT ALL ON counter TO app")
+    client = rig.client()
+    client.execute("SELECT nextval('counter')")
+    for statement in (
+        "LISTEN news",
+        "DO 'BEGIN PERFORM pg_advisory_lock(7); END'",
+        "SELECT pg_try_advisory_lock(7)",
+        "CREATE TEMPORARY TABLE kept (id int) ON COMMIT DELETE ROWS",
+        "CREATE FUNCTION pg_temp.kept() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+        "DECLARE kept CURSOR WITH HOLD FOR SELECT 1",
+        "PREPARE kept AS SELECT 1",
+        "SELECT lastval()",
+    ):
+        with pytest.raises(errors.FeatureNotSupported, match="session port"):
+            client.execute(statement)
+    client.execute("CREATE TEMPORARY TABLE gone (id serial) ON COMMIT DROP; INSERT INTO gone DEFAULT VALUES")
+    client.execute("CREATE TEMPORARY TABLE gone (); DROP TABLE gone; SELECT pg_advisory_xact_lock(7); UNLISTEN *")
+    assert value(client, "SELECT nextval('counter') = lastval()")
+    assert rig.server.value("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == "0"
+
+
+def test_an_upgraded_cluster_only_reports_it_and_still_carries_settings(rig):
+    rig.follow(sessions=Sessions("report", has_module=True), connections=1)
+    one, other, warnings = rig.client(), rig.client(), []
+    one.add_notice_handler(lambda notice: warnings.append(notice.message_primary))
+    one.execute("LISTEN news; LISTEN more; SELECT pg_advisory_lock(7); SET synchronous_commit = off")
+    assert [each.split()[0] for each in warnings] == ["LISTEN", "a"]
+    assert rig.server.seen().session_module == "0 listen advisory_lock"
+    assert [value(each, "SHOW synchronous_commit") for each in (other, one)] == ["on", "off"]
+
+
+def test_settings_beyond_the_limit_or_the_rights_of_the_client_are_refused(rig):
+    rig.administer(
+        "CREATE FUNCTION quiet() RETURNS text SECURITY DEFINER LANGUAGE sql"
+        " AS $$SELECT set_config('session_replication_role', 'replica', false)$$"
+    )
+    client = rig.client()
+    client.execute(f"SET app.large = '{'x' * 3000}'")
+    with pytest.raises(errors.ProgramLimitExceeded, match="3072 bytes"):
+        client.execute(f"SET app.more = '{'x' * 100}'")
+    with pytest.raises(errors.FeatureNotSupported, match="rights of another role"):
+        client.execute("SELECT quiet()")
+    rig.reconnect()
+    assert (
+        value(client, "SELECT current_setting('session_replication_role') || length(current_setting('app.large'))")
+        == "origin3000"
+    )
+
+
+def test_pieces_that_a_client_sets_grant_nothing_and_reach_no_other_client(rig):
+    rig.administer("CREATE ROLE boss; CREATE ROLE deputy LOGIN PASSWORD 'secret' IN ROLE boss")
+    rig.follow(verifiers=rig.verifiers(), connections=2)
+
+    def pieces_after(statement):
+        source = rig.client(user="deputy")
+        source.execute(statement)
+        return "".join(f"SET {name}='{source.info.parameter_status(name)}';" for name in PIECES)
+
+    forger, other = rig.client(), rig.client()
+    with pytest.raises(errors.InsufficientPrivilege):
+        forger.execute(pieces_after("SET ROLE boss"))
+    with pytest.raises(errors.InvalidParameterValue, match="damaged"):
+        forger.execute("SET appliance.s0 = '00000000000'")
+    with pytest.raises(errors.CantChangeRuntimeParam):
+        forger.execute("SET appliance.pooler = 'report'")
+    other.execute("SELECT 1")
+    forger.execute(pieces_after("SET synchronous_commit = off"))
+    assert [value(each, "SHOW synchronous_commit") for each in (other, forger)] == ["on", "off"]
+
+
+def test_a_client_is_disconnected_if_its_role_is_withdrawn(rig):
+    rig.administer("CREATE ROLE tenant ROLE app")
+    client, other = rig.client(), rig.client()
+    client.execute("SET ROLE tenant")
+    rig.administer("REVOKE tenant FROM app")
+    assert value(other, "SELECT current_user") == "app"
+    with pytest.raises(psycopg.OperationalError):
+        client.execute("SELECT current_user")
+    assert value(other, "SELECT current_user") == "app"
+
+
+def test_carried_values_stay_out_of_the_log_and_of_pg_stat_activity(rig):
+    rig.administer("ALTER ROLE app SET log_statement = 'all'")
+    client, other = rig.client(), rig.client()
+    client.execute("SELECT set_config('app.key', %s, false)", ["planted" * 30])
+    piece = client.info.parameter_status("appliance.s1")
+    for each in (other, client, other, client):
+        each.execute("SELECT 1")
+    assert "SET appliance.s1='***" in rig.server.log()
+    assert len(piece) > 100
+    assert piece not in rig.server.log() + str(rig.server.sql("SELECT query FROM pg_stat_activity"))
+
+
+def test_only_clients_with_state_are_disconnected_by_a_server_without_the_module(rig):
+    stateful, plain = rig.client(), rig.client(application_name="web")
+    stateful.execute("SET search_path = tenant")
+    plain.execute("SELECT 1")
+    pid = rig.endpoint()._control.pid
+    rig.restart(with_module=False)
+    with pytest.raises(psycopg.OperationalError):
+        stateful.execute("SHOW search_path")
+    if rig.endpoint().version >= (1, 26):
+        assert value(plain, "SHOW application_name") == "web"
+    else:  # it would accept a start-up parameter, and ignore it
+        assert rig.endpoint()._control.pid != pid
+        with pytest.raises(psycopg.OperationalError, match="unsupported startup parameter"):
+            rig.client(options="-c search_path=tenant")
+
+
+def test_a_router_that_has_not_heard_of_the_missing_module_serves_no_client(rig):
+    rig.client().execute("SELECT 1")
+    rig.restart(with_module=False, tell_router=False)
+    with pytest.raises(psycopg.OperationalError):
+        rig.client(connect_timeout=2).execute("SET synchronous_commit = off")
+
+
+def test_clients_from_before_the_module_stay_connected_and_become_protected(rig):
+    rig.restart(with_module=False)
+    rig.follow(connections=1)
+    old, older = rig.client(application_name="old"), rig.client()
+    old.execute("SELECT 1")
+    rig.restart()
+    new = rig.client()
+    new.execute(f"SET app.tenant = '{'n' * 300}'")
+    assert value(old, "SHOW app.tenant") == ""
+    old.execute(f"SET app.tenant = '{'n' * 299}o'")
+    for _ in range(2):
+        assert [value(each, "SHOW app.tenant")[-1:] for each in (new, older, old)] == ["n", "", "o"]
+    assert value(old, "SHOW application_name") == "old"
+
+
+@pytest.mark.parametrize("pgbouncer", ["1.24", "installed"], indirect=True)
+def test_without_the_module_no_client_weakens_the_commits_of_another(rig):
+    rig.restart(with_module=False)
+    rig.follow(connections=1)
+    job, other = rig.client(), rig.client()
+    job.execute("SET synchronous_commit = off")
+    assert value(other, "SHOW synchronous_commit") == "on"
+    assert rig.endpoint().unprotected
+
+
+def test_start_up_parameters_hold_on_both_ports_and_reset_returns_to_them(rig):
+    for port in ("writes", "sessions", "writes", "sessions"):
+        client = rig.client(port, options="-c search_path=staging -c lock_timeout=7s -c jit=off")
+        for statement in ("SELECT 1", "RESET ALL", "SET search_path = other; RESET search_path", "DISCARD ALL"):
+            client.execute(statement)
+            assert [value(client, f"SHOW {name}") for name in ("search_path", "lock_timeout")] == ["staging", "7s"]
+        assert value(rig.client(port), "SHOW lock_timeout") == "0"
+        rig.follow(connections=8)
+
+
+def test_a_prepared_statement_follows_a_migration_and_each_clients_schema(rig):
+    rig.administer(
+        "CREATE SCHEMA a AUTHORIZATION app; CREATE SCHEMA b AUTHORIZATION app; SET ROLE app;"
+        " CREATE TABLE a.items AS SELECT 1 AS id; CREATE TABLE b.items AS SELECT 1 AS id, 'b' AS note"
+    )
+    rig.follow(connections=1)
+
+    def rows(schema):
+        with psycopg.connect(rig.dsn(), options=f"-c search_path={schema}") as client:
+            return client.execute("SELECT * FROM items WHERE id = %s", ["1"], prepare=True).fetchall()
+
+    assert [rows("a"), rows("b"), rows("a")] == [[(1,)], [(1, "b")], [(1,)]]
+    client = rig.client()
+    client.execute("CREATE TABLE a.unused (); ALTER TABLE a.unused ADD id int; DROP TABLE a.unused")
+    assert rig.server.seen().session_module == "0"
+    rig.administer("ALTER TABLE a.items ADD note text")
+    assert (rows("a"), rig.server.seen().session_module) == ([(1, None)], "1")
+    rig.administer("ALTER TABLE a.items ALTER id TYPE text")
+    assert rig.server.seen().session_module == "2"
+    rig.reconnect()
+    assert rows("a") == [("1", None)]
+
+
+def test_a_reconnect_spares_the_clients_of_an_earlier_password(rig):
+    old = rig.client()
+    backend = value(old, "SELECT pg_backend_pid()")
+    rig.administer("ALTER ROLE app PASSWORD 'new'; ALTER ROLE app SET work_mem = '9MB'")
+    rig.follow(verifiers=rig.verifiers())
+    rig.reconnect()
+    assert value(old, "SELECT pg_backend_pid()") == backend
+    assert "earlier password" in rig.endpoint().warning
+    new = rig.client(password="new")
+    gone = f"SELECT FROM pg_stat_activity WHERE pid = {backend}"
+    wait_until(lambda: not rig.server.sql(gone), 20, "the postponed reconnect follows")
+    assert [value(each, "SHOW work_mem") for each in (old, new)] == ["9MB", "9MB"]
+
+
+def test_refused_logins_are_reported_until_one_succeeds(rig):
+    rig.administer("ALTER ROLE app CONNECTION LIMIT 0")
+    with pytest.raises(psycopg.OperationalError):
+        rig.client()
+    wait_until(lambda: "too many connections" in rig.endpoint().refusal, 20, "it is reported")
+    rig.administer("ALTER ROLE app CONNECTION LIMIT -1")
+    time.sleep(0.1)  # server_login_retry
+    rig.client().execute("SELECT 1")
+    wait_until(lambda: not rig.endpoint().refusal, 20, "it has ended")
+
+
+def test_a_changed_default_reaches_used_and_unused_clients_but_not_their_drivers_settings(rig):
+    used, unused, explicit = rig.client(), rig.client(), rig.client(options="-c lock_timeout=1s")
+    zone = value(used, "SHOW timezone")
+    rig.administer("ALTER ROLE app SET lock_timeout = '9s'; ALTER ROLE app SET timezone = 'Asia/Tokyo'")
+    rig.reconnect()
+    clients = (rig.client(), used, unused, explicit)
+    assert [value(each, "SHOW lock_timeout") for each in clients] == ["9s", "9s", "9s", "1s"]
+    assert [value(each, "SHOW timezone") for each in clients] == ["Asia/Tokyo", zone, zone, zone]
