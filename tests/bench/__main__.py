@@ -10,7 +10,7 @@ compares `backup find` with pg_waldump, and `backup open` with pgBackRest. `inte
 pg_checksums, and measures `repair`; it needs 45 GB of disk space. `adopt`
 compares the write stop of an adoption with a switchover by the adopted Patroni. `slots` compares failover with and
 without 50 logical slots, and measures when a subscriber resumes. `routes` counts an application's errors on each
-route, and `router` measures what routers cost.
+route, and `router` measures what routers cost. `sessions` does so for the session module and shared connections.
 `prewarm` compares the throughput after a switchover with and without pg_prewarm.
 `growth` compares failover and rejoin with 750 MB, 7.5 GB and 1,000 connections; it needs 30 GB of disk space.
 `upgrade` compares the write stop of a major upgrade with a bare `pg_upgrade --link` of the same data.
@@ -77,6 +77,7 @@ from tests.bench.prewarm import prewarm
 from tests.bench.result import Result
 from tests.bench.router import router
 from tests.bench.routes import routes
+from tests.bench.sessions import sessions
 from tests.bench.sites import sites, sites_load
 from tests.bench.slots import slots
 from tests.bench.start import STARTS
@@ -108,6 +109,7 @@ ON_REQUEST = (
     "slots",
     "routes",
     "router",
+    "sessions",
     "prewarm",
     "tune",
     "commit-wait",
@@ -182,6 +184,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         slots,
         routes,
         router,
+        sessions,
         planning,
         prewarm,
         tune,

@@ -59,24 +59,37 @@ def _idle(own):
     yield Result("router-cpu", "an idle router and its PgBouncers: CPU", "% core", (used,), limit=1)
 
 
-def _throughput(cluster, own, runs):
-    def pgbench(port, *words):
-        argv = [find().tool("pgbench"), *words, own.dsn().replace(f":{own.port}/", f":{port}/")]
-        return subprocess.run(argv, check=True, capture_output=True, text=True).stdout
-
-    def rate(port):
-        return float(re.search(r"tps = ([\d.]+)", pgbench(port, "-nS", "-Mprepared", "-c8", "-T4"))[1])
-
+@contextmanager
+def plain_pgbouncer(cluster, own, settings=""):
+    """Yield the port of a PgBouncer that knows nothing of the router or the session module."""
     (port,), file = free_ports(1), own.directory / "plain.ini"
-    file.write_text(_PLAIN.format(server=cluster.primary().place.postgres_port, port=port, directory=own.directory))
+    text = _PLAIN.format(server=cluster.primary().place.postgres_port, port=port, directory=own.directory)
+    file.write_text(text + settings)
     options = {"user": own.directory.stat().st_uid, "start_new_session": True}
     with subprocess.Popen([current_pgbouncer(), "-q", file], **options) as plain:
         try:
-            pgbench(own.port, "-i")
-            ours, theirs = alternate([partial(rate, own.port), partial(rate, port)], runs)
+            yield port
         finally:
             plain.kill()
-    ratios = tuple(a / b for a, b in zip(ours, theirs, strict=True))
+
+
+def pgbench(own, port, *words):
+    argv = [find().tool("pgbench"), *words, own.dsn().replace(f":{own.port}/", f":{port}/")]
+    return subprocess.run(argv, check=True, capture_output=True, text=True).stdout
+
+
+def rate_ratios(own, plain_port, runs, *words):
+    def rate(port):
+        return float(re.search(r"tps = ([\d.]+)", pgbench(own, port, "-n", *words))[1])
+
+    ours, theirs = alternate([partial(rate, own.port), partial(rate, plain_port)], runs)
+    return tuple(a / b for a, b in zip(ours, theirs, strict=True))
+
+
+def _throughput(cluster, own, runs):
+    with plain_pgbouncer(cluster, own) as port:
+        pgbench(own, own.port, "-i")
+        ratios = rate_ratios(own, port, runs, "-S", "-Mprepared", "-c8", "-T4")
     return Result("router-throughput", "read-only pgbench, against a plain PgBouncer", "times", ratios, goal=0.95)
 
 
