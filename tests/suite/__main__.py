@@ -26,6 +26,8 @@ REPORTS = Path(sys.prefix, "reports")
 """One JUnit file for each stage, with the duration of every test."""
 MESSAGE_CHARACTERS = 1200
 EXTENDED = "extended"
+DEFER = "APPLIANCE_TEST_DEFER"
+"""Moves the background stages of `./dev test` to `extended`, whose clusters leave CPU time for them."""
 _TEMPORARY = "APPLIANCE_TEST_TEMPORARY"
 LINTERS = (
     (TOOLS / "ruff", "format", "--check", "--quiet", "."),
@@ -100,14 +102,20 @@ def in_background(name: str, command: Sequence[str]) -> Iterator[Step]:
 
 def gate_part(name: str) -> list[Stage]:
     """Return the stages of `./dev test` (no name) or of `./dev test extended`, each with its selection as `gate`."""
-    parts = (replace(stage, gate=stage.extended if name else stage.quick) for stage in STAGES)
+    is_deferring = DEFER in os.environ
+    stages = (replace(stage, quick=None) if is_deferring and stage.background is not None else stage for stage in STAGES)
+    parts = (replace(stage, gate=stage.extended if name else stage.quick) for stage in stages)
     return [stage for stage in parts if stage.gate]
+
+
+def _includes_lint(name: str) -> bool:
+    return name in {EXTENDED if DEFER in os.environ else "", "all", "lint", "fast"}
 
 
 def _background_commands(name: str, options: Sequence[str]) -> dict[str, Sequence[str]]:
     if name not in {"", EXTENDED}:
         return {}
-    return ({} if name else {"lint": LINT}) | {
+    return ({"lint": LINT} if _includes_lint(name) else {}) | {
         stage.name: _command(stage, ("-n", str(stage.background), "--timeout=1800", *options), gate=True)
         for stage in gate_part(name)
         if stage.background is not None
@@ -159,7 +167,7 @@ def steps(name: str, options: Sequence[str]) -> dict[str, Step]:
         stages = [part for stage in STAGES if (part := stage.limited_to(AREAS[name])).paths]
     else:
         stages = [stage for stage in STAGES if name in {"all", stage.name}]
-    selected: dict[str, Step] = {"lint": lint} if name in {"", "all", "lint", "fast"} else {}
+    selected: dict[str, Step] = {"lint": lint} if _includes_lint(name) else {}
     for stage in stages:
         omits_slow_simulations = name == "fast" and stage.name == "simulation"
         selected[stage.name] = partial(test, stage, options, gate=is_gate or omits_slow_simulations)

@@ -10,7 +10,7 @@ from hypothesis import settings
 
 from appliance.cluster.records import OperationKind
 from tests.harness.sweeper import REPOSITORY
-from tests.suite.__main__ import failures, gate_part, in_background, main, run, steps
+from tests.suite.__main__ import DEFER, failures, gate_part, in_background, main, run, steps
 from tests.suite.seeds import portions
 from tests.suite.stages import AREAS, OPT_IN, OPT_OUT, STAGES, within
 
@@ -59,7 +59,10 @@ def test_each_stage_of_all_can_be_started_alone():
     assert [list(steps(name, ())) for name in steps("all", ())] == [[name] for name in steps("all", ())]
 
 
-def test_the_two_parts_of_the_gate_select_each_of_its_tests_once():
+@pytest.mark.parametrize("is_deferring", [False, True])
+def test_the_two_parts_of_the_gate_select_each_of_its_tests_once(monkeypatch, is_deferring):
+    monkeypatch.setenv(DEFER, "1") if is_deferring else monkeypatch.delenv(DEFER, raising=False)
+    assert ["lint" in steps(name, ()) for name in ("", "extended")] == [not is_deferring, is_deferring]
     quick = {stage.name: stage.gate for stage in gate_part("")}
     extended = {stage.name: stage.gate for stage in gate_part("extended")}
     for stage in STAGES:
