@@ -340,3 +340,23 @@ def test_no_login_begins_between_the_wait_for_logins_and_the_reload(site):
             assert "new" not in control.server_states()
             control.run("RELOAD")
             assert query.result(20).fetchone() == (2,)
+
+
+def test_without_the_session_module_no_client_weakens_the_commits_of_another(site):
+    with psycopg.connect(site.dsn(), autocommit=True) as job, psycopg.connect(site.dsn(), autocommit=True) as other:
+        backend, _ = job.execute("SELECT pg_backend_pid(), set_config('synchronous_commit', 'off', false)").fetchone()
+
+        def on_that_backend():
+            read = "SELECT current_setting('synchronous_commit') WHERE pg_backend_pid() = %s"
+            return other.execute(read, [backend], prepare=False).fetchone()
+
+        assert wait_until(on_that_backend, 20, "the server connection is reused") == ("on",)
+
+
+def test_an_operators_reset_query_does_not_follow_each_transaction(site):
+    with site.bouncer.file.open("a") as file:
+        file.write("server_reset_query = DISCARD ALL\n")
+    site.restart_node()
+    site.recovers()
+    assert site.pooler._console.setting("server_reset_query_always") == "0"
+    assert "weaken" in site.pooler.session_limit

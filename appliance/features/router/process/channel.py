@@ -16,6 +16,8 @@ from appliance.features.router.rules.routing import Heard
 
 _OPEN_LIMIT_S = 2.0
 _SILENCE_S = 3.0
+_USAGE_S = 0.1
+"""A member disconnects a router that sends too many messages."""
 _SSL_REQUEST = bytes.fromhex("0000000804d2162f")
 _LIMIT_BYTES = 1 << 20
 
@@ -28,6 +30,8 @@ class Channel:
         self._hello, self._on_change = hello, on_change
         self.view, self._status, self._heard_s = View(), Status(), time.monotonic()
         self.directory: Directory | None = None
+        self._sent = Status()
+        self._sent_s = 0.0
         self.grant: Grant | None = None
         self.refusal: Refusal | None = None
         self.problem = "no answer yet"
@@ -42,7 +46,8 @@ class Channel:
     def report(self, status: Status) -> None:
         """Send a confirmation or another usage at once, and the rest with the next heartbeat."""
         before, self._status = self._status, status
-        if status.drained not in {0, before.drained} or status.state == "stopped" or status.usage != before.usage:
+        usage_is_due = status.usage != self._sent.usage and time.monotonic() - self._sent_s > _USAGE_S
+        if status.drained not in {0, before.drained} or status.state == "stopped" or usage_is_due:
             os.eventfd_write(self._alarm.fileno(), 1)
 
     def close(self) -> None:
@@ -96,6 +101,8 @@ class Channel:
                 self._receive(reader.feed(connection.recv(1 << 14)))
             if (self._alarm.fileno() in ready and self._alarm.read(8)) or time.monotonic() - sent_s > messages.REPORT_S:
                 status, sent_s = self._status, time.monotonic()
+                self._sent = status
+                self._sent_s = sent_s
                 connection.sendall(encode(status))
                 if status.state == "stopped":
                     return

@@ -131,6 +131,8 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
         directory=Path(options.directory, name),
         mode="session" if name == SESSIONS else "transaction",
     )
+    if process.version >= (1, 20) and "extra_float_digits" not in process.tracked:
+        text += "ignore_startup_parameters = extra_float_digits\n"  # a router of 0.4.0 has started it
     text += driver_settings(process.version) + own + _overriding_settings(name, route, process, pools, own)
     users = auth_file(route.verifiers, Path(options.directory, name, USERS))
     return {"ca.crt": route.ca, USERS: users, INI: f"{text}{' = '.join(MARKER)}\n"}
@@ -144,11 +146,12 @@ def _role_limit(count: int, own: str) -> str:
 def _overriding_settings(name: str, route: Route, process: Process, pools: Pools, own: str) -> str:
     """Return the lines that follow those of local.ini."""
     text = sessions.tracking_line(process.tracked)
-    if pools.closes_idle:
+    sizes_pools = not any(setting_in(own, key) for key in ("max_user_connections", "default_pool_size"))
+    if pools.closes_idle and sizes_pools:
         text += "server_idle_timeout = 1\n"
     if name == SESSIONS:
         return text + _FRESH_SERVERS
-    if pools.closes_busy:
+    if pools.closes_busy and sizes_pools:
         text += "server_lifetime = 1\n"
     always_resets = setting_in(own, "server_reset_query_always") == "1" and setting_in(own, "server_reset_query") != ""
     if why_unprotected(route, process) and not always_resets:
