@@ -23,6 +23,7 @@ _USES = {
     "prepare": "PREPARE",
     "load": "LOAD",
     "currval": "currval or lastval",
+    "lost_setting": "settings that are too large or privileged",
 }
 
 

@@ -11,6 +11,8 @@ _REFUSAL = re.compile(
     r"(?m)^[^\[]*\[\d+\] WARNING (?:server login failed: (?P<error>.*)"
     r"|C-\S+ \S+ pooler error: (?P<cached>server login has been failing.*|pgbouncer cannot connect to server))"
 )
+_WRONG_NAME = re.compile(r'database ".*" does not exist')
+"""One client's mistake is no problem of the router. The log has no SQLSTATE."""
 
 
 class Refusals:
@@ -23,7 +25,7 @@ class Refusals:
 
     def observe(self, now_s: float, *, is_changing_server: bool) -> None:
         """Keep the last refusal until a later login succeeds, or for half a minute. Raises PostgresError, OSError."""
-        found = list(_REFUSAL.finditer(self._take_log()))
+        found = [each for each in _REFUSAL.finditer(self._take_log()) if not _WRONG_NAME.search(each[0])]
         if is_changing_server:
             self.reason = ""
         elif found:

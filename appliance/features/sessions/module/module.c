@@ -81,7 +81,7 @@ on_execution(QueryDesc *query, int flags)
 	carrier_note_statement();
 	if (is_pooled())
 	{
-		statements_before_execution();
+		statements_before_execution(query->sourceText);
 		if (query->operation != CMD_SELECT || query->plannedstmt->hasModifyingCTE)
 			refusals_note_write();
 	}

@@ -23,6 +23,7 @@ static const struct
 	[USE_PREPARE] = {"prepare", "the SQL command PREPARE", " A driver's own prepared statements work here."},
 	[USE_LOAD] = {"load", "LOAD", ""},
 	[USE_CURRVAL] = {"currval", "currval or lastval outside the transaction of nextval", " RETURNING works here."},
+	[USE_LOST_SETTING] = {"lost_setting"},	/* settings.c has the messages */
 };
 
 static bool warned[USES];

@@ -37,6 +37,7 @@ typedef enum Use
 	USE_PREPARE,
 	USE_LOAD,
 	USE_CURRVAL,
+	USE_LOST_SETTING,
 	USES
 } Use;
 
@@ -80,7 +81,7 @@ extern void refusals_before_commit(void);
 extern void refusals_after_transaction(void);
 
 /* statements.c */
-extern void statements_before_execution(void);
+extern void statements_before_execution(const char *text);
 extern void statements_check_settings(void);
 extern bool statements_is_foreign_deallocate(Node *statement);
 extern void statements_note_object(ObjectAccessType access, Oid class, Oid object, int column);

@@ -122,21 +122,28 @@ reset(const char *name)
 }
 
 static void
-put(State *state, char kind, const char *name, const char *value)
+report_too_large(int level, const char *name)
 {
-	if (!state_put(state, kind, name, value))
-		ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-				errmsg("with \"%s\", the settings of this pooled connection would exceed %d bytes", name, STATE_BYTES),
-				errhint("Set it for one transaction with SET LOCAL. " SESSION_PORT_HINT));
+	ereport(level, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+			errmsg("a pooled connection cannot keep \"%s\", because its settings would exceed %d bytes", name, STATE_BYTES),
+			errhint("Set it for one transaction with SET LOCAL. " SESSION_PORT_HINT));
+}
+
+static bool
+is_default(const char *name, const char *value)
+{
+	const char *initial = GetConfigOptionResetString(name);
+
+	return strcmp(value, initial ? initial : "") == 0;
 }
 
 static void
 put_unless_default(State *state, const char *name)
 {
-	const char *initial = GetConfigOptionResetString(name);
+	const char *value = pstrdup(settings_value(name));
 
-	if (strcmp(settings_value(name), initial ? initial : "") != 0)
-		put(state, STARTUP, name, settings_value(name));
+	if (!is_default(name, value) && !state_put(state, STARTUP, name, value))
+		report_too_large(ERROR, name);
 }
 
 /*
@@ -232,6 +239,28 @@ may_set(struct config_generic *setting, Oid role)
 #endif
 }
 
+/* Return false if the value cannot be kept. Where state is only reported, that is no error. */
+static bool
+keep(State *state, struct config_generic *setting, const char *name, const char *value)
+{
+	int			level = mode == REFUSING ? ERROR : WARNING;
+
+	if (may_set(setting, GetSessionUserId()) || may_set(setting, GetUserId()))
+	{
+		if (state_put(state, SESSION, name, value))
+			return true;
+		report_too_large(level, name);
+	}
+	else if (!(setting->flags & GUC_SUPERUSER_ONLY) && is_default(name, value))
+		return false;			/* a SECURITY DEFINER function has set it back */
+	else
+		ereport(level, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				errmsg("a pooled connection cannot keep \"%s\", which was set with the rights of another role", name),
+				errhint("Set it for one transaction with SET LOCAL. " SESSION_PORT_HINT));
+	shared->used[USE_LOST_SETTING] = true;
+	return false;
+}
+
 /* Bring the state up to date with the values that the changed settings will have after the commit. */
 void
 settings_record(List *changed, State *state)
@@ -242,22 +271,21 @@ settings_record(List *changed, State *state)
 	{
 		struct config_generic *setting = lfirst(cell);
 		char	   *name = lower_case(setting->name);
-		const char *startup = state_get(state, STARTUP, name);
 		const char *value = NULL;
+		const char *startup;
 
 		if (setting->stack->state == GUC_SET_LOCAL)
 			value = masked_value(setting);
 		else if (setting->source == PGC_S_SESSION)
-			value = settings_value(name);
-		else if (startup)		/* reset by DISCARD ALL or set_config() */
+			value = pstrdup(settings_value(name));
+		state_put(state, SESSION, name, NULL);
+		startup = state_get(state, STARTUP, name);
+		if (value && ((startup && strcmp(value, startup) == 0) || keep(state, setting, name, value)))
+			continue;
+		if (startup)			/* also after DISCARD ALL, or set_config() with NULL */
 			set(name, startup, GUC_ACTION_SET, ERROR);
-		if (value && startup && strcmp(value, startup) == 0)
-			value = NULL;
-		if (value && !may_set(setting, GetSessionUserId()) && !may_set(setting, GetUserId()))
-			ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					errmsg("a pooled connection cannot keep \"%s\", which was set with the rights of another role", name),
-					errhint("Set it for one transaction with SET LOCAL. " SESSION_PORT_HINT));
-		put(state, SESSION, name, value);
+		else if (value)
+			reset(name);
 	}
 }
 

@@ -5,18 +5,46 @@
  */
 #include "sessions.h"
 
+#include "access/transam.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_proc.h"
 #include "commands/prepare.h"
+#include "common/hashfn.h"
+#include "nodes/nodeFuncs.h"
+#include "parser/analyze.h"
 #include "parser/parse_expr.h"
 #include "pgtime.h"
 #include "tcop/pquery.h"
 #include "utils/array.h"
+#include "utils/hsearch.h"
 #include "utils/lsyscache.h"
 #include "utils/xml.h"
 
 #define ANY_STATEMENT InvalidOid
 
+#if PG_VERSION_NUM < 150000
+#define parse_analyze_fixedparams parse_analyze
+#endif
+
+/* What a statement was like for the client that first ran it. */
+typedef struct FirstUse
+{
+	CachedPlanSource *source;	/* the key */
+	uint32		search_path;
+	uint32		parameters;
+	Oid			checked_role;
+	bool		names_current_time;
+	MemoryContextCallback on_close;
+} FirstUse;
+
+typedef struct ParameterUses
+{
+	uint32		consumer;
+	uint32		sum;
+} ParameterUses;
+
+static HTAB *first_uses;
 static bool changes_watched_object;
 
 static bool *
@@ -32,22 +60,113 @@ watch(Oid relation)
 		*watched(relation) = true;
 }
 
-void
-statements_before_execution(void)
+/* Each schema can have its own copy of a function, so only the built-in ones are told apart. */
+static uint32
+identify(Node *node)
 {
-	const char *name = ActivePortal ? ActivePortal->prepStmtName : NULL;
+	Oid			code = IsA(node, OpExpr) ? ((OpExpr *) node)->opno :
+		IsA(node, ScalarArrayOpExpr) ? ((ScalarArrayOpExpr *) node)->opno :
+		IsA(node, FuncExpr) ? ((FuncExpr *) node)->funcid : InvalidOid;
+
+	return hash_combine(nodeTag(node), code < FirstNormalObjectId ? code : InvalidOid);
+}
+
+static bool
+add_parameter_uses(Node *node, ParameterUses *uses)
+{
+	uint32		outer = uses->consumer;
+
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, add_parameter_uses, uses, 0);
+	if (IsA(node, Param) && ((Param *) node)->paramkind == PARAM_EXTERN)
+		uses->sum += murmurhash32(hash_combine(outer, ((Param *) node)->paramid));
+	if (!IsA(node, List))
+		uses->consumer = identify(node);
+	expression_tree_walker(node, add_parameter_uses, uses);
+	uses->consumer = outer;
+	return false;
+}
+
+/* Summarize the operators and casts that take the parameters. They change with the types of the columns. */
+static uint32
+parameter_uses(CachedPlanSource *source)
+{
+	ParameterUses uses = {0, 0};
+
+	if (source->num_params > 0)
+		add_parameter_uses((Node *) source->query_list, &uses);
+	return uses.sum;
+}
+
+static uint32
+search_path_hash(void)
+{
+	uint32		path = hash_bytes((unsigned char *) namespace_search_path, strlen(namespace_search_path));
+
+	return hash_combine(path, GetUserId()); /* the path can contain $user */
+}
+
+static void
+forget(void *source)
+{
+	hash_search(first_uses, &source, HASH_REMOVE, NULL);
+}
+
+static FirstUse *
+first_use_of(CachedPlanSource *source)
+{
+	const char *text = source->query_string;
+	HASHCTL		sizes = {.keysize = sizeof(source), .entrysize = sizeof(FirstUse)};
+	FirstUse   *use;
+	FirstUse	new;
+
+	if (first_uses == NULL)
+		first_uses = hash_create("pooled prepared statements", 256, &sizes, HASH_ELEM | HASH_BLOBS);
+	if ((use = hash_search(first_uses, &source, HASH_FIND, NULL)) != NULL)
+		return use;
+	new = (FirstUse) {source, search_path_hash(), parameter_uses(source), InvalidOid, false, {forget, source}};
+	new.names_current_time = strcasestr(text, "'now'") || strcasestr(text, "'today") ||
+		strcasestr(text, "'tomorrow") || strcasestr(text, "'yesterday");
+	use = hash_search(first_uses, &source, HASH_ENTER, NULL);
+	*use = new;
+	MemoryContextRegisterResetCallback(source->context, &use->on_close);
+#ifndef USE_ASSERT_CHECKING
+	/* The next client may have prepared the text after a migration, or with another search_path. */
+	source->fixed_result = false;
+#endif
+	return use;
+}
+
+/* Make up for the analysis that this client's Parse would have had on a direct connection. */
+void
+statements_before_execution(const char *text)
+{
+	const char *name = ActivePortal && ActivePortal->sourceText == text ? ActivePortal->prepStmtName : NULL;
 	PreparedStatement *statement = name ? FetchPreparedStatement(name, false) : NULL;
+	CachedPlanSource *source;
+	FirstUse   *first;
 	ListCell   *cell;
 
 	if (statement == NULL || statement->from_sql)
 		return;
-#ifndef USE_ASSERT_CHECKING
-	/* The next client may have prepared the text after a migration, or with another search_path. */
-	statement->plansource->fixed_result = false;
-#endif
+	source = statement->plansource;
+	first = first_use_of(source);
 	watch(ANY_STATEMENT);
-	foreach(cell, statement->plansource->relationOids)
+	foreach(cell, source->relationOids)
 		watch(lfirst_oid(cell));
+	if (source->num_params > 0 && first->search_path != search_path_hash() && first->parameters != parameter_uses(source))
+		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				errmsg("another client of this pooled connection has prepared this statement for columns of other types"),
+				errhint("Turn off the driver's prepared statements while the schemas differ. " SESSION_PORT_HINT));
+
+	/* Only the analysis checks the right to use a schema. */
+	if (first->checked_role != GetUserId())
+		parse_analyze_fixedparams(copyObjectImpl(source->raw_parse_tree), text, source->param_types, source->num_params, NULL);
+	first->checked_role = GetUserId();
+	if (first->names_current_time)
+		source->is_valid = false;
 }
 
 /* The analysis of a statement converts its literals, for example in the time zone of the client that prepared it. */

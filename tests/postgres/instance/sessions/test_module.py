@@ -204,6 +204,10 @@ def test_a_reconnect_spares_the_clients_of_an_earlier_password(rig):
 
 
 def test_refused_logins_are_reported_until_one_succeeds(rig):
+    with pytest.raises(psycopg.OperationalError):
+        rig.client(dbname="mistyped")
+    rig.reconnect()
+    assert not rig.endpoint().refusal
     rig.administer("ALTER ROLE app CONNECTION LIMIT 0")
     with pytest.raises(psycopg.OperationalError):
         rig.client()
@@ -222,3 +226,51 @@ def test_a_changed_default_reaches_used_and_unused_clients_but_not_their_drivers
     clients = (rig.client(), used, unused, explicit)
     assert [value(each, "SHOW lock_timeout") for each in clients] == ["9s", "9s", "9s", "1s"]
     assert [value(each, "SHOW timezone") for each in clients] == ["Asia/Tokyo", zone, zone, zone]
+
+
+def test_a_shared_statement_does_not_keep_the_types_rights_or_time_of_its_first_client(rig):
+    rig.administer(
+        "CREATE ROLE outsider ROLE app; CREATE SCHEMA a AUTHORIZATION app; CREATE SCHEMA b AUTHORIZATION app;"
+        " CREATE SCHEMA c AUTHORIZATION app; SET ROLE app; CREATE TABLE a.places (name text, zip int);"
+        " CREATE TABLE b.places (name text, zip text); CREATE TABLE c.places (zip int, more int, name text);"
+        " GRANT SELECT ON a.places TO PUBLIC"
+    )
+    rig.follow(connections=1)
+
+    def run(setting, statement, *parameters):
+        with psycopg.connect(rig.dsn(), autocommit=True) as client:
+            client.execute(f"SET {setting}")
+            return client.execute(statement, parameters, prepare=True).fetchall()
+
+    insert = "INSERT INTO places (name, zip) VALUES (%s, %s) RETURNING zip"
+    assert [run(f"search_path = {schema}", insert, "x", "00501") for schema in "ac"] == [[(501,)], [(501,)]]
+    with pytest.raises(errors.FeatureNotSupported, match="columns of other types"):
+        run("search_path = b", insert, "x", "00501")
+    assert run("ROLE NONE", "SELECT zip FROM a.places") == [(501,)]
+    with pytest.raises(errors.InsufficientPrivilege, match="schema a"):
+        run("ROLE outsider", "SELECT zip FROM a.places")
+    earlier, later = (run("ROLE NONE", "SELECT 'now'::timestamptz") for _ in range(2))
+    assert earlier < later
+    rig.client().execute("DEALLOCATE ALL")
+    assert run("search_path = b", insert, "x", "00501") == [("00501",)]
+
+
+def test_an_upgraded_cluster_resets_a_setting_that_it_cannot_keep_and_warns(rig):
+    rig.follow(sessions=Sessions("report", has_module=True), connections=1)
+    client, other, warnings = rig.client(), rig.client(), []
+    client.add_notice_handler(lambda notice: warnings.append(notice.sqlstate))
+    client.execute(f"SET app.claims = 'short'; SET app.large = '{'x' * 4000}'")
+    assert [value(each, "SHOW app.large") for each in (other, client)] == ["", ""]
+    assert (value(client, "SHOW app.claims"), warnings) == ("short", ["54000"])
+    assert rig.server.seen().session_module == "0 lost_setting"
+
+
+def test_a_function_can_change_a_privileged_setting_and_set_it_back(rig):
+    rig.administer(
+        "CREATE FUNCTION quietly() RETURNS void SECURITY DEFINER LANGUAGE plpgsql"
+        " AS 'BEGIN SET session_replication_role = replica; SET session_replication_role = origin; END'"
+    )
+    client = rig.client()
+    client.execute("SELECT quietly()")
+    rig.reconnect()
+    assert value(client, "SHOW session_replication_role") == "origin"
