@@ -1,5 +1,6 @@
 """A member's account of the routers' connections."""
 
+import math
 from collections.abc import Iterable, Mapping
 
 from appliance.features.router.hub import Peer
@@ -7,8 +8,21 @@ from appliance.features.router.messages import Grant, Usage
 from appliance.features.router.rules import shares
 from appliance.features.router.rules.routing import ENDPOINTS
 from appliance.features.router.rules.shares import Claim
+from appliance.frozen import frozen
 
 _MOST = 10**6
+_STEP = 4
+"""Each change of a grant reloads a PgBouncer."""
+_OTHERS_SHARE = 0.1
+"""of max_connections. Other clients can use this half of the reserve before the routers give way, so the rest stays free."""
+
+
+@frozen
+class SessionCount:
+    of_roles: int
+    """of the roles that routers have"""
+    of_all: int
+    max_connections: int
 
 
 class Budget:
@@ -18,24 +32,32 @@ class Budget:
         self._granted: dict[Claim, int] = {}
         self._measured: tuple[frozenset[tuple[str, str]], int] = (frozenset(), 0)
         """the lost routers at the last count, and the connections that may be theirs"""
+        self._crowding = (0, 0)
+        """the connections that other clients have taken from the budget, at the last two counts"""
 
-    def measure(self, peers: Iterable[Peer], sessions: int, *, is_standby: bool) -> None:
-        """`sessions` counts those of the routers' roles. A lost router keeps what no other accounts for."""
-        lost = []
-        for peer in peers:
-            if peer.socket is None:
-                lost.append(peer)
-            else:
-                sessions -= sum(each.open for each in _usage(peer).values() if each.on_standby == is_standby)
+    def measure(self, peers: list[Peer], sessions: SessionCount, *, is_standby: bool) -> None:
+        """A lost router keeps the sessions of its roles that no connected router accounts for."""
+        lost = [peer for peer in peers if peer.socket is None]
+        connected = [peer for peer in peers if peer.socket is not None]
+        known = sum(each.open for peer in connected for each in _usage(peer).values() if each.on_standby == is_standby)
         at_most = sum(max(each.open, each.limit) for peer in lost for each in _usage(peer).values())
         if not all(peer.hello.reports_usage for peer in lost):
             at_most = self.total
-        self._measured = (frozenset(peer.key for peer in lost), min(max(0, sessions), at_most))
+        kept = min(max(0, sessions.of_roles - known), at_most)
+        self._measured = (frozenset(peer.key for peer in lost), kept)
+        others = sessions.of_all - known - kept - self._fixed_shares(peers)
+        excess = max(0, others - int(sessions.max_connections * _OTHERS_SHARE))
+        self._crowding = (self._crowding[1], math.ceil(excess / _STEP) * _STEP)
 
     def _available(self, peers: Iterable[Peer]) -> int:
+        """A growing pool looks like other clients until its router has reported it, so these must be seen twice."""
         counted, kept = self._measured
         just_lost = (peer for peer in peers if peer.socket is None and peer.key not in counted)
-        return max(0, self.total - kept - sum(each.open for peer in just_lost for each in _usage(peer).values()))
+        kept += sum(each.open for peer in just_lost for each in _usage(peer).values())
+        return max(0, self.total - kept - min(self._crowding))
+
+    def _fixed_shares(self, peers: list[Peer]) -> int:
+        return self.equal_share(peers) * sum(peer.socket is not None and not peer.hello.reports_usage for peer in peers)
 
     def equal_share(self, peers: list[Peer]) -> int:
         connected = sum(peer.socket is not None for peer in peers)
@@ -44,8 +66,7 @@ class Budget:
     def grant(self, peers: list[Peer]) -> Mapping[tuple[str, str], Grant]:
         """Return the routers' grants for the primary, which any member may become, and for this member's reads."""
         connected = [peer for peer in peers if peer.socket is not None]
-        fixed = self.equal_share(peers) * sum(not peer.hello.reports_usage for peer in connected)
-        available = max(0, self._available(peers) - fixed)
+        available = max(0, self._available(peers) - self._fixed_shares(peers))
         usage = {(*peer.key, name): each for peer in connected for name, each in _usage(peer).items()}
         granted: dict[Claim, int] = {}
         for on_standby in (False, True):

@@ -75,6 +75,8 @@ class View:
     """it answers a Status with a Grant"""
     sessions: Sessions | None = Sessions()
     """what its own PostgreSQL offers; None: not known yet"""
+    schema_changes: int | None = None
+    """changes when its own PostgreSQL has applied a migration that outdates prepared statements"""
 
 
 @frozen

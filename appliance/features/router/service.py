@@ -17,9 +17,10 @@ from appliance.cluster.records import Order, RouterToken
 from appliance.cluster.state import ClusterState
 from appliance.features.link.token import digest
 from appliance.features.router import messages
-from appliance.features.router.budget import Budget
+from appliance.features.router.budget import Budget, SessionCount
 from appliance.features.router.hub import MOST_ROUTERS, RECORD_BYTES, Hub, Peer
 from appliance.features.router.messages import HEARTBEAT_S, AskRouters, Directory, Hello, Refusal, RouterView, encode
+from appliance.features.router.migrations import Migrations
 from appliance.features.router.rules.routing import ENDPOINTS
 from appliance.features.router.rules.shares import floor_of
 from appliance.features.router.view import planned_stop, sites_of, view_of
@@ -27,7 +28,7 @@ from appliance.frozen import replace
 from appliance.ha.model.reports import Report, RoutersSeen
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
-from appliance.node.routing.targets import drain_timeout_s, schema_changes
+from appliance.node.routing.targets import drain_timeout_s
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.util.errors import PostgresError
@@ -46,8 +47,9 @@ FROM unnest('{max_connections,superuser_reserved_connections,reserved_connection
   current_setting(name, true) setting
 """
 _SESSIONS = """
-SELECT count(*) FROM pg_stat_activity
-WHERE backend_type = 'client backend' AND usename IN (SELECT json_array_elements_text($1::json))
+SELECT count(*) FILTER (WHERE usename IN (SELECT json_array_elements_text($1::json))), count(*),
+  current_setting('max_connections')
+FROM pg_stat_activity WHERE backend_type = 'client backend'
 """
 
 
@@ -59,6 +61,7 @@ class RouterService(Service):
         self._verifiers: Mapping[str, str] | None = None
         self._settings = ""
         self._budget = Budget()
+        self._migrations = Migrations()
         self._granted_s = 0.0
         self._granted_for: object = None
         self._directories: tuple[object, dict[str, bytes]] = (None, {})
@@ -150,15 +153,14 @@ class RouterService(Service):
         return _ROLES_S / 2 if self._summary.lost else _ROLES_S
 
     def _count_sessions(self) -> None:
-        peers = list(self._hub.peers.values())
-        sessions = 0
-        if any(peer.socket is None for peer in peers):
-            roles = {role for token in _valid(self.node.cluster.view().state).values() for role in token.roles}
-            sessions = int(self._monitor.execute(_SESSIONS, [json.dumps(sorted(roles))])[0][0] or 0)
+        if not (peers := list(self._hub.peers.values())):
+            return
+        roles = {role for token in _valid(self.node.cluster.view().state).values() for role in token.roles}
+        (row,) = self._monitor.execute(_SESSIONS, [json.dumps(sorted(roles))])
+        of_roles, of_all, most = (int(each or 0) for each in row)
         snapshot = self.runtime.snapshot
-        self._budget.measure(
-            peers, sessions, is_standby=snapshot is not None and snapshot.state.leader != snapshot.node
-        )
+        is_standby = snapshot is not None and snapshot.state.leader != snapshot.node
+        self._budget.measure(peers, SessionCount(of_roles, of_all, most), is_standby=is_standby)
 
     def _revoke_expired(self, _: IsCurrent) -> float:
         """A revocation stops the routers, and also reaches a linked site that does not know the expiry."""
@@ -180,6 +182,7 @@ class RouterService(Service):
                 self._review(_valid(self.node.cluster.view().state))
             peers = [peer for peer in self._hub.peers.values() if peer.socket is not None]
             own = view_of(present, drain, self._budget.equal_share(list(self._hub.peers.values())), own)
+            own = replace(own, schema_changes=self._migrations.applied(present))
             view, directories = encode(own), self._encoded_directories(present.state)
             for peer in peers:
                 directory = directories.get(peer.hello.token, b"")
@@ -226,7 +229,7 @@ class RouterService(Service):
 
     def _encoded_directories(self, state: ClusterState) -> Mapping[str, bytes]:
         snapshot = self.runtime.snapshot
-        loaded = snapshot and (snapshot.report.config_version, schema_changes(snapshot.report))
+        loaded = snapshot and snapshot.report.config_version
         inputs = state, self._verifiers, self._settings, self.node.site_lease.authorities(), loaded
         if inputs != self._directories[0]:
             self._directories = (
@@ -244,8 +247,7 @@ class RouterService(Service):
             known = {role: known[role] for role in token.roles if role in known}
         loaded = (snapshot and snapshot.report.config_version) or state.config.version
         sites = sites_of(state, self.node.config.cluster, own.pem) if own is not None else {}
-        changes = schema_changes(snapshot.report) if snapshot is not None else 0
-        return Directory(sites, known, f"{self._settings} {loaded}" + (f" {changes}" if changes else ""))
+        return Directory(sites, known, f"{self._settings} {loaded}")
 
     def _usable_roles(self) -> Mapping[str, str] | None:
         section = self.node.config.postgresql

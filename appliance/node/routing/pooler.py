@@ -11,6 +11,7 @@ from threading import Event, Lock, Thread
 
 from appliance.cluster.addresses import is_host, join_address, split_address
 from appliance.config.model import NodeConfig
+from appliance.frozen import replace
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Target, quoted
 from appliance.node.routing.control import Control, address_of, resolve
@@ -206,6 +207,8 @@ class Pooler:
             if self._sessions.is_overruled():
                 self._point_at(wanted, settings_version)
                 return
+        if not self._sessions.connect_option:  # its clients may depend on their server connections
+            wanted = replace(wanted, schema_changes=0)
         self._discard_cache((wanted, settings_version, self._role_settings))
         if wanted.epoch > self._resumed_epoch or self._console.timer is not None:  # also an earlier process's pause
             self._resume()

@@ -21,6 +21,7 @@ class Destination:
     """host:port of PostgreSQL"""
     refuses_writes: bool = False
     sessions: Sessions = Sessions()
+    schema_changes: int = 0
 
 
 NOWHERE = Destination(0, "")
@@ -93,7 +94,9 @@ def destination(present: CurrentStatus) -> Destination | None:
         return None
     module = seen.report.session_module
     sessions = Sessions(present.policy.pooled_sessions, has_module=module is not None and module.loaded)
-    return Destination(held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions)
+    return Destination(
+        held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions, schema_changes(seen.report)
+    )
 
 
 def primary_progresses(present: CurrentStatus) -> bool:
@@ -104,11 +107,9 @@ def primary_progresses(present: CurrentStatus) -> bool:
 
 
 def settings_version(present: CurrentStatus) -> str:
-    """Return a value that changes whenever the primary restarts, reloads or outdates a prepared statement."""
+    """Return a value that changes whenever the primary restarts or reloads; empty if that is unknown."""
     seen = present.heard().get(present.state.primary or "")
-    if seen is None:
-        return ""
-    return f"{seen.report.postmaster_start} {seen.report.conf_load_time} {schema_changes(seen.report)}"
+    return "" if seen is None else f"{seen.report.postmaster_start} {seen.report.conf_load_time}"
 
 
 def schema_changes(report: Report) -> int:

@@ -89,17 +89,17 @@ def test_settings_survive_a_failover(own, router):
     old.start()
 
 
-@pytest.mark.parametrize("port", ["writes", "member"])
+@pytest.mark.parametrize("port", ["writes", "reads", "member"])
 def test_a_new_connection_can_prepare_after_a_change_of_a_parameters_type(own, router, port):
     own.wait_whole()
-    dsn = pooler(own) if port == "member" else router.dsn()
+    dsn = pooler(own) if port == "member" else router.dsn(port)
 
     def rows():
         with psycopg.connect(dsn) as client:
             return client.execute(f"SELECT * FROM {port} WHERE id = %s", ["1"], prepare=True).fetchall()
 
     own.primary().sql(f"CREATE TABLE {port} AS SELECT 1 AS id")
-    assert rows() == [(1,)]
+    assert own.wait_until(rows, 20, "the table is there") == [(1,)]
     own.primary().sql(f"ALTER TABLE {port} ALTER id TYPE text, ADD note text")
     own.wait_until(lambda: rows() == [("1", None)], 20, "the poolers have reconnected")
 

@@ -72,6 +72,7 @@ class Route:
     """another router waits for its unused connections"""
     on_standby: bool = False
     sessions: Sessions = Sessions()
+    schema_changes: int = 0
     settings: str = ""
     refuses_writes: bool = False
     wait_s: float = 120.0

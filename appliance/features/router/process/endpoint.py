@@ -174,7 +174,9 @@ class Endpoint:
             self._pools = self._demand.pools(route)
         files = files_of(self.name, route, self._options, self._process, self._pools, own)
         outdated = last is not None and (last.settings, last.refuses_writes) != (route.settings, route.refuses_writes)
-        outdated = outdated or old_logins.reconnect_is_due
+        is_migrated = last is not None and last.schema_changes != route.schema_changes
+        shares_statements = self.name != SESSIONS and not config.why_unprotected(route, self._process)
+        outdated = outdated or (is_migrated and shares_statements) or old_logins.reconnect_is_due
         if files != self._loaded or outdated or old_logins.keeps_servers != self._keeps_servers:
             marks_differently = last is not None and last.sessions != route.sessions
             closes_servers = moves or outdated or marks_differently or self.version < _RELOAD_KEEPS_SERVERS

@@ -39,6 +39,7 @@ class Follower:
         self._has_heard = False
         self._sessions = {stored.primary: stored.sessions}
         """by server: what it offered when that was last known"""
+        self._schema_changes: dict[str, int] = {}
         self._began_s = self._elected_s = self._small_share_s = time.monotonic()
         self._logged: dict[str, str] = {}
         self.problem = ""
@@ -97,6 +98,8 @@ class Follower:
         for channel in self.channels.values():
             if not channel.problem and channel.view.sessions is not None:
                 self._sessions[channel.place.postgres] = channel.view.sessions
+            if channel.view.schema_changes is not None:
+                self._schema_changes[channel.place.postgres] = channel.view.schema_changes
         if (offered := self._sessions.get(self.stored.primary, Sessions())) != self.stored.sessions:
             self.stored = replace(self.stored, sessions=offered)
 
@@ -122,7 +125,11 @@ class Follower:
 
     def _with_offer(self, name: str, route: Route) -> Route:
         """Add what the route's own server offers. Without its grant, the endpoint keeps the last one."""
-        route = replace(route, sessions=self._sessions.get(route.server, Sessions()))
+        route = replace(
+            route,
+            sessions=self._sessions.get(route.server, Sessions()),
+            schema_changes=self._schema_changes.get(route.server, 0),
+        )
         # Every member computes the grants for the primary, so another stands in while its node process restarts.
         usable = (
             each for each in self.channels.values() if each.place.postgres == route.server or not route.on_standby

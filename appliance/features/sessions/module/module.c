@@ -156,6 +156,8 @@ mark(char *value)
 	define_status();
 	carrier_start(value ? value : "");
 	ExitOnAnyError = false;
+	if (mode == REFUSING)
+		memset(shared->used, false, sizeof(shared->used));
 
 	socket_methods = PqCommMethods;
 	pooled_methods = *socket_methods;
@@ -181,7 +183,7 @@ static bool
 can_change_columns(Node *statement)
 {
 	return IsA(statement, AlterTableStmt) || IsA(statement, DropStmt) || IsA(statement, DropOwnedStmt) ||
-		IsA(statement, RenameStmt) || IsA(statement, ViewStmt) || IsA(statement, AlterObjectSchemaStmt);
+		IsA(statement, RenameStmt) || IsA(statement, ViewStmt);
 }
 
 static void
@@ -204,6 +206,7 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityCo
 		refusals_check_statement(statement);
 	if (can_change_columns(statement))
 		watch_objects();
+	statements_note_rename(statement);
 	next_utility_hook(plan, text, read_only, context, parameters, environment, receiver, completion);
 	if (is_pooled())
 		settings_after_reset(carrier_state(), statement);

@@ -51,6 +51,15 @@ refuse(Use use)
 			errhint(SESSION_PORT_HINT "%s", uses[use].alternative));
 }
 
+bool
+refusals_allowed_lasting_state(void)
+{
+	for (Use use = 0; use < USES; use++)
+		if (shared->used[use] && use != USE_CURRVAL && use != USE_LOST_SETTING)
+			return true;
+	return false;
+}
+
 void
 refusals_check_statement(Node *statement)
 {

@@ -76,6 +76,7 @@ extern void settings_after_reset(const State *state, Node *statement);
 extern const char *use_name(Use use);
 extern void refusals_check_statement(Node *statement);
 extern void refusals_check_function(Oid function);
+extern bool refusals_allowed_lasting_state(void);
 extern void refusals_note_write(void);
 extern void refusals_before_commit(void);
 extern void refusals_after_transaction(void);
@@ -84,6 +85,7 @@ extern void refusals_after_transaction(void);
 extern void statements_before_execution(const char *text);
 extern void statements_check_settings(void);
 extern bool statements_is_foreign_deallocate(Node *statement);
+extern void statements_note_rename(Node *statement);
 extern void statements_note_object(ObjectAccessType access, Oid class, Oid object, int column);
 extern void statements_after_transaction(bool committed);
 

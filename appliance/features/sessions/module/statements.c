@@ -45,7 +45,7 @@ typedef struct ParameterUses
 } ParameterUses;
 
 static HTAB *first_uses;
-static bool changes_watched_object;
+static bool outdates_statements;
 
 static bool *
 watched(Oid relation)
@@ -194,25 +194,44 @@ statements_is_foreign_deallocate(Node *statement)
 	return name && FetchPreparedStatement(name, false) == NULL;
 }
 
-/* The types of a statement's parameters are fixed. After a change of its tables, the poolers must therefore reconnect. */
+/*
+ * The types of a statement's parameters are fixed, so the poolers must reconnect when its tables change. A change of columns
+ * always counts, because statements on a standby are not known here. Some applications drop tables all the time.
+ */
 void
 statements_note_object(ObjectAccessType access, Oid class, Oid object, int column)
 {
-	bool		is_change = access == OAT_DROP || access == OAT_POST_ALTER || (access == OAT_POST_CREATE && column != 0);
+	bool		changes_column = column != 0 && (access == OAT_POST_CREATE || access == OAT_POST_ALTER || access == OAT_DROP);
 
-	if (class == RelationRelationId && is_change && *watched(object) && get_rel_persistence(object) != RELPERSISTENCE_TEMP)
-		changes_watched_object = true;
+	if (class == RelationRelationId && (changes_column || (access == OAT_DROP && *watched(object))))
+		outdates_statements |= get_rel_persistence(object) != RELPERSISTENCE_TEMP;
 	else if (class == ProcedureRelationId && access == OAT_DROP && *watched(ANY_STATEMENT))
-		changes_watched_object = true;
+		outdates_statements |= !isTempNamespace(get_func_namespace(object));
+}
+
+/* A migration can replace a table by renaming another. */
+void
+statements_note_rename(Node *statement)
+{
+	ObjectType	kind;
+
+	if (IsA(statement, RenameStmt))
+		kind = ((RenameStmt *) statement)->renameType;
+	else if (IsA(statement, AlterObjectSchemaStmt))
+		kind = ((AlterObjectSchemaStmt *) statement)->objectType;
+	else
+		return;
+	outdates_statements |= kind == OBJECT_TABLE || kind == OBJECT_VIEW || kind == OBJECT_MATVIEW || kind == OBJECT_SCHEMA;
 }
 
 void
 statements_after_transaction(bool committed)
 {
-	if (changes_watched_object && committed)
+	/* A reconnect would take away what a client was allowed to keep, such as the advisory lock of this migration. */
+	if (outdates_statements && committed && !refusals_allowed_lasting_state())
 	{
 		memset(shared->watched, false, sizeof(shared->watched));
 		__atomic_add_fetch(&shared->schema_changes, 1, __ATOMIC_SEQ_CST);
 	}
-	changes_watched_object = false;
+	outdates_statements = false;
 }

@@ -44,6 +44,12 @@ def test_an_upgraded_cluster_only_reports_it_and_still_carries_settings(rig):
     assert [each.split()[0] for each in warnings] == ["LISTEN", "a"]
     assert rig.server.seen().session_module == "0 listen advisory_lock"
     assert [value(each, "SHOW synchronous_commit") for each in (other, one)] == ["on", "off"]
+    rig.administer("CREATE TABLE migrated (); ALTER TABLE migrated ADD id int")
+    assert rig.server.seen().session_module == "0 listen advisory_lock"
+    rig.follow(sessions=Sessions("refuse", has_module=True))
+    other.execute("SELECT 1")
+    rig.administer("ALTER TABLE migrated RENAME TO replaced")
+    assert rig.server.seen().session_module == "1"
 
 
 def test_settings_beyond_the_limit_or_the_rights_of_the_client_are_refused(rig):
@@ -179,13 +185,14 @@ def test_a_prepared_statement_follows_a_migration_and_each_clients_schema(rig):
 
     assert [rows("a"), rows("b"), rows("a")] == [[(1,)], [(1, "b")], [(1,)]]
     client = rig.client()
-    client.execute("CREATE TABLE a.unused (); ALTER TABLE a.unused ADD id int; DROP TABLE a.unused")
+    client.execute("CREATE TABLE a.unused (id int); CREATE INDEX ON a.unused (id); DROP TABLE a.unused")
+    client.execute("VACUUM FULL a.items")
     assert rig.server.seen().session_module == "0"
     rig.administer("ALTER TABLE a.items ADD note text")
     assert (rows("a"), rig.server.seen().session_module) == ([(1, None)], "1")
     rig.administer("ALTER TABLE a.items ALTER id TYPE text")
     assert rig.server.seen().session_module == "2"
-    rig.reconnect()
+    rig.follow(schema_changes=2)
     assert rows("a") == [("1", None)]
 
 

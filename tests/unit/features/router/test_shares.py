@@ -2,7 +2,7 @@
 
 from random import Random
 
-from appliance.features.router.budget import Budget
+from appliance.features.router.budget import Budget, SessionCount
 from appliance.features.router.hub import Peer
 from appliance.features.router.messages import Hello, Status, Usage
 from appliance.features.router.rules import shares
@@ -77,9 +77,9 @@ def test_a_lost_router_keeps_only_what_it_has_open():
         return budget.grant(peers)[busy.key].connections["writes"]
 
     assert granted() == 17
-    budget.measure(peers, 2 + 9, is_standby=False)
+    budget.measure(peers, SessionCount(2 + 9, 2 + 9, 100), is_standby=False)
     assert granted() == 68
-    budget.measure(peers, 2, is_standby=False)
+    budget.measure(peers, SessionCount(2, 2, 100), is_standby=False)
     assert granted() == 77
 
 
@@ -96,3 +96,14 @@ def test_a_router_divides_its_grant_among_roles_and_databases_by_demand():
     assert shares.limits(40, 1, roles, {("app", "shop"): 96, ("app", "mail"): 2}) == shares.Limits(
         {"app": 40, "idle": 1}, 38
     )
+
+
+def test_the_routers_give_way_to_other_clients_that_stay():
+    budget, busy = Budget(), peer("busy", Usage(open=40, wanted=96, limit=40))
+    budget.total = 77
+
+    def granted(others):
+        budget.measure([busy], SessionCount(40 + others, 40 + others, 100), is_standby=False)
+        return budget.grant([busy])[busy.key].connections["writes"]
+
+    assert [granted(others) for others in (10, 10, 35, 2, 35, 35, 2)] == [77, 77, 77, 77, 77, 49, 77]
