@@ -96,7 +96,10 @@ def main(arguments: Sequence[str]) -> int:
     options = parse(arguments, project)
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     try:
+        is_chosen = bool(os.environ.get(servers.VARIABLE))
         servers.provide()  # the versions are part of the tests' names
+        if not is_chosen and len(os.environ[servers.VARIABLE].split(":")) < len(servers.MAJORS):
+            raise StoppedError("a release needs every supported PostgreSQL; install the missing ones, or micromamba")
         return release(project, options, REPORTS / "release")
     except StoppedError as error:
         print(f"dev: {error}", file=sys.stderr)

@@ -1,9 +1,13 @@
 """One call of a release run: list the tests, and run those that are left until the time is up."""
 
 import json
+import os
+import re
+import signal
 import subprocess
 import sys
 import time
+import zlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
@@ -11,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.suite import servers
 from tests.suite.__main__ import test
 from tests.suite.release import sources
 from tests.suite.release.plugin import Batch, started_file
@@ -21,6 +26,9 @@ from tests.suite.stages import Stage, within
 LINT = "lint"
 _PLUGIN = ("-p", "tests.suite.release.plugin")
 _ENDS_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
+_INTERRUPTED = (pytest.ExitCode.INTERRUPTED, -signal.SIGINT, -signal.SIGTERM, -signal.SIGHUP)
+"""Any other signal, such as a kill for lack of memory, fails the running test."""
+_READS_MANUAL = re.compile(r"""\.md["']|["']docs["/]|tests\.manual|stable_names""")
 
 
 class StoppedError(Exception):
@@ -47,6 +55,11 @@ class Run:
         self._marker = sources.change_marker(project.root)
         self.sources = sources.measure(project.root, project.area_sources)
         listed = self._list_tests(seed)
+        results = record.read().results
+        has_failed = {
+            group for name, group, _ in listed if any(each.outcome == FAILED for each in results.get(name, []))
+        }
+        listed = [(name, group, is_sampled or group in has_failed) for name, group, is_sampled in listed]
         self.not_sampled = sum(not is_sampled for _, _, is_sampled in listed)
         self._cases = [Case(LINT, LINT, LINT, "", (MANUAL_AREA,))]
         describe = cache(self._describe)
@@ -56,7 +69,8 @@ class Run:
                 self._cases.append(Case(name, stage, group, digest, areas))
 
     def _list_tests(self, seed: int) -> list[tuple[str, str, bool]]:
-        file = self._work / f"tests-{self.sources.key}-{seed}.json"
+        installed = zlib.crc32(ascii([os.environ.get(name) for name in (servers.VARIABLE, servers.CITUS)]).encode())
+        file = self._work / f"tests-{self.sources.key}-{installed:x}-{seed}.json"
         if not file.exists():
             print("dev: listing the tests", flush=True)
             new = file.with_suffix(".new")
@@ -71,7 +85,10 @@ class Run:
     def _describe(self, path: str) -> tuple[str, str, tuple[str, ...]]:
         (stage,) = (each.name for each in self._project.stages if each.holds(path))
         areas = tuple(area for area, paths in self._project.areas.items() if within(path, paths))
-        return stage, sources.file_digest(self._project.root / "tests" / path), areas
+        file = self._project.root / "tests" / path
+        if MANUAL_AREA not in areas and _READS_MANUAL.search(file.read_text()):
+            areas += (MANUAL_AREA,)
+        return stage, sources.file_digest(file), areas
 
     def progress(self) -> Progress:
         return Progress(self._cases, self._record.read(), self.sources)
@@ -130,14 +147,17 @@ class Run:
         files = replace(stage, paths=tuple(dict.fromkeys(path_of(case.name) for case in cases)), without=())
         code, message = test(files, (*_PLUGIN, f"--release-batch={file}"), gate=False, launcher=_ENDS_WITH_PARENT)
         self._expect_unchanged()
-        if code < 0 or code == pytest.ExitCode.INTERRUPTED:
+        if code in _INTERRUPTED:
             raise StoppedError("pytest was interrupted")
         names = set(started_file(file).read_text().splitlines())
         if code and not names:
             print(f"dev: {stage.name} did not start: {message}", flush=True)
         after = self.progress()
         started = [case for case in cases if case.name in names]
-        return started, [case for case in started if after.results(case) == before.results(case)]
+        unfinished = [case for case in started if after.results(case) == before.results(case)]
+        if code and not unfinished and all(after.results(case)[-1].outcome == PASSED for case in started):
+            return started, started[-1:]  # a shared fixture has failed at the end of the session
+        return started, unfinished
 
     def _expect_unchanged(self) -> None:
         if sources.change_marker(self._project.root) != self._marker:

@@ -18,7 +18,7 @@ class Sources:
     code: str
     """The digest of the source, the tests and the lock."""
     manual: str
-    """The digest of the manual. Only the results of the area `docs` and of lint depend on it."""
+    """The digest of the manual. Only lint, the area `docs` and the test files that name a page depend on it."""
     areas: Mapping[str, str]
     """The digest of each area's source."""
 

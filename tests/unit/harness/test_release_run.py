@@ -252,3 +252,44 @@ def test_consecutive_seeds_go_through_a_whole_matrix(size):
 def test_a_sample_meets_most_values():
     cases = list(itertools.product("abcd", "st", "xyz"))
     assert min(len(set().union(*sample("name", cases, 6, seed))) for seed in range(24)) >= 8
+
+
+@pytest.mark.slow
+def test_an_edit_of_a_page_repeats_the_tests_that_read_it(small):
+    small.write("README.md", "right")
+    small.write(
+        "tests/one/test_page.py", STEP + "def test_a(): step('a'); assert Path('README.md').read_text() == 'right'"
+    )
+    small.tests("one/test_other.py", "b")
+    assert small.call() == (0, "ba")
+    small.write("README.md", "wrong")
+    assert small.call() == (1, "a")
+
+
+@pytest.mark.slow
+def test_another_seed_does_not_hide_a_failure(small):
+    marks = "@pytest.mark.sampled(1)\n@pytest.mark.parametrize('case', 'ab')\n"
+    small.write("tests/one/test_matrix.py", f"{STEP}\n{marks}def test_case(case): step(case)")
+    small.write("fail-a")
+    small.write("fail-b")
+    code, failed = small.call("--seed=1")
+    (small.root / f"fail-{'ab'.replace(failed, '')}").unlink()
+    assert (code, small.call("--seed=2")[0]) == (1, 1)
+
+
+@pytest.mark.slow
+def test_a_test_that_gets_pytest_killed_fails_and_the_others_run(small):
+    small.write(
+        "tests/one/test_killed.py", STEP + "def test_a(): step('a'); os.kill(os.getpid(), 9)\ndef test_b(): step('b')"
+    )
+    assert small.call() == (1, "ab")
+
+
+@pytest.mark.slow
+def test_a_failure_after_the_last_test_is_recorded(small):
+    small.write(
+        "tests/one/conftest.py",
+        "def pytest_sessionfinish(session):\n    session.exitstatus = int(not session.config.option.collectonly)",
+    )
+    small.tests("one/test_first.py", "a")
+    assert small.call() == (1, "a")
