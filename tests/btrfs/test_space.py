@@ -10,8 +10,9 @@ from appliance.node import probe
 from appliance.node.instance.wal_reserve import WalReserve, append_random
 from appliance.postgres.datadir.freed_space import freed_by_removal
 from appliance.postgres.datadir.swap import check_place, shares_disk
+from appliance.postgres.jobs import rewind_space
 from appliance.postgres.util import disk_space
-from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.errors import PostgresError, RewindError
 from tests.btrfs.volume import Volume
 from tests.harness.places import fresh_directory
 from tests.harness.sweeper import Sweeper
@@ -86,3 +87,22 @@ def test_a_reserve_without_fallocate_survives_forced_compression(directory):
             append_random(file.fileno(), 20 * MIB)
     volume.sync()
     assert 20 <= before_mib - volume.free_mib <= 22
+
+
+def test_a_compressing_neighbor_does_not_speak_for_a_directory_that_never_compresses(volume):
+    data, wal = volume.place / "postgres", volume.place / "wal"
+    subprocess.run(["chattr", "+C", data], check=True)
+    ((place, size_bytes),) = disk_space.by_pool([(data, 5000 * MIB), (wal, 32 * MIB)]).items()
+    assert not disk_space.measure(place).may_fit(size_bytes)
+
+
+def test_a_rewind_that_is_larger_than_a_copy_does_not_rely_on_compression(volume, monkeypatch):
+    data = volume.place / "postgres"
+    for name in ("base", "pg_wal"):
+        (data / name).mkdir()
+    volume.leave(220)
+    wal = {f"pg_wal/{number:024X}": 16 * MIB for number in range(35)}
+    monkeypatch.setattr(rewind_space, "_source_sizes", lambda _: {"base": 30 * MIB, **wal})
+    with pytest.raises(RewindError) as refusal:
+        rewind_space.check_space("", data, 32 * MIB, lambda _: False)
+    assert refusal.value.needs_clone

@@ -18,6 +18,8 @@ _LEAST_PAUSE_S = 600.0
 _PAUSE_FACTOR = 10
 """Attempts that fail keep the source busy for at most a tenth of the time."""
 _CHANGE = 0.05
+_SETTLE_S = 1.0
+"""Btrfs counts a write only when it commits it."""
 
 
 class DiskFillingError(PostgresError):
@@ -34,6 +36,7 @@ class CopyWatch:
     def __init__(self, data_dir: Path, needed: Mapping[Path, int]) -> None:
         self._record = beside(data_dir, "no-space")
         self._began_s = time.monotonic()
+        self._settled_s = self._began_s
         self._kept_bytes = dict[Path, int]()
         self._size_bytes = sum(needed.values())
         self._free_bytes = 0
@@ -66,8 +69,10 @@ class CopyWatch:
 
     def check(self) -> None:
         """Raises DiskFillingError."""
+        is_stale = time.monotonic() - self._settled_s > _SETTLE_S
         for place, keep_bytes in self._kept_bytes.items():
-            if disk_space.measure(place).free_bytes < keep_bytes:
+            if is_stale or disk_space.measure(place).free_bytes < keep_bytes:
+                self._settled_s = time.monotonic()
                 disk_space.settle(place)
                 if (free_bytes := disk_space.measure(place).free_bytes) < keep_bytes:
                     raise DiskFillingError(place, free_bytes)

@@ -20,7 +20,8 @@ FROM pg_tablespace UNION ALL SELECT 'pg_wal/' || name, size FROM pg_ls_waldir()
 def check_space(conninfo: str, data_dir: Path, spare_bytes: int, is_recycled: Callable[[str], bool]) -> None:
     """Count the WAL files that only the source has, and the growth of each tablespace. pg_rewind removes files last.
 
-    On a file system that compresses, the rewind starts if it may fit. If it then does not, no copy would have either.
+    On a file system that compresses, a rewind that needs less than a copy starts if it may fit. One that needs more,
+    because of the source's WAL, must fit uncompressed.
     """
     for place in (data_dir, data_dir / "pg_wal"):
         if not disk_space.measure(place).fits(spare_bytes):
@@ -37,9 +38,11 @@ def check_space(conninfo: str, data_dir: Path, spare_bytes: int, is_recycled: Ca
         elif path.exists():  # the disk of a new tablespace is not known here
             growth.append((path, max(0, size_bytes - size_below(path))))
             copy.append((path, size_bytes))
+    copy_bytes = {disk_space.pool(place): count for place, count in disk_space.by_pool(copy).items()}
     for place, growth_bytes in disk_space.by_pool(growth).items():
         space = disk_space.measure(place)
-        if not space.may_fit(growth_bytes, keep_bytes=spare_bytes):
+        fits = space.may_fit if growth_bytes <= copy_bytes[disk_space.pool(place)] else space.fits
+        if not fits(growth_bytes, keep_bytes=spare_bytes):
             time.sleep(min(60.0, 10 * (time.monotonic() - began_s)))  # retries must not keep the source busy
             lacking_bytes = growth_bytes + spare_bytes - space.free_bytes
             problem = f"the rewind needs {(lacking_bytes >> 20) + 1} MiB more on the disk of {place}; free some space"

@@ -86,7 +86,7 @@ def pool(path: Path) -> str:
 
 
 def by_pool(needs: Iterable[tuple[Path, int]]) -> dict[Path, int]:
-    """Add up the bytes that directories draw from each pool, under its most favorable directory."""
+    """Add up the bytes that directories draw from each pool, under the directory that needs the most."""
     by_place = Counter[Path]()
     for place, size_bytes in needs:
         by_place[place] += size_bytes
@@ -97,9 +97,9 @@ def by_pool(needs: Iterable[tuple[Path, int]]) -> dict[Path, int]:
         totals[name] += size_bytes
         places.setdefault(name, []).append(place)
 
-    def favor(place: Path) -> tuple[bool, int]:
+    def favor(place: Path) -> tuple[int, bool, int]:
         space = measure(place)
-        return space.compresses, space.total_bytes  # a dataset with a quota is smaller than its pool
+        return by_place[place], space.compresses, space.total_bytes  # a dataset with a quota is smaller than its pool
 
     return {max(places[name], key=favor): total for name, total in totals.items()}
 

@@ -88,10 +88,7 @@ def drill(site: Site, binaries: Binaries, spec: Drill, progress: Progress) -> Re
 
 
 def _fitting(site: Site, plan: RestorePlan, contents: Contents) -> tuple[RestorePlan, list[Contents]]:
-    """Divide the databases among copies that fit on the disks. As a last resort, replay only the backup's own WAL.
-
-    Only a database that is restored alone relies on compression.
-    """
+    """Divide the databases among copies that fit on the disks. As a last resort, replay only the backup's own WAL."""
     with suppress(NoSpaceError):
         check_space(site, plan, contents, delta=False, uncompressed=True)
         return plan, [contents]
@@ -108,15 +105,17 @@ def _fitting(site: Site, plan: RestorePlan, contents: Contents) -> tuple[Restore
 
 
 def _parts(site: Site, plan: RestorePlan, contents: Contents, wal_bytes: int) -> list[Contents]:
-    def check(oids: Sequence[str], *, uncompressed: bool = False) -> None:
+    """A drill must fit uncompressed. It runs unattended, and can fill a disk faster than the node notices."""
+
+    def check(oids: Sequence[str]) -> None:
         part = contents.only(oids)  # replay also writes the changed pages of the other databases
         sizes = {at: min(count + wal_bytes, contents.sizes[at]) for at, count in part.sizes.items()}
-        check_space(site, plan, replace(part, sizes=sizes), delta=False, uncompressed=uncompressed)
+        check_space(site, plan, replace(part, sizes=sizes), delta=False, uncompressed=True)
 
     groups: list[list[str]] = [[]]
     for oid in sorted(contents.databases, key=lambda oid: -sum(contents.databases[oid].values())):
         try:
-            check([*groups[-1], oid], uncompressed=True)
+            check([*groups[-1], oid])
             groups[-1].append(oid)
         except NoSpaceError:
             check([oid])

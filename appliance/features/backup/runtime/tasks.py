@@ -3,6 +3,7 @@
 import zlib
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from appliance.cluster.backup.commands import (
     BackupCommand,
@@ -35,6 +36,7 @@ from appliance.node.runtime.local_state import new_incarnation
 from appliance.postgres.datadir.layout import storage_links
 from appliance.postgres.datadir.swap import is_offered, new_copy
 from appliance.postgres.jobs.runner import Job
+from appliance.postgres.util import disk_space
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import NodeSnapshot
 
@@ -218,7 +220,9 @@ class TaskRunner:
         copy = new_copy(site.restored_dir if restores else site.drill_dir)
         self._restored_s = boottime_s() if restores else self._restored_s
         beside_server = seen.running and self._context.shown.seen.postmaster is not None and copy.exists()
-        if beside_server and seen.done_bytes and not all(map(available_bytes, (copy, *storage_links(copy)))):
+        if beside_server and any(
+            _is_filling(place, seen.done_bytes or 0, seen.total_bytes or 0) for place in (copy, *storage_links(copy))
+        ):
             job.kill()
             run.job = None
             self._fail(run, f"{keeper.LOW_SPACE}; free some space", seen.seconds)
@@ -291,6 +295,17 @@ class TaskRunner:
         if cause is not None and self._context.shown.state.format >= EndTaskWithCause.since_format:
             run.outcome = EndTaskWithCause(run.operation.id, attempt, cause=cause)
         run.report_s = boottime_s() + (_GRACE_S if _needs_primary(run.operation) else 0.0)
+
+
+def _is_filling(place: Path, done_bytes: int, total_bytes: int) -> bool:
+    """pgBackRest reports only whole files, and one file can exceed the space of a copy that relies on compression."""
+    place = disk_space.nearest(place)
+    space = disk_space.measure(place)
+    if not space.compresses:
+        return done_bytes > 0 and not space.spare_bytes
+    if total_bytes - done_bytes > space.spare_bytes:
+        disk_space.settle(place)
+    return not available_bytes(place)
 
 
 def _needs_primary(operation: Operation) -> bool:
