@@ -14,7 +14,7 @@ _MOST = 10**6
 _STEP = 4
 """Each change of a grant reloads a PgBouncer."""
 _OTHERS_SHARE = 0.1
-"""of max_connections. Other clients can use this half of the reserve before the routers give way, so the rest stays free."""
+"""of max_connections. Other clients can use half of the reserve before the routers give way. The rest stays free."""
 
 
 @frozen

@@ -207,9 +207,7 @@ class Pooler:
             if self._sessions.is_overruled():
                 self._point_at(wanted, settings_version)
                 return
-        if not self._sessions.connect_option:  # its clients may depend on their server connections
-            wanted = replace(wanted, schema_changes=0)
-        self._discard_cache((wanted, settings_version, self._role_settings))
+        self._discard_cache((self._as_it_matters(wanted), settings_version, self._role_settings))
         if wanted.epoch > self._resumed_epoch or self._console.timer is not None:  # also an earlier process's pause
             self._resume()
             self._resumed_epoch = wanted.epoch
@@ -225,6 +223,10 @@ class Pooler:
             self._console.follow_read_only(wanted.refuses_writes, own)
         self._end_abandoned_pause(databases)
         _require_open(databases, target)
+
+    def _as_it_matters(self, wanted: Destination) -> Destination:
+        """Ignore migrations if the module does not protect the clients, which may then depend on their connections."""
+        return wanted if self._sessions.connect_option else replace(wanted, schema_changes=0)
 
     def _write_entry(self, target: Target, offered: Sessions) -> None:
         with suppress(PostgresUnreachable):  # PgBouncer needs the files even while it is down

@@ -46,7 +46,7 @@ refuse(Use use)
 		warned[use] = true;
 	}
 	ereport(mode == REPORTING ? WARNING : ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			errmsg("%s does not work on a pooled connection", uses[use].subject),
+			errmsg("%s does not work on a pooled connection; it needs the session port", uses[use].subject),
 			errdetail("Other clients use this server connection between transactions."),
 			errhint(SESSION_PORT_HINT "%s", uses[use].alternative));
 }
