@@ -97,7 +97,7 @@ def _losses(before: Policy, policy: Policy) -> Iterator[Check]:
         detail = "STOPS commit_wait at the next restart; a failover can then lose a cancelled commit"
         yield Check("config.gives_up", "", True, detail)
     if before.pooled_sessions != policy.pooled_sessions == "off":
-        detail = "STOPS pooled_sessions: pooled clients with settings are disconnected, and later ones share theirs"
+        detail = "STOPS pooled_sessions: pooled clients can be disconnected once, and then share their settings"
         yield Check("config.gives_up", "", True, detail)
     elif before.pooled_sessions == "refuse" and policy.pooled_sessions == "report":
         detail = "STOPS refusing LISTEN, session advisory locks and similar state on pooled connections"

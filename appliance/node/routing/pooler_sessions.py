@@ -26,8 +26,12 @@ class PoolerSessions:
         version = parse_version(self._console.run("SHOW VERSION")[0]["version"])
         running = self._console.settings()
         tracked = sessions.parameter_names(running.get("track_extra_parameters", ""))
+        is_shared = running["pool_mode"] != "session"
+        has_session_users = is_shared and self._has_session_mode("USERS")
+        if has_session_users or not is_shared:  # the module would refuse what their sessions may do
+            offered = Sessions()
         self.connect_option = sessions.connect_option(version, tracked, offered)
-        self.limit = sessions.why_not_carried(version, tracked)
+        self.limit = sessions.why_not_carried(version, tracked) if is_shared else ""
 
         # A list in the main file stays in force after a restart, so only the node's own list justifies one.
         if "track_extra_parameters" in self.settings and sessions.drops_startup_parameters(version, tracked, offered):
@@ -36,13 +40,9 @@ class PoolerSessions:
         is_printed = wanted == sessions.tracked_parameters(version, has_module=False)
         self.settings = "" if is_printed else sessions.tracking_line(wanted)
 
-        if running["pool_mode"] == "session":  # no server connection is shared
-            self.connect_option = ""
-            self.limit = ""
-        elif self._has_session_mode("USERS"):  # the module would refuse what their sessions may do
-            self.connect_option = ""
+        if has_session_users:
             self.limit = f"a PgBouncer user has pool_mode session, {_WEAKENS}"
-        elif self.limit or offered.why_unprotected:
+        elif is_shared and (self.limit or offered.why_unprotected):
             self._protect_commits()
 
     def _protect_commits(self) -> None:

@@ -18,6 +18,8 @@ from appliance.node.routing.sessions import Sessions
 
 INI, USERS = "pgbouncer.ini", "users.txt"
 LOG = "recent.log"
+RELOAD_KEEPS_SERVERS = (1, 24)
+"""Earlier versions replace all their TLS connections at each reload."""
 MARKER = ("stats_period", "61")
 """The last line. It is in force only if PgBouncer has read the whole file."""
 _NAMEABLE_ROLE = re.compile(r"[A-Za-z0-9_.-]+")
@@ -115,6 +117,8 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
     host, server_port = split_address(route.server)
     if not is_host(host):
         raise ValueError(f"{route.server!r} has an invalid host; correct postgresql.advertise in node.yml")
+    if process.version < RELOAD_KEEPS_SERVERS:
+        pools = Pools(Limits({}, 1))  # see limit_commands
     by_role = pools.limits.by_role
     named = [role for role in by_role if _NAMEABLE_ROLE.fullmatch(role)]
     text = _TEMPLATE.format(
@@ -139,6 +143,25 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
     return {"ca.crt": route.ca, USERS: users, INI: f"{text}{' = '.join(MARKER)}\n"}
 
 
+def limit_commands(name: str, process: Process, pools: Pools, own: str) -> list[str]:
+    """Return the commands that size the pools of an older PgBouncer without a reload. Its roles get equal parts."""
+    if process.version >= RELOAD_KEEPS_SERVERS:
+        return []
+    by_role = pools.limits.by_role
+    wanted = {
+        "default_pool_size": pools.limits.pool_size,
+        "max_user_connections": max(1, sum(by_role.values()) // max(1, len(by_role))),
+        "server_idle_timeout": 1 if pools.closes_idle and _sizes_pools(own) else 60,
+    }
+    if name != SESSIONS:
+        wanted["server_lifetime"] = 1 if pools.closes_busy and _sizes_pools(own) else 3600
+    return [f"SET {key} = {value}" for key, value in wanted.items() if setting_in(own, key) is None]
+
+
+def _sizes_pools(own: str) -> bool:
+    return not any(setting_in(own, key) for key in ("max_user_connections", "default_pool_size"))
+
+
 def _role_limit(count: int, own: str) -> str:
     """Always write the entry, because PgBouncer keeps one that has disappeared from its file."""
     return f"max_user_connections={setting_in(own, 'max_user_connections') or count}"
@@ -147,7 +170,7 @@ def _role_limit(count: int, own: str) -> str:
 def _overriding_settings(name: str, route: Route, process: Process, pools: Pools, own: str) -> str:
     """Return the lines that follow those of local.ini."""
     text = sessions.tracking_line(process.tracked)
-    sizes_pools = not any(setting_in(own, key) for key in ("max_user_connections", "default_pool_size"))
+    sizes_pools = _sizes_pools(own)
     if pools.closes_idle and sizes_pools:
         text += "server_idle_timeout = 1\n"
     if name == SESSIONS:

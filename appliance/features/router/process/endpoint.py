@@ -27,7 +27,6 @@ from appliance.postgres.util.files import differs
 
 _CHECK_S = 1.0
 _SHRINKING_S = 0.25
-_RELOAD_KEEPS_SERVERS = (1, 24)
 _HUNG_S = 30.0
 _STOP_S = 3.0
 _STARVED_S = 10
@@ -53,6 +52,7 @@ class Endpoint:
         self._pools: Pools | None = None
         self._old_logins = OldLogins(self._control)
         self._keeps_servers = False
+        self._limits: list[str] = []
         self._refusals = Refusals(self._control, self._directory / LOG)
         self.usage = Usage()
         self.unprotected = ""
@@ -177,15 +177,19 @@ class Endpoint:
         is_migrated = last is not None and last.schema_changes != route.schema_changes
         shares_statements = self.name != SESSIONS and not config.why_unprotected(route, self._process)
         outdated = outdated or (is_migrated and shares_statements) or old_logins.reconnect_is_due
+        limits = config.limit_commands(self.name, self._process, self._pools, own)
         if files != self._loaded or outdated or old_logins.keeps_servers != self._keeps_servers:
             marks_differently = last is not None and last.sessions != route.sessions
-            closes_servers = moves or outdated or marks_differently or self.version < _RELOAD_KEEPS_SERVERS
+            closes_servers = moves or outdated or marks_differently or self.version < config.RELOAD_KEEPS_SERVERS
             if is_orderly:
                 self._stop_logins() if closes_servers else self._control.await_logins()
             reconnects = old_logins.reconnect_commands() if outdated and not moves else []
             kept = KEEP_SERVERS if old_logins.keeps_servers else ()
-            self._reload(files, (*kept, *reconnects), is_new=own != self._local.accepted)
+            self._reload(files, (*limits, *kept, *reconnects), is_new=own != self._local.accepted)
             self._keeps_servers = old_logins.keeps_servers
+        elif limits != self._limits:
+            self._control.run(*limits)
+        self._limits = limits
         self.usage = self._demand.usage
         self.unprotected = "" if self.name == SESSIONS else config.why_unprotected(route, self._process)
 

@@ -133,8 +133,12 @@ first_use_of(CachedPlanSource *source)
 	*use = new;
 	MemoryContextRegisterResetCallback(source->context, &use->on_close);
 #ifndef USE_ASSERT_CHECKING
-	/* The next client may have prepared the text after a migration, or with another search_path. */
-	source->fixed_result = false;
+	/*
+	 * The next client may have prepared the text after a migration, or with another search_path. PostgreSQL crashes in Describe
+	 * if such a statement stops returning rows, as a CALL can, or a RETURNING under a rule. A plain SELECT cannot.
+	 */
+	if (IsA(source->raw_parse_tree->stmt, SelectStmt) && source->resultDesc != NULL)
+		source->fixed_result = false;
 #endif
 	return use;
 }

@@ -281,3 +281,19 @@ def test_a_function_can_change_a_privileged_setting_and_set_it_back(rig):
     client.execute("SELECT quietly()")
     rig.reconnect()
     assert value(client, "SHOW session_replication_role") == "origin"
+
+
+def test_describing_a_shared_statement_that_no_longer_returns_rows_is_an_error_and_no_crash(rig):
+    rig.administer(
+        "CREATE SCHEMA a AUTHORIZATION app; CREATE SCHEMA b AUTHORIZATION app; SET ROLE app;"
+        " CREATE PROCEDURE a.p(INOUT x int) LANGUAGE sql AS 'SELECT 1'; CREATE PROCEDURE b.p(x int) LANGUAGE sql AS '';"
+        " CREATE TABLE a.t (x int); CREATE TABLE b.t (x int);"
+        " CREATE RULE soft AS ON DELETE TO b.t DO INSTEAD UPDATE b.t SET x = 0 RETURNING x"
+    )
+    rig.follow(connections=1)
+    one, other = (rig.client(options=f"-c search_path={schema}").pgconn for schema in "ab")
+    for name, text in ((b"call", b"CALL p(1)"), (b"delete", b"DELETE FROM t RETURNING x")):
+        one.prepare(name, text)
+        assert one.exec_prepared(name, []).status == psycopg.pq.ExecStatus.TUPLES_OK
+        other.prepare(name, text)
+        assert other.describe_prepared(name).error_field(psycopg.pq.DiagnosticField.SQLSTATE) == b"0A000"

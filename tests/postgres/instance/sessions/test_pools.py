@@ -33,6 +33,15 @@ def test_a_busy_database_makes_room_for_its_roles_other_one_and_for_another_rout
     second.expect_no_error()
 
 
+@pytest.mark.parametrize("pgbouncer", ["1.24", "installed"], indirect=True)
+def test_another_grant_keeps_the_server_connections(rig):
+    client = rig.client(prepare_threshold=None)
+    backend = client.execute("SELECT pg_backend_pid()").fetchone()
+    rig.follow(connections=19)
+    assert rig.console().setting("default_pool_size") == "19"
+    assert client.execute("SELECT pg_backend_pid()").fetchone() == backend
+
+
 @pytest.mark.slow
 def test_a_pgbouncer_that_an_older_router_has_started_keeps_its_clients_and_accepts_pgjdbc(rig):
     directory = rig.server.root / "r/writes"

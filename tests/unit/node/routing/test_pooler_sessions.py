@@ -1,0 +1,38 @@
+"""A member's PgBouncer accepts start-up parameters only while the module applies them."""
+
+import pytest
+
+from appliance.node.routing import sessions
+from appliance.node.routing.pooler_sessions import PoolerSessions
+from appliance.node.routing.sessions import Sessions
+
+VERSION = (1, 24, 1)
+ALL = sessions.tracked_parameters(VERSION, has_module=True)
+
+
+class Answers:
+    def __init__(self, pool_mode, user_mode):
+        self._pool_mode = pool_mode
+        self._user_mode = user_mode
+
+    def settings(self):
+        return {"pool_mode": self._pool_mode, "track_extra_parameters": ", ".join(ALL)}
+
+    def run(self, command):
+        return [{"version": "PgBouncer 1.24.1", "pool_mode": self._user_mode if command == "SHOW USERS" else ""}]
+
+
+@pytest.mark.parametrize(
+    ("pool_mode", "user_mode", "has_module", "marks", "restarts", "resets"),
+    [
+        ("transaction", "", True, True, False, False),
+        ("transaction", "", False, True, True, True),
+        ("transaction", "session", True, False, True, False),
+        ("session", "", True, False, True, False),
+    ],
+)
+def test_a_pgbouncer_that_would_ignore_them_is_restarted(pool_mode, user_mode, has_module, marks, restarts, resets):
+    chosen = PoolerSessions(Answers(pool_mode, user_mode), f"listen_addr = *\n{sessions.tracking_line(ALL)}", "")
+    chosen.choose(Sessions("refuse", has_module))
+    assert (bool(chosen.connect_option), chosen.needs_restart) == (marks, restarts)
+    assert ("search_path" in chosen.settings, sessions.RESET_QUERY in chosen.settings) == (not restarts, resets)
