@@ -1,0 +1,123 @@
+"""Each framework's kinds of work, and what a pooled port does with them."""
+
+import os
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from appliance.postgres.util.binaries import find
+from tests.applications.packages import node_frameworks, python_frameworks
+
+PROGRAMS = Path(__file__).parent / "programs"
+WORKS = ("requests", "migrations", "workers")
+HANG_S = 90
+ADVISORY_LOCK = "a session-level advisory lock"
+
+
+@dataclass(frozen=True)
+class Program:
+    framework: str
+    """Its name in the manual."""
+    file: str
+    arguments: tuple[str, ...] = ()
+
+    def argv(self, *words):
+        file = PROGRAMS / self.file
+        interpreters = {".py": python_frameworks() / "bin/python", ".js": "node", ".rb": "ruby", ".sh": "sh"}
+        return [interpreters[file.suffix], file, *self.arguments, *words]
+
+    def run(self, url, direct_url, *words):
+        with TemporaryDirectory() as directory:
+            return subprocess.run(
+                self.argv(*words),
+                env=self.environment(url, direct_url),
+                cwd=directory,
+                capture_output=True,
+                text=True,
+                timeout=HANG_S,
+                check=False,
+            )
+
+    def start(self, url, *words):
+        return subprocess.Popen(
+            self.argv(*words),
+            env=self.environment(url, direct_url=""),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+
+    def environment(self, url, direct_url):
+        variables = {
+            "PATH": f"{Path(find().tool('psql')).parent}:{os.environ['PATH']}",
+            "NODE_PATH": str(node_frameworks() / "node_modules"),
+            "LANG": "C.UTF-8",
+            "DATABASE_URL": url,
+            "DIRECT_URL": direct_url,
+        }
+        if self.file.endswith(".js") and url == direct_url:
+            variables["PGSSLMODE"] = "no-verify"  # the cluster requires TLS, and node-postgres does not try it unasked
+        return variables
+
+
+@dataclass(frozen=True)
+class Case:
+    program: Program
+    work: str
+    refused: str | None = None
+    """The subject of the pooled port's error, with the framework's defaults."""
+    option: str | None = None
+    """The framework's option that avoids the error."""
+
+    def __str__(self):
+        return f"{self.program.framework.strip('`').split()[0]}-{self.work}"
+
+    @property
+    def advice(self):
+        """The cell of the manual's table."""
+        if self.option:
+            return f"Session, or pooled with `{self.option}`"
+        return "Session" if self.refused else "Pooled"
+
+
+def _postgresql(name):
+    return Program(f"`{name}`", "postgresql/main.sh", (name,))
+
+
+RAILS = Program("Rails (Active Record 6.1)", "rails/main.rb")
+DJANGO = Program("Django 5 with django-tenants 4", "django/main.py")
+SQLALCHEMY = Program("SQLAlchemy 2 with Alembic", "sqlalchemy/main.py")
+ASYNCPG = Program("asyncpg", "asyncpg/main.py")
+KNEX = Program("Knex 3", "knex/main.js")
+SEQUELIZE = Program("Sequelize 6 with Umzug", "sequelize/main.js")
+NODE_PG_MIGRATE = Program("node-pg-migrate 7", "node_pg_migrate/main.js")
+GRAPHILE_WORKER = Program("graphile-worker 0.16", "graphile_worker/main.js")
+PSQL = _postgresql("psql")
+
+READERS = (RAILS, DJANGO, SQLALCHEMY, ASYNCPG, KNEX, SEQUELIZE, PSQL)
+CASES = (
+    Case(RAILS, "requests"),
+    Case(RAILS, "migrations", refused=ADVISORY_LOCK, option="advisory_locks: false"),
+    Case(DJANGO, "requests", refused="a cursor WITH HOLD", option="DISABLE_SERVER_SIDE_CURSORS"),
+    Case(DJANGO, "migrations"),
+    Case(SQLALCHEMY, "requests"),
+    Case(SQLALCHEMY, "migrations"),
+    Case(ASYNCPG, "requests"),
+    Case(ASYNCPG, "workers", refused="LISTEN"),
+    Case(KNEX, "requests"),
+    Case(KNEX, "migrations"),
+    Case(SEQUELIZE, "requests"),
+    Case(SEQUELIZE, "migrations"),
+    Case(NODE_PG_MIGRATE, "migrations", refused=ADVISORY_LOCK, option="--no-lock"),
+    Case(GRAPHILE_WORKER, "requests"),
+    Case(GRAPHILE_WORKER, "migrations"),
+    Case(GRAPHILE_WORKER, "workers", refused="LISTEN"),
+    Case(PSQL, "requests"),
+    Case(PSQL, "migrations", refused="a temporary object that outlives its transaction"),
+    Case(_postgresql("pgbench"), "requests"),
+    Case(_postgresql("pg_dump"), "migrations", refused="the SQL command PREPARE"),
+    Case(_postgresql("pg_restore"), "migrations"),
+    Case(_postgresql("vacuumdb"), "migrations"),
+    Case(_postgresql("reindexdb"), "migrations"),
+)

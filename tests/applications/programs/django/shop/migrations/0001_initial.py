@@ -1,0 +1,8 @@
+from django.db import migrations, models
+
+
+class Migration(migrations.Migration):
+    operations = (
+        migrations.CreateModel("Order", [("id", models.AutoField(primary_key=True)), ("owner", models.TextField())]),
+        migrations.AddField("Order", "amount", models.IntegerField(default=0)),
+    )

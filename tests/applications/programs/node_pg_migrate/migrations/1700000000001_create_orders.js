@@ -1,0 +1,3 @@
+exports.up = (pgm) => {
+  pgm.createTable("orders", { id: "id", amount: "integer" });
+};
