@@ -101,8 +101,7 @@ def test_a_port_gives_the_direct_result_or_a_clear_error(site, case):
             site.sql(EMPTY)
             done = site.run(case.program, "writes", case.work)
             assert done.returncode != 0
-            assert f"{case.refused} does not work on a pooled connection" in done.stderr
-            assert "Use the session port" in done.stderr
+            assert f"{case.refused} does not work on a pooled connection; it needs the session port" in done.stderr
         else:
             assert site.result(case.program, "writes", case.work) == direct
         if case.option:

@@ -30,11 +30,8 @@ async function requests() {
 async function workers() {
   const events = new EventEmitter();
   const listening = once(events, "pool:listen:success");
-  // The worker would log this error without its hint, and try again without end.
-  events.on("pool:listen:error", ({ error }) => {
-    console.error(error);
-    process.exit(1);
-  });
+  // The worker logs this error, and would try again without end.
+  events.on("pool:listen:error", () => setImmediate(() => process.exit(1)));
   // With this interval, only a notification starts a job.
   const pollInterval = 3_600_000;
   const taskList = { count: (payload) => console.log(payload) };
