@@ -40,7 +40,7 @@ def address(node):
 
 
 class Router:
-    def __init__(self, cluster, *options, network=None, token=None, pgbouncer="pgbouncer"):
+    def __init__(self, cluster, *options, network=None, token=None, pgbouncer="pgbouncer", installation=None):
         node = cluster.primary()
         node.sql(TABLE)
         self.directory, self.port = cluster.directory / f"router{next(_numbers)}", free_ports(3)[0]
@@ -48,7 +48,8 @@ class Router:
         give(self.directory)
         self.token, self.password = token or invite(node), node.password()
         self.enter = network.enter() if network else lambda: None
-        self.network, self._installation = network, node.installation
+        self.network = network
+        self.installation = installation or node.installation
         self._options = ["--listen", f"127.0.0.1:{self.port}", "--pgbouncer", pgbouncer, *options]
         self.prepares = pgbouncer != "pgbouncer"
 
@@ -65,10 +66,10 @@ class Router:
 
     def launch(self, *words):
         there = ["nsenter", f"--net=/run/netns/{self.network.namespace(CLIENT)}"] if self.network else []
-        argv = [*there, *self._installation.command, "router", "run", "--dir", self.directory, *self._options, *words]
+        argv = [*there, *self.installation.command, "router", "run", "--dir", self.directory, *self._options, *words]
         with (self.directory / "log").open("ab") as log:
             return subprocess.Popen(
-                argv, cwd="/", env=self._installation.environment, stdout=log, stderr=log, start_new_session=True
+                argv, cwd="/", env=self.installation.environment, stdout=log, stderr=log, start_new_session=True
             )
 
     def start(self, *words):

@@ -49,12 +49,14 @@ def test_a_power_cut_fails_only_what_was_sent_to_the_lost_host(whole, pgbouncer)
         assert router.server("sessions") == address(cluster.primary())
 
 
-def test_reads_spread_and_leave_a_stale_and_a_lost_standby(whole):
+def test_reads_stay_on_one_standby_and_leave_a_stale_and_a_lost_one(whole):
     cluster, network = whole
-    primary, (stale, other) = cluster.primary(), cluster.standbys()
+    primary = cluster.primary()
     with Router(cluster, network=network) as router, router.connect("reads") as first:
         with router.connect("reads") as second, first.transaction():
-            assert {each.execute(READ).fetchone()[0] for each in (first, second)} == {address(stale), address(other)}
+            (used,) = {each.execute(READ).fetchone()[0] for each in (first, second)}
+        other, stale = sorted(cluster.standbys(), key=lambda node: address(node) == used)
+        assert address(stale) == used
         with router.clients("reads") as readers:
             network.part(stale.name, [primary.name, other.name])
             cluster.wait_until(lambda: set(readers.results[-200:]) == {address(other)}, 60, "reads leave it")
