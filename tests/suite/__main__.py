@@ -103,7 +103,9 @@ def in_background(name: str, command: Sequence[str]) -> Iterator[Step]:
 def gate_part(name: str) -> list[Stage]:
     """Return the stages of `./dev test` (no name) or of `./dev test extended`, each with its selection as `gate`."""
     is_deferring = DEFER in os.environ
-    stages = (replace(stage, quick=None) if is_deferring and stage.background is not None else stage for stage in STAGES)
+    stages = (
+        replace(stage, quick=None) if is_deferring and stage.background is not None else stage for stage in STAGES
+    )
     parts = (replace(stage, gate=stage.extended if name else stage.quick) for stage in stages)
     return [stage for stage in parts if stage.gate]
 
