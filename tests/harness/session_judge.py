@@ -77,7 +77,7 @@ STARTUP = {
     "jit": ("off",),
     "work_mem": ("5MB",),
     "timezone": ("Asia/Tokyo", "Europe/Oslo"),
-    "application_name": ("web", "worker"),
+    "application_name": ("shop", "worker"),  # the manual lists that PgBouncer misses a difference in case here
     "client_encoding": ("LATIN1",),
     "extra_float_digits": ("2",),
 }
