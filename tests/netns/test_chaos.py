@@ -21,6 +21,7 @@ RUNS = {
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     "plan", [pytest.param(ONE_MINUTE, marks=pytest.mark.gate), *RUNS.values()], ids=["one minute", *RUNS]
 )

@@ -32,6 +32,7 @@ def finish(large, delay):
     return audit
 
 
+@pytest.mark.sampled(1)
 @BOTH_DELAYS
 @pytest.mark.parametrize("settings", [{}, ASYNCHRONOUS], ids=["quorum", "asynchronous"])
 def test_switchover(start, delay, settings):
@@ -70,6 +71,7 @@ def test_switchover_when_checkpoints_never_get_shorter(start):
     assert [name for name, _ in finish(large, Delay.SHUTDOWN).epochs()] == ["n1", "n2"]
 
 
+@pytest.mark.sampled(1)
 @BOTH_DELAYS
 def test_restart_of_the_primary(start, delay):
     large = start()
@@ -90,6 +92,7 @@ def test_restart_of_a_standby_with_a_slow_shutdown(start):
     large.expect_slow_checkpoint(standby)
 
 
+@pytest.mark.sampled(1)
 @BOTH_DELAYS
 def test_rolling_restart(start, delay):
     large = start()
@@ -100,6 +103,7 @@ def test_rolling_restart(start, delay):
     assert before.isdisjoint(node.postmaster for node in large.cluster)
 
 
+@pytest.mark.sampled(1)
 @BOTH_DELAYS
 @pytest.mark.parametrize("size", [3, 1], ids=["cluster", "alone"])
 def test_shutdown_of_the_primary_node(start, delay, size):
@@ -146,6 +150,7 @@ def test_shutdown_of_a_standby_node(start):
     large.expect_slow_checkpoint(standby)
 
 
+@pytest.mark.sampled(1)
 @BOTH_DELAYS
 def test_restore(start, delay):
     """The other members are copied once, because a rewind would destroy the commits that were given up (R12)."""
@@ -167,6 +172,7 @@ def test_restore(start, delay):
         expect_backlog_first(large, cluster["n2"])
 
 
+@pytest.mark.sampled(1)
 @BOTH_DELAYS
 def test_repair(start, delay):
     large = start()
@@ -181,6 +187,7 @@ def test_repair(start, delay):
     assert [node.sql("SELECT count(*) FROM ballast") for node in large.cluster] == [[(9000,)]] * 3
 
 
+@pytest.mark.sampled(1)
 @BOTH_DELAYS
 def test_major_upgrade(start, delay):
     large = start(UpgradeCluster(17, 18))
