@@ -89,7 +89,7 @@ def _direct(runs):
 
 
 def _cpu_ratio(primaries):
-    """The place of a process in memory changes its speed, so use many of them."""
+    """Use many connections, so that no single process decides the result."""
     totals = [0, 0]
     for _ in range(20):
         with closing(primaries[0].superuser()) as loaded, closing(primaries[1].superuser()) as plain:

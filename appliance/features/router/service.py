@@ -62,6 +62,7 @@ class RouterService(Service):
         self._settings = ""
         self._budget = Budget()
         self._migrations = Migrations()
+        self._share = 0
         self._granted_s = 0.0
         self._granted_for: object = None
         self._directories: tuple[object, dict[str, bytes]] = (None, {})
@@ -179,9 +180,10 @@ class RouterService(Service):
             present = CurrentStatus.at(self.runtime.snapshot, now_s)
             if beats := now_s >= beat_s:
                 beat_s = now_s + HEARTBEAT_S
+                self._share = self._budget.equal_share(list(self._hub.peers.values()))
                 self._review(_valid(self.node.cluster.view().state))
             peers = [peer for peer in self._hub.peers.values() if peer.socket is not None]
-            own = view_of(present, drain, self._budget.equal_share(list(self._hub.peers.values())), own)
+            own = view_of(present, drain, self._share, own)
             own = replace(own, schema_changes=self._migrations.applied(present))
             view, directories = encode(own), self._encoded_directories(present.state)
             for peer in peers:
@@ -200,9 +202,10 @@ class RouterService(Service):
 
     def _grant(self, connected: list[Peer], now_s: float, *, always: bool) -> None:
         knows_all_routers = now_s - self._began_s > 2 * _RECONNECT_S
+        if not (self._budget.total and knows_all_routers and (always or now_s - self._granted_s > _GRANT_S)):
+            return
         usage = [peer.status.usage for peer in connected]
-        is_due = always or (usage != self._granted_for and now_s - self._granted_s > _GRANT_S)
-        if not (self._budget.total and knows_all_routers and is_due):
+        if usage == self._granted_for and not always:
             return
         self._granted_s = now_s
         self._granted_for = usage

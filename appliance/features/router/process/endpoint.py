@@ -53,6 +53,8 @@ class Endpoint:
         self._old_logins = OldLogins(self._control)
         self._keeps_servers = False
         self._limits: list[str] = []
+        self._inputs: object = None
+        self._files: Mapping[str, str] = {}
         self._refusals = Refusals(self._control, self._directory / LOG)
         self.usage = Usage()
         self.unprotected = ""
@@ -172,7 +174,11 @@ class Endpoint:
             old_logins.observe(route.verifiers)
         if self._pools is None or not is_paused:
             self._pools = self._demand.pools(route)
-        files = files_of(self.name, route, self._options, self._process, self._pools, own)
+        inputs = (route, own, self._process, self._pools)
+        if inputs != self._inputs:
+            self._files = files_of(self.name, route, self._options, self._process, self._pools, own)
+            self._inputs = inputs
+        files = self._files
         outdated = last is not None and (last.settings, last.refuses_writes) != (route.settings, route.refuses_writes)
         is_migrated = last is not None and last.schema_changes != route.schema_changes
         shares_statements = self.name != SESSIONS and not config.why_unprotected(route, self._process)
@@ -234,6 +240,8 @@ class Endpoint:
 
     def _must_restart(self, route: Route, own: str) -> bool:
         """Return whether PgBouncer would ignore start-up parameters that a new one refuses."""
+        if not route.sessions.why_unprotected:
+            return False
         lists = (self._process.tracked, config.tracked_at_start(self.version, route, own))
         running, new = (drops_startup_parameters(self.version, names, route.sessions) for names in lists)
         return running and not new

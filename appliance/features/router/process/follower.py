@@ -37,6 +37,7 @@ class Follower:
         self._pause = Pause(options.pause_timeout_s)
         self._reader = ""
         self._has_heard = False
+        self._outdated: tuple[object, str] = (None, "")
         self._sessions = {stored.primary: stored.sessions}
         """by server: what it offered when that was last known"""
         self._schema_changes: dict[str, int] = {}
@@ -186,7 +187,9 @@ class Follower:
         yield self.problem
         if not writes.verifiers:
             yield "none of the token's roles can log in"
-        if reason := why_outdated(self.stored.token, self.stored.directory.sites):
+        if self._outdated[0] is not (sites := self.stored.directory.sites):
+            self._outdated = (sites, why_outdated(self.stored.token, sites))
+        if reason := self._outdated[1]:
             yield f"{reason}, so a router with an empty directory may not find the primary; give it a new token"
 
     def _usage_for(self, address: str, routes: Mapping[str, Route]) -> dict[str, Usage]:

@@ -126,8 +126,10 @@ on_transaction(XactEvent event, void *unused)
 		carrier_before_commit();
 		return;
 	}
-	carrier_after_transaction(event != XACT_EVENT_ABORT);
 	statements_after_transaction(event != XACT_EVENT_ABORT);
+	if (mode == DIRECT)
+		return;
+	carrier_after_transaction(event != XACT_EVENT_ABORT);
 	refusals_after_transaction();
 }
 
