@@ -27,7 +27,7 @@ def build(
         Path | None, typer.Option(metavar="DIR", help="Write the modules here, to copy them to other hosts.")
     ] = None,
 ) -> int:
-    """Compile, test and install the commit wait module and the session module on this host.
+    """Build and install the commit wait and session modules.
 
     Run this as root on each data node. PostgreSQL loads them at its next start, unless `commit_wait` or
     `pooled_sessions` is off. If only the session module fails, the command warns and succeeds.

@@ -51,7 +51,7 @@ def test_the_object_is_json_with_stable_names():
         "sync", "members", "raft", "config_version", "operation", "last_change", "failed_bootstrap", "pause",
         "applied", "backup", "snapshot_age_s", "quorum", "waiting_for", "doing", "coordinating", "rule", "slots",
         "summary", "can_lose", "format", "notices", "adoption", "logical_slots", "upgrade", "zones", "lost",
-        "peer_lost", "lost_unknown",
+        "peer_lost", "lost_unknown", "pooled_sessions",
         "links", "site", "standby", "citus", "declared", "routers", "integrity", "progressing",
     }  # fmt: skip
     assert set(view["members"][0]) == {
