@@ -249,8 +249,8 @@ def test_a_shared_statement_does_not_keep_the_types_rights_or_time_of_its_first_
             client.execute(f"SET {setting}")
             return client.execute(statement, parameters, prepare=True).fetchall()
 
-    insert = "INSERT INTO places (name, zip) VALUES (%s, %s) RETURNING zip"
-    assert [run(f"search_path = {schema}", insert, "x", "00501") for schema in "ac"] == [[(501,)], [(501,)]]
+    insert = "INSERT INTO places (name, zip) VALUES (%s, %s) RETURNING name"
+    assert [run(f"search_path = {schema}", insert, "x", "00501") for schema in "ac"] == [[("x",)], [("x",)]]
     with pytest.raises(errors.FeatureNotSupported, match="columns of other types"):
         run("search_path = b", insert, "x", "00501")
     assert run("ROLE NONE", "SELECT zip FROM a.places") == [(501,)]
@@ -259,7 +259,8 @@ def test_a_shared_statement_does_not_keep_the_types_rights_or_time_of_its_first_
     earlier, later = (run("ROLE NONE", "SELECT 'now'::timestamptz") for _ in range(2))
     assert earlier < later
     rig.client().execute("DEALLOCATE ALL")
-    assert run("search_path = b", insert, "x", "00501") == [("00501",)]
+    run("search_path = b", insert, "x", "00501")
+    assert rig.server.sql("SELECT zip FROM b.places") == [("00501",)]
 
 
 def test_an_upgraded_cluster_resets_a_setting_that_it_cannot_keep_and_warns(rig):
