@@ -260,7 +260,7 @@ def test_a_shared_statement_does_not_keep_the_types_rights_or_time_of_its_first_
     assert earlier < later
     rig.client().execute("DEALLOCATE ALL")
     run("search_path = b", insert, "x", "00501")
-    assert rig.server.sql("SELECT zip FROM b.places") == [("00501",)]
+    assert rig.server.value("SELECT zip FROM b.places") == "00501"
 
 
 def test_an_upgraded_cluster_resets_a_setting_that_it_cannot_keep_and_warns(rig):
