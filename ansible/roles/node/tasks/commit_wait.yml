@@ -61,7 +61,8 @@
           WARNING: without the commit wait module, a failover can lose a cancelled commit:
           {{ node_built.stderr | d('it cannot be copied from ' ~ node_builder) }}
       when: >-
-        node_built is failed or node_copied is failed or (node_module_files.results | d([]))[:2] | select('failed') | list != []
+        node_built is failed or node_copied is failed
+        or (node_module_files.results | d([]))[:2] | select('failed') | list != []
 
     - name: Warn that the session module is missing
       ansible.builtin.debug:
