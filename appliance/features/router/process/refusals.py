@@ -1,6 +1,7 @@
 """Notice that PostgreSQL refuses a PgBouncer's logins. Only PgBouncer's log shows that."""
 
 import re
+from contextlib import suppress
 from pathlib import Path
 
 from appliance.node.routing.console import Console
@@ -24,7 +25,7 @@ class Refusals:
         self._servers: set[tuple[str, str]] = set()
 
     def observe(self, now_s: float, *, is_changing_server: bool) -> None:
-        """Keep the last refusal until a later login succeeds, or for half a minute. Raises PostgresError, OSError."""
+        """Keep the last refusal until a later login succeeds, or for half a minute. Raises PostgresError."""
         found = [each for each in _REFUSAL.finditer(self._take_log()) if not _WRONG_NAME.search(each[0])]
         if is_changing_server:
             self.reason = ""
@@ -40,11 +41,15 @@ class Refusals:
         return {(row["ptr"], row["connect_time"]) for row in self._console.servers() if row["state"] != "new"}
 
     def _take_log(self) -> str:
-        """Empty the file. PgBouncer also writes each line to its standard error."""
-        if not self._log.exists() or not (size := self._log.stat().st_size):
-            return ""
-        with self._log.open("r+b") as file:
-            file.seek(max(0, size - _TAIL_BYTES))
-            text = file.read(_TAIL_BYTES).decode(errors="replace")
-            file.truncate(0)
-        return text
+        """Empty the file. PgBouncer also writes each line to its standard error.
+
+        A file that cannot be read or emptied must not keep the router from following a failover.
+        """
+        with suppress(OSError):
+            if size := self._log.stat().st_size:
+                with self._log.open("r+b") as file:
+                    file.seek(max(0, size - _TAIL_BYTES))
+                    text = file.read(_TAIL_BYTES).decode(errors="replace")
+                    file.truncate(0)
+                return text
+        return ""
