@@ -14,6 +14,8 @@ class Migrations:
         """A reconnect before the replay would let clients prepare their statements for the old tables again."""
         own = present.published.report
         primary = present.heard().get(present.state.leader or "")
+        if self._awaited is not None and primary is not None and primary.report.lsn < self._awaited[1]:
+            self._awaited = None  # a restore or a failover has given up that position
         if present.state.leader == present.me and own.session_module is not None:
             self._applied = schema_changes(own)
             self._awaited = None
