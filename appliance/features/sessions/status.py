@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from appliance.api.http.prometheus import Page
 
 _RISK = "pooled clients share their settings, role and locks"
-_NEW_PGBOUNCER = "install PgBouncer 1.21 or later, run `appliance config pgbouncer` again, and restart PgBouncer"
+_NEW_PGBOUNCER = "run PgBouncer 1.21 or later with the settings that `appliance config pgbouncer` prints"
 _USES = {
     "listen": "LISTEN",
     "advisory_lock": "session advisory locks",
@@ -67,6 +67,8 @@ def _gaps(present: CurrentStatus) -> list[tuple[str, str]]:
 
 def view(present: CurrentStatus) -> PooledSessionsView:
     in_cluster = [cause for cause, _ in _cluster_gaps(present)]
+    if not _running(present):
+        in_cluster.append("no running member has confirmed the session module")
     return PooledSessionsView(
         mode=present.policy.pooled_sessions,
         routers_unprotected=tuple(in_cluster or (cause for cause, _ in _router_gaps(present))),
