@@ -62,7 +62,7 @@ class Activity:
     idle_consumers: tuple[Session, ...] = ()
     """the walsenders of other clients than members that have nothing to send"""
     stuck_members: tuple[Session, ...] = ()
-    """the same for members and linked sites, which may need the rest of the WAL"""
+    """like `consumers`, but of members and linked sites, which may need the rest of the WAL"""
     sent_all: bool = False
     """in a shutdown: the walsender of some member has nothing left to send"""
 

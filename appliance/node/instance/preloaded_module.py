@@ -84,7 +84,10 @@ class PreloadedModule:
 
     def _inspect(self, binaries: Binaries) -> None:
         """Identify the installed files. Start a trial if the build has not tested them, as after a minor update."""
-        self._checked_s, self._path, self._installed, self._missing = boottime_s(), None, "", NOT_INSTALLED
+        self._checked_s = boottime_s()
+        self._path = None
+        self._installed = ""
+        self._missing = NOT_INSTALLED
         path = modules.find_module(self._name, binaries.major)
         self._absent = path is None
         if path is None:
@@ -100,7 +103,9 @@ class PreloadedModule:
         except (OSError, RuntimeError) as error:
             self._missing = f"the module cannot be checked: {error}"
         else:
-            self._path, self._installed, self._missing = path, key, ""
+            self._path = path
+            self._installed = key
+            self._missing = ""
 
     def _try(self, binaries: Binaries, path: Path, key: str) -> None:
         try:

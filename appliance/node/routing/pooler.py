@@ -207,7 +207,7 @@ class Pooler:
             if self._sessions.is_overruled():
                 self._point_at(wanted, settings_version)
                 return
-        self._discard_cache((self._as_it_matters(wanted), settings_version, self._role_settings))
+        self._discard_cache((self._for_reconnects(wanted), settings_version, self._role_settings))
         if wanted.epoch > self._resumed_epoch or self._console.timer is not None:  # also an earlier process's pause
             self._resume()
             self._resumed_epoch = wanted.epoch
@@ -224,7 +224,7 @@ class Pooler:
         self._end_abandoned_pause(databases)
         _require_open(databases, target)
 
-    def _as_it_matters(self, wanted: Destination) -> Destination:
+    def _for_reconnects(self, wanted: Destination) -> Destination:
         """Ignore migrations if the module does not protect the clients, which may then depend on their connections."""
         return wanted if self._sessions.connect_option else replace(wanted, schema_changes=0)
 

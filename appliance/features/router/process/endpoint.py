@@ -169,7 +169,8 @@ class Endpoint:
             control.close_servers(lambda server: self._is_lost(route, server))
 
     def _configure(self, route: Route, own: str, *, moves: bool, is_orderly: bool, is_paused: bool) -> None:
-        last, old_logins = self._last, self._old_logins
+        last = self._last
+        old_logins = self._old_logins
         if self.name != SESSIONS:  # a session keeps its server connection anyway
             old_logins.observe(route.verifiers)
         if self._pools is None or not is_paused:
