@@ -20,6 +20,7 @@ CLIENT = "appliance demo load\n"
 LIMIT_S = 400
 _BLOCK = re.compile(r"^```(sh|text)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _TARGET = r"--to-lsn \S+ --timeline \d+"
+_CANDIDATE = r"(?<=^appliance switchover --to )n\d"
 _EXIT_CODES = {"appliance doctor\n": (0, 10)}  # a busy host is a warning
 
 
@@ -78,6 +79,7 @@ def run_blocks(page: Path, terminal: Terminal, stack: ExitStack) -> tuple[str, l
     """Run every block after the installation, without a pause. Return the renewed page and its samples."""
     parts = _BLOCK.split(page.read_text(encoding="utf-8"))
     renewed, samples, script, printed, target = "", [], "", "", ""
+    candidate = ""
     for prose, kind, written in zip(parts[:-1:3], parts[1::3], parts[2::3], strict=True):
         body = written
         if written == CLIENT:
@@ -88,9 +90,13 @@ def run_blocks(page: Path, terminal: Terminal, stack: ExitStack) -> tuple[str, l
                 script, printed = CLIENT, _interrupt(client)
             samples.append(Sample(script, written, body := printed))
         elif "pip install" not in written:
-            body = script = re.sub(_TARGET, target, written)
+            # The pages tell the reader to copy these two values from an earlier output.
+            script = re.sub(_TARGET, target, written)
+            body = script = re.sub(_CANDIDATE, candidate, script)
             printed = terminal.run(script)
             if found := re.search(rf" drop +app +public\.orders .*({_TARGET})", printed):
                 target = found[1]
+            if found := re.search(r"(n\d) would be promoted", printed):
+                candidate = found[1]
         renewed += f"{prose}```{kind}\n{body}```"
     return renewed + parts[-1], samples

@@ -6,6 +6,7 @@ import sys
 from contextlib import ExitStack
 from pathlib import Path
 
+from tests.harness import commit_wait
 from tests.harness.places import fresh_directory
 from tests.harness.sweeper import REPOSITORY, Sweeper
 from tests.manual.blocks import PAGES, Sample, Terminal, run_blocks
@@ -18,12 +19,12 @@ exec env --default-signal=INT {python} -P -m appliance.cli.main "$@"
 
 
 def _isolated_terminal(base: Path) -> Terminal:
-    """Return a shell in which `appliance` is this checkout, with a demo directory of its own."""
+    """Return a shell in which `appliance` is this checkout, with the C modules and its own demo directory."""
     (base / "appliance").write_text(_PROGRAM.format(python=shlex.quote(sys.executable)))
     (base / "appliance").chmod(0o755)
     inherited = {k: v for k, v in os.environ.items() if not k.startswith(("APPLIANCE_", "PG"))}
     own = {"PATH": f"{base}:{os.environ['PATH']}", "PYTHONPATH": str(REPOSITORY), "APPLIANCE_CONFIG": f"{base}/demo"}
-    return Terminal(base, inherited | own)
+    return Terminal(base, inherited | commit_wait.environment() | own)
 
 
 def follow(page: Path) -> tuple[str, list[Sample]]:
