@@ -21,8 +21,11 @@ class Query(Section):
     query: str = Field(description="a SELECT with a column `value`")
     help: str = Field("", description="a line of text")
     type: Literal["gauge", "counter"] = Field("gauge", description="gauge or counter")
-    role: Literal["any", "primary", "standby"] = Field("any", description="any, primary or standby")
+    role: Literal["any", "primary", "standby"] = Field(
+        "any", description="any, primary or standby; `user` names a PostgreSQL role"
+    )
     database: str = Field("postgres", description="a database name")
+    user: str = Field("", description="the name of the PostgreSQL role that the query logs in as")
     every: Seconds = Field(30.0, description="a duration, like 30s")
     timeout: Seconds = Field(5.0, description="a duration, like 5s")
 

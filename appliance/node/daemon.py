@@ -344,8 +344,19 @@ class _Node:
         from appliance.node.diagnostics.sql_metrics import SqlMetrics
 
         return SqlMetrics(
-            file, section.socket_dir, section.port, self._role, self._on_query_failed, self._metrics_role.request
+            file,
+            section.socket_dir,
+            section.port,
+            self._role,
+            self._on_query_failed,
+            self._metrics_role.request,
+            self._role_passwords,
         )
+
+    def _role_passwords(self) -> dict[str, str]:
+        credentials = self._local.passwords.credentials
+        application = self._config.bootstrap.application
+        return {} if credentials is None else credentials.by_role(application.user if application else None)
 
     def _on_query_failed(self, query: str, problem: str) -> None:
         self._events.emit("metrics.failed", "warning", query=query, problem=problem)

@@ -177,6 +177,10 @@ AREAS = {
         *("nodes/slots", "nodes/test_slots.py", "netns/test_consumers.py", _SERVICES),
         "netns/drivers/test_debezium.py",
     ),
+    "owner-code": (
+        *("unit/postgres/test_superuser_sessions.py", "postgres/instance/test_owner_code.py"),
+        *("postgres/instance/test_private_server.py", "nodes/backup/test_owner_code.py"),
+    ),
     "drivers": ("netns/drivers", "nodes/test_pooled_clients.py"),
     "router": (
         *("unit/features/router", "nodes/router", "netns/test_router.py", "netns/drivers/test_router.py"),

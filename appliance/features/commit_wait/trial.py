@@ -18,7 +18,7 @@ _WAITS = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 
 
 def trial(binaries: Binaries, module: Path, data_dir: Path) -> None:
-    with scratch_server(binaries, module, data_dir, "synchronous_standby_names = absent\n") as conninfo:
+    with scratch_server(binaries, module, data_dir, {"synchronous_standby_names": "absent"}) as conninfo:
         _interrupt(conninfo)
 
 
@@ -27,7 +27,7 @@ def _interrupt(conninfo: str) -> None:
     observer, *writers = (SqlConnection.connect(conninfo, until_s) for _ in range(3))
     observer.ask("CHECKPOINT", (), until_s)  # commits wait once the checkpointer runs
     for count, (writer, number) in enumerate(zip(writers, (signal.SIGINT, signal.SIGTERM), strict=True), 1):
-        writer.send(f"CREATE TABLE t{count} ()", (), until_s)
+        writer.send(f"CREATE TABLE public.t{count} ()", (), until_s)
         while len(observer.ask(_WAITS, (), until_s)) < count:
             if writer.answers_within(0.01) or time.monotonic() > until_s:
                 raise PostgresError("a commit does not wait for its standby")

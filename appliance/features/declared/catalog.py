@@ -8,6 +8,7 @@ from appliance.features.declared.locales import Locale
 from appliance.features.declared.rules import Grant, Grants
 from appliance.postgres.client.conninfo import HEALTH_CHECK
 from appliance.postgres.client.primary_session import PrimarySession
+from appliance.postgres.client.search_path import use_trusted_path
 
 _ROLES = """
 SELECT rolname, rolconnlimit,
@@ -47,22 +48,17 @@ _EXTENSION_TABLES = """
 SELECT c.oid::regclass::text FROM pg_extension AS e, pg_depend, pg_class AS c
 WHERE extname = $1 AND (classid, objid, refobjid, deptype, relkind) = (c.tableoid, c.oid, e.oid, 'e', 'r') ORDER BY 1
 """
-_TRIGGER_PATH = """
-SELECT set_config('search_path', 'pg_catalog, ' || coalesce(nullif((
-  SELECT substr(entry, 13) FROM pg_db_role_setting, unnest(setconfig) AS entry
-  WHERE starts_with(entry, 'search_path=') AND setrole IN (0, session_user::text::regrole::oid)
-    AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
-  ORDER BY setrole DESC, setdatabase DESC LIMIT 1), ''), 'public'), false)
-WHERE EXISTS (SELECT FROM pg_event_trigger WHERE evtenabled <> 'D')
-"""
+_TRIGGERS = "SELECT FROM pg_event_trigger WHERE evtenabled <> 'D'"
 
 Connect = Callable[[str], closing[PrimarySession]]
 
 
 @contextmanager
 def path_for_triggers(session: PrimarySession) -> Iterator[None]:
-    """Let event triggers find their tables as in the superuser's own sessions. For DDL only, never for a query."""
-    changed = session.ask(_TRIGGER_PATH)
+    """Let event triggers find their tables in the superusers' schemas. For DDL only, never for a query."""
+    changed = bool(session.ask(_TRIGGERS))
+    if changed:
+        use_trusted_path(session.ask)
     try:
         yield
     finally:

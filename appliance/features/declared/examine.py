@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 
 from appliance.cluster import old_texts
-from appliance.cluster.config import read_policy
+from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import DROPS_SINCE_FORMAT, Drop, ObjectPath
 from appliance.features.declared import catalog
@@ -12,7 +12,7 @@ from appliance.features.declared.rules import suspended
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model import requests
-from appliance.ha.model.checks import Check
+from appliance.ha.model.checks import Check, runs_owner_code
 from appliance.ha.model.declared import AskObjects, FoundObject, FoundObjects
 from appliance.node.runtime.cluster_access import ClusterAccess, Unanswered
 from appliance.postgres.client.primary_session import PrimarySession, reason
@@ -28,6 +28,27 @@ def examine(
     """Return the request with its drops, and a check for each new `absent` entry. Other requests pass unchanged."""
     if not isinstance(request, requests.Configure):
         return request, ()
+    before = context.state.config.document
+    scripts = _extension_scripts(read_policy(before), read_policy(request.document(before)))
+    request, checks = _examine_drops(request, context, cluster)
+    return request, (*checks, *scripts)
+
+
+def _extension_scripts(before: Policy, after: Policy) -> tuple[Check, ...]:
+    changed = [
+        f"{extension} in {name}"
+        for name, database in after.databases.items()
+        for extension, wanted in database.extensions.items()
+        if not wanted.absent
+        and (name not in before.databases or before.databases[name].extensions.get(extension) != wanted)
+    ]
+    risk = "an extension's script runs as a superuser, and can call functions that other roles have put in its schema"
+    return (runs_owner_code(f"{risk}: {', '.join(changed)}"),) if changed else ()
+
+
+def _examine_drops(
+    request: requests.Configure, context: RequestContext, cluster: ClusterAccess
+) -> tuple[requests.Configure, tuple[Check, ...]]:
     state, request = context.state, replace(request, drops=())
     document = request.document(state.config.document)
     new = tuple(sorted(newly_absent(state.config.document, document)))

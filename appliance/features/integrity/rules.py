@@ -15,7 +15,12 @@ from appliance.ha.admission.restart import restart_checks
 from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
 from appliance.ha.election.eligibility import unknown
 from appliance.ha.model import conflicts
-from appliance.ha.model.checks import Check
+from appliance.ha.model.checks import Check, runs_owner_code
+
+_AMCHECK = (
+    "pg_amcheck runs the functions of indexes in a superuser's session, with their owners' rights; keep the extension"
+    " amcheck in a schema in which only superusers can create functions"
+)
 
 
 @frozen
@@ -44,6 +49,8 @@ def _checks(request: VerifyPages | RepairPages, context: RequestContext) -> tupl
             return (Check("member.witness", name, False, "is a witness and has no data"),)
     leader = f"{state.leader} runs the operation" if state.leader else "there is no primary: wait for one"
     checks = [Check("cluster.primary", "", bool(state.leader), leader)]
+    if request.scope.amcheck:
+        checks.append(runs_owner_code(_AMCHECK))
     if running is not None:
         # Without known damage, a repair needs the result of that scan.
         ok = yields(running) and (isinstance(request, VerifyPages) or bool(state.integrity.damaged))

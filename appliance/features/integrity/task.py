@@ -4,12 +4,17 @@ import json
 import os
 import re
 import sys
+import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 from appliance.features.integrity.cpu import check_cpu
 from appliance.features.integrity.files import DataFiles
+from appliance.postgres.client.connection import ask
+from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.client.long_statement import backends
+from appliance.postgres.client.session import open_session
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.task import exit_job, run_job
 from appliance.postgres.util.binaries import Binaries, find
@@ -21,6 +26,13 @@ _NOT_CORRUPTION = re.compile(
     r"canceling|terminating|connection|out of memory|could not (open relation|load|access file)"
     r"|does not exist|during recovery"
 )
+_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
+_IMPOSTORS = """
+SELECT p.oid::regprocedure FROM pg_extension JOIN pg_proc p ON pronamespace = extnamespace
+WHERE extname = 'amcheck' AND proname IN ('verify_heapam', 'bt_index_check') AND prolang <> 13
+"""
+"""pg_amcheck calls these by name, and another function in their schema can match better. Only a superuser writes C."""
+_QUERY_LIMIT_S = 60.0
 
 
 def perform(spec: dict[str, Any], progress: Progress) -> None:
@@ -58,6 +70,7 @@ def _amcheck(binaries: Binaries, conninfo: str, progress: Progress) -> None:
             kept += [f"{subject} {line}"] * (len(kept) < 3)
             subject = ""
 
+    _refuse_impostors(conninfo)
     argv = [binaries.tool("pg_amcheck"), "--all", "--verbose", "--heapallindexed", f"--maintenance-db={conninfo}"]
     try:
         stream(argv, read, Stall(lambda: backends(conninfo, "pg_amcheck")))
@@ -67,6 +80,17 @@ def _amcheck(binaries: Binaries, conninfo: str, progress: Progress) -> None:
         if not faults:
             raise PostgresError("pg_amcheck", error.exit_code, errors or error.lines[-2:]) from None
     progress.note(json.dumps(["; ".join(faults), ", ".join(skipped[:10])]))
+
+
+def _refuse_impostors(conninfo: str) -> None:
+    for (database,) in ask(conninfo, _DATABASES, limit_s=_QUERY_LIMIT_S):
+        place = f"{conninfo} {keywords({'dbname': database or ''})}"
+        until_s = time.monotonic() + _QUERY_LIMIT_S
+        with closing(open_session(place, until_s)) as session:
+            found = session.ask(_IMPOSTORS, (), until_s)
+        if found:
+            problem = f"pg_amcheck would call the function {found[0][0]} in database {database} as a superuser"
+            raise PostgresError(f"{problem}; drop it, or run ALTER EXTENSION amcheck SET SCHEMA pg_catalog")
 
 
 if __name__ == "__main__":

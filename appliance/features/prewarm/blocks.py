@@ -4,6 +4,7 @@ The list is the file that autoprewarm writes: a count, then `database,tablespace
 https://www.postgresql.org/docs/current/pgprewarm.html
 """
 
+import json
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -26,7 +27,11 @@ _DATABASES = """
 SELECT oid, datname FROM pg_database
 WHERE datallowconn AND datconnlimit <> -2 AND (datname = 'postgres' OR NOT datistemplate) ORDER BY oid
 """
-_SCHEMA = "SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'pg_prewarm'"
+_SCHEMA = """
+SELECT extnamespace::regnamespace, (SELECT json_object_agg(proname, json_build_array(oid, oid::regprocedure))
+  FROM pg_proc WHERE pronamespace = extnamespace AND prolang = 13 AND probin ~ 'pg_prewarm')
+FROM pg_extension WHERE extname = 'pg_prewarm'
+"""
 _BUFFERS = "SELECT setting FROM pg_settings WHERE name = 'shared_buffers'"
 _READ = "SELECT encode(pg_read_binary_file('autoprewarm.blocks', $1::bigint, $2::bigint, true), 'escape')"
 _LOAD = r"""
@@ -39,9 +44,11 @@ WITH listed AS MATERIALIZED (
   SELECT *, pg_relation_size(relation, fork) / current_setting('block_size')::int AS size
   FROM listed WHERE (SELECT relpersistence FROM pg_class WHERE oid = relation) = 'p'
 )
-SELECT coalesce(sum({schema}.pg_prewarm(relation, 'buffer'::text, fork, block, block)), 0)
+SELECT coalesce(sum({call}), 0)
 FROM sized, unnest(blocks) AS block WHERE block < size
 """
+_ARGUMENTS = "relation, 'buffer'::text, fork, block, block"
+"""Their types are exactly those of the function, so no other can match better."""
 
 
 class Database(NamedTuple):
@@ -49,6 +56,22 @@ class Database(NamedTuple):
     name: str
     schema: str
     """of the extension, quoted"""
+    functions: str = ""
+    """JSON with the OID and the signature of each of its functions"""
+
+    def call(self, name: str, arguments: str = "") -> str:
+        """Return an expression that calls the extension's function, and no other. Raises PostgresError.
+
+        The schema's owner can rename it at any time, and give its name to a schema with functions of its own. So the
+        same statement checks that the name still has the known OID.
+        """
+        if name not in (functions := json.loads(self.functions or "{}")):
+            raise PostgresError(f"the extension pg_prewarm lacks the function {name}; update the extension")
+        oid, signature = functions[name]
+        literal = "'" + signature.replace("'", "''") + "'"
+        is_replaced = f"{literal}::regprocedure::oid <> {int(oid)}"
+        # A constant CASE drops the call before the planner could evaluate it.
+        return f"CASE WHEN {is_replaced} THEN NULL ELSE {self.schema}.{name}({arguments}) END"
 
 
 @contextmanager
@@ -77,7 +100,7 @@ def databases(
             continue
         with _noting(failures, name or ""):
             if rows := _ask(monitor, name or "", _SCHEMA):
-                found.append(Database(oid, name or "", rows[0][0] or ""))
+                found.append(Database(oid, name or "", *(value or "" for value in rows[0])))
             else:
                 without[oid] = None
     return found
@@ -87,7 +110,7 @@ def dump(monitor: Monitor, wanted: Sequence[Database], failures: Failures | None
     """Write the list, which covers all databases."""
     for database in wanted:
         with _noting(failures, database.name):
-            _ask(monitor, database.name, f"SELECT {database.schema}.autoprewarm_dump_now()")
+            _ask(monitor, database.name, f"SELECT {database.call('autoprewarm_dump_now')}")
             return
 
 
@@ -105,10 +128,10 @@ def load(
             for database in (each for each in wanted if f"\n{each.oid}," in f"\n{piece}"):
                 if loaded >= room or not may_continue():
                     return loaded
-                statement = _LOAD.format(schema=database.schema)
                 if len((failures or {}).get(database.name, ())) >= _ATTEMPTS:
                     continue
                 with _noting(failures, database.name):
+                    statement = _LOAD.format(call=database.call("pg_prewarm", _ARGUMENTS))
                     loaded += int(_ask(monitor, database.name, statement, (piece, database.oid))[0][0] or 0)
     return loaded
 

@@ -10,8 +10,8 @@ from appliance.node.source.jobs import SourceJob, decode
 from appliance.postgres.client.connection import ask
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.config.baseline import UNREAD, keep_originals
-from appliance.postgres.config.settings import SUPERUSER, Settings, server_argv, write_settings, write_standby_signal
-from appliance.postgres.config.trial_start import run_once
+from appliance.postgres.config.settings import SUPERUSER, Settings, write_standby_signal
+from appliance.postgres.config.trial_start import try_start
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.datadir.incarnation import write_incarnation
 from appliance.postgres.datadir.swap import begin_copy, discard_attempt, install_copy, own_name
@@ -88,8 +88,6 @@ def _try(job: SourceJob, spec: Clone, settings: Settings, copy: Path, progress: 
     """Start the copy without client access, and check that the node could log in to it."""
     _reset_configuration(job, copy)
     progress.phase("testing the copy")
-    private, control = replace(settings, listen="", unix_socket_dir=Path()), read_control(spec.binaries, copy)
-    write_settings(copy, private, control)
     conninfo = keywords({"host": str(copy), "port": str(settings.port), "user": SUPERUSER, "dbname": "postgres"})
 
     def log_in() -> None:
@@ -101,7 +99,7 @@ def _try(job: SourceJob, spec: Clone, settings: Settings, copy: Path, progress: 
             detail = f"{SUPERUSER} is not a superuser" if is_superuser == "off" else is_superuser
             raise PostgresError(f"the source needs the superuser {SUPERUSER} and the database postgres: {detail}")
 
-    run_once(server_argv(spec.binaries, copy, private, control), copy, log_in)
+    try_start(spec.binaries, copy, settings, log_in, read_control(spec.binaries, copy))
     flush(spec.binaries, copy)
 
 

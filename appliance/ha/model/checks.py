@@ -15,6 +15,11 @@ class Check:
     """the check failed, but does not stop an adoption that has begun"""
 
 
+def runs_owner_code(detail: str) -> Check:
+    """Announce where one of PostgreSQL's tools runs code of an ordinary owner in a superuser's session."""
+    return Check("owner.code", "", True, detail)
+
+
 def refusal(checks: tuple[Check, ...]) -> Check | None:
     """Return the check that blocks the request: a cluster check, or the first failure if no candidate passes."""
     failed = next((c for c in checks if not c.candidate and not c.ok), None)

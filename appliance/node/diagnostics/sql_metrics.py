@@ -16,7 +16,7 @@ from appliance.config.queries import NAME, Query, load_queries
 from appliance.frozen import frozen
 from appliance.postgres.client.connection import Row
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
-from appliance.postgres.client.metrics_login import Access, prepare_role, read_access
+from appliance.postgres.client.metrics_login import Access, can_become_superuser, prepare_role, read_access
 from appliance.postgres.client.session import log_in, login_of
 from appliance.postgres.config.credentials import METRICS_ROLE
 from appliance.postgres.config.settings import SUPERUSER
@@ -55,17 +55,21 @@ class SqlMetrics:
         role: Callable[[], str],
         failed: Callable[[str, str], None] = lambda _query, _problem: None,
         prepare: Callable[[str], None] | None = None,
+        passwords: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
         """`role` returns the local PostgreSQL's role: `primary`, `standby`, or empty if it does not respond.
 
         `failed` receives each new problem with the query's name, which is empty for the file itself.
         `prepare` lets the metrics role log in to a database. The default needs a local primary.
+        `passwords` returns the stored passwords by role, for queries that name their user.
         """
         self._failed = failed
         self._file = file
         self._place = {"host": str(socket_dir), "port": str(port)}
         self._access = partial(read_access, socket_dir, port)
         self._prepare = prepare or partial(prepare_role, socket_dir, port)
+        self._passwords = passwords
+        self._is_superuser = partial(can_become_superuser, socket_dir, port)
         self._role = role
         self._queries: Mapping[str, Query] = {}
         self._read_ns = 0
@@ -141,6 +145,8 @@ class SqlMetrics:
     def _answers(self, query: Query) -> list[Row]:
         """Use the metrics role. If it cannot run the query, use the superuser where no other role's code can run."""
         access = self._access(query.database)
+        if query.user not in {"", METRICS_ROLE}:
+            return self._run_as_named(query, access)
         try:
             self._check_role(query.database, access)
             return self._run(query, METRICS_ROLE, access)
@@ -152,6 +158,13 @@ class SqlMetrics:
             if is_denied:
                 raise PostgresError(f"{error}; grant that privilege to the role {METRICS_ROLE}") from error
             raise
+
+    def _run_as_named(self, query: Query, access: Access) -> list[Row]:
+        """Log in as the query's own role, as pg_hba.conf demands. No other role takes its place."""
+        if self._is_superuser(query.database, query.user) and not access.is_safe_for_superuser(query.query):
+            problem = f"{query.user} is a superuser or a member of one, and other roles own objects in {query.database}"
+            raise PostgresError(f"user: {problem}; name an ordinary role")
+        return self._run(query, query.user, access)
 
     def _check_role(self, database: str, access: Access) -> None:
         if access.role_is_superuser:
@@ -171,14 +184,17 @@ class SqlMetrics:
         options = " ".join(f"-c {each}" for each in (*_OPTIONS, f"statement_timeout={round(1000 * query.timeout)}"))
         place = keywords({**self._place, "user": SUPERUSER, "dbname": query.database, "options": options})
         login = login_of(place, until_s) | {"user": user}
-        settings = list(access.superuser_settings)
+        if query.user and (password := self._passwords().get(query.user)):
+            login["password"] = password
+        is_named = user not in {SUPERUSER, METRICS_ROLE}
+        settings = [] if is_named else list(access.superuser_settings)
         if user != SUPERUSER:  # only a superuser may pass this, so the role has it as its default
             login["options"] = login["options"].replace("-c event_triggers=off", "")
-        elif access.open_schemas:
+        if access.open_schemas and (user == SUPERUSER or (is_named and self._is_superuser(query.database, user))):
             settings.append("search_path=pg_catalog")
         text = query.query.strip().rstrip(";")
         wrapped = f"SELECT pg_catalog.to_json(found) FROM ({text}\n) AS found LIMIT {_ROWS_LIMIT}"  # noqa: S608
-        with closing(log_in(login, until_s)) as session:
+        with closing(log_in(login, until_s, inherits=True)) as session:
             # It is never committed, because a function may succeed in making it writable.
             session.ask("BEGIN READ ONLY", (), until_s)
             for setting in settings:

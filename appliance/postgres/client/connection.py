@@ -8,9 +8,11 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Self
 
-from psycopg import pq
+from psycopg import OperationalError, pq
 
 from appliance.cluster.lsn import format_lsn
+from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
+from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.waits import wait_until
@@ -71,8 +73,12 @@ class SqlConnection:
         self._prepared: dict[str, bytes] = {}
 
     @classmethod
-    def connect(cls, conninfo: str, until_s: Deadline, *, plain: bool = False) -> Self:
-        """Connect by the deadline. libpq cannot time out name resolution: members use IP addresses or /etc/hosts."""
+    def connect(cls, conninfo: str, until_s: Deadline, *, plain: bool = False, inherits: bool = False) -> Self:
+        """Connect by the deadline. libpq cannot time out name resolution: members use IP addresses or /etc/hosts.
+
+        A superuser's session gets SESSION_DEFAULTS. `inherits` is only for a database without ordinary owners.
+        """
+        conninfo = conninfo if inherits else _pinned(conninfo)
         connection = pq.PGconn.connect_start(conninfo.encode(errors="surrogateescape"))
         wire = cls(connection, plain=plain)
         with _Broken(wire):
@@ -336,6 +342,20 @@ class SqlConnection:
                 raise PostgresUnreachable("timed out waiting for a response")
         finally:
             self._poll.unregister(descriptor)
+
+
+def _pinned(conninfo: str) -> str:
+    """Add the defaults that a superuser's login lacks. A database's owner could otherwise choose its search_path."""
+    try:
+        parsed = pq.Conninfo.parse(conninfo.encode(errors="surrogateescape"))
+    except OperationalError:
+        return conninfo  # the login reports the error
+    given = {each.keyword: (each.val or b"").decode(errors="surrogateescape") for each in parsed}
+    if given[b"user"] != SUPERUSER or given[b"replication"] == "true":  # physical replication has no database
+        return conninfo
+    options = given[b"options"]
+    missing = [f"-c {each}" for each in SESSION_DEFAULTS if f"-c {each.partition('=')[0]}=" not in options]
+    return f"{conninfo} {keywords({'options': ' '.join([*missing, options])})}" if missing else conninfo
 
 
 class _Broken:

@@ -2,12 +2,13 @@
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 
 from appliance.frozen import frozen, replace
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import keywords, session_options
 from appliance.postgres.client.long_statement import CONNECT_LIMIT_S, ask_long
+from appliance.postgres.client.unprivileged import Reader, reader
 from appliance.postgres.config.settings import SUPERUSER
 
 Ask = Callable[..., list[list[str]]]
@@ -31,6 +32,8 @@ class Database:
     settings: tuple[str, ...] = ()
     inherited: tuple[str, ...] = ()
     """the parameters that keep the user's value"""
+    login: str = ""
+    """the connection string of another role than the superuser"""
 
     def named(self, name: str) -> "Database":
         return replace(self, name=name)
@@ -57,10 +60,14 @@ class Database:
                 rows = connection.ask(sql, parameters, time.monotonic() + limit_s)
             return [[value or "" for value in row] for row in rows]
 
-        conninfo = f"{self.conninfo} client_encoding={self.encoding}"
+        conninfo = f"{self.login or self.conninfo} client_encoding={self.encoding}"
         until_s = time.monotonic() + (limit_s or CONNECT_LIMIT_S)
         with closing(SqlConnection.connect_with_reserve(conninfo, until_s)) as connection:
             yield ask
+
+    def reader(self) -> AbstractContextManager[Reader]:
+        """Open the session for statements on the user's tables."""
+        return reader(f"{self.conninfo} client_encoding={self.encoding}")
 
     def ask(self, sql: str, *parameters: str, limit_s: float | None = None) -> list[list[str]]:
         with self.session(limit_s) as ask:

@@ -83,6 +83,14 @@ def read_access(socket_dir: Path, port: int, database: str) -> Access:
         return _access(session, until_s)
 
 
+def can_become_superuser(socket_dir: Path, port: int, database: str, role: str) -> bool:
+    until_s = time.monotonic() + LIMIT_S
+    query = """SELECT FROM pg_roles own, pg_roles r
+        WHERE own.rolname = $1 AND r.rolsuper AND pg_has_role(own.oid, r.oid, 'MEMBER')"""
+    with closing(_superuser_session(socket_dir, port, database, until_s)) as session:
+        return bool(session.ask(query, [role], until_s))
+
+
 def prepare_role(socket_dir: Path, port: int, database: str, *, grants_connect: bool = True) -> None:
     """Let the role log in to a database of the primary. Privileges that an operator has revoked from it stay revoked.
 

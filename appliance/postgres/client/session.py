@@ -34,8 +34,8 @@ def login_of(conninfo: str, until_s: float) -> dict[str, str]:
     return login
 
 
-def log_in(login: dict[str, str], until_s: float, *, plain: bool = False) -> SqlConnection:
-    wire = SqlConnection.connect(keywords(login), until_s, plain=plain)
+def log_in(login: dict[str, str], until_s: float, *, plain: bool = False, inherits: bool = False) -> SqlConnection:
+    wire = SqlConnection.connect(keywords(login), until_s, plain=plain, inherits=inherits)
     if wire.server_encoding == "SQL_ASCII":  # one name that is not UTF-8 would fail a whole query
         wire.ask("SET client_encoding = SQL_ASCII", (), until_s)
     return wire

@@ -12,6 +12,7 @@ from tempfile import TemporaryDirectory
 from appliance.cluster.spelling import pg_boolean
 from appliance.frozen import replace
 from appliance.postgres.config.check_values import refused_values
+from appliance.postgres.config.private_server import single_user
 from appliance.postgres.config.settings import Settings, check_settings, effective, server_environment
 from appliance.postgres.config.trial_start import TRIAL_LOG, try_start
 from appliance.postgres.util.binaries import Binaries
@@ -104,8 +105,7 @@ def _tried(binaries: Binaries, data_dir: Path, settings: Settings) -> Iterator[s
     questions = [_WRONG_LINES.format("pg_hba_file_rules")]
     if binaries.major >= _IDENT_SINCE:
         questions.append(_WRONG_LINES.format("pg_ident_file_mappings"))
-    options = [part for name, value in values.items() for part in ("-c", f"{name}={value}")]
-    argv = [binaries.tool("postgres"), "--single", "-F", "-D", str(data_dir), *options, "postgres"]
+    argv = [*single_user(binaries, data_dir, values, "-F"), "postgres"]
     try:
         output = run(
             argv, limit_s=_LIMIT_S, text="".join(f"{question}\n" for question in questions), env=server_environment()

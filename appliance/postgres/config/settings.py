@@ -28,6 +28,9 @@ from appliance.postgres.util.errors import SettingsError
 from appliance.postgres.util.files import differs, write_if_changed
 
 SUPERUSER = "postgres"
+READER_ROLE = "appliance_reader"
+DEPUTY_ROLE = "appliance_deputy"
+"""These two touch the users' tables in the superuser's place; see client/unprivileged.py."""
 HBA_FILE = "appliance_hba.conf"
 IDENT_FILE = "appliance_ident.conf"
 CA_BUNDLE = "appliance_ca.crt"
@@ -428,8 +431,10 @@ def _own_hba(settings: Settings, network: str) -> list[str]:
     return [
         f"local all {SUPERUSER} peer map=appliance",
         f"local all {METRICS_ROLE} peer map=appliance",
+        f"local all {READER_ROLE},{DEPUTY_ROLE} peer map=appliance",
         f"{network} replication{',all' * settings.serves_kept} {REPLICATION_ROLE} all scram-sha-256",
         f"{network} postgres {REWIND_ROLE} all scram-sha-256",
+        f"host all {READER_ROLE},{DEPUTY_ROLE} all reject",  # a function can give its session's role a password
         f"local all {REPLICATION_ROLE},{REWIND_ROLE} reject",
         f"host all {REPLICATION_ROLE},{REWIND_ROLE} all reject",
     ]
@@ -455,7 +460,9 @@ def _default_hba(network: str) -> list[str]:
 def _own_ident() -> list[str]:
     """Map root as well, so that `appliance psql` needs no `su`. Root could switch to PostgreSQL's user anyway."""
     users = dict.fromkeys((run_user(), "root"))
-    return [f'appliance "{user}" {role}' for role in (SUPERUSER, METRICS_ROLE) for user in users]
+    return [
+        f'appliance "{user}" {role}' for role in (SUPERUSER, METRICS_ROLE, READER_ROLE, DEPUTY_ROLE) for user in users
+    ]
 
 
 def run_user() -> str:

@@ -1,5 +1,6 @@
 """Crash recovery without a postmaster. Only a 0.1.0 node process requests it, after a `pip install` upgrade."""
 
+from appliance.postgres.config.private_server import single_user
 from appliance.postgres.config.settings import STANDBY_SIGNAL
 from appliance.postgres.datadir.directory import remove_stale_lock
 from appliance.postgres.jobs.progress import Progress
@@ -16,5 +17,4 @@ def recover(spec: Recover, progress: Progress) -> None:
     remove_stale_lock(data_dir)
     remove_shadows(data_dir / "pg_wal")
     remove_durably(data_dir / STANDBY_SIGNAL)  # Single-user mode cannot run as a standby.
-    argv = [spec.binaries.tool("postgres"), "--single", "-D", str(data_dir), "-c", "exit_on_error=on", "template1"]
-    stream(argv)
+    stream([*single_user(spec.binaries, data_dir, {"exit_on_error": "on"}), "template1"])

@@ -10,6 +10,7 @@ from appliance.postgres.config import subscriptions, upgrade_objects
 from appliance.postgres.config.baseline import keep_originals
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.include import INCLUDE_FILE
+from appliance.postgres.config.private_server import single_user
 from appliance.postgres.config.roles import make_roles
 from appliance.postgres.config.scram import verifier
 from appliance.postgres.config.settings import SUPERUSER
@@ -42,14 +43,16 @@ _PROGRAM_LIMIT_S = 3600.0
 _DATABASES = """SELECT encode(convert_to(datname, 'SQL_ASCII'), 'hex') FROM pg_database
     WHERE datconnlimit <> -2 AND datname <> 'template0'"""
 
-_SINGLE_USER = (
-    "exit_on_error=on",
-    "log_min_error_statement=panic",  # a failed statement would log its password verifier
-    "log_checkpoints=off",
-    "logging_collector=off",
-    "synchronous_standby_names=",
-    *("default_transaction_read_only=off", "statement_timeout=0", "search_path=pg_catalog"),  # a backup has settings
-)
+_SINGLE_USER = {
+    "exit_on_error": "on",
+    "log_min_error_statement": "panic",  # a failed statement would log its password verifier
+    "log_checkpoints": "off",
+    "logging_collector": "off",
+    # A backup has settings.
+    "default_transaction_read_only": "off",
+    "statement_timeout": "0",
+    "search_path": "pg_catalog",
+}
 
 
 def initialise(
@@ -163,9 +166,8 @@ def _remove_upgrade_objects(spec: Initialise, growing: Path, progress: Progress)
 
 def _execute(spec: Initialise, growing: Path, statements: Iterable[str], database: str = "postgres") -> str:
     """Run all statements in single-user mode, stopping at the first error. A restored copy stays durable."""
-    argv = [spec.binaries.tool("postgres"), "--single", "-j", *["-F"] * (not spec.restore), "-D", str(growing)]
-    options = [part for option in _SINGLE_USER for part in ("-c", option)]
-    return run([*argv, *options, "--", database], limit_s=Stall(), text="".join(f"{s};\n\n" for s in statements))
+    argv = single_user(spec.binaries, growing, _SINGLE_USER, "-j", *["-F"] * (not spec.restore))
+    return run([*argv, "--", database], limit_s=Stall(), text="".join(f"{s};\n\n" for s in statements))
 
 
 def _statements(spec: Initialise) -> Iterator[str]:

@@ -6,9 +6,10 @@ from pathlib import Path
 
 from appliance.cluster.lsn import format_lsn
 from appliance.postgres.config.auto_conf import clean_auto_conf
-from appliance.postgres.config.include import INCLUDE_FILE, include_last
-from appliance.postgres.config.settings import CONTROLLED, HBA_FILE, STANDBY_SIGNAL, needed
-from appliance.postgres.config.trial_start import run_once
+from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE, include_last
+from appliance.postgres.config.private_server import RECOVERY_TARGETS, PrivateServer
+from appliance.postgres.config.settings import CONTROLLED, STANDBY_SIGNAL, needed, parameter_lines
+from appliance.postgres.config.trial_start import TRIAL_LOG
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.specs import Initialise
@@ -20,21 +21,17 @@ from appliance.postgres.wal.timeline_history import read_history
 
 _PROGRAM_STALL_S = 7 * 86400.0
 """The operator's program may wait for a tape, or have another host do the work."""
-_ALONE = {
-    "listen_addresses": "",
-    "unix_socket_directories": ".",
-    "ssl": "off",
+_RECOVERY = ("restore_command", "recovery_target_timeline", *RECOVERY_TARGETS)
+"""The operator's program states with these where the WAL is, and how far to replay it."""
+_ARCHIVING = {
     "archive_mode": "off",
-    "hot_standby": "off",  # so that it reports "ready" only after recovery has finished
-    "recovery_target_action": "promote",
-    # Nothing may act on a publisher or on the source's archive.
-    "max_worker_processes": "0",
-    "max_logical_replication_workers": "0",
+    "archive_command": "",
+    "archive_library": "",
     "archive_cleanup_command": "",
+    "recovery_end_command": "",
 }
-_TARGETS = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
-_ARCHIVING = {"archive_mode", "archive_command", "archive_library"}
-"""These would point at the archive of the cluster from which the backup was taken."""
+"""With the backup's values, the members would write to its cluster's archive, or delete from it."""
+_ARCHIVE_LIBRARY_SINCE = 15
 
 
 def restore(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Progress) -> None:
@@ -43,7 +40,19 @@ def restore(spec: Initialise, growing: Path, wal_dir: Path | None, progress: Pro
     run_restore_program(spec.restore, growing, wal_dir)
     progress.phase("recovering")
     _recover(spec, growing)
-    clean_auto_conf(growing, CONTROLLED | _ARCHIVING)
+    clean_auto_conf(growing, CONTROLLED | _ARCHIVING.keys())
+    _leave_the_archive(spec, growing)
+
+
+def _leave_the_archive(spec: Initialise, growing: Path) -> None:
+    """Override what postgresql.conf and its includes still set. The cluster's configuration can set it again."""
+    values = dict(_ARCHIVING)
+    if spec.binaries.major < _ARCHIVE_LIBRARY_SINCE:
+        del values["archive_library"]
+    lines = ["# pg-appliance: the archive of the restored backup belongs to another cluster.", *parameter_lines(values)]
+    with (growing / MAIN_FILE).open("a") as file:
+        file.writelines(f"{line}\n" for line in lines)
+    include_last(growing)
 
 
 def run_restore_program(program: tuple[str, ...], growing: Path, wal_dir: Path | None) -> None:
@@ -65,14 +74,14 @@ def _recover(spec: Initialise, growing: Path) -> None:
     (growing / "recovery.signal").touch()
     defaults = {**needed(read_control(spec.binaries, growing)), "restore_command": "false", "archive_mode": "off"}
     (growing / INCLUDE_FILE).write_text("".join(f"{name} = '{value}'\n" for name, value in defaults.items()))
-    (growing / HBA_FILE).write_text("local all all reject\n")
     include_last(growing)
     postgres = [spec.binaries.tool("postgres"), "-D", str(growing)]
     if (named := run([*postgres, "-C", "data_directory"], limit_s=60.0).strip()) != str(growing):
         raise PostgresError(f"bootstrap.restore: the restored settings set data_directory to {named}; remove that line")
-    options = {**_ALONE, "hba_file": str(growing / HBA_FILE)}
     verify_end = _end_check(spec, growing, lambda name: run([*postgres, "-C", name], limit_s=60.0).strip())
-    run_once([*postgres, *(f"--{name}={value}" for name, value in options.items())], growing)
+    settings = {"recovery_target_action": "promote", "fsync": "off"}  # the directory is synced afterwards
+    with PrivateServer(spec.binaries, growing, growing / TRIAL_LOG, settings=settings, inherits=_RECOVERY).running():
+        pass
     verify_end()
 
 
@@ -82,7 +91,7 @@ def _end_check(spec: Initialise, growing: Path, setting: Callable[[str], str]) -
     Without a target, PostgreSQL takes the first segment or record that it cannot read for the end.
     """
     command = setting("restore_command")
-    if command == "false" or any(map(setting, _TARGETS)):
+    if command == "false" or any(map(setting, RECOVERY_TARGETS)):
         return lambda: None
     control, wanted = read_control(spec.binaries, growing), setting("recovery_target_timeline")
     archive = Archive(command, growing, control.wal_segment_bytes, control.timeline)

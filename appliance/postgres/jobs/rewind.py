@@ -12,7 +12,8 @@ from threading import Event
 from appliance.cluster.lsn import format_lsn, parse_lsn
 from appliance.postgres.client.connection import ask, reusing_connections
 from appliance.postgres.config.auto_conf import clean_auto_conf
-from appliance.postgres.config.settings import CONTROLLED, STANDBY_SIGNAL, directory_options, write_standby_signal
+from appliance.postgres.config.private_server import single_user
+from appliance.postgres.config.settings import CONTROLLED, STANDBY_SIGNAL, write_standby_signal
 from appliance.postgres.datadir.control import ControlData, ControlState, read_control
 from appliance.postgres.datadir.directory import postmaster_pid, remove_stale_lock, rewind_mark
 from appliance.postgres.datadir.incarnation import write_incarnation
@@ -29,7 +30,7 @@ from appliance.postgres.jobs.rewind_wal import SOURCE_LSN, Lineage, WalSelection
 from appliance.postgres.jobs.rewound_pages import Chunk, verify_rewound
 from appliance.postgres.jobs.source import Source, check_readable, read_source
 from appliance.postgres.jobs.specs import Rewind
-from appliance.postgres.jobs.standby_recovery import KEEP_WAL, finish_recovery
+from appliance.postgres.jobs.standby_recovery import RECOVERY, finish_recovery
 from appliance.postgres.jobs.verify import verify_links
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable, RewindError
 from appliance.postgres.util.files import remove_durably, write_atomically
@@ -209,10 +210,10 @@ def _recover(spec: Rewind, data_dir: Path) -> None:
 
     It can take hours, so it runs with fsync and survives an interruption.
     """
-    options = [*directory_options(data_dir), "-c", KEEP_WAL, "-c", "recovery_init_sync_method=syncfs"]
+    argv = single_user(spec.binaries, data_dir, RECOVERY)
     was_standby = remove_durably(data_dir / STANDBY_SIGNAL)  # single-user mode does not support it
     try:
-        stream([spec.binaries.tool("postgres"), "--single", *options, "template1"])
+        stream([*argv, "template1"])
     except PostgresError as error:
         remove_durably(rewind_mark(data_dir))
         raise RewindError(error, needs_clone=True) from error

@@ -5,45 +5,40 @@ was killed, or stopped early in the recovery that followed, lacks some. Single-u
 a checkpoint record that the source never had, which pg_rewind may take for common history.
 """
 
-import subprocess
 import tempfile
 from pathlib import Path
 
-from appliance.postgres.config.settings import directory_options, needed, server_environment, write_standby_signal
+from appliance.postgres.config.private_server import PrivateServer, abort, shut_down, wait_until
+from appliance.postgres.config.settings import needed, write_standby_signal
 from appliance.postgres.datadir.control import ControlData
 from appliance.postgres.datadir.logical_slots import logical_slots
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError, RewindError
 from appliance.postgres.util.log_errors import last_words
-from appliance.postgres.util.temporary_server import abort, shut_down, wait_until
 
-KEEP_WAL = "wal_keep_size=1000000GB"
+RECOVERY = {"wal_keep_size": "1000000GB", "recovery_init_sync_method": "syncfs"}
 """pg_rewind reads back to the last checkpoint before the fork, so recovery must remove no WAL."""
 _NO_UPSTREAM = "/dev/null/end-of-wal"
 """A standby tries to connect only after it has replayed all of its own WAL, and then logs this name."""
 _CONSISTENT = "consistent recovery state reached"
-_SETTINGS = (
-    KEEP_WAL, f"primary_conninfo=host={_NO_UPSTREAM}", "restore_command=", "recovery_target_timeline=current",
-    "listen_addresses=", "ssl=off", "archive_mode=off", "archive_cleanup_command=",
-    "logging_collector=off", "log_destination=stderr", "log_min_messages=log", "lc_messages=C", "external_pid_file=",
-    "recovery_init_sync_method=syncfs", "wal_retrieve_retry_interval=5s",
-)  # fmt: skip
+_SETTINGS = {
+    **RECOVERY,
+    "primary_conninfo": f"host={_NO_UPSTREAM}",
+    "recovery_target_timeline": "current",
+    "wal_retrieve_retry_interval": "5s",
+}
 
 
 def finish_recovery(binaries: Binaries, data_dir: Path, control: ControlData) -> None:
     """Run a standby that accepts no sessions and receives no WAL, and shut it down. A kill at any point is harmless."""
     write_standby_signal(data_dir)
-    with tempfile.TemporaryDirectory() as private, (log := Path(private, "log")).open("wb") as output:
-        (hba := Path(private, "hba")).write_text("local all all reject\n")
-        settings = [f"{name}={least}" for name, least in needed(control).items()]
-        settings += [*_SETTINGS, f"unix_socket_directories={private}", f"hba_file={hba}"]
-        # PostgreSQL 16 and newer refuse a logical slot without hot standby, which needs the primary's worker limit.
-        settings += ["hot_standby=on"] if logical_slots(data_dir) else ["hot_standby=off", "max_worker_processes=0"]
-        settings += [] if control.cleanly_shut_down else ["recovery_min_apply_delay=0"]
-        process = subprocess.Popen(
-            [binaries.tool("postgres"), *directory_options(data_dir), *(f"--{each}" for each in settings)],
-            stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=server_environment(),
-        )  # fmt: skip
+    settings = {name: str(least) for name, least in needed(control).items()} | _SETTINGS
+    # PostgreSQL 16 and newer refuse a logical slot without hot standby, which needs the primary's worker limit.
+    settings |= {"hot_standby": "on"} if logical_slots(data_dir) else {"max_worker_processes": "0"}
+    inherits = ["recovery_min_apply_delay"] if control.cleanly_shut_down else []
+    with tempfile.TemporaryDirectory() as private:
+        log = Path(private, "log")
+        process = PrivateServer(binaries, data_dir, log, Path(private), settings=settings, inherits=inherits).start()
 
         def logged(text: str) -> bool:
             return text.encode() in log.read_bytes()

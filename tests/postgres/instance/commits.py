@@ -23,7 +23,9 @@ class Commit:
         written = " ".join(f"-c {name}={value}" for name, value in options.items())
         where = {"host": str(member.root), "port": str(member.port), "user": "postgres", "dbname": "postgres"}
         self._member = member
-        self._wire = SqlConnection.connect(keywords({**where, "options": written}), time.monotonic() + ENDS_S)
+        self._wire = SqlConnection.connect(
+            keywords({**where, "options": written}), time.monotonic() + ENDS_S, inherits=True
+        )
         ((pid,),) = self._wire.ask("SELECT pg_backend_pid()", (), time.monotonic() + ENDS_S)
         self.pid = int(pid)
         self._wire.send(statement, (), time.monotonic() + ENDS_S)

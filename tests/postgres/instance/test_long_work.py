@@ -20,8 +20,7 @@ from appliance.features.upgrade.jobs.server import Server
 from appliance.node.health.logins import Logins
 from appliance.postgres.client import long_statement
 from appliance.postgres.client.database import Database
-from appliance.postgres.config.settings import server_argv, write_settings
-from appliance.postgres.config.trial_start import run_once
+from appliance.postgres.config.trial_start import try_start
 from appliance.postgres.datadir import swap
 from appliance.postgres.datadir.directory import postmaster_pid, processes_in
 from appliance.postgres.jobs import basebackup
@@ -60,16 +59,14 @@ def test_a_checkpoint_is_given_up_only_if_it_hangs(slow, primary):
 
 def test_a_temporary_server_is_killed_only_if_its_shutdown_hangs(slow, member, template):
     one = member("pg1", like=template)
-    write_settings(one.data_dir, one.settings)
-    argv = server_argv(one.binaries, one.data_dir, one.settings)
     slow.set(Delay.SHUTDOWN, 5)
-    run_once(argv, one.data_dir)
+    try_start(one.binaries, one.data_dir, one.settings)
 
     def hang():
         os.kill(*stall.server_processes(postmaster_pid(one.data_dir), "checkpointer"), signal.SIGSTOP)
 
     with pytest.raises(PostgresError, match="shutdown has made no progress"):
-        run_once(argv, one.data_dir, hang)
+        try_start(one.binaries, one.data_dir, one.settings, hang)
     wait_for(lambda: not processes_in(one.data_dir))
 
 

@@ -33,7 +33,7 @@ def couple(copies):
 def session(member, statement):
     """In a transaction that stays open."""
     where = {"host": str(member.root), "port": str(member.port), "user": "postgres", "dbname": "postgres"}
-    wire = SqlConnection.connect(keywords(where), time.monotonic() + 3)
+    wire = SqlConnection.connect(keywords(where), time.monotonic() + 3, inherits=True)
     for each in ("BEGIN ISOLATION LEVEL REPEATABLE READ", statement):
         wire.ask(each, (), time.monotonic() + 3)
     return closing(wire)

@@ -239,7 +239,7 @@ def test_a_temporary_server_runs_no_background_worker(copies):
         with pytest.raises(PostgresError, match="could not register background process"):
             server.ask("SELECT autoprewarm_start_worker()")
 
-    with_server(spec_of(one), one.binaries, one.data_dir, "postgres", use, "--shared_preload_libraries=pg_prewarm")
+    with_server(spec_of(one), one.binaries, one.data_dir, "postgres", use, {"shared_preload_libraries": "pg_prewarm"})
     assert "logical replication launcher" not in found
 
 
@@ -286,8 +286,8 @@ def test_a_copy_changes_the_rows_and_nothing_else(copies, tmp_path, schema):
         return [line for line in text.splitlines() if "restrict " not in line], server.ask("TABLE public.v")
 
     before = dump()
-    with rows.session(server, "postgres") as ask:
-        digest = rows.export(ask, "public.v", file)
+    with rows.reader(server, "postgres") as read:
+        digest = rows.export(read, "public.v", file)
     with pytest.raises(PostgresError, match="other values"), rows.session(server, "postgres") as ask:
         rows.load(ask, "public.v", file, "another digest")
     assert dump() == before
@@ -301,8 +301,9 @@ def test_a_copy_changes_the_rows_and_nothing_else(copies, tmp_path, schema):
 @pytest.mark.slow
 def test_a_copy_waits_for_an_analyze_without_a_deadlock(copies, tmp_path):
     server = started(copies("pg1"), "CREATE MATERIALIZED VIEW v AS SELECT 1 n")
+    with rows.reader(server, "postgres") as read:
+        digest = rows.export(read, "public.v", tmp_path / "rows")
     with ThreadPoolExecutor() as pool, rows.session(server, "postgres") as ask, server.session() as other:
-        digest = rows.export(ask, "public.v", tmp_path / "rows")
         other("BEGIN")
         other("COMMENT ON MATERIALIZED VIEW public.v IS 'takes the lock of ANALYZE'")
         copied = pool.submit(rows.load, ask, "public.v", tmp_path / "rows", digest)

@@ -46,6 +46,7 @@ def visit(member, database):
 def test_settings_and_login_triggers_are_ignored_and_ddl_triggers_work(one):
     recent = one.binaries.major >= 17
     with connect(one, "shop") as shop:
+        shop.execute("REVOKE CREATE ON SCHEMA public FROM PUBLIC")  # the default from PostgreSQL 15 on
         shop.execute(AUDIT + "CREATE EVENT TRIGGER logins ON login EXECUTE FUNCTION audit()" * recent)
         for setting in (*SETTINGS, *["transaction_timeout=1"] * recent):
             shop.execute(f"ALTER DATABASE shop SET {setting}")

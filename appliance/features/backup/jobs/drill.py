@@ -180,6 +180,8 @@ def _check(binaries: Binaries, database: Database) -> None:
     with database.session() as ask:
         ask("UPDATE pg_event_trigger SET evtenabled = 'D'")
         ask("CREATE EXTENSION IF NOT EXISTS amcheck SCHEMA pg_catalog")
+        # pg_amcheck calls its functions by name. In another schema, an owner's function could match better.
+        ask("ALTER EXTENSION amcheck SET SCHEMA pg_catalog")
         ask("ALTER EXTENSION amcheck UPDATE")
     argv = [binaries.tool("pg_amcheck"), "--no-password", f"{database.conninfo} client_encoding={database.encoding}"]
     with with_search_path(database, usual_search_path(database)):

@@ -26,17 +26,16 @@ from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
 from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.include import INCLUDE_FILE, include_last
-from appliance.postgres.config.settings import (
-    CONTROLLED,
-    HBA_FILE,
-    IDENT_FILE,
-    STANDBY_SIGNAL,
-    SUPERUSER,
-    directory_options,
-    needed,
-    quoted,
-    server_environment,
+from appliance.postgres.config.private_server import (
+    ISOLATION,
+    RECOVERY_TARGETS,
+    PrivateServer,
+    abort,
+    is_ready,
+    shut_down,
+    wait_until,
 )
+from appliance.postgres.config.settings import CONTROLLED, READER_ROLE, STANDBY_SIGNAL, SUPERUSER, needed, quoted
 from appliance.postgres.config.unix_socket import socket_file
 from appliance.postgres.datadir.control import ControlState, read_control
 from appliance.postgres.datadir.lost import lost
@@ -48,7 +47,6 @@ from appliance.postgres.util.cgroups import spare_memory_bytes
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
 from appliance.postgres.util.log_errors import last_words
-from appliance.postgres.util.temporary_server import abort, is_ready, shut_down, wait_until
 from appliance.postgres.wal.archive_spool import end_prefetch, prefetching
 from appliance.postgres.wal.archive_status import segment_start
 from appliance.postgres.wal.timeline_history import (
@@ -68,34 +66,13 @@ _LEAST_BUFFERS_BYTES, _OPEN_BUFFERS_BYTES, _MOST_BUFFERS_BYTES = 128 << 20, 1 <<
 """Replay searches all buffers for each dropped table, so more would not pay."""
 _FEW_SEGMENTS = 4
 _FAILED = "appliance: "
-_PRIVATE = {
-    "listen_addresses": "",
-    "unix_socket_permissions": "0700",
-    "ssl": "off",
-    "archive_mode": "off",
-    "hot_standby": "off",  # so that it reports "ready" only after recovery has finished
-    "primary_conninfo": "",
-    "primary_slot_name": "",
-    "synchronous_standby_names": "",
-    "recovery_min_apply_delay": "0",
-    "recovery_end_command": "",
-    "archive_cleanup_command": "",
-    "external_pid_file": "",
-    # No subscription, scheduler or other background worker may act on the outside world.
-    "max_worker_processes": "0",
-    "max_logical_replication_workers": "0",
-    "citus.enable_ddl_propagation": "off",  # a drill creates the extension amcheck
-    "autovacuum": "off",
-    "huge_pages": "off",
+_SETTINGS = {
     "dynamic_shared_memory_type": "mmap",
     "fsync": "off",  # a copy that is kept is synced afterwards
-    "logging_collector": "off",
-    "log_destination": "stderr",
-    "log_min_messages": "warning",
-    "lc_messages": "C",
     "timezone": "UTC",
 }
-_TARGETS = tuple(f"recovery_target{kind}" for kind in ("", "_lsn", "_name", "_time", "_xid"))
+_GOAL = ("recovery_target_timeline", *RECOVERY_TARGETS)
+"""These are in the include file, where their order counts."""
 
 
 class NoHotStandbyError(PostgresError):
@@ -200,8 +177,6 @@ class Replay:
         tell_history(self.copy / "pg_wal", self.plan.timeline, history)
         clean_auto_conf(self.copy, CONTROLLED | ARCHIVE_PARAMETERS)
         include_last(self.copy)
-        (self.copy / HBA_FILE).write_text(f"local all {SUPERUSER} trust\n")  # only the socket's owner can connect
-        (self.copy / IDENT_FILE).write_text("")
         for name in ("end", "fetched", "tail"):
             self._file(name).unlink(missing_ok=True)
         self._file("fetch.sh").write_text(self._script())
@@ -249,19 +224,24 @@ class Replay:
     ) -> Iterator[None]:
         include, log = self.copy / INCLUDE_FILE, self._file("postgres.log")
         kept = [line for line in (read_text(include) or "").splitlines() if not line.startswith("recovery_target")]
-        options = {**self._options(), **self.settings, **more}
+        options = {**ISOLATION, **self._options(), **self.settings, **more}
         # PostgreSQL accepts only one target, so those of postgresql.conf are cleared before it.
-        goal = {**{name: "" for name in _TARGETS if name not in target}, **target}
+        goal = {**{name: "" for name in RECOVERY_TARGETS if name not in target}, **target}
         goal = {"recovery_target_timeline": str(self.plan.timeline), "recovery_target_action": "promote"} | goal
         mark = job_mark(self.site.open_work_dir) if self.stays_open else {}
         include.write_text("".join(f"{line}\n" for line in (*kept, *_lines(options), *_lines(goal))))
         Path(f"{socket_file(Path(self.server.socket_dir), self.server.port)}.lock").unlink(missing_ok=True)
-        argv = [self.binaries.tool("postgres"), *directory_options(self.copy)]
-        with log.open("wb") as output:
-            process = subprocess.Popen(
-                [*argv, *(f"--{name}={value}" for name, value in options.items())],
-                stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=server_environment() | mark,
-            )  # fmt: skip
+        process = PrivateServer(
+            self.binaries,
+            self.copy,
+            log,
+            Path(self.server.socket_dir),
+            self.server.port,
+            logins=(SUPERUSER, READER_ROLE),
+            settings=options,
+            inherits=_GOAL,
+            environment=mark,
+        ).start()
         try:
             self._await(process, done)
             end_prefetch(self.copy)
@@ -279,14 +259,10 @@ class Replay:
         prepared = needed(read_control(self.binaries, self.copy))["max_prepared_transactions"]
         fetch = shlex.join(["sh", str(self._file("fetch.sh"))]).replace("%", "%%")
         return {
-            **_PRIVATE,
+            **_SETTINGS,
             **({"event_triggers": "off"} if self.binaries.major >= _LOGIN_TRIGGERS_SINCE else {}),
             "shared_buffers": f"{self._buffers_bytes() >> 20}MB",
-            "port": str(self.server.port),
             "default_transaction_read_only": "on" if self.stays_open else "off",
-            "unix_socket_directories": self.server.socket_dir,
-            "hba_file": str(self.copy / HBA_FILE),
-            "ident_file": str(self.copy / IDENT_FILE),
             "max_prepared_transactions": str(max(prepared, self.site.prepared_transactions)),
             "restore_command": f"{fetch} %f %p",
         }

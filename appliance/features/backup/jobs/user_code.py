@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 from appliance.frozen import replace
 from appliance.postgres.client.database import Ask, Database
+from appliance.postgres.client.search_path import as_sql, names_of
 
 _SEARCH_PATH = """
     SELECT concat_ws(', ', (
@@ -66,7 +67,7 @@ def with_search_path(database: Database, path: str) -> Iterator[None]:
     with database.session() as ask:
         functions = [row for row in ask(_WITHOUT_PATH) if is_spellable(row[0])]
         for function, schema in functions:
-            ask(f"ALTER FUNCTION {function} SET search_path = {path}{schema and f', {schema}'}")
+            ask(f"ALTER FUNCTION {function} SET search_path = {as_sql(names_of(f'{path}, {schema}'))}")
         yield
         for function, _ in functions:
             ask(f"ALTER FUNCTION {function} RESET search_path")

@@ -2,7 +2,9 @@
 
 import json
 import os
-from contextlib import suppress
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 from appliance.cluster.backup.values import Selection
@@ -24,8 +26,10 @@ from appliance.features.backup.recovery.rows import measure, save_views, stored_
 from appliance.features.backup.recovery.scope import Scope, chosen_tables, scope_of
 from appliance.features.backup.rules.messages import RESULT
 from appliance.frozen import replace
+from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.database import Database
-from appliance.postgres.client.long_statement import backends
+from appliance.postgres.client.long_statement import CONNECT_LIMIT_S, backends
+from appliance.postgres.client.unprivileged import Reader
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
@@ -39,6 +43,13 @@ _CAN_DUMP = """
         AND (SELECT count(*) FROM pg_class WHERE relkind IN ('r', 'p'))
             < current_setting('max_locks_per_transaction')::int8 * current_setting('max_connections')::int
 """
+_OWNERS_FUNCTIONS = """
+    SELECT FROM pg_proc JOIN pg_roles r ON r.oid = proowner
+    WHERE NOT rolsuper AND prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype) LIMIT 1
+"""
+"""The open copy cannot create the reader's role. Without these functions, it has no code of an owner to run."""
+_CONNECTION_LIMIT = "SELECT datconnlimit FROM pg_database WHERE datname = current_database()"
+_SET_CONNECTION_LIMIT = "UPDATE pg_database SET datconnlimit = $1 WHERE datname = current_database()"
 _SPARE_LOCKS = 50_000
 """For the tables that were created after the backup."""
 
@@ -49,7 +60,7 @@ def dump(site: Site, binaries: Binaries, spec: Dump, progress: Progress) -> Resu
     directory, found = new_output_dir(site, spec.operation), read_opened(site)
     if found and found.reaches(plan, selection.database) and stop_lsn(found.plan) == stop_lsn(plan):
         replay = replay_of(site, binaries, found, plan, progress)
-        if is_unchanged(replay, found) and _is_ready(replay.server.named(selection.database)):
+        if is_unchanged(replay, found) and _is_ready(replay.server.named(selection.database), selection):
             return _dump(replay, selection, directory, f"used the open copy; {found.reached}".removesuffix("; "))
     for database in (selection.database, ""):
         try:
@@ -63,9 +74,12 @@ def dump(site: Site, binaries: Binaries, spec: Dump, progress: Progress) -> Resu
     raise AssertionError("a complete copy lacks no database")
 
 
-def _is_ready(database: Database) -> bool:
+def _is_ready(database: Database, selection: Selection) -> bool:
     """Return whether the open copy, which must not change, can be dumped as it is."""
     with suppress(PostgresUnreachable):
+        reads_tables = bool(selection.tables or selection.into)  # pg_dump itself plans no query on them
+        if reads_tables and database.ask(_OWNERS_FUNCTIONS):
+            return False
         return bool(database.ask(_CAN_DUMP)) and not has_upgrade_objects(database)
     return not database.named("postgres").ask("SELECT FROM pg_database WHERE datname = $1", database.name)
 
@@ -83,26 +97,54 @@ def _dump(replay: Replay, selection: Selection, directory: Path, source: str) ->
         replay.server.ask("UPDATE pg_database SET datallowconn = true WHERE datname = $1", selection.database)
     prove(replay, allow_damage=selection.allow_damage, only=selection.database)
     cluster = Database(replay.site.socket_dir, replay.site.port, replay.binaries.major)
-    dumped, *notes = write_dump(replay.binaries, replay.server, cluster, selection, directory, replay.progress)
+    dumped, *notes = write_dump(
+        replay.binaries, replay.server, cluster, selection, directory, replay.progress, is_open=replay.stays_open
+    )
     return Result("; ".join((dumped, source, *notes)), files=listed_files(directory))
 
 
+@contextmanager
+def _reading(database: Database, *, is_open: bool) -> Iterator[Reader]:
+    """Open the session for the user's tables. What admits it is undone before a dump could record it."""
+    if is_open:  # see _OWNERS_FUNCTIONS
+        conninfo = f"{database.conninfo} client_encoding={database.encoding}"
+        with closing(SqlConnection.connect(conninfo, time.monotonic() + CONNECT_LIMIT_S)) as wire:
+            yield Reader(wire)
+        return
+    (limit,) = database.column(_CONNECTION_LIMIT)
+    database.ask(_SET_CONNECTION_LIMIT, "-1")
+    try:
+        with database.reader() as read:
+            yield read
+    finally:
+        database.ask(_SET_CONNECTION_LIMIT, limit)
+
+
 def write_dump(
-    binaries: Binaries, copy: Database, cluster: Database, selection: Selection, directory: Path, progress: Progress
+    binaries: Binaries,
+    copy: Database,
+    cluster: Database,
+    selection: Selection,
+    directory: Path,
+    progress: Progress,
+    *,
+    is_open: bool = False,
 ) -> list[str]:
     """Write the files of an extract. Return a summary, followed by what they lack."""
     database, into = in_own_encoding(copy.named(selection.database)), bool(selection.into)
     notes = [("prepared transactions left out", name) for name in roll_back_prepared(database)]
     remove_upgrade_objects(database)
     tables = chosen_tables(database, selection.tables, into=into)
-    scope = scope_of(database, tables) if into else Scope(filled=frozenset(tables))
+    with _reading(database, is_open=is_open) as read:
+        scope = scope_of(database, read, tables) if into else Scope(filled=frozenset(tables))
     used, chosen = scope.relations, set(tables)
     relations = [
         each
         for each in stored_relations(database)
         if not tables or each.oid in scope.filled or (each.kind == "S" and each.oid in used)
     ]
-    large = large_object_columns(database, [each.oid for each in relations if tables])
+    with _reading(database, is_open=is_open) as read:
+        large = large_object_columns(database, read, [each.oid for each in relations if tables])
     options = [f"--table={os.fsdecode(bytes.fromhex(each.name_hex))}" for each in relations if tables]
     options += ["--schema-only"] * bool(tables and not relations)  # a materialized view that is not populated
     needs = needs_of(database, scope, large_objects=bool(large)) if into else None
@@ -110,9 +152,12 @@ def write_dump(
         with suppress(PostgresUnreachable):  # the primary checks again
             check_needs(cluster, needs)
     progress.phase("counting rows")
-    counts, digests = measure(
-        database, (each for each in relations if (into or tables) and each.extension != "pg_cron")
-    )
+    views = tuple(each.name for each in relations if into and each.kind == "m" and not each.extension)
+    with _reading(database, is_open=is_open) as read:
+        measured = (each for each in relations if (into or tables) and each.extension != "pg_cron")
+        counts, digests = measure(read, measured)
+        if into:
+            save_views(read, views, directory)
     rows = {each.name: counts.get(each.name, 0) for each in relations if each.oid in chosen}
     progress.phase("running pg_dump")
     if tables and not large and database.ask("SELECT FROM pg_largeobject_metadata LIMIT 1"):
@@ -121,8 +166,6 @@ def write_dump(
         database = replace(database, inherited=("lc_monetary",))  # the user's pg_restore reads money with it
         notes += [("columns whose large objects are left out (--into keeps them)", name) for name in large]
     else:
-        views = tuple(each.name for each in relations if each.kind == "m" and not each.extension)
-        save_views(database, views, directory)
         (directory / NEEDS).write_text(json.dumps(to_json(replace(needs, rows=rows, digests=digests, views=views))))
         options += ["--no-publications", *["--blobs"] * bool(large)]
         notes += [

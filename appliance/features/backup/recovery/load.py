@@ -11,12 +11,14 @@ from appliance.features.backup.jobs.notes import grouped
 from appliance.features.backup.jobs.specs import Load, Result, Site
 from appliance.features.backup.jobs.user_code import in_own_encoding, with_search_path, without_checks
 from appliance.features.backup.recovery.needs import NEEDS, SCHEMA, Needs, check_needs
+from appliance.features.backup.recovery.owners import Owners
 from appliance.features.backup.recovery.pg_restore import Archive, Entry, with_parts
 from appliance.features.backup.recovery.rows import fill_view, measure, stored_relations
 from appliance.features.backup.recovery.staging import drop_staging, staging_name
 from appliance.features.backup.rules.messages import RESULT
 from appliance.frozen import replace
 from appliance.postgres.client.database import Database
+from appliance.postgres.client.search_path import names_of
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
@@ -26,7 +28,8 @@ from appliance.words import counted, size
 _PG_CRON = re.compile(r"[A-Z ]+ (?:cron|- SCHEMA cron|- pg_cron|- EXTENSION pg_cron) ")
 _LISTS = frozenset({"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"})
 """Their stored values are lists of quoted names."""
-_LIST_ITEM = re.compile(r'"((?:[^"]|"")*)"|([^\s,]+)')
+_AFTERWARDS = re.compile(r"ACL (?!- FOREIGN SERVER )|COMMENT |SECURITY LABEL ")
+"""An owner may have revoked privileges that restoring its objects needs. A foreign table needs those of its server."""
 _READ_BY_FUNCTIONS = ("TimeZone", "DateStyle", "IntervalStyle", "bytea_output")
 """Functions that are declared immutable often depend on these. An index built with other values would miss rows."""
 _INCOMPLETE = "; it is incomplete: "
@@ -55,7 +58,7 @@ def load(site: Site, binaries: Binaries, spec: Load, progress: Progress) -> Resu
         _create(server, staging.name, needs)
         found = [comment + _fill(binaries, in_own_encoding(staging), directory, needs, progress)]
         server.execute("COMMENT ON DATABASE %I IS %L", staging.name, *found)  # for an attempt after a kill
-        server.execute("ALTER DATABASE %I CONNECTION LIMIT %s", staging.name, str(needs.database["datconnlimit"]))
+        _hand_over(server, staging.name, needs)
         server.ask("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = $1", staging.name)
         server.execute("ALTER DATABASE %I RENAME TO %I", staging.name, name)
     elif not f"{found[0]};".startswith(f"{comment};"):  # otherwise an earlier attempt got this far
@@ -70,17 +73,31 @@ def load(site: Site, binaries: Binaries, spec: Load, progress: Progress) -> Resu
 
 
 def _create(server: Database, name: str, needs: Needs) -> None:
-    source, roles = needs.database, {"public", *server.column("SELECT rolname FROM pg_roles")}
+    """Create a database that only the superuser and the roles of the load can enter. Its owner could admit others."""
+    source = needs.database
     options = {"ENCODING": source["encoding"], "LC_COLLATE": source["datcollate"], "LC_CTYPE": source["datctype"]}
     if provider := {"c": "libc", "i": "icu", "b": "builtin"}.get(source.get("datlocprovider", "")):
         locale = source.get("datlocale") or source.get("daticulocale")
         options |= {"LOCALE_PROVIDER": provider, f"{provider}_LOCALE": locale, "ICU_RULES": source.get("daticurules")}
-    options["OWNER"] = source["owner"] in roles and source["owner"]
     given = {key: value for key, value in options.items() if value}
     template = f"CREATE DATABASE %I TEMPLATE template0 CONNECTION LIMIT 0 {' '.join(f'{key} %L' for key in given)}"
     server.execute(template, name, *given.values())
-    if source["datacl"] is not None:
-        server.execute("REVOKE ALL ON DATABASE %I FROM public, %I", name, given.get("OWNER", SUPERUSER))
+    server.execute("REVOKE ALL ON DATABASE %I FROM public", name)
+    server.execute("ALTER DATABASE %I CONNECTION LIMIT -1", name)
+
+
+def _hand_over(server: Database, name: str, needs: Needs) -> None:
+    """Give the database the owner, the privileges and the connection limit of its source."""
+    source = needs.database
+    roles = {"public", *server.column("SELECT rolname FROM pg_roles")}
+    owner = source["owner"] if source["owner"] in roles else SUPERUSER
+    server.execute("ALTER DATABASE %I CONNECTION LIMIT %s", name, str(source["datconnlimit"]))
+    server.execute("ALTER DATABASE %I OWNER TO %I", name, owner)
+    if source["datacl"] is None:
+        server.execute("GRANT CONNECT, TEMPORARY ON DATABASE %I TO public", name)
+        server.ask("UPDATE pg_database SET datacl = NULL WHERE datname = $1", name)  # the same, written as the default
+    else:
+        server.execute("REVOKE ALL ON DATABASE %I FROM %I", name, owner)
     for role, privilege, option in (grant for grant in needs.grants if grant[0] in roles):
         server.execute("GRANT %s ON DATABASE %I TO %I %s", privilege, name, role, option)
 
@@ -100,7 +117,9 @@ def _fill(binaries: Binaries, database: Database, directory: Path, needs: Needs,
     audit = [f"CREATE EXTENSION ran with pgaudit.log=none for: {', '.join(unaudited)}"] * bool(unaudited)
     progress.phase("comparing rows")
     relations = [each for each in stored_relations(database) if each.root in needs.digests]
-    digests, installed = measure(database, relations)[1], {each.root for each in relations if each.extension}
+    with database.reader() as read:
+        digests = measure(read, relations)[1]
+    installed = {each.root for each in relations if each.extension}
     differing = {name for name, digest in needs.digests.items() if digests.get(name) != digest}
     notes = [("tables of extensions with other rows than at the target", name) for name in differing & installed]
     for name, version in database.ask("SELECT extname, extversion FROM pg_extension"):
@@ -123,8 +142,13 @@ def _restore(data: Archive, needs: Needs) -> tuple[dict[str, str], list[str]]:
     rows = _wanted(data.entries(), needs)
     entries = _wanted(with_parts(schema.entries(), set(needs.objects)), needs) if needs.objects else rows
     last = with_parts(entries, {each.identity for each in entries if each.text.startswith("EVENT TRIGGER ")})
-    entries = [each for each in entries if each not in last]
-    undefined = schema.restore(entries, "--section=pre-data")
+    afterwards = [
+        each for each in entries if (_AFTERWARDS.match(each.text) or each.is_default_acl) and each not in last
+    ]
+    postponed = {*last, *afterwards}
+    entries = [each for each in entries if each not in postponed]
+    owners = Owners(database, needs)
+    undefined = owners.restore(schema, entries, "--section=pre-data")
     unaudited = list[Entry]()
     # PostGIS refuses to be installed under pgaudit. An extension that needs it can say so only in the next round.
     while refused := [
@@ -135,18 +159,20 @@ def _restore(data: Archive, needs: Needs) -> tuple[dict[str, str], list[str]]:
         quiet = replace(schema, database=replace(database, settings=("pgaudit.log=none",)))
         quiet.restore(refused, "--section=pre-data")
         unaudited += refused
-        undefined = schema.restore(undefined, "--section=pre-data")
+        undefined = owners.restore(schema, undefined, "--section=pre-data")
     with with_search_path(database, needs.search_path):
         with without_checks(database):
-            unfilled = data.restore(rows, data_section)
+            unfilled = owners.restore(data, rows, data_section)
         # A definition may need the search path, or the rows of an extension's table.
-        undefined = {each: undefined[each] for each in schema.restore(undefined, "--section=pre-data")}
+        undefined = {each: undefined[each] for each in owners.restore(schema, undefined, "--section=pre-data")}
         if unfilled:
             with without_checks(database):
-                unfilled = data.restore(unfilled, data_section)
-        views = _fill_views(data, needs, needs.views or ())
-        failed = undefined | unfilled | schema.restore(entries, "--section=post-data")
-        views = _fill_views(data, needs, views)  # one that relies on a primary key exists only now
+                unfilled = owners.restore(data, unfilled, data_section)
+        views = _fill_views(data, owners, needs, needs.views or ())
+        failed = undefined | unfilled | owners.restore(schema, entries, "--section=post-data")
+        views = _fill_views(data, owners, needs, views)  # one that relies on a primary key exists only now
+    for section in ("--section=pre-data", "--section=post-data"):
+        failed |= schema.restore(afterwards, section)
     failed |= schema.restore(last, "--section=post-data")
     errors = {each.text.rpartition(" ")[0]: error for each, error in failed.items()}
     return errors | views, [each.text.split()[2] for each in unaudited]
@@ -157,13 +183,13 @@ def _wanted(entries: list[Entry], needs: Needs) -> list[Entry]:
     return [each for each in kept if not ("pg_cron" in needs.extensions and _PG_CRON.match(each.text))]
 
 
-def _fill_views(data: Archive, needs: Needs, names: Collection[str]) -> dict[str, str]:
+def _fill_views(data: Archive, owners: Owners, needs: Needs, names: Collection[str]) -> dict[str, str]:
     failed = {}
     with without_checks(data.database) if names else nullcontext():
         for number, name in enumerate(needs.views or ()):
             try:
-                if name in names:
-                    fill_view(data.database, name, number, data.file.parent)
+                if name in names and fill_view(data.database, name, number, data.file.parent):
+                    owners.reindex(name)
             except PostgresError as error:
                 failed[name] = _rejection(error)
     return failed
@@ -173,7 +199,7 @@ def _apply_settings(database: Database, needs: Needs) -> Iterator[tuple[str, str
     """Yield those that fail. The settings of a role that no longer exists have no use."""
     roles = {"", *database.column("SELECT rolname FROM pg_roles")}
     for role, name, value in (each for each in needs.settings if each[0] in roles):
-        items = [quoted.replace('""', '"') or plain.lower() for quoted, plain in _LIST_ITEM.findall(value)]
+        items = names_of(value)
         values = items if name in _LISTS and items else [value]
         template = f"ALTER ROLE {'%I' if role else 'ALL%s'} IN DATABASE %I SET %I = {', '.join(['%L'] * len(values))}"
         try:

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Mapping
 from dataclasses import field
+from itertools import groupby
 from typing import Any
 
 from appliance.features.backup.jobs.user_code import usual_search_path
@@ -44,6 +45,24 @@ _SETTINGS = """
 _SIZE = """
     SELECT coalesce(sum(pg_total_relation_size(each)), pg_database_size(current_database())) FROM unnest($1::oid[]) each
 """
+_HEX = "encode(convert_to({}, 'SQL_ASCII'), 'hex')"
+_HOMES = f"""
+    SELECT {_HEX.format("pg_get_userbyid(owner)")}, {_HEX.format("nspname")} FROM (
+        SELECT relowner, relnamespace FROM pg_class UNION SELECT proowner, pronamespace FROM pg_proc
+        UNION SELECT typowner, typnamespace FROM pg_type UNION SELECT stxowner, stxnamespace FROM pg_statistic_ext
+    ) AS objects (owner, schema) JOIN pg_namespace n ON n.oid = schema
+"""  # noqa: S608
+_FAMILIES = f"""
+    WITH RECURSIVE tree (root, member) AS (
+        SELECT inhparent, inhparent FROM pg_inherits
+        UNION SELECT root, inhrelid FROM tree JOIN pg_inherits ON inhparent = member
+    ), mixed AS (
+        SELECT root, array_agg(DISTINCT relowner) AS owners FROM tree JOIN pg_class ON oid = member
+        GROUP BY root HAVING count(DISTINCT relowner) > 1
+    )
+    SELECT DISTINCT '1259 ' || member, {_HEX.format("pg_get_userbyid(owner)")}
+    FROM tree JOIN mixed USING (root), unnest(owners) AS owner
+"""  # noqa: S608
 
 
 @frozen
@@ -69,6 +88,11 @@ class Needs:
     digests: Mapping[str, str] = field(default_factory=dict)
     views: tuple[str, ...] | None = None
     """the materialized views whose rows are beside the dump"""
+    # A dump of 0.4.0 lacks the rest. These names are hexadecimal.
+    homes: Mapping[str, tuple[str, ...]] | None = None
+    """the schemas in which each role owns objects"""
+    families: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """by catalog and OID of a table, the owners of its tree of partitions or children, if they differ"""
 
 
 def needs_of(database: Database, scope: Scope, *, large_objects: bool) -> Needs:
@@ -86,7 +110,13 @@ def needs_of(database: Database, scope: Scope, *, large_objects: bool) -> Needs:
         tuple(map(tuple, database.ask(_SETTINGS))),
         versions,
         usual_search_path(database),
+        homes=_by_first(database.ask(_HOMES)),
+        families=_by_first(database.ask(_FAMILIES)),
     )
+
+
+def _by_first(rows: list[list[str]]) -> dict[str, tuple[str, ...]]:
+    return {key: tuple(row[1] for row in group) for key, group in groupby(sorted(rows), key=lambda row: row[0])}
 
 
 def check_needs(server: Database, needs: Needs) -> None:

@@ -3,6 +3,7 @@
 from appliance.features.backup.jobs.notes import grouped
 from appliance.features.backup.recovery.scope import Scope, oid_array
 from appliance.postgres.client.database import Database
+from appliance.postgres.client.unprivileged import Reader
 
 _OMITTED = """
     WITH given AS (SELECT $1::oid[] = '{}' AS whole, $3::bool AS loads), taken AS (
@@ -53,7 +54,7 @@ def omissions(database: Database, scope: Scope, *, into: bool) -> list[str]:
     )
 
 
-def large_object_columns(database: Database, tables: list[str]) -> list[str]:
+def large_object_columns(database: Database, read: Reader, tables: list[str]) -> list[str]:
     refers = "SELECT FROM ONLY {} t JOIN pg_largeobject_metadata l ON l.oid = t.{} LIMIT 1"
     columns = database.ask(_OID_COLUMNS, oid_array(tables))
-    return [".".join(each) for each in columns if database.ask(refers.format(*each))]
+    return [".".join(each) for each in columns if read(refers.format(*each))]

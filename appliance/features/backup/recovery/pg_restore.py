@@ -18,6 +18,7 @@ _PART = re.compile(r"(?:ACL|COMMENT|SECURITY LABEL|ROW SECURITY|SEQUENCE OWNED B
 _FAILED_ENTRY = re.compile(r"pg_restore: from TOC entry (\d+);")
 _ERROR = re.compile(r"pg_restore: error: (?:.*?ERROR: +)?(.*)")
 _FATAL = re.compile(r"FATAL: |PANIC: |no connection to the server|server closed the connection|No space left on device")
+_DEFAULT_ACL = "826 "
 _PUBLIC_SCHEMA = "2615 2200"
 
 
@@ -28,6 +29,11 @@ class Entry:
     text: str
     """its kind, schema, name and owner"""
     needs: frozenset[str]
+
+    @property
+    def is_default_acl(self) -> bool:
+        """The text would not do: it also starts like that for a column's default in a schema named ACL."""
+        return self.identity.startswith(_DEFAULT_ACL)
 
 
 def parse_entries(listing: str) -> list[Entry]:
@@ -62,8 +68,18 @@ class Archive:
             run([self.binaries.tool("pg_restore"), "--list", "--verbose", str(self.file)], limit_s=Stall())
         )
 
-    def restore(self, entries: Iterable[Entry], section: str) -> dict[Entry, str]:
-        """Return the first error of each entry that failed. Raises PostgresError unless all entries were tried."""
+    def within(self, entries: Iterable[Entry], section: str) -> list[Entry]:
+        """Return those of the entries that belong to the section."""
+        # With --verbose, it would list all entries.
+        listing = run([self.binaries.tool("pg_restore"), "--list", section, str(self.file)], limit_s=Stall())
+        numbers = {each.number for each in parse_entries(listing)}
+        return [each for each in entries if each.number in numbers]
+
+    def restore(self, entries: Iterable[Entry], section: str, conninfo: str = "") -> dict[Entry, str]:
+        """Return the first error of each entry that failed. Raises PostgresError unless all entries were tried.
+
+        The superuser restores them, unless `conninfo` names another role.
+        """
         chosen, failed, current = {each.number: each for each in entries}, dict[Entry, str](), ""
 
         def read(line: str) -> None:
@@ -79,7 +95,12 @@ class Archive:
             return {}
         (listing := self.file.with_name("entries")).write_text("".join(f"{number};\n" for number in chosen))
         options = ("--verbose", "--no-tablespaces", "--no-publications", section, f"--use-list={listing}")
-        argv = [self.binaries.tool("pg_restore"), f"--dbname={self.database.conninfo}", *options, str(self.file)]
+        argv = [
+            self.binaries.tool("pg_restore"),
+            f"--dbname={conninfo or self.database.conninfo}",
+            *options,
+            str(self.file),
+        ]
         try:
             stream(argv, read, Stall(lambda: backends(self.database.conninfo, "pg_restore"), measure=self.activity))
         except PostgresError as error:

@@ -9,6 +9,8 @@ from zipfile import ZIP_DEFLATED, ZipFile
 from appliance.features.backup.jobs.user_code import is_spellable
 from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
+from appliance.postgres.client.unprivileged import Reader
+from appliance.postgres.util.errors import PostgresError
 
 VIEWS = "views.zip"
 _RELATIONS = """
@@ -41,40 +43,45 @@ def stored_relations(database: Database) -> list[Relation]:
     return [Relation(*row) for row in database.ask(_RELATIONS)]
 
 
-def measure(database: Database, relations: Iterable[Relation]) -> tuple[dict[str, int], dict[str, str]]:
+def measure(read: Reader, relations: Iterable[Relation]) -> tuple[dict[str, int], dict[str, str]]:
     """Return the row counts by table, and digests by root: a hash partition of an enum gets other rows in a load."""
     rows, counts, sums = dict[str, int](), Counter[str](), Counter[str]()
-    with database.session() as ask:
-        for each in (each for each in relations if each.kind != "S" and is_spellable(each.name + each.columns)):
-            # Column by column, because the text of a whole row may exceed the limit of 1 GB.
-            row = f"hashint8extended(hash_array_extended(ARRAY[{each.columns}]::int8[], 0), 1)"
-            ((count, digest),) = ask(f"SELECT count(*), sum({row}) FROM ONLY {each.name} t")
-            rows[each.name] = int(count)
-            counts[each.root] += int(count)
-            sums[each.root] += int(digest or 0)
+    for each in (each for each in relations if each.kind != "S" and is_spellable(each.name + each.columns)):
+        # Column by column, because the text of a whole row may exceed the limit of 1 GB.
+        row = f"hashint8extended(hash_array_extended(ARRAY[{each.columns}]::int8[], 0), 1)"
+        ((count, digest),) = read(f"SELECT count(*), sum({row}) FROM ONLY {each.name} t")
+        rows[each.name] = int(count)
+        counts[each.root] += int(count)
+        sums[each.root] += int(digest or 0)
     return rows, {root: f"{count} {sums[root]}" for root, count in counts.items()}
 
 
-def save_views(database: Database, names: Sequence[str], directory: Path) -> None:
-    """The server runs on this host and as this user, so it writes each file itself."""
+def save_views(read: Reader, names: Sequence[str], directory: Path) -> None:
     file = directory / "rows"
     with ZipFile(directory / VIEWS, "w", ZIP_DEFLATED, compresslevel=1) as archive:
         for number, name in enumerate(names):
-            encoding = database.column("SHOW server_encoding")[0]
-            database.execute("COPY (TABLE %s) TO %L (ENCODING %L)", name, str(file), encoding)
+            read.copy(f"TABLE {name}", file)
             archive.write(file, str(number))
             file.unlink()
 
 
-def fill_view(database: Database, name: str, number: int, directory: Path) -> None:
-    """Only REFRESH may write to a materialized view, so it is a table for the length of one transaction."""
-    become = "UPDATE pg_class SET relkind = $2, relispopulated = true WHERE oid = $1::regclass"
+def fill_view(database: Database, name: str, number: int, directory: Path) -> bool:
+    """Store the rows, and return whether the view has indexes, which the caller must rebuild.
+
+    Only REFRESH may write to a materialized view, so it is a table for the length of one transaction. Its indexes are
+    hidden meanwhile, because their functions would run as the superuser.
+    """
+    is_indexed = "SELECT relhasindex FROM pg_class WHERE oid = $1::regclass AND relkind = 'm'"
+    become = "UPDATE pg_class SET relkind = $2, relhasindex = $3, relispopulated = true WHERE oid = $1::regclass"
     copy = "SELECT format('COPY %s FROM %L (ENCODING %L)', $1::text, $2::text, getdatabaseencoding())"
     with ZipFile(directory / VIEWS) as archive, database.session() as ask:
         ask("BEGIN")
-        ask(become, name, "r")
+        if not (found := ask(is_indexed, name)):  # a table could have triggers
+            raise PostgresError(f"{name} is no longer a materialized view")
+        ask(become, name, "r", "f")
         file = archive.extract(str(number), directory)
         ask(ask(copy, name, file)[0][0])
-        ask(become, name, "m")
+        ask(become, name, "m", found[0][0])
         ask("COMMIT")
     Path(file).unlink()
+    return found[0][0] == "t"

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
+from appliance.postgres.client.unprivileged import Reader
 from appliance.postgres.util.errors import PostgresError
 
 _RELATION, _FUNCTION, _EXTENSION = "1259 ", "1255 ", "3079 "
@@ -119,7 +120,7 @@ def chosen_tables(database: Database, names: Sequence[str], *, into: bool) -> li
     return [row[0] for row in found]
 
 
-def scope_of(database: Database, tables: Sequence[str]) -> Scope:
+def scope_of(database: Database, read: Reader, tables: Sequence[str]) -> Scope:
     """Add what the tables depend on, and the rows that their policies and functions read."""
     if not tables:
         return Scope()
@@ -127,7 +128,7 @@ def scope_of(database: Database, tables: Sequence[str]) -> Scope:
     needs, reads = (_graph([*database.ask(sql), *mentions]) for sql in (_NEEDS, _READS))
     filled = {_RELATION + oid for oid in tables}
     queries = database.column(_NAMING_COLUMNS, oid_array(tables))
-    named = {each for sql in queries for each in database.column(sql)}
+    named = {each for sql in queries for (each,) in read(sql)}
     while True:
         objects = _reachable(needs, filled | named)
         more = _reachable(reads, filled | {each for each in objects if each.startswith((_FUNCTION, _EXTENSION))})

@@ -1,7 +1,11 @@
 """The database of a load that is not complete."""
 
+from contextlib import suppress
+
 from appliance.features.backup.jobs.specs import plain_name
 from appliance.postgres.client.database import Database
+from appliance.postgres.config.settings import DEPUTY_ROLE
+from appliance.postgres.util.errors import PostgresError
 
 
 def staging_name(operation: str) -> str:
@@ -14,3 +18,5 @@ def drop_staging(server: Database, operation: str) -> None:
     creating = "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE starts_with(query, $1)"
     server.ask(creating, f"CREATE DATABASE {name} ")
     server.execute("DROP DATABASE IF EXISTS %I WITH (FORCE)", name)
+    with suppress(PostgresError):  # the database of another load may depend on it
+        server.ask(f"DROP ROLE IF EXISTS {DEPUTY_ROLE}")

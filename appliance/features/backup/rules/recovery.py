@@ -11,7 +11,7 @@ from appliance.ha.admission.spec import ADMIN, BACKUPS_3, OperationSpec, Request
 from appliance.ha.leader.backup_members import drill_member
 from appliance.ha.leader.backup_schedule import watch
 from appliance.ha.model import conflicts
-from appliance.ha.model.checks import Check
+from appliance.ha.model.checks import Check, runs_owner_code
 from appliance.ha.model.predicates import free_timeline
 from appliance.ha.model.reports import FRESH_S
 
@@ -71,6 +71,9 @@ def _checks(request: RecoveryRequest, context: RequestContext) -> tuple[Check, .
         checks.append(Check("restore.member", request.member, False, detail))
     if request.selection.into and context.state.primary is None:
         checks.append(Check("cluster.no_primary", "", False, "--into needs a primary; use --file"))
+    if request.selection.into:
+        restores = "pg_restore restores extensions, and the objects that a superuser owns, as a superuser"
+        checks.append(runs_owner_code(f"{restores}; they can call functions that other owners wrote"))
     return tuple(checks)
 
 

@@ -13,7 +13,7 @@ from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.spec import ADMIN, LINKS, Needs, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
-from appliance.ha.model.checks import Check
+from appliance.ha.model.checks import Check, runs_owner_code
 
 EXAMINE_LIMIT_S = 7 * 86400.0
 """Only the connection of a request has this timeout. The primary ends statements that stand still."""
@@ -115,6 +115,7 @@ def _acknowledge_checks(request: AcknowledgeRequest, context: RequestContext) ->
     return restored or _checked(not_coordinator(context.state) or NO_RESTORE)
 
 
+_MOVES_SHARDS = runs_owner_code("Citus moves shards in a superuser's sessions, which run the functions of their tables")
 ACKNOWLEDGE = OperationSpec(
     AcknowledgeRequest,
     _acknowledge_checks,
@@ -124,15 +125,18 @@ ACKNOWLEDGE = OperationSpec(
 )
 REBALANCE = OperationSpec(
     RebalanceRequest,
-    lambda _, context: _checked(not_coordinator(context.state) or _busy(context.state)),
+    lambda _, context: _checked(not_coordinator(context.state) or _busy(context.state)) or (_MOVES_SHARDS,),
     lambda request, context: NoteRebalance(request.jobs, request.stop, context.order),
     conflicts=conflicts.NONE,
     needs=(LINKS,),
 )
 REMOVE_GROUP = OperationSpec(
     RemoveGroupRequest,
-    lambda request, context: _checked(
-        not_coordinator(context.state) or groups_fixed(context.state) or _removal_refused(request, context.state)
+    lambda request, context: (
+        _checked(
+            not_coordinator(context.state) or groups_fixed(context.state) or _removal_refused(request, context.state)
+        )
+        or (_MOVES_SHARDS,)
     ),
     _change,
     conflicts=conflicts.NONE,

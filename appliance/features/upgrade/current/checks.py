@@ -12,6 +12,7 @@ from appliance.postgres.client.primary_session import reason
 from appliance.postgres.util.errors import PostgresError
 
 _CODE = "upgrade.keep_current"
+_APPLIES_AS_OWNER_SINCE = 16
 _TRIGGERS = "EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled IN ('A', 'R'))"
 _REFERENCES = "EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND contype = 'f')"
 _LARGE_AMBIGUOUS = f"""
@@ -56,12 +57,17 @@ def keep_current_checks(spec: UpgradeSpec, server: Server) -> Iterator[tuple[str
         with server.session(database) as ask:
             for (table,) in ask(sql.KEYLESS):
                 try:
-                    ask(f"SELECT DISTINCT 1, * FROM ONLY {table} LIMIT 0")
+                    # The parser looks up each column's equality. A plan would run the owner's functions.
+                    ask(f"PREPARE comparable AS SELECT DISTINCT 1, * FROM ONLY {table}")
+                    ask("DEALLOCATE comparable")
                 except PostgresError as error:
                     yield _CODE, False, f"database {database}: {table} needs a primary key: {reason(error)}"
     if others := server.column(f"SELECT datname FROM pg_database WHERE datallowconn AND NOT ({sql.REPLICATED})"):
         yield _CODE, True, f"a rollback gives up the changes in template databases: {', '.join(others)}"
     yield from ((_CODE, True, note) for note in _NOTES)
+    rights = "its owner's" if spec.plan.old_major >= _APPLIES_AS_OWNER_SINCE else "a superuser's"
+    applied = f"the kept member runs the functions of a table in a superuser's session, with {rights} rights"
+    yield "owner.code", True, applied
 
 
 def rollback_checks(server: Server) -> Iterator[tuple[bool, str]]:

@@ -5,12 +5,13 @@ import base64
 import json
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 from appliance.features.upgrade.current import rows, sql
 from appliance.features.upgrade.jobs.server import Server
-from appliance.features.upgrade.jobs.user_code import Ask
 from appliance.features.upgrade.rules.messages import TRIAL_LIMIT_S, CopyToKept, KeptMatched, MatchKept
+from appliance.postgres.client.unprivileged import Reader, admit_reader
 from appliance.postgres.util.errors import PostgresError
 
 COMPARED_BYTES, _COMPARED_TABLES = 32 << 20, 1000
@@ -57,23 +58,28 @@ class Sender:
         with self._lock:
             for key, version in self.pending_views().items():
                 try:
-                    with rows.session(self._server, key[0]) as ask:
-                        self._carry(ask, *key)
+                    with self._reader(key[0]) as read:
+                        self._carry(read, *key)
                     self.carried[key] = version
                 except PostgresError as error:
                     failures.append(error)
         if failures:
             raise failures[0]
 
-    def _carry(self, ask: Ask, database: str, relation: str) -> None:
+    def _reader(self, database: str) -> AbstractContextManager[Reader]:
+        """The role stays until the finish, because a rollback fails if a catalog is written during its proof."""
+        admit_reader(self._server.conninfo(database))
+        return rows.reader(self._server, database)
+
+    def _carry(self, read: Reader, database: str, relation: str) -> None:
         try:
-            wanted = rows.digest(ask, relation)
+            wanted = rows.digest(read, relation)
             found = self._send(MatchKept(database, (), digested=(relation,))).digests
             if found is None:
                 raise PostgresError("upgrade pg-appliance on the kept member first")
             if found[relation] == wanted:
                 return
-            wanted, offset = rows.export(ask, relation, self._file), 0
+            wanted, offset = rows.export(read, relation, self._file), 0
             with self._file.open("rb") as file:
                 while True:
                     piece = file.read(_PIECE_BYTES)
@@ -87,9 +93,9 @@ class Sender:
         finally:
             self._file.unlink(missing_ok=True)
 
-    def _differing(self, ask: Ask, database: str, tables: Sequence[str]) -> Iterator[str]:
+    def _differing(self, read: Reader, database: str, tables: Sequence[str]) -> Iterator[str]:
         for at in range(0, len(tables), _BATCH):
-            wanted = rows.digests(ask, tables[at : at + _BATCH])
+            wanted = rows.digests(read, tables[at : at + _BATCH])
             found = self._send(MatchKept(database, (), digested=tuple(wanted))).digests or {}
             yield from (table for table in wanted if found.get(table) != wanted[table])
 
@@ -100,16 +106,16 @@ class Sender:
             chosen, skipped = self._choose()
             count, subject, unlogged = 0, "contents", list[str]()
             for database, tables in chosen.items():
-                with rows.session(self._server, database) as ask:
-                    ambiguous = [name for (name,) in ask(sql.AMBIGUOUS)]
-                    for table in self._differing(ask, database, ambiguous):
-                        self._carry(ask, database, table)
+                with self._reader(database) as read:
+                    ambiguous = [name for (name,) in read(sql.AMBIGUOUS)]
+                    for table in self._differing(read, database, ambiguous):
+                        self._carry(read, database, table)
                     count += len(tables) + len(ambiguous)
-                    if not self._compare(database, rows.digests(ask, tables)):
+                    if not self._compare(database, rows.digests(read, tables)):
                         subject = "row counts"
-                    unlogged += (f"{database}.{name}" for (name,) in ask(sql.UNLOGGED))
-                    names = [name for (name,) in ask(sql.SEQUENCES)]
-                    values = list(rows.read_each(ask, "SELECT last_value, is_called FROM {}", names))
+                    unlogged += (f"{database}.{name}" for (name,) in read(sql.UNLOGGED))
+                    names = [name for (name,) in read(sql.SEQUENCES)]
+                    values = list(rows.read_each(read, "SELECT last_value, is_called FROM {}", names))
                 for at in range(0, len(values), _BATCH):
                     self._send(MatchKept(database, tuple(values[at : at + _BATCH]), digested=()))
         rest = f", but not those of {listed(skipped)}" if skipped else ""
@@ -167,7 +173,8 @@ class Receiver:
                 raise PostgresError(f"{unsafe[0][0]} cannot be verified; upgrade pg-appliance on the primary first")
             names = list(wanted.digested or wanted.counts)
             own_names = [name for (name,) in ask(_RESOLVE, json.dumps(names, ensure_ascii=False))]
-            digests = rows.digests(ask, own_names)
+            with rows.reader(self._server, wanted.database) as read:
+                digests = rows.digests(read, own_names)
             found = {name: digests[own] for name, own in zip(names, own_names, strict=True)}
             for table, count in wanted.counts.items():
                 if (own := found[table].split()[0]) != count:

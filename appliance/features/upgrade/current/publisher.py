@@ -12,6 +12,7 @@ from appliance.features.upgrade.current import sql
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.jobs.user_code import Ask, muted
 from appliance.node.instance.watches.lag import BacklogMeter
+from appliance.postgres.client.unprivileged import admit_reader, dismiss_reader
 from appliance.postgres.config import subscriptions
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.util.binaries import Binaries
@@ -39,6 +40,7 @@ def publish(server: Server, binaries: Binaries, data_dir: Path, start: Position)
     for database, slot in server.ask(sql.DATABASES):
         with server.session(database) as ask:
             ask(sql.PUBLISH)
+            admit_reader(server.conninfo(database))
             ask(sql.CREATE_SLOT, slot)
             digests.append(ask(sql.STANDING)[0][1])
     end = Position(start.timeline, max(parse_lsn(slot[2]) for slot in server.ask(sql.SLOTS)))
@@ -57,6 +59,7 @@ def unpublish(server: Server, *, finish: bool) -> None:
         with server.session(database, _DURABLY) as ask:
             ask(sql.REMOVE if finish else sql.UNPUBLISH)
     server.ask(sql.DROP_SLOTS)
+    dismiss_reader(server.conninfo(settings=_DURABLY))
 
 
 def problem(server: Server, published: str) -> str:
@@ -133,6 +136,8 @@ def _await_confirmed(ask: Ask, marker: str, continues: Callable[[], bool]) -> No
 
 def await_kept(server: Server, continues: Callable[[], bool]) -> int:
     """Return a position before which the kept member has flushed every change. Raises PostgresError."""
+    for database in server.column(sql.DATABASES):  # an owner may have revoked it, or 0.4.0 may have published
+        admit_reader(server.conninfo(database))
     until_s = time.monotonic() + _WRITERS_LIMIT_S
     with server.session() as ask:
         while True:  # the position comes first: a transaction that has written before it has ended by the check

@@ -7,6 +7,8 @@ from pathlib import Path
 
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.jobs.user_code import Ask, as_owner, muted
+from appliance.postgres.client import unprivileged
+from appliance.postgres.client.unprivileged import Reader
 from appliance.postgres.util import disk_space
 from appliance.postgres.util.errors import PostgresError
 from appliance.words import size
@@ -15,6 +17,7 @@ _EXACT = (
     "datestyle=ISO", "intervalstyle=postgres", "timezone=UTC", "extra_float_digits=3", "bytea_output=hex",
     "lc_monetary=C", "array_nulls=on", "xmloption=content", "quote_all_identifiers=off",
 )  # fmt: skip
+_OPTIONS = " ".join(f"-c {each}" for each in _EXACT)
 _SPACE_FACTOR = 4
 """The file, its temporary table, the relation and its WAL."""
 _BATCH = 50
@@ -39,24 +42,29 @@ _FILE = "SELECT format('%L (ENCODING %L)', $1::text, getdatabaseencoding())"
 
 
 def session(server: Server, database: str) -> AbstractContextManager[Ask]:
-    return server.session(database, " ".join(f"-c {each}" for each in _EXACT))
+    """Open the superuser's session, which must plan no query on a user's table."""
+    return server.session(database, _OPTIONS)
 
 
-def read_each(ask: Ask, query: str, relations: Sequence[str]) -> Iterator[tuple[str, ...]]:
+def reader(server: Server, database: str, settings: str = "") -> AbstractContextManager[Reader]:
+    return unprivileged.reader(server.conninfo(database, f"{_OPTIONS} {settings}"))
+
+
+def read_each(read: Reader, query: str, relations: Sequence[str]) -> Iterator[tuple[str, ...]]:
     """Yield each relation with the one row that the query returns for it, in few round trips and with few locks."""
     for at in range(0, len(relations), _BATCH):
         batch = enumerate(relations[at : at + _BATCH], at)
-        found = ask(" UNION ALL ".join(f"SELECT {number}, * FROM ({query.format(name)}) t" for number, name in batch))
+        found = read(" UNION ALL ".join(f"SELECT {number}, * FROM ({query.format(name)}) t" for number, name in batch))
         yield from ((relations[int(number)], *values) for number, *values in found)
 
 
-def digests(ask: Ask, relations: Sequence[str]) -> dict[str, str]:
+def digests(read: Reader, relations: Sequence[str]) -> dict[str, str]:
     """Return the number of rows, their size and a sum of their hashes. They use no equality of the columns' types."""
-    return {name: " ".join(values) for name, *values in read_each(ask, _DIGEST, relations)}
+    return {name: " ".join(values) for name, *values in read_each(read, _DIGEST, relations)}
 
 
-def digest(ask: Ask, relation: str) -> str:
-    return digests(ask, [relation])[relation]
+def digest(read: Reader, relation: str) -> str:
+    return digests(read, [relation])[relation]
 
 
 def check_space(file: Path, wanted: str) -> None:
@@ -66,14 +74,11 @@ def check_space(file: Path, wanted: str) -> None:
         raise PostgresError(f"the copy needs {size(needed_bytes)} in {file.parent}; free some space")
 
 
-def export(ask: Ask, relation: str, file: Path) -> str:
+def export(read: Reader, relation: str, file: Path) -> str:
     """Write the rows to the file, and return their digest."""
-    ask("BEGIN ISOLATION LEVEL REPEATABLE READ")
-    try:
-        check_space(file, found := digest(ask, relation))
-        ask(f"COPY (SELECT ROW(t.*)::text FROM ONLY {relation} t) TO {ask(_FILE, str(file))[0][0]}")
-    finally:
-        ask("ROLLBACK")
+    with read.snapshot():
+        check_space(file, found := digest(read, relation))
+        read.copy(f"SELECT ROW(t.*)::text FROM ONLY {relation} t", file)
     return found
 
 
@@ -88,19 +93,24 @@ def load(ask: Ask, relation: str, file: Path, wanted: str) -> None:
     with muted(ask):
         ask("CREATE TEMP TABLE appliance_rows (line text) USING heap ON COMMIT DROP")
         ask("GRANT SELECT ON pg_temp.appliance_rows TO PUBLIC")
+        ask("CREATE TEMP TABLE appliance_digest (rows int8, bytes numeric, hash numeric) USING heap ON COMMIT DROP")
+        ask("GRANT INSERT ON pg_temp.appliance_digest TO PUBLIC")
         ask(f"COPY pg_temp.appliance_rows FROM {ask(_FILE, str(file))[0][0]}")
         ask(f"ALTER TABLE {name} OWNER TO {owner}")  # LOCK rejects a materialized view; autovacuum updates pg_class too
         source = f"SELECT r.* FROM pg_temp.appliance_rows, pg_catalog.unnest(ARRAY[line::{name}]) r"
         insert = f"INSERT INTO {name} {columns and f'({columns})'} OVERRIDING SYSTEM VALUE"
         empty = f"{'TRUNCATE' if kind == 'm' else 'DELETE FROM'} ONLY {name}"
+        # The text of a value can depend on the path, as that of a regclass does.
+        measure = f"SET LOCAL search_path = pg_catalog; INSERT INTO pg_temp.appliance_digest {_DIGEST.format(name)}"
+        statements = f"{empty}; {insert} SELECT {columns} FROM ({source}) r; {measure}"
         with (
             _overridden(ask, "pg_class", f"oid = {oid}", *_PLAIN),
             _overridden(ask, "pg_namespace", f"oid = {schema}", "nspacl", "ARRAY[makeaclitem(0, 10, 'USAGE', false)]"),
             _overridden(ask, "pg_type", "typnotnull AND oid >= 16384", "typnotnull", "false"),
             _overridden(ask, "pg_constraint", "contypid >= 16384", "contype", "'n'"),
         ):
-            as_owner(ask, name, f"{empty}; {insert} SELECT {columns} FROM ({source}) r", search_path, commits=True)
-        if digest(ask, name) != wanted:
+            as_owner(ask, name, statements, search_path, commits=True)
+        if [" ".join(row) for row in ask("TABLE pg_temp.appliance_digest")] != [wanted]:
             raise PostgresError("the old version reads other values from the copied rows")
 
 

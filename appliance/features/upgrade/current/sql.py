@@ -4,6 +4,7 @@
 from appliance.cluster.upgrade.values import SLOT_PREFIX
 from appliance.postgres.config import upgrade_objects
 from appliance.postgres.config.credentials import METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.config.settings import READER_ROLE
 from appliance.postgres.config.upgrade_objects import DETACH, FUNCTION, MUTE, OLD_MARKS, PUBLICATION, TRIGGERS, UNMUTE
 
 NAME, REMOVE, UNPUBLISH = upgrade_objects.NAME, upgrade_objects.REMOVE, upgrade_objects.UNPUBLISH
@@ -106,7 +107,9 @@ DROP_SLOTS = f"SELECT pg_terminate_backend(active_pid, 1000), pg_drop_replicatio
 SLOTS = f"""
 SELECT slot_name, active_pid, confirmed_flush_lsn, pg_current_wal_flush_lsn() {_OWN_SLOTS} AND wal_status <> 'lost'
 """
-OWN_ROLES = f"('{REPLICATION_ROLE}', '{REWIND_ROLE}', '{METRICS_ROLE}')"
+OWN_ROLES = f"('{REPLICATION_ROLE}', '{REWIND_ROLE}', '{METRICS_ROLE}', '{READER_ROLE}')"
+_DATABASE_ACL = f"""CASE WHEN datacl IS NOT NULL THEN
+  ARRAY(SELECT item FROM unnest(datacl) AS item WHERE NOT starts_with(item::text, '{READER_ROLE}=')) END"""
 SHARED = f"""
 SELECT md5(string_agg(line, ' ' ORDER BY line COLLATE "C")) FROM (
   SELECT (to_jsonb(r) - 'rolvaliduntil')::text || concat(extract(epoch FROM rolvaliduntil))
@@ -116,7 +119,8 @@ SELECT md5(string_agg(line, ' ' ORDER BY line COLLATE "C")) FROM (
   UNION ALL SELECT p::text FROM pg_parameter_acl p
   UNION ALL SELECT t::text FROM pg_tablespace t
   UNION ALL SELECT d::text FROM pg_shdescription d
-  UNION ALL SELECT (oid, datname, datdba, datistemplate, datallowconn, datconnlimit, datacl)::text FROM pg_database
+  UNION ALL SELECT (oid, datname, datdba, datistemplate, datallowconn, datconnlimit, {_DATABASE_ACL})::text
+  FROM pg_database
 ) AS lines (line)
 """
 STANDING = f"""
@@ -144,22 +148,19 @@ WHERE backend_xid IS NOT NULL AND backend_type <> 'autovacuum worker'
 UNION ALL SELECT 'a transaction is prepared' FROM pg_prepared_xacts
 """
 SEQUENCES = f"{RELATIONS} AND relkind = 'S' AND relpersistence <> 't'"
-ADVANCE_SEQUENCES = """
-DO $$DECLARE owned record; BEGIN FOR owned IN
-  SELECT DISTINCT seqrelid::regclass AS sequence, attrelid::regclass AS tab, attname, seqmax FROM pg_sequence
-  JOIN (
-    SELECT objid, refobjid, refobjsubid FROM pg_depend WHERE classid = refclassid AND classid = 'pg_class'::regclass
-    UNION SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON (classid, objid) = (d.tableoid, d.oid)
-  ) AS used (seqrelid, attrelid, attnum) USING (seqrelid)
-  JOIN pg_attribute USING (attrelid, attnum)
-  WHERE seqincrement > 0 AND atttypid::regtype::text IN ('smallint', 'integer', 'bigint')
-    AND EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indkey[0] = attnum)
-LOOP
-  EXECUTE format('SELECT setval(%L, max(%I)) FROM %s WHERE %2$I BETWEEN (SELECT last_value FROM %1$s) AND %4$s',
-    owned.sequence, owned.attname, owned.tab, owned.seqmax);
-  COMMIT;  -- the locks of all tables may not fit into the lock table
-END LOOP; END$$
+HIGHEST_VALUES = """
+SELECT DISTINCT seqrelid::regclass, format(
+  'SELECT max(%I) FROM %s WHERE %1$I BETWEEN (SELECT last_value FROM %3$s) AND %4$s',
+  attname, attrelid::regclass, seqrelid::regclass, seqmax)
+FROM pg_sequence JOIN (
+  SELECT objid, refobjid, refobjsubid FROM pg_depend WHERE classid = refclassid AND classid = 'pg_class'::regclass
+  UNION SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON (classid, objid) = (d.tableoid, d.oid)
+) AS used (seqrelid, attrelid, attnum) USING (seqrelid)
+JOIN pg_attribute USING (attrelid, attnum)
+WHERE seqincrement > 0 AND atttypid::regtype::text IN ('smallint', 'integer', 'bigint')
+  AND EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indkey[0] = attnum)
 """
+"""Returns each sequence with the query for the highest of its values that a column has."""
 SUBSCRIPTION = f"""
 SELECT FROM pg_subscription, pg_database d WHERE d.oid = subdbid AND (subname, datname) = ('{NAME}', current_database())
 """

@@ -11,13 +11,13 @@ from appliance.cluster.timelines import descent
 from appliance.cluster.upgrade.values import Stopped
 from appliance.cluster.values import Position
 from appliance.config.model import NodeConfig
-from appliance.features.upgrade.current import sql
+from appliance.features.upgrade.current import rows, sql
 from appliance.features.upgrade.current.contents import Receiver
-from appliance.features.upgrade.jobs.pg_upgrade import isolated
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.jobs.user_code import muted
 from appliance.features.upgrade.rules.messages import CopyToKept, KeptMatched, MatchKept
-from appliance.postgres.config.settings import STANDBY_SIGNAL, directory_options, needed, server_environment
+from appliance.postgres.config.private_server import PrivateServer, shut_down, wait_until
+from appliance.postgres.config.settings import READER_ROLE, STANDBY_SIGNAL, SUPERUSER, needed
 from appliance.postgres.datadir.control import ControlState, read_control
 from appliance.postgres.datadir.directory import processes_in
 from appliance.postgres.datadir.incarnation import stored_incarnation
@@ -26,18 +26,24 @@ from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, remove_durably, write_atomically
 from appliance.postgres.util.log_errors import last_words
-from appliance.postgres.util.temporary_server import shut_down, wait_until
 
-_UNTIL_END_OF_INPUT = 'exec 3<&0 </dev/null; (read -r _ <&3; kill -INT $$) & exec "$@" 3<&-'
-_SETTINGS = (
-    "shared_preload_libraries=", "autovacuum=on", "wal_retrieve_retry_interval=1s", "wal_writer_delay=20ms",
-    "log_checkpoints=off", "log_statement=none", "wal_log_hints=on", "array_nulls=on", "xmloption=content",
-    "session_preload_libraries=", "lc_messages=C", "log_line_prefix=%m [%p] ",
-)  # fmt: skip
+_SETTINGS = {
+    "shared_preload_libraries": "", "autovacuum": "on", "wal_retrieve_retry_interval": "1s", "wal_writer_delay": "20ms",
+    "log_checkpoints": "off", "log_statement": "none", "wal_log_hints": "on", "array_nulls": "on",
+    "xmloption": "content", "log_line_prefix": "%m [%p] ",
+}  # fmt: skip
 _EXACT_TEXT = (
     "options='-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c statement_timeout=0"
     " -c lock_timeout=0 -c idle_session_timeout=0'"
 )
+
+
+def advance_sequences(server: Server, database: str) -> None:
+    """Move the sequences past the replicated rows."""
+    with server.session(database) as ask, rows.reader(server, database) as read:
+        for sequence, query in ask(sql.HIGHEST_VALUES):
+            if highest := read(query)[0][0]:
+                ask("SELECT setval($1::regclass, $2::bigint)", sequence, highest)
 
 
 class Subscriber:
@@ -68,19 +74,20 @@ class Subscriber:
             shutil.rmtree(slot)
         remove_durably(self._data_dir / STANDBY_SIGNAL)
         self._private.mkdir(mode=0o700, parents=True, exist_ok=True)
-        (self._private / "hba").write_text("local all all trust\n")
         limits = needed(read_control(self._binaries, self._data_dir))
         workers = dict.fromkeys(
             ("max_logical_replication_workers", "max_replication_slots"), limits["max_worker_processes"]
         )
-        settings = (*_SETTINGS, *(f"{name}={value}" for name, value in {**limits, **workers}.items()))
-        argv = [self._binaries.tool("postgres"), *directory_options(self._data_dir), *isolated(self._private)]
-        argv += ["-h", "", "-k", str(self._private), "-p", str(self._server.port), *(f"--{each}" for each in settings)]
-        with self.log.open("wb") as log:
-            self._process = subprocess.Popen(
-                ["/bin/sh", "-c", _UNTIL_END_OF_INPUT, "sh", *argv], cwd="/",
-                stdin=subprocess.PIPE, stdout=log, stderr=log, env=server_environment(), start_new_session=True,
-            )  # fmt: skip
+        self._process = PrivateServer(
+            self._binaries,
+            self._data_dir,
+            self.log,
+            self._private,
+            self._server.port,
+            logins=(SUPERUSER, READER_ROLE),
+            settings=_SETTINGS | {name: str(value) for name, value in (limits | workers).items()},
+            inherits=("huge_pages",),  # it takes the place of the member's own server
+        ).start(ends_with_caller=True)
         self._await(lambda: self._server.ask("SELECT 1"), "start")
 
     def _await(self, condition: Callable[[], object], what: str) -> None:
@@ -150,7 +157,7 @@ class Subscriber:
         """Stop for the promotion. Without the primary's sequences, move them past the replicated rows."""
         self._disable()
         for database in () if lossless else self._server.column(sql.DATABASES):
-            self._server.ask(sql.ADVANCE_SEQUENCES, database)
+            advance_sequences(self._server, database)
         self.stop()
         control = read_control(self._binaries, self._data_dir)
         if control.state is not ControlState.SHUT_DOWN:

@@ -7,12 +7,14 @@ ANALYZE and REINDEX do so for indexes.
 
 import re
 from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import groupby
 
 from appliance.features.upgrade.current import rows
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.jobs.user_code import Ask, as_owner, muted
 from appliance.postgres.client.primary_session import reason
+from appliance.postgres.client.unprivileged import Reader
 from appliance.postgres.util.errors import PostgresError
 
 _EXPRESSIONS = r"""
@@ -86,12 +88,11 @@ _ENVIRONMENT = frozenset({"42883", "42P01", "42704", "3F000", "55000", "58P01"})
 def failing_expressions(source: Server, copy: Server, *, applied: bool, indexes: bool) -> Iterator[str]:
     """Yield a message for each failure. The values are rows of `source`, a guessed row, and nulls."""
     for database in copy.databases():
-        with rows.session(copy, database) as ask, rows.session(source, database) as read:
-            read("SET lock_timeout = '30s'")
+        with rows.session(copy, database) as ask, _sampler(source, database) as read:
             ask("SELECT set_config('timezone', $1, false)", *source.column("SHOW timezone", database))
             guesses = dict[str, str]()
             for table, found in groupby(ask(_EXPRESSIONS, str(applied), str(indexes)), key=lambda row: row[0]):
-                real = _real_rows(read, table)
+                real = _real_rows(read, table) if read else []
                 with muted(ask, "ROLLBACK"):
                     ask(_DISCONNECT)
                     for _, name, expression, base, functions, named, alias in found:
@@ -111,6 +112,16 @@ def failing_expressions(source: Server, copy: Server, *, applied: bool, indexes:
                             yield f"database {database}: {name} of {table}: {_STALE}"
 
 
+@contextmanager
+def _sampler(source: Server, database: str) -> Iterator[Reader | None]:
+    """Yield None if the reader cannot log in, as at the database's connection limit. The guessed rows remain."""
+    with ExitStack() as stack:
+        read = None
+        with suppress(PostgresError):
+            read = stack.enter_context(rows.reader(source, database, "-c lock_timeout=30s"))
+        yield read
+
+
 def _is_stale(ask: Ask, table: str, name: str, expression: str, real: list[str]) -> bool:
     """A subscriber computes a generated column in every update, the primary only if its input changes."""
     for column, kind in ask(_GENERATED, table, name):
@@ -120,7 +131,7 @@ def _is_stale(ask: Ask, table: str, name: str, expression: str, real: list[str])
     return False
 
 
-def _real_rows(read: Ask, table: str) -> list[str]:
+def _real_rows(read: Reader, table: str) -> list[str]:
     if not read("SELECT FROM pg_class WHERE oid = to_regclass($1) AND relispopulated", table):
         return []
     text = "encode(convert_to(ROW(t.*)::text, getdatabaseencoding()), 'hex')"

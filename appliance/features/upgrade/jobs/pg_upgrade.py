@@ -8,6 +8,7 @@ from pathlib import Path
 
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS
+from appliance.postgres.config.private_server import ISOLATION, as_options, hba_for
 from appliance.postgres.datadir.directory import postmaster_pid
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.cgroups import usable_cores
@@ -23,12 +24,6 @@ _WORKER_SLOTS_SINCE = 18
 JOBS = min(8, usable_cores())
 _NO_TIMEOUT_S = 10**7
 """pg_ctl would give a server 60 s to start or stop, whatever its progress."""
-_ISOLATED = (
-    "archive_mode=off", "autovacuum=off", "default_transaction_read_only=off", "external_pid_file=",
-    "idle_session_timeout=0", "logging_collector=off", "log_destination=stderr", "ssl=off", "statement_timeout=0",
-    "synchronous_standby_names=", "jit=off", "max_worker_processes=0",
-)  # fmt: skip
-"""A background worker would act from a copy, or change the old primary's files after the standbys have stopped."""
 _TRANSACTION_TIMEOUT_SINCE = 17
 _RUNNING = 'lock file "postmaster.pid" already exists'
 """This is how pg_upgrade --check finds out that the old server runs."""
@@ -48,16 +43,10 @@ def private_directory(spec: UpgradeSpec) -> Iterator[Path]:
     directory = spec.settings.unix_socket_dir / f"{spec.step[:3]}{spec.settings.port}"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(mode=0o700, parents=True)
-    (directory / "hba").write_text("local all all trust\n")
     try:
         yield directory
     finally:
         shutil.rmtree(directory, ignore_errors=True)
-
-
-def isolated(private: Path) -> list[str]:
-    """Return the options of a server that neither archives nor waits for a standby."""
-    return [part for setting in (*_ISOLATED, f"hba_file={private / 'hba'}") for part in ("-c", setting)]
 
 
 def pg_upgrade(
@@ -68,7 +57,9 @@ def pg_upgrade(
     It runs in the private directory, because it leaves a script there that would delete the data directory.
     """
     with private_directory(spec) as private, chdir(private):
-        settings = shlex.join(isolated(private))
+        # pg_upgrade starts the servers itself, and limits the length of their options. Neither is in recovery.
+        (private / "hba").write_text(hba_for(["all"]))
+        settings = shlex.join(as_options({**ISOLATION, "hba_file": str(private / "hba")}))
         own = f"{settings} -c {shlex.quote(f'data_directory={old}')}"  # whatever postgresql.conf says
         own += _larger_lock_table(spec.old.major, lock_slots)
         settings += _larger_lock_table(spec.new.major, lock_slots)

@@ -102,7 +102,7 @@ def _dump(binaries: Binaries, server: Server, file: Path, *options: str) -> Path
 
 
 def _load(
-    spec: UpgradeSpec, server: Server, binaries: Binaries, data_dir: Path, dump: Path, *options: str
+    spec: UpgradeSpec, server: Server, binaries: Binaries, data_dir: Path, dump: Path, *, binary_upgrade: bool = False
 ) -> list[str]:
     """Create a cluster from the dump, and return the statements that failed."""
     owner, output = server.owner(), list[str]()
@@ -114,7 +114,7 @@ def _load(
         output.append(run(argv, limit_s=Stall(job_processes), with_errors=True))
 
     create_like(spec, server, binaries, data_dir)
-    with_server(spec, binaries, data_dir, owner, load, *options)
+    with_server(spec, binaries, data_dir, owner, load, binary_upgrade=binary_upgrade)
     messages = {(int(line), kind): text for line, kind, text in _MESSAGE.findall(output[0])}
     errors, database = [], "postgres"
     with dump.open(errors="replace", newline="\n") as lines:
@@ -130,7 +130,7 @@ def _load(
 def _try_restore(spec: UpgradeSpec, server: Server, directory: Path) -> list[Check]:
     """Restore the real schema into the new version with the statements that pg_upgrade uses, and update extensions."""
     dump = _dump(spec.new, server, directory / "exact.sql", "--binary-upgrade")
-    errors = _load(spec, server, spec.new, directory / "exact", dump, "-b")
+    errors = _load(spec, server, spec.new, directory / "exact", dump, binary_upgrade=True)
     remedy = "change or drop the object, or update its extension; a function that it calls may need SET search_path"
 
     def update(copy: Server) -> None:
@@ -152,6 +152,6 @@ def _try_expressions(spec: UpgradeSpec, server: Server, data_dir: Path) -> list[
         found.extend(failing_expressions(server, copy, applied=applied, indexes=indexes))
 
     if applied or indexes:
-        with_server(spec, spec.old, data_dir, server.owner(), use, *["--shared_preload_libraries="] * applied)
+        with_server(spec, spec.old, data_dir, server.owner(), use, {"shared_preload_libraries": ""} if applied else {})
     code, subject = ("upgrade.keep_current", "the kept member") if applied else ("upgrade.rehearsal", "ANALYZE")
     return [Check(code, spec.member, False, f"{subject} would fail in {each}") for each in found]

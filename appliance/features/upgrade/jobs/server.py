@@ -1,18 +1,18 @@
 """SQL on this member's server, and on the temporary servers of the checks."""
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from appliance.features.upgrade.jobs.pg_upgrade import isolated, private_directory, session_options
+from appliance.features.upgrade.jobs.pg_upgrade import private_directory, session_options
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.frozen import frozen
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.client.long_statement import CONNECT_LIMIT_S, ask_long
-from appliance.postgres.config.settings import SUPERUSER, directory_options
-from appliance.postgres.config.trial_start import run_once
+from appliance.postgres.config.private_server import PrivateServer
+from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.util.binaries import Binaries, major_of
 
 _RELATIONS = "SELECT count(*) FROM pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'S', 'f')"
@@ -63,14 +63,29 @@ def own_server(spec: UpgradeSpec) -> Server:
 
 
 def with_server(
-    spec: UpgradeSpec, binaries: Binaries, data_dir: Path, owner: str, use: Callable[[Server], None], *options: str
+    spec: UpgradeSpec,
+    binaries: Binaries,
+    data_dir: Path,
+    owner: str,
+    use: Callable[[Server], None],
+    settings: Mapping[str, str] = {},
+    *,
+    binary_upgrade: bool = False,
 ) -> None:
     """Run a server that no client can reach, and that leaves the host's memory to the real one."""
     with private_directory(spec) as private:
-        small = ["-c", "shared_buffers=32MB", "-c", "huge_pages=off"]
-        place = ["-h", "", "-k", str(private), "-p", str(spec.settings.port)]
-        argv = [binaries.tool("postgres"), *directory_options(data_dir), *isolated(private), *small, *place, *options]
-        run_once(argv, data_dir, lambda: use(Server(private, spec.settings.port, binaries.major, owner)))
+        server = PrivateServer(
+            binaries,
+            data_dir,
+            private / "log",
+            private,
+            spec.settings.port,
+            logins=("all",),
+            settings={"shared_buffers": "32MB", "fsync": "off", **settings},
+            flags=("-b",) if binary_upgrade else (),
+        )
+        with server.running():
+            use(Server(private, spec.settings.port, binaries.major, owner))
 
 
 def needed_slots(server: Server) -> int:

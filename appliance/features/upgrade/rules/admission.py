@@ -28,7 +28,7 @@ from appliance.ha.admission.spec import Needs, OperationSpec, RequestContext
 from appliance.ha.election.sync_selection import may_be_waited_for
 from appliance.ha.leader import upgrade as leader
 from appliance.ha.model import conflicts
-from appliance.ha.model.checks import Check, first_failed
+from appliance.ha.model.checks import Check, first_failed, runs_owner_code
 from appliance.ha.model.conflicts import Conflicts, Outcome
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S, catch_up_bytes, replay_left_s
 from appliance.ha.model.predicates import primary_report
@@ -37,6 +37,11 @@ from appliance.words import size
 
 _LOGICAL = {"postgresql": {"parameters": {"wal_level": "logical"}}}
 Action = Literal["start", "finish", "rollback"]
+
+_OWNER_CODE = (
+    "pg_upgrade restores the schema as a superuser, and so runs functions that the databases' owners wrote; so does"
+    " the rehearsal on a copy, also in a dry run; ANALYZE and extension updates use a superuser's session too"
+)
 
 
 @frozen
@@ -226,6 +231,7 @@ def _plan_checks(context: RequestContext, plan: UpgradePlan) -> Iterator[Check]:
     without += "" if context.policy.backup.enabled else "; backups are not enabled"
     without = without if plan.primary else "no standby is kept back, so a rollback would copy this site again"
     yield Check("upgrade.keep_back", "", not problem, problem or (back if plan.kept else without))
+    yield runs_owner_code(_OWNER_CODE)
     if plan.document != state.config.document:
         found = config_checks(state, plan.document, None, context.right, context.election_max_s)
         yield from (check for check in found if not check.ok)

@@ -224,7 +224,8 @@ def test_with_a_certificate_whoever_comes_over_the_network_comes_encrypted(tmp_p
     write_settings(tmp_path, SECURED)
     lines = (tmp_path / HBA_FILE).read_text().splitlines()
     assert [line for line in lines if line.startswith("host ")] == [
-        "host all appliance_replication,appliance_rewind all reject"
+        "host all appliance_reader,appliance_deputy all reject",
+        "host all appliance_replication,appliance_rewind all reject",
     ]
     assert lines[-1] == "hostssl all all all scram-sha-256"
     write_settings(tmp_path, replace(SECURED, hba=("host all all all scram-sha-256",)))
