@@ -15,6 +15,7 @@ from appliance.postgres.config.settings import (
     CONFIG_VERSION,
     HELD,
     ON_COMMAND_LINE,
+    READER_ROLE,
     SUPERUSER,
     SYNC_NAMES,
     SYNC_VERSION,
@@ -33,7 +34,7 @@ others, including the version.
 APPLICATIONS = f"""
 FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender') AND datid IS NOT NULL
   AND pid <> pg_backend_pid() AND usename NOT IN ('{REPLICATION_ROLE}', '{REWIND_ROLE}')
-  AND (client_addr IS NOT NULL OR usename NOT IN ('{SUPERUSER}', '{METRICS_ROLE}'))
+  AND (client_addr IS NOT NULL OR usename NOT IN ('{SUPERUSER}', '{METRICS_ROLE}', '{READER_ROLE}'))
 """
 """The sessions that a closed connection gate (R5a) would reject. A session has no user name during authentication."""
 CONNECTING = "connecting"
