@@ -191,7 +191,9 @@ def _why_stalled(state: ClusterState, seen: Observation, policy: Policy) -> str:
     if not primary and delays_election(seen):
         return "its shutdown delayed the primary election"
     if primary and seen.shut_down_s is not None and not (must_be_clean and policy.archives):
-        late = seen.shut_down_s > (BLOCKED_S if policy.archives else _LAST_RECORD_S)
+        # `await_stop` terminates a client that does not confirm the last record, however late a poll finds it.
+        has_idle_clients = activity is not None and bool(activity.idle_consumers)
+        late = seen.shut_down_s > (BLOCKED_S if policy.archives or has_idle_clients else _LAST_RECORD_S)
         if min(stalled_s, seen.shut_down_s) > BLOCKED_S or (late and not must_be_clean and _is_delivered(state, seen)):
             return "it waited for a standby or the archive after its shutdown checkpoint"
         return ""

@@ -72,7 +72,7 @@ def test_a_consumer_that_does_not_confirm_the_last_record_is_ended_before_the_se
         return decide(SWITCHOVER, seen, WAITING).actions
 
     assert after(None) == after(limit_s) == ()
-    assert after(limit_s + 0.1) == (EndSessions((77,)),)
+    assert after(limit_s + 0.1) == after(limit_s + 1.0) == (EndSessions((77,)),)
 
 
 def test_clients_that_exit_one_by_one_get_a_little_longer():
