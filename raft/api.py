@@ -167,6 +167,21 @@ class HeardRefusal:
 
 
 @dataclass(frozen=True, slots=True)
+class PeerKey:
+    """The public key in a peer's verified certificate, and the connection that it is used on."""
+
+    name: str
+    digest: str
+    """See `certificates.key_digest`."""
+    carries_log: bool
+    """The connection is for Raft messages, and not for requests."""
+    is_member: bool
+    """The peer is in the local membership."""
+    established: bool
+    """The key was accepted when this connection was opened."""
+
+
+@dataclass(frozen=True, slots=True)
 class PeerStatus:
     name: str
     address: str

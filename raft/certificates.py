@@ -6,6 +6,7 @@ such as PostgreSQL clients. Nothing here reads a clock or a file.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -224,6 +225,16 @@ def renew_at(certificate: Certificate) -> datetime:
 def fingerprint(certificate: Certificate) -> str:
     """Return the SHA-256 of the certificate, in hexadecimal."""
     return certificate.fingerprint(hashes.SHA256()).hex()
+
+
+def key_digest(holder: Certificate | PublicKey) -> str:
+    """Return the SHA-256 of a public key, in hexadecimal. A renewal does not change it."""
+    try:
+        key = holder.public_key() if isinstance(holder, Certificate) else holder
+    except _UNREADABLE as error:
+        raise CertificateError(f"the certificate's key cannot be read: {error}") from error
+    encoded = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
+    return hashlib.sha256(encoded).hexdigest()
 
 
 def words(moment: datetime) -> str:

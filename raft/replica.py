@@ -22,6 +22,7 @@ from raft.api import (
     Machine,
     MembersChanged,
     Outcome,
+    PeerKey,
     PeerRefused,
     Refused,
     ReplicaConfig,
@@ -39,6 +40,7 @@ from raft.futures import Waiting
 from raft.mailbox import Mailbox
 from raft.members import Introduction, Member, Members
 from raft.messages import Message
+from raft.net.handshake import any_key
 from raft.net.requests import Handler, Handlers, Requests
 from raft.net.transport import Transport, TransportEvents, nobody_joins
 from raft.storage.disk import OsDisk
@@ -64,6 +66,9 @@ class Replica(Generic[S]):
 
     `on_link` takes over a connection that starts with `raft.net.connection.LINK_MARK`, on a port with TLS. Nothing has
     been read from it, and it never reaches Raft.
+
+    `key_problem` returns why a peer's key is refused, in words that follow the peer's name, or an empty string. With
+    TLS it is called for every connection and every message, from any thread, so it must be quick and must not block.
     """
 
     def __init__(
@@ -75,6 +80,7 @@ class Replica(Generic[S]):
         on_request: Handler,
         on_join: Callable[[str, bytes], bytes] = nobody_joins,
         on_link: Callable[[socket.socket], None] = socket.socket.close,
+        key_problem: Callable[[PeerKey], str] = any_key,
     ) -> None:
         _check(config)
         self._config = config
@@ -84,6 +90,7 @@ class Replica(Generic[S]):
         self._handlers = Handlers(on_request, config.name)
         self._on_join = on_join
         self._on_link = on_link
+        self._key_problem = key_problem
         self._waiting: Waiting[Key, Outcome] = Waiting("raft deadlines")
         self._view: View[S] = View(machine.initial(), 0, 0, None, False, None, None)
         self._failure: str | None = None
@@ -265,6 +272,7 @@ class Replica(Generic[S]):
             introduction=self._engine.introduction,
             admits=self._engine.admits,
             events=events,
+            key_problem=self._key_problem,
         )
 
     def _on_message(self, peer: str, message: Message, done: Callable[[], None]) -> None:

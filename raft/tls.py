@@ -258,6 +258,11 @@ class Sealed:
         shown = self._shown()
         return None if shown is None else certificates.subject_of(shown)
 
+    def peer_key(self) -> str:
+        """Return the digest of the peer's public key, or an empty string if it presented no certificate."""
+        shown = self._shown()
+        return "" if shown is None else certificates.key_digest(shown)
+
     def peer_expires_at(self) -> datetime | None:
         """Return the expiry of the peer's certificate, or None if it presented none."""
         shown = self._shown()

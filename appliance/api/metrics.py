@@ -10,6 +10,7 @@ from appliance.api.patroni.documents import EMULATED_VERSION, failsafe_document,
 from appliance.cluster.records import Change, Phase
 from appliance.cluster.state import HISTORY_LIMIT, OPERATIONS_LIMIT, ClusterState
 from appliance.cluster.values import NodeRole
+from appliance.ha.model.reports import ServerCertificateSeen
 from appliance.status.cluster import members_view
 from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
@@ -47,6 +48,7 @@ def metrics(published: NodeSnapshot, now_s: float, features: FeatureCalls | None
     _cluster(page, present)
     _agreed(page, published.state)
     _raft(page, published.raft)
+    _server_certificate(page, published.report.server_certificate)
     return page.text()
 
 
@@ -236,3 +238,9 @@ def _raft(page: Page, raft: RaftSeen) -> None:
     page.counters("appliance_raft_refusals_total", help_text, "reason", raft.refused)
     help_text = "Unix time at which the Raft port's certificate expires."
     page.gauge("appliance_raft_certificate_expiry_timestamp_seconds", help_text, raft.certificate_expires_s)
+
+
+def _server_certificate(page: Page, served: ServerCertificateSeen | None) -> None:
+    expires_s = datetime.fromisoformat(served.expires_at).timestamp() if served and served.expires_at else None
+    help_text = "Unix time at which the certificate in tls.server_cert expires, while clients see it."
+    page.gauge("appliance_server_certificate_expiry_timestamp_seconds", help_text, expires_s)

@@ -9,6 +9,7 @@ import json
 import math
 import time
 from collections.abc import Mapping
+from functools import partial
 from urllib.parse import parse_qsl
 
 from starlette.datastructures import Headers, MutableHeaders
@@ -17,12 +18,14 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from appliance.api.http.allowlist import Allowlist
-from appliance.api.http.auth import Admission, Requester, requester, sees_secrets
+from appliance.api.http.audit import AuditedRequest, Recorder
+from appliance.api.http.auth import Admission, Requester, describe_unauthenticated, has_token, requester, sees_secrets
 from appliance.api.http.body import read_body
 from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.http.problem import Mistake, Problem, ProblemError, problem, respond
 from appliance.api.http.prometheus import MEDIA_TYPE
 from appliance.api.http.rate_limit import RateLimit
+from appliance.api.http.revocation import while_valid
 from appliance.api.metrics import metrics
 from appliance.api.page.serving import across_origins, is_browser, page_file, to_the_page
 from appliance.api.patroni.documents import read
@@ -38,7 +41,7 @@ BODY_LIMIT_BYTES = 64 << 10
 BODY_LIMIT_S = 5.0
 
 _READS = {"GET", "HEAD", "OPTIONS"}
-_CLOSED = {"/api/v1/logs", "/api/v1/tokens"}
+_CLOSED = {"/api/v1/logs", "/api/v1/tokens", "/api/v1/audit"}
 """Reads that always need authentication."""
 _DOCUMENTS = {"api", "openapi.json", "metrics", "patroni", "cluster", "history", "config", "failsafe"}
 """A read of any other path is a health check, as in Patroni."""
@@ -46,7 +49,10 @@ _COST_OF_A_CHANGE = 10
 
 
 class Middleware:
-    def __init__(self, dispatcher: Dispatcher, app: ASGIApp, token: str, admission: Admission) -> None:
+    def __init__(
+        self, dispatcher: Dispatcher, app: ASGIApp, token: str, admission: Admission, record: Recorder
+    ) -> None:
+        self._record = record
         self._open = admission.open
         self._rate = RateLimit(admission.rate_limit)
         self._allowlist = Allowlist(admission.allowlist, include_members=admission.allowlist_include_members)
@@ -71,9 +77,27 @@ class Middleware:
         if self._open == "all" and (health or (name == "patroni" and scope["method"] in _READS)):  # a health check too
             await self._read(scope, path, with_body=scope["method"] == "GET")(scope, receive, send)
             return
-        identity = requester(scope, self._token, self._dispatcher.gateway.published().state, time.time())
-        scope = {**scope, "path": path, "state": {**scope.get("state", {}), "requester": identity}}
-        if name in {"api", "openapi.json"}:
+        scope = {**scope, "path": path}
+        identity = self._requester(scope)
+        state = self._dispatcher.gateway.published().state
+        client, identified = (identity.name, True) if identity else describe_unauthenticated(scope, state)
+        ignored_token = identity is None and has_token(scope)
+        audit = AuditedRequest(self._record, scope, client, identified=identified, ignored_token=ignored_token)
+        scope["state"] = {**scope.get("state", {}), "requester": identity, "audit": audit}
+        serve: ASGIApp = partial(self._serve, health=health)
+        if identity is not None and scope["method"] in _READS:
+            serve = while_valid(serve, lambda: self._requester(scope) == identity, _refused(_not_allowed(None)))
+        try:
+            await serve(scope, receive, audit.watching(send))
+        finally:
+            audit.end()
+
+    def _requester(self, scope: Scope) -> Requester | None:
+        return requester(scope, self._token, self._dispatcher.gateway.published().state, time.time())
+
+    async def _serve(self, scope: Scope, receive: Receive, send: Send, *, health: bool) -> None:
+        path, identity = scope["path"], scope["state"]["requester"]
+        if path.split("/")[1] in {"api", "openapi.json"}:
             across = across_origins(scope, self._dispatcher.gateway.published())
             preflight = Response(status_code=204) if across and scope["method"] == "OPTIONS" else None
             await (preflight or self._rejection(scope) or self._own)(scope, receive, self._with_index(send, across))
@@ -85,8 +109,7 @@ class Middleware:
             await (self._rejection(scope) or await self._patroni(scope, receive, path))(scope, receive, send)
 
     def _root_status(self, scope: Scope) -> int:
-        state = self._dispatcher.gateway.published().state
-        if self._open == "none" and requester(scope, self._token, state, time.time()) is None:
+        if self._open == "none" and self._requester(scope) is None:
             return 401
         return self._read(scope, "/", with_body=False).status_code
 
@@ -136,9 +159,11 @@ class Middleware:
         # Treat every body as JSON, whatever content type `curl -d` sends.
         MutableHeaders(scope=scope)["content-type"] = "application/json"
         try:
-            return None, await _body(scope, receive)
+            body = await _body(scope, receive)
         except ProblemError as error:
             return error.problem, b""
+        scope["state"]["audit"].begin_change(body)
+        return None, body
 
     async def _patroni(self, scope: Scope, receive: Receive, path: str) -> Response:
         method, name = scope["method"], path.split("/")[1]

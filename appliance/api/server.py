@@ -15,6 +15,7 @@ from threading import Thread
 
 import uvicorn
 
+from appliance.api.http.audit import Recorder
 from appliance.api.http.auth import Admission
 from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.http.protocol import Connection
@@ -104,6 +105,7 @@ class ApiServer:
         encryption: Encryption | None = None,
         admission: Admission | None = None,
         may_listen: Callable[[], bool | None] = lambda: None,
+        record: Recorder = lambda _: None,
     ) -> None:
         """Unless `may_listen` returns None, the TCP port is bound later: when it is free and the result is True."""
         self._late = None if may_listen() is None else _LatePort(listen, may_listen)
@@ -111,7 +113,9 @@ class ApiServer:
         self._listen = listen
         self._socket_path = socket_path
         self._dispatcher = Dispatcher(gateway)
-        self._middleware = Middleware(self._dispatcher, LazyApp(self._dispatcher), token, admission or Admission())
+        self._middleware = Middleware(
+            self._dispatcher, LazyApp(self._dispatcher), token, admission or Admission(), record
+        )
         self._server: _Server | None = None
         self._thread: Thread | None = None
         self.addresses: tuple[tuple[str, int], ...] = ()

@@ -38,7 +38,7 @@ _CORE: Mapping[str, Mapping[str, Reference]] = {
     | _functions("cluster", "node", "bootstrap", "join")
     | _groups("contexts")
     | _functions("tools", "completion"),
-    "Security": _groups("certs", "tokens") | _functions("upkeep", "passwords"),
+    "Security": _groups("certs", "tokens") | _functions("upkeep", "passwords", "audit"),
     _HIDDEN: {"list": "patronictl:list_members"}
     | _functions("patronictl", "topology", "show-config", "edit-config", "flush", "query"),
 }

@@ -43,10 +43,20 @@ def digest(secret: str) -> str:
 
 def owner(state: ClusterState, shown: str, now_unix_s: float) -> ApiToken | None:
     """Return the record for a presented token string, or None if it is invalid or expired."""
-    prefix, _, rest = shown.partition("_")
+    found = _record(state.api_tokens, shown)
+    return None if found is None or _expired(found, now_unix_s) else found
+
+
+def former_owner(state: ClusterState, presented: str) -> ApiToken | None:
+    """Return the record for a token string even if it has expired or was recently revoked."""
+    return _record((*state.api_tokens, *state.access.revoked_tokens), presented)
+
+
+def _record(tokens: tuple[ApiToken, ...], presented: str) -> ApiToken | None:
+    prefix, _, rest = presented.partition("_")
     name, _, secret = rest.partition("_")
-    found = next((token for token in state.api_tokens if token.id == name), None)
-    if prefix != _PREFIX or found is None or _expired(found, now_unix_s):
+    found = next((token for token in tokens if token.id == name), None)
+    if prefix != _PREFIX or found is None:
         return None
     return found if compare_digest(found.digest, digest(secret)) else None
 

@@ -24,6 +24,8 @@ from appliance.cluster import (
     synchronous,
     wording,
 )
+from appliance.cluster.access import steps as access
+from appliance.cluster.access.commands import AccessCommand
 from appliance.cluster.adoption import steps as adoption
 from appliance.cluster.adoption.commands import (
     AdoptionCommand,
@@ -178,6 +180,7 @@ def _alone(state: ClusterState, command: Command) -> ClusterState | str:
     if isinstance(answer, str):
         return answer
     answer = declared.settled(state, sites.settled(state, command, sharing.settled(state, answer)))
+    answer = access.settled(state, command, answer)
     return chronicled(state, command, lost_slots.settled(state, answer))
 
 
@@ -276,6 +279,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
         case BeginUpgrade(plan=plan):
             unusable = plan.document != state.config.document and _unusable(state, plan.document)
             return unusable or upgrade.step(state, command)
+        case _ if isinstance(command, AccessCommand):
+            return access.step(state, command)
         case _ if isinstance(command, BackupCommand):
             return tasks.step(state, command)
         case _ if isinstance(command, IntegrityCommand):

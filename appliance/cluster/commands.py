@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from typing import Any, ClassVar, cast
 
+from appliance.cluster.access.commands import AccessCommand
 from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.backup.values import RestorePlan
@@ -425,6 +426,14 @@ class IssueToken:
 
 
 @frozen
+class InviteMember(IssueToken):
+    """Also record an event with the requester."""
+
+    since_format: ClassVar[int] = 5
+    order: Order
+
+
+@frozen
 class UseToken:
     """Redeem a join token with its secret and the public key that the node's certificate will be issued for."""
 
@@ -538,6 +547,8 @@ Command = (
     | AppointWithFacts
     | EndStepWithKill
     | AddRouterToken
+    | InviteMember
+    | AccessCommand
 )
 
 

@@ -73,6 +73,7 @@ class Policy:
     commit_wait: str = "off"
     pooled_sessions: str = "report"
     drain_timeout_s: float = 3.0
+    api_certificates: str = "any"
     maximum_lag_on_syncnode_bytes: int | None = None
     """None: any streaming standby can be synchronous, whatever its lag"""
     fencing: str = "quorum"
@@ -197,6 +198,7 @@ _TOP: Mapping[str, tuple[str, read.Reader]] = {
     "commit_wait": ("commit_wait", read.choice("auto", "required", "off")),
     "pooled_sessions": ("pooled_sessions", read.choice("refuse", "report", "off")),
     "drain_timeout": ("drain_timeout_s", read.drain_timeout_s),
+    "api_certificates": ("api_certificates", read.choice("members", "any")),
     "maximum_lag_on_syncnode": ("maximum_lag_on_syncnode_bytes", read.lag),
     "zones": ("zones", read.zones),
     "synchronous_cross_site": ("synchronous_cross_site", read.choice("any", "prefer_remote", "prefer_local")),
@@ -335,7 +337,9 @@ def needing_format_4(document: Mapping[str, object]) -> str | None:
 
 def needing_format_5(document: Mapping[str, object]) -> str | None:
     """Return the first setting that a replica of format 4 would refuse."""
-    return next((key for key, _ in _settings(document) if key in {"pooled_sessions", "drain_timeout"}), None)
+    later = {"pooled_sessions", "drain_timeout", "api_certificates"}
+    keys = (key for key, _ in _settings(document) if key in later)
+    return next(keys, None) or declared_policy.needing_format_5(document)
 
 
 def _slots(document: Mapping[str, object]) -> Mapping[str, object]:

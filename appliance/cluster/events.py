@@ -10,6 +10,8 @@ from calendar import timegm
 from collections.abc import Iterator, Mapping
 
 from appliance.cluster import wording
+from appliance.cluster.access import steps as access
+from appliance.cluster.access.commands import AccessCommand
 from appliance.cluster.adoption import events as adoption
 from appliance.cluster.backup import artifacts
 from appliance.cluster.backup.commands import (
@@ -36,6 +38,7 @@ from appliance.cluster.commands import (
     EndStep,
     FinaliseSync,
     FinishBootstrap,
+    InviteMember,
     NoteStandstill,
     Promoted,
     Rebuild,
@@ -199,6 +202,8 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
         case DropApiToken(id=number):
             name = next((token.name for token in before.api_tokens if token.id == number), number)
             yield _event("token.revoked", name, wording.TOKEN_REVOKED.render(after.format, name=name), command.order)
+        case _ if isinstance(command, AccessCommand | InviteMember):
+            yield from access.events_of(before, command)
         case _ if isinstance(command, LinkCommand):
             yield from links.events_of(before, command, after)
         case _ if isinstance(command, CitusCommand):

@@ -6,6 +6,7 @@ It never contains secrets or volatile facts such as live positions, lag or "last
 from collections.abc import Mapping
 from dataclasses import field
 
+from appliance.cluster.access.values import Access
 from appliance.cluster.adoption.values import Adoption
 from appliance.cluster.backup.values import Backups, RestorePlan
 from appliance.cluster.citus.values import Citus
@@ -141,6 +142,7 @@ class ClusterState:
     """with the revoked ones; empty before format 4"""
     router_token_terms: Mapping[str, RouterTokenTerms] = field(default_factory=dict)
     """by ID, for the valid tokens that were created in format 5 or later"""
+    access: Access = field(default_factory=Access)
 
     @property
     def primary(self) -> str | None:

@@ -36,6 +36,7 @@ from appliance.config.sections import (
     WatchdogSection,
     WebhooksSection,
 )
+from appliance.config.server_tls import ServerFiles, server_files
 from appliance.config.source_login import SourceLoginSection
 from appliance.config.tags import TagsSection, contradictions
 from appliance.config.tls import TlsSection
@@ -137,6 +138,10 @@ class NodeConfig(Section):
     @property
     def credentials_file(self) -> Path:
         return self.state_dir / "credentials.json"
+
+    @property
+    def server_tls(self) -> ServerFiles | None:
+        return None if self.tls is None else server_files(self.tls, self.state_dir)
 
     @property
     def pgbouncer_dir(self) -> Path:
@@ -277,6 +282,10 @@ def _tls_fits(config: NodeConfig) -> Iterator[str]:
         return
     from appliance.postgres.config.ssl import CONTROLLED_WITH_TLS
 
+    if (config.tls.server_cert is None) != (config.tls.server_key is None):
+        yield "tls.server_cert: needs tls.server_key, and the reverse; set both or neither"
+    if config.tls.server_cert is not None and config.tls.server_ca is None:
+        yield "tls.server_ca: is required, because standbys verify tls.server_cert; name the file with its root CA"
     for name in sorted(CONTROLLED_WITH_TLS & {name.lower() for name in config.postgresql.parameters}):
         yield f"postgresql.parameters.{name}: managed by the appliance through `tls`; remove it from node.yml"
 

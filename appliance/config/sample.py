@@ -40,6 +40,9 @@ members:                           # Raft address of each member, the same on ev
 #   key: /etc/appliance/tls/node.key
 #   ca_key:                        # default: ca.key next to ca, if it exists; lets the node renew its certificate
 #   required: true                 # false: also accept unencrypted members, while TLS is enabled member by member
+#   server_ca:                     # your company's CAs for server certificates; the same file on every member
+#   server_cert:                   # a certificate for clients of PostgreSQL, PgBouncer and HTTPS; default: cert
+#   server_key:
 
 # postgresql:
 #   listen: 0.0.0.0:5432           # several hosts: 10.0.0.11,127.0.0.1:5432

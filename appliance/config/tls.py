@@ -16,6 +16,15 @@ class TlsSection(Section):
     key: AbsolutePath = Field(description="the absolute path of a key file with mode 0600")
     ca_key: AbsolutePath | None = Field(None, description="the absolute path of the CA's private key")
     required: StrictBool = Field(True, description="true, or false while TLS is being enabled member by member")
+    server_ca: AbsolutePath | None = Field(
+        default=None, description="the absolute path of the CAs of the server certificates"
+    )
+    server_cert: AbsolutePath | None = Field(
+        default=None, description="the absolute path of the certificate for clients"
+    )
+    server_key: AbsolutePath | None = Field(
+        default=None, description="the absolute path of its key, without a password"
+    )
 
     @property
     def issuing_key(self) -> Path:

@@ -18,6 +18,7 @@ NAMES = (
     "sites",
     "citus",
     "declared",
+    "withdrawals",
     "prewarm",
     "integrity",
     "commit_wait",

@@ -38,6 +38,7 @@ from appliance.node.agent.reload import Reloader
 from appliance.node.agent.reporter import ANSWER_LIMIT_S, Reporter
 from appliance.node.agent.site_lease import SiteLease
 from appliance.node.api_loader import ApiLoader
+from appliance.node.audit.log import AuditLog
 from appliance.node.diagnostics.config_validator import ConfigValidator
 from appliance.node.diagnostics.metrics_role import MetricsRole
 from appliance.node.diagnostics.threads import ThreadWatch
@@ -70,6 +71,7 @@ from appliance.node.runtime.memory import release_free_memory, share_heap
 from appliance.node.runtime.pinned_sources import PinnedSources
 from appliance.node.runtime.priority import Priorities
 from appliance.node.runtime.privileges import PrivilegeError
+from appliance.node.runtime.rpc import AnnounceKey, Renew, decode
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.node.runtime.systemd import notify
 from appliance.node.shutdown import Shutdown, announce_restart, stop_everything
@@ -82,11 +84,14 @@ from appliance.node.startup import (
     open_notes,
     starting,
 )
+from appliance.node.tls.membership import MemberKeys
 from appliance.node.tls.renewal import Renewal
 from appliance.node.tls.replica import replica_tls
+from appliance.node.tls.server_certificate import ServerCertificate
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.util.environment import configure_variables, hide_libpq_variables
 from appliance.postgres.util.errors import PostgresError
+from appliance.status.audit import AuditRecord
 from appliance.status.snapshot import NodeSnapshot
 from raft import (
     Event,
@@ -94,6 +99,7 @@ from raft import (
     LeaderChanged,
     ListenError,
     MembersChanged,
+    PeerKey,
     PeerRefused,
     Replica,
     ReplicaConfig,
@@ -188,6 +194,7 @@ class _Node:
         self._helpers = tuple(vip.pid for vip in vips.values())
         self._hung_up = False
         self._events = EventLog(config.name, config.log.level, config.log.format)
+        self._audit = AuditLog(config.name, config.state_dir, self._events)
         self._threads = ThreadWatch(self._events)
         self._threads.install()
         self._alarm, answers = Alarm(), Alarm()
@@ -202,8 +209,6 @@ class _Node:
             (NoGuard, NoPostgres) if config.role is NodeRole.WITNESS else (GuardClient, LocalPostgres)
         )
         self._guard = make_guard(config.state_dir / "guard")
-        host = split_address(config.postgres_address)[0] if config.postgres_address else ""
-        self._renewal = None if config.tls is None else Renewal(config.tls, self._on_certificate_renewed, host)
         self._replica: Replica[ClusterState] = Replica(
             ReplicaConfig(
                 cluster=config.cluster,
@@ -219,7 +224,14 @@ class _Node:
             on_request=self._on_request,
             on_join=self._on_join,
             on_link=self._on_link,
+            key_problem=self._key_problem,
         )
+        self._keys: MemberKeys | None = None
+        self._renewal: Renewal | None = None
+        if config.tls is not None:
+            host = split_address(config.postgres_address)[0] if config.postgres_address else ""
+            self._keys = MemberKeys(config, config.tls, self._replica)
+            self._renewal = Renewal(config.tls, self._on_certificate_renewed, host, self._keys.issuers)
         self._join_server = JoinServer(config, self._replica)
         wake = self._alarm.ring
         policies = Policies()
@@ -235,13 +247,18 @@ class _Node:
         self._site_lease = site_lease = SiteLease(config, self._replica.view)
         cluster, reports = ClusterAccess(self._replica), self._coordinator.reports
         self._features = Scheduler(
-            Node(config, self._events, cluster, local, site_lease, wake, reports, handler.handle)
+            Node(config, self._events, cluster, local, site_lease, wake, reports, handler.handle, self._audit.record)
         )
         self._coordinator.linked, handler.linked = site_lease.planned, site_lease.linked
         handler.serving = self._features.serving
         self._upgrade = UpgradeSteps(config, self._features.call, self._events, wake)
         self._validator = validator = ConfigValidator(config, self._binaries, lambda: local.desired.parameters)
         self._router = Router(config, vips, self._binaries, self._replica, self._events)
+        self._server_certificate: ServerCertificate | None = None
+        if config.tls is not None and config.tls.server_ca is not None:
+            self._server_certificate = ServerCertificate(
+                config, config.tls, self._router.pooler_tls_problem, self._on_server_certificate
+            )
         self._passwords = PasswordSync(local, self._replica, self._events)
         self._metrics_role = MetricsRole(config.postgresql.socket_dir, config.postgresql.port, cluster)
         self._peer_handler = PeerHandler(
@@ -256,6 +273,7 @@ class _Node:
             self._router.pause,
             self._features,
             self._metrics_role.answer,
+            self._audit.read,
         )
         self._gateway = NodeGateway(config, self._replica, self._join_server, self._binaries)
         self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, self._events)
@@ -329,10 +347,12 @@ class _Node:
         return all((self._router.drained(state), not self._features.delays_stop(state)))
 
     def _amend(self, report: Report) -> Report:
-        if alerts := (*self._notifier.alerts, *self._threads.alerts):
+        if alerts := (*self._notifier.alerts, *self._threads.alerts, *self._audit.alerts):
             report = replace(report, alerts=(*report.alerts, *alerts))
         if any(map(zone_of, self._replica.view().state.members.values())):
             report = replace(report, peers=frozenset(p.name for p in self._replica.status().peers if p.connected))
+        if self._server_certificate is not None:
+            report = replace(report, server_certificate=self._server_certificate.seen)
         with contained("Router", self._loop.defects.record):
             report = self._router.amend(report)
         return replace(self._features.amend(report), passwords_at=self._passwords.rotated_at)
@@ -375,6 +395,8 @@ class _Node:
         self._loop.find_guard()
         if self._renewal is not None:
             self._renewal.start()
+        if self._server_certificate is not None:
+            self._server_certificate.start()
         try:
             self._replica.start()
         except ListenError as error:
@@ -392,8 +414,9 @@ class _Node:
             self._upgrade.remove_scratch()
             if self._gateway.queries is not None:
                 self._gateway.queries.stop()
-            if self._renewal is not None:
-                self._renewal.stop()
+            for thread in (self._renewal, self._keys.binder if self._keys else None, self._server_certificate):
+                if thread is not None:
+                    thread.stop()
             self._replica.stop()
             if self._stop_signal == signal.SIGINT:
                 self._features.kill_leftovers(adoptable=True)
@@ -401,9 +424,12 @@ class _Node:
             self._guard.close()
             if self._probe is not None:
                 self._probe.close()
+            self._audit.close(LOG_LIMIT_S)
             self._events.close(LOG_LIMIT_S)
 
     def _begin(self) -> None:
+        if self._keys is not None:
+            self._keys.binder.start()
         self._notifier.start()
         if self._gateway.queries is not None:
             self._gateway.queries.start()
@@ -419,6 +445,8 @@ class _Node:
         with contained("Priorities", self._loop.defects.record):
             self._priorities.follow(self._loop.processes(shown.seen, self._helpers))
         self._route_clients(shown)
+        if self._server_certificate is not None:
+            self._server_certificate.snapshot = shown
         self._site_lease.policy = shown.policy
         self._features.step(shown)
         for part in (self._passwords, self._callbacks, self._space):
@@ -436,10 +464,19 @@ class _Node:
         from appliance.api.http.tls import Encryption
         from appliance.api.server import ApiServer
 
-        http, tls = self._config.http, self._config.tls
-        encryption = Encryption(tls.cert, tls.key, tls.ca) if http.tls and tls is not None else None
+        http, tls, served = self._config.http, self._config.tls, self._config.server_tls
+        encryption = Encryption(served.cert, served.key, tls.ca) if http.tls and tls and served else None
         admission = Admission(http.open, http.rate_limit, http.allowlist, http.allowlist_include_members)
-        return ApiServer(self._gateway, http.listen, http.socket, self._token, encryption, admission, self._may_listen)
+        return ApiServer(
+            self._gateway,
+            http.listen,
+            http.socket,
+            self._token,
+            encryption,
+            admission,
+            self._may_listen,
+            self._audit.record,
+        )
 
     def _may_listen(self) -> bool | None:
         """Return None for the usual start. In an adoption, Patroni keeps the HTTP port until it is being released."""
@@ -552,6 +589,11 @@ class _Node:
                     self._events.emit("raft.leader_changed", leader=leader, term=term)
                 case PeerRefused(peer, reason):
                     self._events.emit("peer.refused", "warning", peer=peer, reason=reason)
+                    self._audit.record(
+                        AuditRecord(
+                            f"Raft peer {peer}", "connect", "denied", details={"reason": reason}, identified=False
+                        )
+                    )
                 case MembersChanged(members):
                     voters, learners = sorted(members.voters), sorted(members.learners)
                     self._events.emit("raft.members_changed", voters=voters, learners=learners)
@@ -564,6 +606,9 @@ class _Node:
         """Log the renewal. Called on the certificate thread."""
         self._events.emit("certificate.renewed", expires_at=expires_at)
 
+    def _on_server_certificate(self, expires_at: str) -> None:
+        self._events.emit("certificate.loaded", expires_at=expires_at)
+
     def _log_certificate_problem(self) -> None:
         """Log a certificate problem when it appears or changes."""
         seen = None if self._renewal is None else self._renewal.seen
@@ -573,7 +618,12 @@ class _Node:
         self._certificate_problem = problem
 
     def _on_join(self, name: str, question: bytes) -> bytes:
+        if self._keys is not None and isinstance(request := decode(question), AnnounceKey | Renew):
+            return self._keys.answer(name, request)
         return self._join_server.join(name, question)
+
+    def _key_problem(self, peer: PeerKey) -> str:
+        return "" if self._keys is None else self._keys.problem(peer)
 
     def _on_link(self, connection: socket.socket) -> None:
         try:

@@ -47,6 +47,7 @@ from appliance.node.source.login import refresh_passwords
 from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
+from appliance.status.audit import AskAudit, Audit
 from appliance.status.raft import RaftView
 from appliance.status.snapshot import (
     HostCheck,
@@ -111,7 +112,9 @@ class PeerHandler:
         pause_pooler: Callable[[PausePooler | PauseForRestart], bytes],
         features: Scheduler,
         prepare_metrics: Callable[[str], bytes] | None = None,
+        read_audit: Callable[[AskAudit], Audit] = lambda _: Audit(),
     ) -> None:
+        self._read_audit = read_audit
         self._prepare_metrics = prepare_metrics
         self._features = features
         self._pause_pooler = pause_pooler
@@ -137,6 +140,8 @@ class PeerHandler:
                 return lambda: encode(_index_now(self._replica))
             case AskLog(after):
                 return lambda: encode(LogAnswer(self._events.recent(after)))
+            case AskAudit() as wanted:
+                return lambda: encode(self._read_audit(wanted))
             case PausePooler() | PauseForRestart() as pause:
                 return lambda: self._pause_pooler(pause)
             case AskCredentials():
@@ -190,6 +195,7 @@ class NodeGateway:
         return self.queries.text(scope=self._config.cluster, name=self._config.name)
 
     def host(self) -> tuple[HostCheck, ...]:
+        from appliance.node.diagnostics.access_checks import access_checks
         from appliance.node.diagnostics.host_checks import host_checks, ports_check, setup_checks
         from appliance.node.diagnostics.production_checks import production_checks
         from appliance.node.routing.pgbouncer_checks import pgbouncer_checks
@@ -197,7 +203,8 @@ class NodeGateway:
         checks = (
             *host_checks(self._replica.status()),
             *setup_checks(self._config, self.binaries),
-            *production_checks(self._config),
+            *production_checks(self._config, state=self.published().state),
+            *access_checks(self._config, self.published()),
             *(pgbouncer_checks(self._config.pgbouncer_dir, pooler.port) if (pooler := self._config.pgbouncer) else ()),
         )
         members = self.published().state.members.values()

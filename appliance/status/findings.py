@@ -23,6 +23,7 @@ from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
 from appliance.status.health import health_findings
 from appliance.status.lag import archive_lag, receive_lag, replay_lag
+from appliance.status.server_certificates import server_certificate_findings
 from appliance.status.snapshot import Finding
 from appliance.words import span
 
@@ -72,6 +73,7 @@ def _all(present: CurrentStatus, features: FeatureCalls) -> Iterator[Finding]:
         archive_lag,
         _raft,
         _certificates,
+        server_certificate_findings,
         _watchdogs,
         _clocks,
         _rejected_tags,

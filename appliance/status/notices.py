@@ -5,10 +5,12 @@ from ipaddress import ip_address
 
 from appliance.cluster.addresses import parse_address
 from appliance.status.current import CurrentStatus
+from appliance.status.server_certificates import server_certificate_notices
 from appliance.status.snapshot import Finding
 
 
 def notices(present: CurrentStatus) -> Iterator[Finding]:
+    yield from server_certificate_notices(present)
     addresses = {name: member.raft for name, member in present.state.members.items()}
     addresses |= {name: peer.address for name, peer in present.published.raft.members.items()}
     reports = {name: seen.report for name in addresses if (seen := present.report(name)) is not None}

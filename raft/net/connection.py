@@ -89,6 +89,8 @@ class Connection:
         self._expires_s = math.inf
         """The earlier expiry of the two certificates, on CLOCK_BOOTTIME, so that a wall clock step has no effect."""
         self._ended = False
+        self.peer_key = ""
+        """The digest of the key in the peer's certificate; empty without one."""
         try:
             address.tune(connection, SILENCE_S)
         except OSError:  # already reset
@@ -135,6 +137,7 @@ class Connection:
             self._cipher = sealed
             self._take_in(b"")
             self._note_expiry(own_expires_at, sealed.peer_expires_at())
+            self.peer_key = sealed.peer_key()
             return sealed.peer()
         except ssl.SSLError as error:
             self._part(sealed.to_send())  # send the TLS alert to the peer

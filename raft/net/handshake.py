@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Literal, TypeAlias, get_args
 
 from raft import address
+from raft.api import PeerKey
 from raft.certificates import Subject
 from raft.errors import ReplicaError
 from raft.members import TEXT_LIMIT, Introduction
@@ -23,6 +24,10 @@ _HAS_TLS = "tls-"
 """Starts the session ID of a replica that has TLS. The protocol has no field for it, and session IDs are opaque."""
 
 
+def any_key(_key: PeerKey) -> str:
+    return ""
+
+
 class Introducer:
     """Builds and checks hello and welcome messages. The text of a RefusedError follows the peer's name."""
 
@@ -34,6 +39,7 @@ class Introducer:
         *,
         admits: Callable[[str], bool],
         certified: bool,
+        key_problem: Callable[[PeerKey], str] = any_key,
     ) -> None:
         """`admits` returns whether to accept, for now, a replica of this group that is not in the local membership."""
         self.own = own
@@ -42,6 +48,7 @@ class Introducer:
         self._introduction = introduction
         self._admits = admits
         self._certified = certified
+        self._key_problem = key_problem
         self._session = (_HAS_TLS if certified else "") + secrets.token_hex(8)
 
     def hello(self, peer: str, kind: Kind) -> Message:
@@ -144,6 +151,13 @@ class Introducer:
         other = name != self.own.member
         if not (other and of_the_group and kind == "raft" and said.address and self._admits(name)):
             raise RefusedError("stranger", f"{_no_member(self.own.cluster)}: removed, or not added yet")
+
+    def check_key(self, name: str, kind: str, digest: str, *, established: bool) -> None:
+        """Raise RefusedError if the replica's owner rejects the key. `digest` is empty on an unencrypted connection."""
+        if digest and (
+            problem := self._key_problem(PeerKey(name, digest, kind == "raft", self.is_peer(name), established))
+        ):
+            raise RefusedError("certificate", problem)
 
     def is_peer(self, name: str) -> bool:
         return name in self.members and name != self.own.member

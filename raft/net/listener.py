@@ -281,6 +281,7 @@ class Port:
             if incoming.kind == "join":
                 self._answer_join(connection, hello)
                 return
+            self._introducer.check_key(incoming.peer, incoming.kind, connection.peer_key, established=False)
             self._register(incoming)
         except RefusedError as error:
             connection.part(self._introducer.refuse(repr(incoming.peer[:64]), error))
@@ -354,6 +355,9 @@ class Port:
         self._introducer.check_caller(incoming.peer, incoming.kind, incoming.said)
         self._introducer.check_introduction(incoming.said)
 
+    def _check_key(self, incoming: Incoming) -> None:
+        self._introducer.check_key(incoming.peer, incoming.kind, incoming.connection.peer_key, established=True)
+
     def _check_room(self, name: str) -> None:
         """Enforce the guest limit. Guests never displace members or each other."""
         guests = {peer for peer, _ in self._incoming if not self._introducer.is_peer(peer)}
@@ -382,12 +386,14 @@ class Port:
         incoming.connection.run(lambda body: self._take(incoming, inbox, body), pings=False)
 
     def _take_question(self, incoming: Incoming, body: bytes) -> None:
+        self._check_key(incoming)
         message = codec.decode(body, _QUESTIONS)
         if message["type"] != "ping":
             self._events.on_request(incoming, message)
 
     def _take(self, incoming: Incoming, inbox: Inbox, body: bytes) -> None:
         self._check_caller(incoming)  # a guest may stay only while it might be a new member
+        self._check_key(incoming)
         message = codec.decode_log(body)
         # Drop messages from a replaced connection: they are older than those from its successor.
         if message is not None and inbox.enter(len(body), lambda: self._is_current(incoming)):

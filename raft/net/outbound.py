@@ -116,8 +116,14 @@ class Link:
 
     def send(self, frame: bytes) -> bool:
         """Send or queue a frame. Return False if there is no connection. Never blocks."""
-        connection = self._connection
-        return connection is not None and connection.send(frame)
+        if (connection := self._connection) is None:
+            return False
+        try:
+            self._introducer.check_key(self.peer, self._kind, connection.peer_key, established=True)
+        except RefusedError:
+            connection.end()  # the next attempt reports the reason
+            return False
+        return connection.send(frame)
 
     def move(self, places: Sequence[str]) -> None:
         """Set the peer's candidate addresses, most likely first. An existing connection to one of them is kept."""
@@ -216,6 +222,8 @@ class Link:
         connection.say(self._introducer.hello(self.peer, self._kind))
         welcome = codec.decode(connection.hear(), _ANSWERS)
         self._introducer.check_answer(self.peer, welcome)
+        # Only now, so that a peer that also refuses this replica has given its reason. A hello contains no secret.
+        self._introducer.check_key(self.peer, self._kind, connection.peer_key, established=False)
         self._introduced = introduction_of(welcome)
         self.look_again()  # this replica may have joined a group in the meantime
         if not connection.begin():

@@ -12,13 +12,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from raft import messages
-from raft.api import PeerStatus
+from raft.api import PeerKey, PeerStatus
 from raft.certificates import Subject
 from raft.errors import ReplicaError
 from raft.members import Introduction
 from raft.net import codec
 from raft.net.codec import Message
-from raft.net.handshake import Introducer, Kind, introduction_of
+from raft.net.handshake import Introducer, Kind, any_key, introduction_of
 from raft.net.listener import Incoming, Port, PortEvents
 from raft.net.outbound import Link, LinkEvents
 from raft.refusals import Reason, Refusals
@@ -77,12 +77,15 @@ class Transport:
         introduction: Callable[[], Introduction],
         admits: Callable[[str], bool],
         events: TransportEvents,
+        key_problem: Callable[[PeerKey], str] = any_key,
     ) -> None:
         """Raise TlsError if there is no usable certificate for `own`."""
         self._events = events
         self._contexts = None if security is None else Contexts(security, own)
         self._refusals = Refusals(events.on_refused)
-        self._introducer = Introducer(own, {}, introduction, admits=admits, certified=security is not None)
+        self._introducer = Introducer(
+            own, {}, introduction, admits=admits, certified=security is not None, key_problem=key_problem
+        )
         self._port = Port(
             listen,
             introducer=self._introducer,

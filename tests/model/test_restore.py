@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 
+from appliance.cluster.access.commands import RolesChecked
 from appliance.cluster.backup import restore
 from appliance.cluster.backup.commands import BeginTask, Restored, RestoreStaged
 from appliance.cluster.backup.values import Backups, Staged, Task
@@ -42,6 +43,8 @@ class Restoring(Model):
             elif world.left.crashes:  # as a free step it would end most epochs before a restore gets anywhere
                 yield step, spend(after, crashes=1)
         state = self.state(world.log)
+        if state.access.unchecked_epoch and any(node.running == "primary" for node in on_restored_data(state, world)):
+            yield self.requested(world, RolesChecked(state.access.unchecked_epoch, "", ""))
         operation = state.running_task()
         if operation is None:
             yield from self._begins(world) if len(state.operations) < RESTORES else ()
@@ -89,6 +92,15 @@ class Restoring(Model):
         )
 
 
+def on_restored_data(state, world):
+    return [node for node in world.nodes if node.running and state.backups.restored_timeline in node.wal]
+
+
+def opens_unchecked(state, world):
+    is_open = any(node.shown.admits for node in on_restored_data(state, world))
+    return "R33: clients reach restored roles before their check" if is_open and state.access.unchecked_epoch else ""
+
+
 def wal_of(incarnation):
     return tuple(map(int, incarnation.partition(":")[2].split(",")))
 
@@ -106,7 +118,7 @@ def walks(seeds):
             story.append(str(step))
             timeline = model.state(world.log).backups.restored_timeline
             serves |= any(node.running == "primary" and timeline in node.wal for node in world.nodes)
-            if fault := checks.fault(world):
+            if fault := checks.fault(world) or opens_unchecked(model.state(world.log), world):
                 fault = "\n".join((f"seed {seed}: {fault}", *story))
                 break
         yield fault, serves

@@ -15,12 +15,13 @@ from appliance.cluster.state import FORMAT
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.node.membership.join_server import JoinError, JoinServer
-from appliance.node.membership.join_token import decode, key_digest
+from appliance.node.membership.join_token import decode
 from appliance.node.runtime.rpc import Admit, Certify, Join, encode
 from appliance.node.runtime.rpc import decode as decode_message
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.status.snapshot import InviteRequest
 from raft import Replica, ReplicaConfig, Tls, certificates, joining
+from raft.certificates import key_digest
 from tests.harness.places import free_ports
 from tests.raft.conftest import eventually
 

@@ -216,6 +216,11 @@ AREAS = {
         *("unit/features/citus", "unit/api/test_citus.py", "unit/cli/test_citus.py", "model/test_citus.py"),
         *("nodes/citus", "ui/test_citus.py", "citus", "postgres/instance/test_feature_jobs.py", _SERVICES),
     ),
+    "access": (
+        *("unit/cluster/test_access.py", "unit/ha/test_config_scope.py", "unit/node/tls", "unit/node/audit"),
+        *("unit/api/http", "unit/api/test_scopes.py", "unit/features/withdrawals", "nodes/access", _SERVICES),
+        *("postgres/instance/test_withdrawals.py", "postgres/instance/test_tuning_parameters.py"),
+    ),
     "declared": (
         "unit/features/declared",
         "postgres/instance/test_declared.py",
@@ -261,6 +266,7 @@ AREA_SOURCES = {
     **{name: _feature(name) for name in ("integrity", "backup", "slots", "zones", "standby", "declared")},
     "router": _feature("router", "sessions"),
     "adopt": _feature("adopt", "adoption"),
+    "access": (*_feature("withdrawals", "access"), "appliance/node/tls/", "appliance/node/audit/"),
     "drivers": ("appliance/node/routing/",),
     "commit-wait": _feature("commit_wait"),
     "upgrade": _feature("upgrade", "joint"),

@@ -2,14 +2,12 @@
 
 import asyncio
 import re
-import socket
-import struct
 import sys
 
 from httptools import HttpParserInvalidMethodError
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-from appliance.api.http.auth import PEER_NAME, PEER_UID
+from appliance.api.http.peer import peer_state
 
 CONNECTIONS_LIMIT = 500
 """More connections would use up file descriptors that the rest of the node needs."""
@@ -20,9 +18,6 @@ HEAD_LIMIT_BYTES = 16 << 10
 
 _REQUEST_LINE = re.compile(rb"[A-Z]+ \S+ HTTP/1")
 _HEAD_END = re.compile(rb"\n\r?\n")
-
-_CREDENTIALS = struct.Struct("3i")
-"""struct ucred: pid, uid, gid"""
 
 
 class Connection(HttpToolsProtocol):
@@ -39,7 +34,7 @@ class Connection(HttpToolsProtocol):
             transport.abort()
             return
         # Copy the dictionary, which all connections share. Each request's state is copied from this one.
-        self.app_state = {**self.app_state, PEER_UID: _peer_uid(transport), PEER_NAME: _peer_name(transport)}
+        self.app_state = {**self.app_state, **peer_state(transport)}
         self._limit_head()
 
     def data_received(self, data: bytes) -> None:
@@ -102,18 +97,3 @@ def _normalized(data: bytes) -> bytes:
         return data
     lines = (line.removesuffix(b"\r") for line in data[: end.end()].split(b"\n"))
     return b"\r\n".join(line for line in lines if not line.lower().startswith(b"upgrade:")) + data[end.end() :]
-
-
-def _peer_uid(transport: asyncio.Transport) -> int | None:
-    peer = transport.get_extra_info("socket")
-    if peer is None or peer.family != socket.AF_UNIX:
-        return None
-    raw = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    uid: int = _CREDENTIALS.unpack(raw)[1]
-    return uid
-
-
-def _peer_name(transport: asyncio.Transport) -> str:
-    """Return the common name in the client certificate. Python exposes only verified certificates."""
-    subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
-    return next((str(value) for part in subject for key, value in part if key == "commonName"), "")

@@ -4,13 +4,15 @@ import os
 import re
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 from appliance.cli.client import contexts
 from appliance.cli.client.api import Client, Document
 from appliance.cli.client.target import GROUP, Endpoint, Target, context_target, demo_target, named_target
 from appliance.cli.term.exits import Code, CommandError
+from appliance.config.paths import SERVER_CA
 from appliance.frozen import replace
 
 _WITHOUT_GROUP = {
@@ -59,10 +61,10 @@ class Selection:
             return own if len(own.endpoints) == 1 else self._verified(own, group, citus)
         self.remote_name = group["name"]
         # A token that the first cluster has accepted belongs to that cluster.
-        remote = self._remote(group, citus, "" if needed_token else token)
+        remote = self._remote(group, citus, "" if needed_token else token, start.endpoints[0].ca)
         return replace(self._verified(remote, group, citus), other_configs=start.configs)
 
-    def _remote(self, group: Document, citus: Document, token: str) -> Target:
+    def _remote(self, group: Document, citus: Document, token: str, own_ca: str) -> Target:
         name = group["name"]
         if (context := contexts.read()[1].get(name, {})).get("api"):
             return context_target(context, token)
@@ -71,6 +73,8 @@ class Selection:
             raise self._error(Code.UNREACHABLE, f"no API address of {name} is known here; select it with --api")
         file = self._cleanup.enter_context(NamedTemporaryFile("w", prefix="appliance-", suffix=".crt"))  # noqa: SIM115
         file.write(citus["ca"].get(name, ""))
+        with suppress(OSError, ValueError):  # it has the CA of the groups' tls.server_cert, if they use one
+            file.write(Path(own_ca).read_text() if own_ca.endswith(SERVER_CA) else "")
         file.flush()
         return Target([Endpoint(url, token=token, ca=file.name) for url in urls], temporary_ca=True)
 

@@ -5,6 +5,7 @@ Uses the standard library, because importing any other client takes a third of t
 
 import io
 import json
+import os
 import socket
 import ssl
 import time
@@ -101,6 +102,8 @@ def call(
     if not (endpoint.token.isascii() and endpoint.token.isprintable()):
         raise CommandError(Code.USAGE, "--token: contains an invalid character; copy it from api.token again")
     headers |= {"content_type": "application/json", "authorization": endpoint.token and f"Bearer {endpoint.token}"}
+    if endpoint.socket is not None:
+        headers["appliance_user"] = sudo_user()
     target = quote(urlsplit(endpoint.url).path + path, safe="/?&=%+:")
     sent = False
     try:
@@ -121,6 +124,12 @@ def call(
         return Answer(response.status, json.loads(text), endpoint)
     except json.JSONDecodeError:
         return Answer(response.status, {"detail": text.strip()[:200]}, endpoint)
+
+
+def sudo_user() -> str:
+    """Return the user who has called sudo or doas, for the audit log; empty if there is none."""
+    name = os.environ.get("SUDO_USER") or os.environ.get("DOAS_USER", "")
+    return name if name.isascii() and name.isprintable() else ""
 
 
 def _connect(connection: HTTPConnection, tls: ssl.SSLContext | None, limit_s: float) -> None:

@@ -34,7 +34,8 @@ def check_certificate(path: Path, config: NodeConfig) -> None:
     """Raise CommandError if the TLS files would keep the node from starting. Print warnings for lesser problems."""
     if config.tls is not None:
         from appliance.node.runtime.privileges import PrivilegeError, user_for
-        from appliance.node.tls.certificates import advice, certificate_problem, unlisted_hosts
+        from appliance.node.tls.certificates import advice, certificate_problem, readable, unlisted_hosts
+        from appliance.node.tls.server_certificate import file_problems
 
         try:
             user = user_for(config.state_dir)
@@ -43,7 +44,9 @@ def check_certificate(path: Path, config: NodeConfig) -> None:
         postgres = config.role is not NodeRole.WITNESS
         if found := certificate_problem(config.tls, config.cluster, config.name, user, postgres=postgres):
             raise CommandError(Code.USAGE, f"{path}: tls: {found}")
-        for line in (*advice(config.tls), *unlisted_hosts(config)):
+        # A bad server certificate must not keep the node from starting, so it is only a warning.
+        server = file_problems(config, config.tls, lambda file: readable(file, user))
+        for line in (*advice(config.tls), *unlisted_hosts(config), *server):
             say(sys.stderr, f"appliance: {path}: {line}")
 
 

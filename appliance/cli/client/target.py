@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 
 from appliance.cli.term.exits import Code, CommandError
 from appliance.config.instances import installed, instance_of
-from appliance.config.paths import DEFAULT_STATE_DIR, SOCKET
+from appliance.config.paths import DEFAULT_STATE_DIR, SERVER_CA, SOCKET
 from appliance.frozen import frozen
 from appliance.input import InputError, read_file, read_secret, read_yaml
 
@@ -169,13 +169,14 @@ def _endpoint(path: Path) -> Endpoint:
     """
     with suppress(OSError, ValueError, AttributeError, TypeError):
         raw: Any = read_yaml(read_file(path))
-        socket = Path((raw.get("http") or {}).get("socket") or Path(raw.get("state_dir") or DEFAULT_STATE_DIR) / SOCKET)
+        state_dir, tls = Path(raw.get("state_dir") or DEFAULT_STATE_DIR), raw.get("tls") or {}
+        socket = Path((raw.get("http") or {}).get("socket") or state_dir / SOCKET)
         if "cluster" in raw and socket.is_socket():
-            return Endpoint("", socket, ca=str((raw.get("tls") or {}).get("ca", "")))
+            return Endpoint("", socket, ca=str(state_dir / SERVER_CA if tls.get("server_ca") else tls.get("ca", "")))
     from appliance.cli.client.node_file import load
 
     config = load(path)
-    return Endpoint(config.api_url, config.http.socket, ca=str(config.tls.ca) if config.tls is not None else "")
+    return Endpoint(config.api_url, config.http.socket, ca=str(config.server_tls.ca) if config.server_tls else "")
 
 
 def expect_local_group(command: str) -> None:

@@ -89,7 +89,7 @@ def show(
 def renew(ignore_links: IgnoreLinks = False) -> int:
     """Renew this node's certificate now.
 
-    Requires the CA's private key on this host. Nodes that have the key also renew automatically. No restart is needed.
+    A host without the CA key asks a member that has it. Nodes also renew automatically. No restart is needed.
     """
     from appliance.cli.handlers import certs
 

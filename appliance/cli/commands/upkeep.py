@@ -1,10 +1,11 @@
-"""The `appliance upgrade` and `appliance passwords` commands."""
+"""The `appliance upgrade`, `appliance passwords` and `appliance audit` commands."""
 
 from typing import Annotated
 
 import typer
 
-from appliance.cli.options import Output, RunOptions, run_options
+from appliance.cli.options import Output, RunOptions, run_options, seconds_ago
+from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 
 upgrade = typer.Typer(help="Upgrade PostgreSQL, or check an upgrade of pg-appliance.", no_args_is_help=True)
@@ -52,3 +53,22 @@ def rotate(
     from appliance.cli.handlers.passwords import rotate
 
     return rotate(application, user or (), manner)
+
+
+def audit(
+    since: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Show records since this time, or no older than this duration.")
+    ] = None,
+    limit: Annotated[int, typer.Option(metavar="N", min=1, max=1000, help="Show at most this many records.")] = 100,
+    kind: Annotated[str, typer.Option(metavar="KIND", help="Show all records, or only changes or denials.")] = "all",
+    output: Output = Format.TABLE,
+) -> int:
+    """Show the changes and denials on all members.
+
+    Each record names the token, the certificate or the user behind sudo. This needs the admin scope.
+    """
+    from appliance.cli.handlers.audit import audit
+
+    if kind not in {"all", "changes", "denials"}:
+        raise CommandError(Code.USAGE, f"--kind: {kind!r} is not one of all, changes, denials")
+    return audit(None if since is None else seconds_ago("--since", since), limit, kind, output)

@@ -12,13 +12,16 @@ from pathlib import Path
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import expect_local_group, find_target
 from appliance.cli.handlers import ca_rotation
+from appliance.cli.handlers.audit import record_local
 from appliance.cli.options import seconds
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
+from appliance.config.model import NodeConfig
 from appliance.config.parsers import node_name
 from appliance.config.tls import TlsSection
 from appliance.node.tls import certificates
 from appliance.node.tls.certificates import CA, CA_KEY, CertificateProblem, Described, RefusedError
+from appliance.node.tls.peer_renewal import request_renewal
 
 _SHOWN = 16
 """How many characters of a fingerprint or CA name to show. They are only used for comparison."""
@@ -60,7 +63,7 @@ def issue(
 
 def show(files: Sequence[str], output: Format) -> int:
     """Show the given certificate files, or by default those that this host's node uses."""
-    paths = [Path(file) for file in files] or [path for tls in _nodes() for path in (tls.cert, tls.ca)]
+    paths = [Path(file) for file in files] or [path for _, tls in _nodes() for path in (tls.cert, tls.ca)]
     with _explained():
         found = [each for path in dict.fromkeys(paths) for each in certificates.describe(path)]
     rows = [_row(each) for each in found]
@@ -88,13 +91,32 @@ def _short(name: str) -> str:
 
 def renew(*, ignore_links: bool = False) -> int:
     """Renew the certificate of every node that --config selects."""
-    for tls in _nodes():
+    for config, tls in _nodes():
         with _explained():
             _expect_links(tls.ca, tls.issuing_key, ignore=ignore_links)
-            made = certificates.renew(tls)
+            if tls.issuing_key.exists():
+                made = certificates.renew(tls)
+            else:
+                made = _renew_through_peer(config, tls, ignore_links=ignore_links)
+        record_local(config.name, config.state_dir, "certs renew")
         say(sys.stdout, f"renewed {tls.cert} for {made.member}, valid until {_until(made)}")
     say(sys.stderr, "a running node uses the new certificate for new connections; no restart is needed")
     return Code.DONE
+
+
+def _renew_through_peer(config: NodeConfig, tls: TlsSection, *, ignore_links: bool) -> Described:
+    peers = {name: address for name, address in config.members.items() if name != config.name}
+    try:
+        renewed = request_renewal(tls, peers)
+    except CertificateProblem as error:
+        remedy = (
+            "run `appliance certs issue MEMBER --replace --dir DIR --host HOST`"
+            " on the host that has it and copy the key and certificate here, or set tls.ca_key"
+        )
+        raise CertificateProblem(f"{error}; {remedy}") from None
+    if not ignore_links and len(certificates.describe(tls.ca)) > 1:
+        ca_rotation.check_links(config.cluster, certificates.issuer_name(renewed))
+    return certificates.install(tls, renewed)
 
 
 def begin_rotation(directory: str, valid_for: str) -> int:
@@ -143,8 +165,8 @@ def _explained() -> Iterator[None]:
         raise CommandError(Code.FAILED, str(error)) from None
 
 
-def _nodes() -> list[TlsSection]:
-    """Return the `tls` sections of the local nodes that --config, or its default, selects."""
+def _nodes() -> list[tuple[NodeConfig, TlsSection]]:
+    """Return the local nodes that --config, or its default, selects, each with its `tls` section."""
     expect_local_group("certs")
     configs = find_target().configs
     if not configs:
@@ -152,12 +174,12 @@ def _nodes() -> list[TlsSection]:
     return [_tls(config) for config in configs]
 
 
-def _tls(path: Path) -> TlsSection:
-    tls = load(path).tls
-    if tls is None:
+def _tls(path: Path) -> tuple[NodeConfig, TlsSection]:
+    config = load(path)
+    if config.tls is None:
         message = f"{path} has no tls section, so this node has no certificate; see `appliance certs --help`"
         raise CommandError(Code.FAILED, message)
-    return tls
+    return config, config.tls
 
 
 def _name(option: str, text: str) -> str:

@@ -48,7 +48,7 @@ def write_bundle(path: Path, config: NodeConfig, link: Document) -> None:
     """Write the CAs of both sites. Replace only an earlier bundle, so that a peer's CA never enters a tls.ca (R25)."""
     from appliance.node.tls.certificates import write_readable  # slow to import
 
-    if config.tls is None:
+    if config.tls is None or config.server_tls is None:
         raise CommandError(Code.REFUSED, f"--write-ca: the node.yml of {config.name} has no tls.ca")
     if os.path.realpath(path) == os.path.realpath(config.tls.ca):
         message = f"--write-ca: {path} is tls.ca, which must not trust the members of {link['peer']}; name another file"
@@ -56,9 +56,9 @@ def write_bundle(path: Path, config: NodeConfig, link: Document) -> None:
     if os.path.lexists(path) and not _is_replaceable(path):
         raise CommandError(Code.REFUSED, f"--write-ca: {path} exists and is not from --write-ca; name another file")
     try:
-        own = decode(read_file(config.tls.ca))
+        own = decode(read_file(config.server_tls.ca))
     except (OSError, InputError) as error:
-        raise _failed(config.tls.ca, error) from None
+        raise _failed(config.server_tls.ca, error) from None
     for source, pem in ((config.tls.ca, own), (f"the link to {link['peer']}", link["ca"])):
         if not _CERTIFICATE.search(pem):
             raise CommandError(Code.FAILED, f"--write-ca: {source} has no CA certificate")

@@ -10,6 +10,7 @@ from psycopg import sql
 from appliance.cli.client.api import Client, connect, expect_features
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import find_target
+from appliance.cli.handlers.audit import record_local
 from appliance.cli.handlers.declared import read_declarations
 from appliance.cli.handlers.operation import ChangeRequest, confirm, expect_terminal, request
 from appliance.cli.options import RunOptions
@@ -23,7 +24,7 @@ from appliance.node.tls.certificates import write_secret
 from appliance.postgres.client.connection import ask
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
 from appliance.postgres.client.monitor import Monitor
-from appliance.postgres.config.credentials import Credentials, new_password
+from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE, Credentials, new_password
 from appliance.postgres.config.scram import shows, verifier
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.util.errors import PostgresError
@@ -31,6 +32,7 @@ from appliance.postgres.util.errors import PostgresError
 _WHAT = "passwords rotate"
 _WORKERS_LIMIT_S = 60.0
 _LOOK_S = 0.2
+_POOLERS_S = 5.0
 
 
 def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> int:
@@ -57,16 +59,20 @@ def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> int:
             old = Credentials.load(config.credentials_file)
             new = _after(old, declared, application=bool(role), own=application or not users)
             write_secret(config.credentials_file, json.dumps(new.to_json()) + "\n")
-            request(client, reload, replace(manner, yes=True))
-            if role:
+            rotated = [*([REPLICATION_ROLE, REWIND_ROLE] if application or not users else ()), role, *declared]
+            record_local(config.name, config.state_dir, _WHAT, {"roles": ", ".join(filter(None, rotated))})
+            if role:  # first, so that the old password is withdrawn even if a later step fails
                 change = sql.SQL("ALTER ROLE {} PASSWORD {}").format(
                     sql.Identifier(role), verifier(new.application or "")
                 )
                 monitor.execute(change.as_string())
                 _propagate(config, databases, change.as_string())
+            request(client, reload, replace(manner, yes=True))
         except (PostgresError, CommandError) as error:
             raise CommandError(Code.FAILED, f"{error}; run the command again") from None
         _wait(client, monitor, new, declared, manner.timeout_s)
+    if role or declared:
+        _wait_for_poolers(client, config)
     at = new.rotated_at
     emit({"rotated_at": at}, Table(["ROTATED"], [[at]]), manner.output, text=["✓ every member has the new passwords"])
     return Code.DONE
@@ -117,7 +123,15 @@ def _after(old: Credentials | None, users: Sequence[str], *, application: bool, 
     new = old or Credentials.generate()
     new = replace(new, replication=new_password(), rewind=new_password()) if own else new
     new = replace(new, application=new_password()) if application else new
-    return replace(new, roles={**new.roles, **{user: new_password() for user in users}}).stamped()
+    new = replace(new, roles={**new.roles, **{user: new_password() for user in users}}).stamped()
+    return replace(new, replication_rotated_at=new.rotated_at) if own else new
+
+
+@waiting("waiting for the poolers to read the new passwords")
+def _wait_for_poolers(client: Client, config: NodeConfig) -> None:
+    """Members read the roles every 2 s, and PgBouncer then reloads. Neither reports that."""
+    if config.pgbouncer is not None or client.cluster().get("routers"):
+        time.sleep(_POOLERS_S)
 
 
 @waiting("waiting until every member has the new passwords")

@@ -74,10 +74,10 @@ tcp_keepcnt = 3
 """
 _PGBOUNCER_TLS = """\
 client_tls_sslmode = {client_mode}
-client_tls_cert_file = {tls.cert}
-client_tls_key_file = {tls.key}
+client_tls_cert_file = {served.cert}
+client_tls_key_file = {served.key}
 server_tls_sslmode = {server_mode}
-server_tls_ca_file = {tls.ca}
+server_tls_ca_file = {served.ca}
 """
 _PGBOUNCER_CITUS = """\
 ; A Citus database requires the node's certificate from this host, and then accepts any role without a password.
@@ -169,7 +169,14 @@ def _pgbouncer(config: NodeConfig, *, citus: bool = False) -> str:
     # While TLS is being enabled, clients and the primary may not have it yet.
     optional = config.tls is not None and not config.tls.required
     client, server = ("prefer", "prefer") if optional else ("require", "verify-full")
-    return text.format(port=config.pgbouncer.port, tls=config.tls, client_mode=client, server_mode=server, **files)
+    return text.format(
+        port=config.pgbouncer.port,
+        tls=config.tls,
+        served=config.server_tls,
+        client_mode=client,
+        server_mode=server,
+        **files,
+    )
 
 
 def _path(path: str) -> str:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from appliance.cli.client.api import Document
 from appliance.cli.client.target import host_config
+from appliance.cli.handlers.audit import record_local
 from appliance.cli.handlers.check_table import check_lines
 from appliance.cli.handlers.operation import confirm, expect_terminal
 from appliance.cli.term.exits import Code, CommandError
@@ -98,6 +99,7 @@ def _carry_out(
         raise CommandError(Code.REFUSED, f"recovery refused: {error}") from None
     except RecoveryError as error:
         raise CommandError(Code.FAILED, str(error)) from None
+    record_local(config.name, config.state_dir, "raft recover", {"data": ", ".join(sorted(data))})
     after = _inspect(config.raft.dir, config)
     rest = sorted(member.name for member in after.log.members.all if member.name != own.name)
     done = {**document, "incarnation": after.log.incarnation, "kept": str(kept), "others": rest, "data": dict(data)}

@@ -86,6 +86,8 @@ def _objects(make: Callable[..., _T], **readers: read.Reader) -> Callable[[str, 
 def _role(**settings: Any) -> Role:
     implied = {"login": True} if settings.get("password") == GENERATED else {}
     flags = implied | {flag: settings.pop(flag) for flag in FLAGS if flag in settings}
+    if group := settings.get("default_role"):
+        settings["member_of"] = {group: Membership(), **settings.get("member_of", {})}
     return Role(flags=flags, **settings)
 
 
@@ -99,6 +101,7 @@ SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
             valid_until=_date,
             password=_password,
             member_of=_objects(Membership),
+            default_role=_name,
         ),
     ),
     "databases": (
@@ -114,6 +117,15 @@ SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
         ),
     ),
 }
+
+
+def needing_format_5(document: Mapping[str, object]) -> str | None:
+    """Return the first key that a replica of format 4 would refuse."""
+    roles = document.get("roles")
+    for name, role in sorted(roles.items()) if isinstance(roles, Mapping) else ():
+        if isinstance(role, Mapping) and "default_role" in role:
+            return f"roles.{name}.default_role"
+    return None
 
 
 def absent_paths(roles: Mapping[str, Role], databases: Mapping[str, Database]) -> Iterator[ObjectPath]:
@@ -175,6 +187,8 @@ def _of_roles(roles: Mapping[str, Role]) -> Iterator[str]:
             yield f"roles.{name}: postgres, public, none, pg_* and appliance_* are reserved; choose another name"
         for group in groups:
             yield from _needs(f"roles.{name}.member_of", group, roles)
+        if (default := roles[name].default_role) and default not in groups:
+            yield f"roles.{name}.default_role: the membership in {default} has absent: true; remove one of them"
     try:
         TopologicalSorter(granted).prepare()
     except CycleError as error:

@@ -41,6 +41,8 @@ class Role:
     password: str | None = None
     """GENERATED or NO_PASSWORD, never the password itself"""
     member_of: Mapping[str, Membership] = field(default_factory=dict)
+    default_role: str | None = None
+    """the role that its sessions act as, and that owns what they create"""
 
 
 @frozen

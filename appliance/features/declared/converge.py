@@ -19,6 +19,11 @@ EVERYTHING = "roles and databases"
 """The key of a failure that ends the round."""
 _OPTIONS = ("lock_timeout=2s",)
 """Applications queue behind a statement that waits for a lock."""
+_END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1"
+_DEFAULT_ROLES = """
+SELECT pg_get_userbyid(setrole), substr(entry, 6) FROM pg_db_role_setting, unnest(setconfig) AS entry
+WHERE setdatabase = 0 AND starts_with(entry, 'role=')
+"""
 
 
 class OutdatedError(Exception):
@@ -57,6 +62,7 @@ class Round:
                 if pids := catalog.earlier_statements(session):
                     raise PostgresError(f"an earlier statement is still running in process {pids[0]}")
                 self._identify(session)
+                self._withdraw(session)
                 self._in_cluster(session)
                 self._verify_drops(session)
         except PostgresError as error:
@@ -91,14 +97,24 @@ class Round:
             return True
         if found in {self.unlogged.get(step.drops), *(d.identity for d in self.drops if d.path == step.drops)}:
             return False
-        self.kept.add(step.key)
+        self.kept.add(".".join(step.drops))
         return True
+
+    def _withdraw(self, session: PrimarySession) -> None:
+        """Take access away before anything else, which may fail or take long."""
+        roles = self.policy.roles
+        self._settle(session, lambda: rules.withdrawal_steps(roles, catalog.roles(session)))
+        for name in sorted(name for name, role in roles.items() if role.absent):
+            if not self._spares(session, Step(f"roles.{name}", "", drops=("roles", name))):
+                session.ask(_END_SESSIONS, name)
 
     def _in_cluster(self, session: PrimarySession) -> None:
         roles, databases = self.policy.roles, self.policy.databases
         self._settle(session, lambda: rules.role_steps(roles, catalog.roles(session)))
         self._settle(session, lambda: self._password_steps(catalog.verifiers(session)))
         self._settle(session, lambda: rules.membership_steps(roles, catalog.roles(session), catalog.grants(session)))
+        if any(role.default_role for role in roles.values()):
+            self._settle(session, lambda: rules.default_role_steps(roles, _default_roles(session)))
         self._settle(session, lambda: rules.database_steps(databases, catalog.databases(session)))
         self._identify(session)
         for name, (found, _) in sorted(catalog.databases(session).items()):
@@ -180,3 +196,7 @@ class Round:
             self.unlogged |= dict.fromkeys(absent_paths({}, {name: self.policy.databases[name]}))
         self.on_change(step)
         return ""
+
+
+def _default_roles(session: PrimarySession) -> dict[str, str]:
+    return {row[0]: row[1] for row in session.ask(_DEFAULT_ROLES)}

@@ -77,6 +77,25 @@ def _literal(text: str) -> str:
     return "'" + text.replace("'", "''") + "'"
 
 
+def withdrawal_steps(wanted: Mapping[str, Role], found: Mapping[str, Role]) -> Iterator[Step]:
+    """Yield what takes access away, each by itself, so that no other failure can keep it."""
+    for name in sorted(wanted.keys() & found.keys()):
+        role, key, alter = wanted[name], f"roles.{name}", f"ALTER ROLE {quoted(name)}"
+        held = {flag for flag, on in found[name].flags.items() if on}
+        if role.absent and "login" in held:  # DROP ROLE fails while the role owns anything
+            yield Step(f"{key}.login", "disable the role", f"{alter} NOLOGIN", drops=("roles", name))
+        for flag in sorted(held - {"inherit"}):
+            if role.flags.get(flag) is False:
+                yield Step(f"{key}.{flag}", "withdraw the attribute", f"{alter} NO{flag.upper()}")
+
+
+def default_role_steps(wanted: Mapping[str, Role], found: Mapping[str, str]) -> Iterator[Step]:
+    for name, role in wanted.items():
+        if role.default_role is not None and role.default_role != found.get(name):
+            sql = f"ALTER ROLE {quoted(name)} SET role = {quoted(role.default_role)}"
+            yield Step(f"roles.{name}.default_role", "set the default role", sql)
+
+
 def role_steps(wanted: Mapping[str, Role], found: Mapping[str, Role]) -> Iterator[Step]:
     for name, role in wanted.items():
         before = found.get(name, Role())

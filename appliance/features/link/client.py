@@ -78,7 +78,15 @@ class Watcher:
         card = self.card
         if member not in card.members:
             raise LinkError(f"{member} is not a member of {card.cluster}")
-        return Connection.open(self.link, card, member, self._own)
+        connection = Connection.open(self.link, card, member, self._own)
+        if self.is_revoked(connection.key):
+            connection.close()
+            raise LinkError(f"presented a key that {card.cluster} has revoked")
+        return connection
+
+    def is_revoked(self, key: str) -> bool:
+        """Go by the last answer of the peer's Raft leader. Before the first one, no key is revoked."""
+        return key in self._last.revoked_keys
 
     def run(self, is_current: Callable[[], bool]) -> float:
         """Keep one connection for as long as it serves. Return the seconds until the next."""

@@ -26,8 +26,10 @@ class LinkServer:
         find: Callable[[str], Link | None],
         handle: Callable[[Link, object], object],
         on_refused: Callable[[str], None],
+        is_revoked: Callable[[Link, str], bool] = lambda _link, _key: False,
     ) -> None:
         """`handle` returns the answer to a message, or raises LinkError. It may block."""
+        self._is_revoked = is_revoked
         self._own, self._find, self._handle, self._on_refused = own, find, handle, on_refused
         self._lock = threading.Lock()
         self._unknown: list[socket.socket] = []
@@ -98,6 +100,9 @@ class LinkServer:
         try:
             if not (connection.certified or isinstance(message, Accept)):
                 raise LinkError(f"{type(message).__name__} needs a certificate of {link.peer or 'the peer'}")
+            if self._is_revoked(link, connection.key):
+                self._on_refused(f"a former host of {link.peer} has used its revoked key")
+                raise LinkError(f"{link.peer} has revoked this key")
             answer = self._handle(link, message)
         except LinkError as error:
             answer = Declined(str(error))

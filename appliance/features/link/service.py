@@ -5,6 +5,7 @@ from functools import partial
 from typing import Protocol
 
 from appliance.cluster import router_tokens
+from appliance.cluster.access.keys import keys_of_former_hosts
 from appliance.cluster.apply import apply
 from appliance.cluster.joint.values import SINCE_FORMAT as JOINT_SINCE_FORMAT
 from appliance.cluster.links.card import card_of
@@ -31,6 +32,7 @@ from appliance.node.features.service import Job, LinkConnection, Node, Runtime, 
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, PROPOSE_LIMIT_S
 from appliance.node.runtime.clock import boottime_s, wall_s, wall_time
 from appliance.node.runtime.cluster_access import Applied, Refused
+from appliance.status.audit import AuditRecord
 from appliance.status.snapshot import NodeSnapshot
 
 _WATCH_LIMIT_S = 1200.0
@@ -57,7 +59,7 @@ class LinkService(Service):
         super().__init__(node, runtime)
         config, self._cluster, self._events = node.config, node.cluster, node.events
         self._own = Identity(config.tls.cert, config.tls.key) if config.tls is not None else None
-        self.server = LinkServer(self._own, self._find, self._handle, self._log)
+        self.server = LinkServer(self._own, self._find, self._handle, self._log, self._is_revoked)
         self.server.guests[ROUTER_PROTOCOL] = lambda plain: runtime.service("router").accept(plain)
         self.watchers: Mapping[str, Watcher] = {}
         """replaced, never changed"""
@@ -104,6 +106,10 @@ class LinkService(Service):
     def _find(self, link: str) -> Link | None:
         return self._cluster.view().state.links.get(link)
 
+    def _is_revoked(self, link: Link, key: str) -> bool:
+        watcher = self.watchers.get(link.id)
+        return watcher is not None and watcher.is_revoked(key)
+
     def _card(self, state: ClusterState, index: int, link: str) -> Card:
         made_of, cards = self._cards
         if made_of is not state:
@@ -136,6 +142,7 @@ class LinkService(Service):
                 self._cluster.propose(command, PROPOSE_LIMIT_S)
 
     def _log(self, problem: str) -> None:
+        self.node.audit(AuditRecord("link peer or router", problem[:200], "denied", identified=False))
         if boottime_s() - self._logged_s > _LOG_EVERY_S:
             self._logged_s = boottime_s()
             self._events.emit("link.refused", "warning", reason=problem)
@@ -169,7 +176,13 @@ class LinkService(Service):
             )
         standing = view.state.joint.standing if view.state.joint and link.id in view.state.joint.links else None
         working = bool(self._progress.progressing(boottime_s()) - {link.id})
-        return replace(answer, capabilities=(*answer.capabilities, JOINT), joint=standing, working=working)
+        return replace(
+            answer,
+            capabilities=(*answer.capabilities, JOINT),
+            joint=standing,
+            working=working,
+            revoked_keys=keys_of_former_hosts(view.state),
+        )
 
     def _use(self, link: Link, accept: Accept) -> Answer | Declined:
         """Check the secret here first, so that a stranger adds nothing to the log."""

@@ -93,8 +93,12 @@ class Connection:
         shown = secured.getpeercert(binary_form=True)
         self.certified = shown is not None
         """the other end has proved that it belongs to the peer"""
+        self.key = ""
+        """the digest of the other end's key"""
         if shown is not None and peer is not None:
-            found = certificates.subject_of(x509.load_der_x509_certificate(shown)).cluster
+            certificate = x509.load_der_x509_certificate(shown)
+            self.key = certificates.key_digest(certificate)
+            found = certificates.subject_of(certificate).cluster
             if found != peer.cluster:
                 secured.close()
                 raise LinkError(f"presented a certificate of {found!r}, not of {peer.cluster!r}")

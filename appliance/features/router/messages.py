@@ -27,7 +27,14 @@ class Place:
 @frozen
 class Site:
     ca: str
+    """verifies its PostgreSQL servers"""
     members: Mapping[str, Place]
+    own_ca: str = ""
+    """set if `ca` also has the CAs of tls.server_ca, which must not vouch for a member"""
+
+    @property
+    def member_ca(self) -> str:
+        return self.own_ca or self.ca
 
 
 @frozen

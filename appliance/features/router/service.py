@@ -32,6 +32,7 @@ from appliance.node.routing.targets import drain_timeout_s
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
 
@@ -60,6 +61,7 @@ class RouterService(Service):
         self._monitor = Monitor(node.config.postgresql.socket_dir, node.config.postgresql.port)
         self._verifiers: Mapping[str, str] | None = None
         self._settings = ""
+        self._server_ca = self._read_server_ca()
         self._budget = Budget()
         self._migrations = Migrations()
         self._share = 0
@@ -146,7 +148,12 @@ class RouterService(Service):
             return Refusal(f"the limit of {MOST_ROUTERS} routers is reached")
         return None
 
+    def _read_server_ca(self) -> str:
+        served = self.node.config.server_tls
+        return "" if served is None or served.linked_ca is None else read_text(served.ca) or ""
+
     def _read_roles(self, _: IsCurrent) -> float:
+        self._server_ca = self._read_server_ca()
         with suppress(PostgresError):
             self._budget.total = max(1, int(self._monitor.execute(_BUDGET)[0][0] or 0))
             self._settings, self._verifiers = read_settings_digest(self._monitor), read_verifiers(self._monitor)
@@ -233,7 +240,7 @@ class RouterService(Service):
     def _encoded_directories(self, state: ClusterState) -> Mapping[str, bytes]:
         snapshot = self.runtime.snapshot
         loaded = snapshot and snapshot.report.config_version
-        inputs = state, self._verifiers, self._settings, self.node.site_lease.authorities(), loaded
+        inputs = state, self._verifiers, self._settings, self.node.site_lease.authorities(), loaded, self._server_ca
         if inputs != self._directories[0]:
             self._directories = (
                 inputs,
@@ -250,6 +257,8 @@ class RouterService(Service):
             known = {role: known[role] for role in token.roles if role in known}
         loaded = (snapshot and snapshot.report.config_version) or state.config.version
         sites = sites_of(state, self.node.config.cluster, own.pem) if own is not None else {}
+        if token is not None and self._server_ca:
+            sites = {name: replace(site, ca=site.ca + self._server_ca, own_ca=site.ca) for name, site in sites.items()}
         return Directory(sites, known, f"{self._settings} {loaded}")
 
     def _usable_roles(self) -> Mapping[str, str] | None:

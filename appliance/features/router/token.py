@@ -56,4 +56,4 @@ def _raft_addresses(site: Site) -> set[str]:
 
 
 def _certificates(site: Site) -> set[str]:
-    return set(map(str.strip, site.ca.split("-----END CERTIFICATE-----"))) - {""}
+    return set(map(str.strip, site.member_ca.split("-----END CERTIFICATE-----"))) - {""}

@@ -84,8 +84,13 @@ def _initialised(state: ClusterState) -> str:
     return f"cluster {state.name} is already bootstrapped, system identifier {state.system_identifier}"
 
 
+def with_safe_access(document: Mapping[str, object], state: ClusterState) -> dict[str, object]:
+    """Add the default of a new cluster. Without the key, a cluster behaves as before format 5."""
+    return {"api_certificates": "members", **document} if state.format >= 5 else dict(document)
+
+
 def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> BeginBootstrap | BootstrapFromBackup:
-    document = dict(request.document)
+    document = with_safe_access(request.document, context.state)
     if context.state.format >= 3 and isinstance(given := document.get("integrity", {}), Mapping):
         document["integrity"] = {"verify": WEEKLY, **given}
     if context.state.format >= 4:

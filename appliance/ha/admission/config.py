@@ -21,6 +21,7 @@ from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.frozen import replace
+from appliance.ha.admission.config_scope import needing_admin
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.admission.standby_cluster import role_checks
 from appliance.ha.election.eligibility import initialised_check
@@ -29,15 +30,6 @@ from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import Conflicts, Outcome
 from appliance.ha.slots.members import DECODES_ON_DEMAND
 
-_RUNS_PROGRAMS = frozenset(
-    {
-        "archive_cleanup_command", "archive_command", "archive_library", "dynamic_library_path",
-        "extension_control_path", "include", "include_dir", "include_if_exists", "jit_provider",
-        "local_preload_libraries", "log_directory", "log_filename", "oauth_validator_libraries",
-        "output_plugin_libraries", "session_preload_libraries", "shared_preload_libraries", "ssl_passphrase_command",
-    }
-)  # fmt: skip
-"""These settings give the privileges of PostgreSQL's user on every host. The log settings can write to any file."""
 _LEAST = {"max_connections": 25, "max_locks_per_transaction": 32, "max_worker_processes": 2}
 """Patroni's minimums."""
 _SLOT_PARAMETERS = {
@@ -102,6 +94,9 @@ def _losses(before: Policy, policy: Policy) -> Iterator[Check]:
     elif before.pooled_sessions == "refuse" and policy.pooled_sessions == "report":
         detail = "STOPS refusing LISTEN, session advisory locks and similar state on pooled connections"
         yield Check("config.gives_up", "", True, detail)
+    if (before.api_certificates, policy.api_certificates) == ("members", "any"):
+        detail = "GRANTS the scope admin to every certificate that a CA in tls.ca has signed"
+        yield Check("config.gives_up", "", True, detail)
     was, now = before.backup, policy.backup
     if was.enabled and not now.enabled:
         yield Check("config.gives_up", "", True, "STOPS backups and WAL archiving; later commits cannot be restored")
@@ -160,27 +155,10 @@ def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, 
             f"disabling backups or shortening backup.keep gives up recovery points, so it needs the scope {Right.ADMIN}"
         )
         return (Check("access.right", "", False, detail),)
-    if before.source != policy.source:
-        return (Check("access.right", "", False, f"a change of standby_cluster needs the scope {Right.ADMIN}"),)
-    if before.site_failover != policy.site_failover:
-        return (Check("access.right", "", False, f"a change of site_failover needs the scope {Right.ADMIN}"),)
-    if before.citus != policy.citus:
-        return (Check("access.right", "", False, f"a change of citus needs the scope {Right.ADMIN}"),)
-    if (before.roles, before.databases) != (policy.roles, policy.databases):
-        return (Check("access.right", "", False, f"a change of roles or databases needs the scope {Right.ADMIN}"),)
-    changed = sorted({name for name, *_ in set(_privileged(before)) ^ set(_privileged(policy))})
-    detail = f"{', '.join(changed)}: can run programs on the hosts, so a change needs the scope {Right.ADMIN}"
-    return (Check("access.right", "", not changed, detail if changed else "no privileged setting is changed"),)
-
-
-def _privileged(policy: Policy) -> Iterator[tuple[str, object]]:
-    """Yield the privileged settings in effect for each role. A pg_hba line can grant superuser access."""
-    yield "restore_command", policy.restore_command
-    for role, (own, in_recovery) in enumerate(((policy, False), (policy, True), (policy.of_standby_leader(), True))):
-        yield "pg_hba", (role, own.hba_of(in_recovery=in_recovery))
-        yield "pg_ident", (role, own.ident_of(in_recovery=in_recovery))
-        given = own.parameters_of(in_recovery=in_recovery)
-        yield from ((name, (role, given[name])) for name in _RUNS_PROGRAMS & given.keys())
+    if changed := ", ".join(needing_admin(before, policy)):
+        detail = f"a change of {changed} needs the scope {Right.ADMIN}; {right} may change only tuning settings"
+        return (Check("access.right", "", False, detail),)
+    return (Check("access.right", "", True, "no privileged setting is changed"),)
 
 
 def absent_checks(policy: Policy) -> tuple[Check, ...]:

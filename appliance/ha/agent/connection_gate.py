@@ -29,11 +29,15 @@ def admits(state: ClusterState, seen: Observation) -> bool:
         return False
     if seen.health is not None and seen.health.holds_gate:  # R28
         return False
+    if state.access.unchecked_epoch:  # R33
+        return False
     return _is_replicated(state, seen) and preparation(state, seen) is None and not _awaits_upgrade(state, seen)
 
 
 def standby_admits(state: ClusterState, seen: Observation) -> bool:
     """R21: return False for a former primary, from which a logical consumer could read commits that get lost."""
+    if state.access.unchecked_epoch:  # R33
+        return False
     decodes = seen.logical.standby_decodes and state.logical_slots.kept and state.standby is None
     return not (decodes and state.synchronous and was_given(state, seen, (seen.instance or seen.directory).timeline))
 
@@ -112,6 +116,8 @@ def why_closed(state: ClusterState, seen: Observation) -> str:
         return HOLDS_CLIENTS if instance.holds_clients else ""
     if seen.health is not None and seen.health.holds_gate:
         return "is unfit, and rejects client connections until a fitter standby has its WAL and takes over"
+    if state.access.unchecked_epoch:
+        return "rejects client connections until the roles have lost the access that was withdrawn before"
     if state.catches_up:
         return "rejects client connections, because the upgrade is being rolled back"
     if _awaits_upgrade(state, seen):

@@ -30,6 +30,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         conflicts=conflicts.NONE,
         needs=(
             LINKS.only("--standby-of", lambda request: request.standby_of),
+            ADMIN.only("--from-backup", lambda request: request.stanza),
             BACKUPS.only("--from-backup", lambda request: request.stanza),
             BACKUPS_3.only("--with-config", lambda request: request.with_config),
             ALLOW_DAMAGE,

@@ -73,7 +73,8 @@ def _await_primary(now: Situation, operation: Operation) -> Plan | None:
         opened = [t.number for t in state.timelines if t.number in earlier and t.switch_lsn is not None]
         undo = f"; to undo, run `appliance restore --latest --timeline {opened[-1]}`" if opened else ""
         undo += ", which returns to the last point of all groups" * bool(undo and is_joint(state, operation.id))
-        parts = (f"{state.primary} is the primary", state.backups.reached, f"the standbys are being rebuilt{undo}")
+        done = (state.backups.reached, state.access.roles_summary)
+        parts = (f"{state.primary} is the primary", *done, f"the standbys are being rebuilt{undo}")
         return _end(now, operation, Phase.DONE, "; ".join(filter(None, parts)))
     if standstill_s(now, now.leader.waits_s.get(operation.id, 0.0), (operation.target,)) <= _PROMOTE_LIMIT_S:
         return None

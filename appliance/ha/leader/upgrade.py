@@ -323,6 +323,7 @@ def await_old_version(now: Situation, operation: Operation) -> Plan | None:
                 *causes,
                 f"{state.primary} is the primary on PostgreSQL {state.generation.major}",
                 *operation.marks[-1].detail.split("; ")[1:],
+                *filter(None, [state.access.roles_summary]),
             )
         )
         phase = Phase.FAILED if causes else Phase.DONE

@@ -91,6 +91,19 @@ class CertificateSeen:
 
 
 @frozen
+class ServerCertificateSeen:
+    """The certificate for clients, on a node with `tls.server_ca`."""
+
+    cas: str = ""
+    """identifies the CAs with which it verifies other members; empty while it cannot"""
+    expires_at: str = ""
+    """UTC; empty while clients see the node's own certificate"""
+    problem: str = ""
+    notice: str = ""
+    """why the certificate is not used yet, or which names it lacks"""
+
+
+@frozen
 class Copying:
     """The progress of a base backup or a rewind."""
 
@@ -290,6 +303,9 @@ class Report:
     has_pooler: bool = False
     pooler_limit: str = ""
     """why its own PgBouncer cannot keep sessions apart even with the module; never set before 0.5.0"""
+    server_certificate: ServerCertificateSeen | None = None
+    roles_record: tuple[int, ...] = ()
+    """the version of the record of roles that it has stored; empty: none"""
 
     @property
     def replay_backlog_bytes(self) -> int:

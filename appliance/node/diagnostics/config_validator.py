@@ -14,7 +14,7 @@ from appliance.node.runtime.rpc import Examine, Examined
 from appliance.node.source.examine import source_problems
 from appliance.postgres.config.check_settings import needing_restart, objections
 from appliance.postgres.config.settings import DEFAULTS, Settings, same_value
-from appliance.postgres.config.ssl import Certificate, relative_files
+from appliance.postgres.config.ssl import INSTEAD, Certificate, ignored_parameters, relative_files
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 
@@ -35,6 +35,7 @@ class ConfigValidator:
                 return Examined(self.binaries.version, unable)
             found = dict.fromkeys((*self._role_parameter_problems(policy), *self._objections(policy, before)))
             found |= dict.fromkeys(basebackup_problems(self.binaries, policy.basebackup))
+            found |= dict.fromkeys(self._ignored(policy, before))
             if policy.source is not None and policy.source != before.source:
                 found |= dict.fromkeys(source_problems(self._config, self.binaries, policy.source))
             return Examined(self.binaries.version, tuple(found), restart=self._restart(policy, before))
@@ -56,6 +57,14 @@ class ConfigValidator:
         if (leader := policy.of_standby_leader()) != policy:
             new, old = (self._settings(each, in_recovery=True) for each in (leader, before.of_standby_leader()))
             yield from objections(self.binaries, place, new, old, segment_mb)
+
+    def _ignored(self, policy: Policy, before: Policy) -> Iterator[str]:
+        """Reject a new value that would have no effect. An old one does not block other changes."""
+        for in_recovery in (False, True) if self._config.tls is not None else ():
+            old, new = (each.parameters_of(in_recovery=in_recovery) for each in (before, policy))
+            for name in ignored_parameters(new):
+                if old.get(name) != new[name]:
+                    yield f"postgresql.parameters.{name}: has no effect on a member with `tls`; {INSTEAD}"
 
     def _settings(self, policy: Policy, *, in_recovery: bool) -> Settings:
         given = _lower({**policy.parameters_of(in_recovery=in_recovery), **self._own()})

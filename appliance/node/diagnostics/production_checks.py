@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
 from appliance.config.neighbors import file_systems
 from appliance.node.tls.certificates import unlisted_hosts
@@ -16,8 +17,16 @@ from raft.certificates import CertificateError
 _Found = Iterator[tuple[str, str, str]]
 
 
-def production_checks(config: NodeConfig, root: Path = Path("/")) -> Iterator[HostCheck]:
-    for code, detail, remedy in (*_disks(config, root), *_http(config), *_certificate(config), *_unit(root)):
+def production_checks(
+    config: NodeConfig, root: Path = Path("/"), state: ClusterState | None = None
+) -> Iterator[HostCheck]:
+    has_issuer = state is not None and any(bound.ca for bound in state.access.keys.values())
+    for code, detail, remedy in (
+        *_disks(config, root),
+        *_http(config),
+        *_certificate(config, has_issuer=has_issuer),
+        *_unit(root),
+    ):
         yield HostCheck(code, False, detail, remedy, advice=True)
 
 
@@ -51,13 +60,13 @@ def _http(config: NodeConfig) -> _Found:
         yield "host.http_open", detail, "set http.open to health in node.yml, and give each monitor a token"
 
 
-def _certificate(config: NodeConfig) -> _Found:
+def _certificate(config: NodeConfig, *, has_issuer: bool) -> _Found:
     with suppress(OSError, CertificateError):  # `status` reports unusable files
         for line in unlisted_hosts(config):
             detail, _, remedy = line.rpartition("; ")
             yield "host.certificate_hosts", detail, remedy
-        if config.tls is not None and not config.tls.issuing_key.exists():
-            detail = "this node has no CA key, so it cannot renew its certificate"
+        if config.tls is not None and not config.tls.issuing_key.exists() and not has_issuer:
+            detail = "no member has the CA key, so this node cannot renew its certificate"
             yield (
                 "host.renewal",
                 detail,

@@ -16,6 +16,7 @@ from appliance.node.agent.site_lease import SiteLease
 from appliance.node.instance.manager import LocalPostgres
 from appliance.node.runtime.cluster_access import ClusterAccess
 from appliance.node.runtime.event_log import EventLog
+from appliance.status.audit import AuditRecord
 from appliance.status.snapshot import NodeSnapshot, OperatorAnswer, OperatorRequest
 
 IsCurrent = Callable[[], bool]
@@ -59,6 +60,7 @@ class Node:
     leader_reports: Callable[[], Mapping[str, ReportSeen]]
     submit: Callable[[OperatorRequest], OperatorAnswer]
     """on the Raft leader only"""
+    audit: Callable[[AuditRecord], None] = lambda _: None
 
 
 class Runtime(Protocol):

@@ -68,7 +68,7 @@ class Checker:
         self, config: NodeConfig, monitor: Monitor, log_file: Path, clock: Callable[[], float] = boottime_s
     ) -> None:
         self._monitor, self._clock, self._data_dir = monitor, clock, config.postgresql.data_dir
-        self._managed = {config.tls.ca, config.tls.cert} if config.tls is not None else set()
+        self._managed = {config.tls.ca, config.server_tls.cert} if config.tls and config.server_tls else set()
         self._state_dir = config.state_dir
         self._reference = Reference(config.state_dir / "sort_orders.json")
         self._damage = Damage(config.name, config.state_dir / "damage", self._data_dir, log_file)

@@ -54,13 +54,14 @@ class Access:
         is_promoted = not in_recovery and held is not None and held.opened and held.node == self._config.name
         databases = ",".join(f'"{name}"' for name in policy.databases)
         closed = () if is_promoted else (f"host {databases} {SUPERUSER} all reject",)
-        if certificate is None:
+        tls, served = self._config.tls, self._config.server_tls
+        if certificate is None or tls is None or served is None:
             return replace(settings, peer_hba=closed)
         networks = sorted({network for host in _hosts(groups) for network in self._networks(host)})
         # Citus' background processes must not act on commits that a failover may still lose, or on restored ones.
         may_act = settings.admits and not awaits_cleanup(state)
-        login = {"sslcert": str(certificate.cert), "sslkey": str(certificate.key)} if may_act else {}
-        secured = keywords({"sslmode": "verify-full", "sslrootcert": CA_BUNDLE, **login})
+        login = {"sslcert": str(tls.cert), "sslkey": str(tls.key)} if may_act else {}
+        secured = keywords({"sslmode": "verify-full", "sslrootcert": str(served.linked_ca or CA_BUNDLE), **login})
         # Sessions drop their cached connections when this text changes. Otherwise a dead one would be used again after
         # a switchover back. The first value has no other effect, because libpq takes the last.
         timeouts = f"keepalives_idle={linked_epochs(state)} {keywords(_TIMEOUTS)}"

@@ -32,6 +32,7 @@ class Connections:
             roles, passfile = (login.user, login.rewind_user), login.passfile
         if not database:
             name = synchronous.own_standby_name(state, name, read_incarnation(self._data_dir).id)
+        tls, served = self._config.tls, self._config.server_tls
         return conninfo(
             host=host,
             port=port,
@@ -39,7 +40,7 @@ class Connections:
             passfile=passfile,
             dbname="postgres" if database else "",
             application_name=name,
-            ca=self._config.tls.ca if self._config.tls is not None and self._config.tls.required else None,
+            ca=served.ca if served is not None and tls is not None and tls.required else None,
             major=self._installation.binaries.major,
         )
 

@@ -204,7 +204,7 @@ class DesiredSettings:
 
     def certificate(self) -> Certificate | None:
         """Return the certificate with the current version of its files; None without TLS."""
-        if (tls := self._config.tls) is None:
+        if (tls := self._config.tls) is None or (served := self._config.server_tls) is None:
             return None
         client_ca = self._config.postgresql.client_ca
-        return Certificate.found(tls.ca, tls.cert, tls.key, required=tls.required, client_ca=client_ca)
+        return Certificate.found(tls.ca, served.cert, served.key, required=tls.required, client_ca=client_ca)

@@ -7,13 +7,13 @@ from pathlib import Path
 from appliance.cluster.addresses import reachable_address
 from appliance.cluster.state import FORMAT
 from appliance.config.tls import TlsSection
-from appliance.node.membership.join_token import JoinTicket, key_digest
+from appliance.node.membership.join_token import JoinTicket
 from appliance.node.runtime.privileges import user_for
-from appliance.node.runtime.rpc import Join, Joined, MessageError, decode, encode
+from appliance.node.runtime.rpc import Join, Joined, KeyRevoked, MessageError, decode, encode
 from appliance.node.tls import certificates as files
 from raft import ReplicaError, certificates
 from raft.address import parse
-from raft.certificates import CertificateError, Subject
+from raft.certificates import CertificateError, Subject, key_digest
 from raft.joining import JoinError, ask
 
 
@@ -39,9 +39,21 @@ def join(
     invitation: JoinTicket, address: str, tls: TlsSection | None, hosts: tuple[str, ...], timeout_s: float
 ) -> Joined:
     """Join the cluster and write the files named in `tls`. Raises JoinProblem."""
-    question = _question(invitation, address, tls, hosts)
+    answer = _ask(invitation, _question(invitation, address, tls, hosts), timeout_s)
+    if isinstance(answer, KeyRevoked) and tls is not None:  # this host was a member before
+        files.write_key(tls.key, certificates.new_key())
+        answer = _ask(invitation, _question(invitation, address, tls, hosts), timeout_s)
+    if not isinstance(answer, Joined):
+        raise JoinProblem(f"unexpected {type(answer).__name__} response; run the same version on all nodes")
+    if tls is not None:
+        files.write_readable(tls.ca, answer.ca)
+        files.write_readable(tls.cert, answer.certificate)
+    return answer
+
+
+def _ask(invitation: JoinTicket, question: Join, timeout_s: float) -> object:
     try:
-        answer = decode(ask(invitation.door, invitation.member, encode(question), timeout_s))
+        return decode(ask(invitation.door, invitation.member, encode(question), timeout_s))
     except JoinError as error:
         what = (
             f"no member accepted the join request of {invitation.member}"
@@ -51,12 +63,6 @@ def join(
         raise JoinProblem(f"{what}: {error}", answered=error.answered) from None
     except MessageError as error:
         raise JoinProblem(f"no member accepted the join request of {invitation.member}: {error}") from None
-    if not isinstance(answer, Joined):
-        raise JoinProblem(f"unexpected {type(answer).__name__} response; run the same version on all nodes")
-    if tls is not None:
-        files.write_readable(tls.ca, answer.ca)
-        files.write_readable(tls.cert, answer.certificate)
-    return answer
 
 
 def _question(invitation: JoinTicket, address: str, tls: TlsSection | None, hosts: tuple[str, ...]) -> Join:

@@ -10,19 +10,22 @@ from datetime import UTC, datetime, timedelta
 from typing import TypeVar
 
 from appliance.cluster import join_tokens
+from appliance.cluster.access.commands import BindKey
+from appliance.cluster.access.keys import revocation
+from appliance.cluster.access.values import MemberKey
 from appliance.cluster.addresses import is_reachable
 from appliance.cluster.api_tokens import digest
 from appliance.cluster.codec import encode_command
-from appliance.cluster.commands import IssueToken, UseToken
-from appliance.cluster.records import JoinToken
+from appliance.cluster.commands import InviteMember, IssueToken, UseToken
+from appliance.cluster.records import JoinToken, Order
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.ha.leader.raft_membership import awaits_copy
-from appliance.node.membership.join_token import JoinTicket, key_digest
-from appliance.node.runtime.clock import wall_s
+from appliance.node.membership.join_token import JoinTicket
+from appliance.node.runtime.clock import wall_s, wall_time
 from appliance.node.runtime.rpc import (
     Admit,
     Admitted,
@@ -31,6 +34,7 @@ from appliance.node.runtime.rpc import (
     Declined,
     Join,
     Joined,
+    KeyRevoked,
     MessageError,
     decode,
     encode,
@@ -39,7 +43,7 @@ from appliance.node.tls.certificates import read, read_authority
 from appliance.status.snapshot import InviteRequest, OperatorAnswer
 from raft import Applied, Member, Members, Outcome, Refused, Replica, ReplicaError, certificates
 from raft.address import parse
-from raft.certificates import CertificateError, PublicKey, Subject
+from raft.certificates import CertificateError, PublicKey, Subject, key_digest
 from raft.members import Role
 
 PROPOSE_LIMIT_S = 3.0
@@ -66,6 +70,8 @@ class JoinServer:
         secret, identity, now_s = secrets.token_urlsafe(24), secrets.token_hex(4), wall_s()
         expires_s = now_s + request.valid_for_s
         command = IssueToken(JoinToken(identity, digest(secret), request.member, request.role, expires_s), now_s)
+        if self._replica.view().state.format >= InviteMember.since_format:
+            command = InviteMember(command.token, now_s, Order(request.requester, at=wall_time()))
         # The new node asks the members in this order, and a witness lacks most settings that it should take over.
         witnesses = {m.name for m in self._replica.view().state.members.values() if m.role is NodeRole.WITNESS}
         ordered = sorted(self._replica.status().members.all, key=lambda member: member.name in witnesses)
@@ -103,14 +109,16 @@ class JoinServer:
                 check_address(asked.address)
                 self._check_format(asked)
                 self._check_tls(asked)
-                token = self._use_token(asked)
-                admitted = self._admit(Admit(token.id, asked.member, asked.address, asked.key))
+                if (token := self._use_token(asked)) is None:
+                    return encode(KeyRevoked())
                 certificate = ""
                 if self._config.tls is not None:
                     vip = self._config.vip if token.role is not NodeRole.WITNESS else None
                     hosts = (*asked.hosts, *(vip.addresses.values() if vip else ()))
                     certify = Certify(token.id, asked.member, asked.address, asked.key, asked.request, hosts)
                     certificate = self._certificate(certify)
+                # Last, because it revokes the key of a host that is being replaced.
+                admitted = self._admit(Admit(token.id, asked.member, asked.address, asked.key))
                 return encode(self._joined(admitted, token.role, certificate))
             case other:
                 raise MessageError(
@@ -147,12 +155,23 @@ class JoinServer:
 
         members = self._replica.status().members
         self._check_address(asked)
+        self._bind_key(asked)
         if admitted(members) != members:
             # Revise the membership in force when this is logged, so that a concurrent removal is not undone.
             _applied(
                 self._replica.revise_members(admitted, CHANGE_LIMIT_S).result(), "could not change the Raft membership"
             )
         return Admitted({member.name: member.address for member in admitted(members).all})
+
+    def _bind_key(self, asked: Admit) -> None:
+        state = self._replica.view().state
+        bound = state.access.keys.get(asked.member)
+        is_bound = bound is not None and bound.key == asked.key
+        if self._config.tls is None or state.format < BindKey.since_format or is_bound:
+            return
+        command = encode_command(BindKey(asked.member, MemberKey(asked.key), wall_time(), replaces_host=True))
+        proposed = self._replica.propose(command, f"key-{secrets.token_hex(8)}", PROPOSE_LIMIT_S)
+        _applied(proposed.result(), "could not record the key")
 
     def _check_address(self, asked: Admit) -> None:
         """Refuse an address that another member uses, or a new address for a member that is still connected."""
@@ -216,14 +235,16 @@ class JoinServer:
         if without := [peer.name for peer in self._replica.status().peers if peer.encrypted is False]:
             raise JoinError(f"TLS is not enabled on {', '.join(without)} yet; enable it on every member, then retry")
 
-    def _use_token(self, asked: Join) -> JoinToken:
-        """Validate the whole request first, then use the token, which works only once."""
+    def _use_token(self, asked: Join) -> JoinToken | None:
+        """Validate the whole request first, then use the token, which works only once. None: the key is revoked."""
         command = UseToken(asked.token, digest(asked.secret), asked.member, asked.key, wall_s())
         state = self._replica.view().state
         # Check the local state first, so that unauthenticated or repeated requests cannot fill the log.
         if isinstance(used := join_tokens.use(state, command), str):
             raise JoinError(f"could not use the token: {used}")
         self._check_key(asked)
+        if revocation(state, asked.key) is not None:
+            return None
         if used != state:
             proposed = self._replica.propose(encode_command(command), f"join-{secrets.token_hex(8)}", PROPOSE_LIMIT_S)
             _applied(proposed.result(), "could not use the token")

@@ -2,14 +2,11 @@
 
 import base64
 import binascii
-import hashlib
 from collections.abc import Mapping
 
 import msgpack
-from cryptography.hazmat.primitives import serialization
 
 from appliance.frozen import frozen
-from raft.certificates import PublicKey
 from raft.joining import Door
 
 FORMAT = 1
@@ -68,9 +65,3 @@ def decode(line: str) -> JoinTicket:
                 f"the token has format {version}, but this version reads {FORMAT}; use the same version everywhere"
             )
     raise JoinTicketError("not a join token; copy the whole line that `members add` printed")
-
-
-def key_digest(key: PublicKey) -> str:
-    """Return the hash by which the cluster records the key that a token was used with."""
-    spki = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
-    return hashlib.sha256(spki).hexdigest()

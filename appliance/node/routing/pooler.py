@@ -32,6 +32,7 @@ SETTLE_S = 0.5
 """Time for PgBouncer to open its server connections after a command that closed them."""
 _UNLIMITED = "SET query_wait_timeout = 0"
 _DEFAULT_WAIT_S = 120
+_OTHER_TLS_FILES = "its PgBouncer needs the new output of `appliance config pgbouncer`, and a restart"
 
 
 class Pooler:
@@ -39,7 +40,7 @@ class Pooler:
 
     def __init__(self, config: NodeConfig, psql: Path) -> None:
         assert config.pgbouncer is not None
-        self._section, self._directory, self._tls = config.pgbouncer, config.pgbouncer_dir, config.tls
+        self._section, self._directory, self._tls = config.pgbouncer, config.pgbouncer_dir, config.server_tls
         self.psql = psql
         self._console = Control(self._directory, self._section.port)
         self._monitor = Monitor(config.postgresql.socket_dir, config.postgresql.port)
@@ -61,6 +62,8 @@ class Pooler:
         """`query_wait_timeout` is off until the waiting clients have been served."""
         self._progress_s = 0.0
         self.problem = ""
+        self.tls_problem = _OTHER_TLS_FILES if self._tls is not None and self._tls.linked_ca is not None else ""
+        """why PgBouncer is not known to use the files that follow tls.server_ca"""
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for name in (DATABASES, USERS, LISTEN):  # PgBouncer does not start without them
             (self._directory / name).touch()
@@ -196,6 +199,7 @@ class Pooler:
         certificate = None if tls is None else Certificate.found(tls.ca, tls.cert, tls.key)
         files = (target, self._users, certificate, self._sessions.settings, self._old_logins.keeps_servers)
         self._console.run("SHOW VERSION")
+        self._check_tls_files()
         if not self._listen("*"):
             return
         databases = self._console.databases()
@@ -223,6 +227,12 @@ class Pooler:
             self._console.follow_read_only(wanted.refuses_writes, own)
         self._end_abandoned_pause(databases)
         _require_open(databases, target)
+
+    def _check_tls_files(self) -> None:
+        if self.tls_problem and self._tls is not None:
+            in_force = [self._console.setting(name) for name in ("client_tls_cert_file", "server_tls_ca_file")]
+            if in_force == [str(self._tls.cert), str(self._tls.ca)]:
+                self.tls_problem = ""
 
     def _for_reconnects(self, wanted: Destination) -> Destination:
         """Ignore migrations if the module does not protect the clients, which may then depend on their connections."""

@@ -95,6 +95,10 @@ class Router:
             self._problem = problem
             self._events.emit("routing.failed", "error", problem=problem)
 
+    def pooler_tls_problem(self) -> str:
+        """Callable from any thread."""
+        return "" if self._pooler is None else self._pooler.tls_problem
+
     def amend(self, report: Report) -> Report:
         if self._pooler is not None:
             report = replace(report, has_pooler=True, pooler_limit=self._pooler.session_limit)

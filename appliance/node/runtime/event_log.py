@@ -19,9 +19,11 @@ CATALOGUE = frozenset(
         "action.failed",
         "archive.dropped",
         "archive.filled",
+        "audit",
         "backup.error",
         "feature.failed",
         "callback.ended",
+        "certificate.loaded",
         "certificate.problem",
         "certificate.renewed",
         "citus.created",
@@ -74,6 +76,7 @@ CATALOGUE = frozenset(
         "raft.members_changed",
         "raft.removed",
         "raft.unencrypted",
+        "roles.withdrawn",
         "routing.failed",
         "rule.failed",
         "settings.kept",
@@ -116,6 +119,10 @@ class EventLog:
             texts = {name: _plain(value) for name, value in fields.items()}
             self._kept.append(LogLine(self._node, wall_time(), level, event, texts))
             self._writer.put(self._line(event, level, fields))
+
+    def audit(self, level: Level, fields: Mapping[str, object]) -> None:
+        """Write an audit record whatever the configured level. `recent` omits it, as any token may read that."""
+        self._writer.put(self._line("audit", level, fields))
 
     def recent(self, after: str) -> tuple[LogLine, ...]:
         """Return the newest lines after `after`, limited to TOLD_BYTES so that the response delays no other message."""

@@ -14,6 +14,7 @@ from appliance.cluster.values import NodeRole
 from appliance.features.registry import MESSAGES
 from appliance.frozen import frozen
 from appliance.ha.model.reports import ClockReading, Report, ReportSeen
+from appliance.status.audit import AskAudit, Audit
 from appliance.status.snapshot import LogLine, OperatorAnswer, OperatorRequest
 
 
@@ -176,6 +177,28 @@ class Joined:
 
 
 @frozen
+class KeyRevoked:
+    """The response to a `Join` whose key is revoked. The token is still unused."""
+
+
+@frozen
+class AnnounceKey:
+    """Sent without a certificate by a member whose new key a peer may not know yet. The response is empty."""
+
+    key: str
+    signature: str
+    """by the member's identity key, hexadecimal"""
+
+
+@frozen
+class Renew:
+    """Asks a member with the CA key for a new certificate. It is sent without one, as that may have expired."""
+
+    certificate: str
+    """PEM"""
+
+
+@frozen
 class Admit:
     """Asks the Raft leader to add the node that used this token as a member."""
 
@@ -229,6 +252,8 @@ KINDS: Mapping[str, type] = {
         IndexAnswer,
         AskLog,
         LogAnswer,
+        AskAudit,
+        Audit,
         AskCredentials,
         CredentialsAnswer,
         PausePooler,
@@ -238,6 +263,9 @@ KINDS: Mapping[str, type] = {
         Promise,
         Join,
         Joined,
+        KeyRevoked,
+        AnnounceKey,
+        Renew,
         Admit,
         Admitted,
         Certify,

@@ -11,6 +11,7 @@ from appliance.postgres.client.conninfo import conninfo
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE, Credentials, write_passwords
 from appliance.postgres.util.errors import PostgresError
 
+LINK_CA = "link.ca"
 _FIELD = re.compile(r"((?:[^:\\]|\\.)*)(?::|$)")
 
 
@@ -47,7 +48,8 @@ def login_of(config: NodeConfig, major: int) -> Login:
 def linked_login(config: NodeConfig, major: int) -> Login:
     """A linked site has the same roles. Its CAs are kept in a file of their own, which only libpq reads."""
     name, directory = f"{config.cluster}/{config.name}", config.state_dir
-    return Login(REPLICATION_ROLE, REWIND_ROLE, directory / "pgpass", name, directory / "link.ca", major, linked=True)
+    ca = (config.server_tls and config.server_tls.linked_ca) or directory / LINK_CA
+    return Login(REPLICATION_ROLE, REWIND_ROLE, directory / "pgpass", name, ca, major, linked=True)
 
 
 def refresh_passwords(config: NodeConfig) -> dict[str, str]:

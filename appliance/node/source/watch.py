@@ -25,7 +25,7 @@ from appliance.ha.slots.sites import with_feedback
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.source.drain import Drain
 from appliance.node.source.hosts import Server
-from appliance.node.source.login import Login, linked_login, login_of, refresh_passwords
+from appliance.node.source.login import LINK_CA, Login, linked_login, login_of, refresh_passwords
 from appliance.node.source.survey import Question, Survey, after_archiving, survey
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import write_if_changed
@@ -112,8 +112,8 @@ class SourceWatch:
             return
         self.login, self._login_problem = (linked_login if pem else login_of)(self._config, self.login.major), ""
         with suppress(OSError):  # tried again by the next observation, and libpq reports the missing file
-            if pem and self.login.ca is not None:
-                write_if_changed(self.login.ca, pem)
+            if pem:
+                write_if_changed(self._config.state_dir / LINK_CA, pem)
             self._peer_authorities = pem
 
     def _is_astray(self, state: ClusterState, seen: Observation, source: SourceReport | None) -> bool:

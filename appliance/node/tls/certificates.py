@@ -89,6 +89,10 @@ def issuing(ca: Path, key: Path) -> Described:
     return _described(ca, read_authority(ca, key).certificate)
 
 
+def issuer_name(certificate: Certificate) -> str:
+    return certificates.issuer_of(certificate).member
+
+
 def describe(path: Path) -> list[Described]:
     return [_described(path, certificate) for certificate in read(path)]
 
@@ -190,7 +194,7 @@ def unlisted_hosts(config: NodeConfig) -> Iterator[str]:
 
 
 def _open_keys(tls: TlsSection) -> Iterator[str]:
-    for key in (tls.key, tls.issuing_key):
+    for key in filter(None, (tls.key, tls.issuing_key, tls.server_key)):
         with suppress(OSError):  # the key is missing, or its directory is not accessible
             if (mode := stat.S_IMODE(key.stat().st_mode)) & 0o007:
                 yield f"tls: {key} has mode {mode:04o}, so every user of this host can read it; set mode 0600"
@@ -245,14 +249,14 @@ def issue(
 
 def renew(tls: TlsSection) -> Described:
     """Replace a node's certificate with a new one for the same key. The CA key must be on this node."""
-    if not tls.issuing_key.exists():
-        raise CertificateError(
-            f"the CA key {tls.issuing_key} is not on this node;"
-            " run `appliance certs issue MEMBER --replace --dir DIR --host HOST`"
-            " on the host that has it and copy the key and certificate here, or set tls.ca_key"
-        )
     authority = read_authority(tls.ca, tls.issuing_key)
-    fresh = certificates.renewed(authority, read(tls.cert)[0], serial=certificates.new_serial(), now=now())
+    return install(tls, certificates.renewed(authority, read(tls.cert)[0], serial=certificates.new_serial(), now=now()))
+
+
+def install(tls: TlsSection, fresh: Certificate) -> Described:
+    """Write a renewed certificate, unless the node has got another key meanwhile."""
+    if certificates.key_digest(fresh) != certificates.key_digest(read(tls.cert)[0]):
+        raise CertificateError(f"{tls.cert} was replaced during the renewal")
     _write(tls.cert, certificates.certificates_to_pem([fresh]), _CERTIFICATE_MODE)
     return _described(tls.cert, fresh)
 

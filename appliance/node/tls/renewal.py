@@ -1,4 +1,4 @@
-"""Renew the node's certificate after two thirds of its lifetime, if the CA key is on this node.
+"""Renew the node's certificate after two thirds of its lifetime, with the CA key or through a member that has it.
 
 This runs in its own thread, which may block on the disk. The control loop reads the latest result. A new certificate
 needs no restart, because every new connection checks the files (raft.tls).
@@ -7,7 +7,7 @@ needs no restart, because every new connection checks the files (raft.tls).
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import datetime
 
 from cryptography.x509 import Certificate
@@ -17,6 +17,7 @@ from appliance.config.tls import TlsSection
 from appliance.frozen import replace
 from appliance.ha.model.reports import CertificateSeen
 from appliance.node.tls import certificates
+from appliance.node.tls.peer_renewal import request_renewal
 from appliance.postgres.util.errors import SettingsError
 from raft import Tls
 from raft.certificates import CertificateError, renew_at, words
@@ -62,8 +63,18 @@ def judged(status: CertificateStatus, not_renewed: str, unnamed: str = "", unser
 
 
 class Renewal:
-    def __init__(self, section: TlsSection, on_renewed: Callable[[str], None], host: str = "") -> None:
-        """`on_renewed` gets the new expiry time, on this thread. `host` is PostgreSQL's host, or empty on a witness."""
+    def __init__(
+        self,
+        section: TlsSection,
+        on_renewed: Callable[[str], None],
+        host: str = "",
+        peers: Callable[[], Mapping[str, str]] = dict,
+    ) -> None:
+        """`on_renewed` gets the new expiry time, on this thread. `host` is PostgreSQL's host, or empty on a witness.
+
+        `peers` returns the Raft addresses of the members to ask for a renewal, the most promising first.
+        """
+        self._peers = peers
         self._section = section
         self._tls = Tls(section.ca, section.cert, section.key)
         self._on_renewed = on_renewed
@@ -127,9 +138,11 @@ class Renewal:
         try:
             if not is_due(certificates.read(self._section.cert)[0], certificates.now()):
                 return ""
-            if not self._section.issuing_key.exists():
-                return f"the CA key {self._section.issuing_key} is not on this node"
-            self._on_renewed(certificates.renew(self._section).expires_at)
+            if self._section.issuing_key.exists():
+                renewed = certificates.renew(self._section)
+            else:
+                renewed = certificates.install(self._section, request_renewal(self._section, self._peers()))
+            self._on_renewed(renewed.expires_at)
         except OSError as error:
             return f"{error.filename or self._section.cert}: {(error.strerror or str(error)).lower()}"
         except CertificateError as error:

@@ -34,6 +34,8 @@ class Credentials:
     """RFC 3339 in UTC; the latest credentials win. Empty if they have never been rotated."""
     roles: Mapping[str, str] = field(default_factory=dict, repr=False, hash=False)
     """the passwords of declared roles"""
+    replication_rotated_at: str = field(default="", repr=False)
+    """the last rotation of the first two passwords; empty if there was none since 0.5.0"""
 
     @classmethod
     def generate(cls, *, application: bool = False) -> Self:
@@ -66,7 +68,9 @@ class Credentials:
         write_atomically(path, json.dumps(self.to_json()) + "\n")
 
     def to_json(self) -> dict[str, object]:
-        return {key: value for key, value in asdict(self).items() if value or key != "roles"}
+        return {
+            key: value for key, value in asdict(self).items() if value or key not in {"roles", "replication_rotated_at"}
+        }
 
     @classmethod
     def from_json(cls, document: object) -> Self:
@@ -81,7 +85,10 @@ class Credentials:
                 roles = more.get("roles", {})
                 if not isinstance(roles, Mapping) or not all(map(_is_password, roles.values())):
                     raise ValueError("invalid credentials: 'roles' must map names to printable ASCII strings")
-                return cls(replication, rewind, application, str(more.get("rotated_at", "")), dict(roles))
+                rotated_at, replication_at = (
+                    str(more.get(key, "")) for key in ("rotated_at", "replication_rotated_at")
+                )
+                return cls(replication, rewind, application, rotated_at, dict(roles), replication_at)
             case _:
                 raise ValueError("invalid credentials: 'replication', 'rewind' and 'application' must be strings")
 

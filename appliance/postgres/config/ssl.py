@@ -7,11 +7,13 @@ from pathlib import Path
 from stat import S_IMODE
 from typing import Any, Self
 
+from appliance.cluster.spelling import pg_boolean
 from appliance.frozen import frozen
 from appliance.postgres.util.errors import SettingsError
 
 CONTROLLED_WITH_TLS = frozenset({"ssl", "ssl_ca_file", "ssl_cert_file", "ssl_key_file"})
 """Set by the appliance if the member has a certificate. Otherwise the configuration may set them."""
+INSTEAD = "use tls.server_cert, tls.server_key and postgresql.client_ca in node.yml"
 _OTHERS, _OTHERS_OF_ROOT = 0o077, 0o037
 
 
@@ -31,9 +33,8 @@ class Certificate:
     @classmethod
     def found(cls, ca: Path, cert: Path, key: Path, *, required: bool = True, client_ca: Path | None = None) -> Self:
         """Return the certificate with the current version of its files."""
-        return cls(
-            ca, cert, key, " ".join(_version(path) for path in (ca, cert, key, client_ca) if path), required, client_ca
-        )
+        version = " ".join(file_version(path) for path in (ca, cert, key, client_ca) if path)
+        return cls(ca, cert, key, version, required, client_ca)
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> Self:
@@ -66,6 +67,12 @@ class Certificate:
             raise SettingsError(f"tls.key: {self.key} has mode {mode:04o}, which PostgreSQL refuses; make it 0600")
 
 
+def ignored_parameters(parameters: Mapping[str, str]) -> list[str]:
+    """Return the parameters that a member with a certificate overrides with another value."""
+    given = {name.lower(): value for name, value in parameters.items()}
+    return sorted(name for name in given.keys() & CONTROLLED_WITH_TLS if name != "ssl" or not pg_boolean(given[name]))
+
+
 def relative_files(parameters: Mapping[str, str], data_dir: Path) -> dict[str, str]:
     """Return the absolute paths of the TLS files in the data directory, for a trial start in another directory."""
     files = {"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"} if "ssl" in parameters else {}
@@ -73,7 +80,7 @@ def relative_files(parameters: Mapping[str, str], data_dir: Path) -> dict[str, s
     return {name: str(data_dir / path) for name, path in files.items() if path and not path.startswith("/")}
 
 
-def _version(path: Path) -> str:
+def file_version(path: Path) -> str:
     """Identify a file by ctime, not mtime, so that a chmod or a copy with preserved timestamps counts as a change."""
     try:
         found = path.stat()

@@ -160,8 +160,7 @@ class Node(core.Node):
         for job in (*self.links.plan(self.snapshot), *self.sites.plan(self.snapshot)):
             job.run(lambda: True)
         self.findings = findings(present)
-        for service in (
-            (services.backups, services.declarations, services.logical_slots) if present.in_contact() else ()
-        ):
+        simulated = (services.backups, services.declarations, services.logical_slots, services.withdrawals)
+        for service in simulated if present.in_contact() else ():
             for command in service(self, present.published):
                 self.world.propose(self.replica, command)

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from appliance.cluster.access.commands import RolesChecked
 from appliance.cluster.backup.commands import EndTask, NoteCatalog, RestoreStaged
 from appliance.cluster.backup.values import Attempt, Backup, Catalog, Staged, Window
 from appliance.cluster.declared.commands import EndDrops
@@ -158,6 +159,14 @@ def declarations(node, shown):
             node.world.checks.dropped(node.world, oid)
             server._append(Database())
         yield EndDrops(state.drops)
+
+
+def withdrawals(node, shown):
+    """Simulated servers have no roles, so the check changes nothing."""
+    server, state = node.host.server, shown.state
+    is_primary = state.primary == shown.node and server is not None and server.writable and server.answers
+    if state.access.unchecked_epoch and is_primary:
+        yield RolesChecked(state.access.unchecked_epoch, "", "")
 
 
 def logical_slots(node, shown):

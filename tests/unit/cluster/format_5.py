@@ -2,6 +2,8 @@
 
 from dataclasses import fields
 
+from appliance.cluster.access.commands import BindKey, RolesChecked
+from appliance.cluster.access.values import MemberKey
 from appliance.cluster.backup.commands import EndTask, EndTaskWithCause
 from appliance.cluster.causes import Failure, PrimaryStop, StopCause
 from appliance.cluster.commands import (
@@ -10,6 +12,8 @@ from appliance.cluster.commands import (
     AppointWithFacts,
     EndStep,
     EndStepWithKill,
+    InviteMember,
+    IssueToken,
     Release,
     ReleaseWithCause,
     SetRouterToken,
@@ -18,16 +22,30 @@ from appliance.cluster.records import ElectionFacts, Order, RouterToken, RouterT
 from tests.unit.cluster import backups
 from tests.unit.cluster.building import contested, next_command, state, turning, vacant
 
-COMMANDS = {ReleaseWithCause, AppointWithFacts, EndStepWithKill, EndTaskWithCause, AddRouterToken}
+COMMANDS = {
+    ReleaseWithCause,
+    AppointWithFacts,
+    EndStepWithKill,
+    EndTaskWithCause,
+    AddRouterToken,
+    BindKey,
+    RolesChecked,
+    InviteMember,
+}
 
 
 def phases():
-    return [state(), contested(), vacant(), turning(), backups.enabled(), backups.staging()] * 4
+    return [state(), contested(), vacant(), turning(), backups.enabled(), backups.staging()] * 12
 
 
 def next_step(present, tape):
     if tape.pick(True, *[False] * 7):
         return _router_token(tape)
+    if present.access.unchecked_epoch and tape.pick(True, False):
+        return RolesChecked(present.access.unchecked_epoch, tape.pick("", "bob cannot log in"), "")
+    if tape.pick(True, *[False] * 5):
+        binding = MemberKey(tape.pick("k1", "k2", "k3", "k4"), tape.pick("", "i1", "i2"), tape.pick("", "ca-1"))
+        return BindKey(tape.pick("pg1", "pg2", "pg3"), binding, "", tape.pick(False, True))
     command = next_command(present, tape)
     given = {field.name: getattr(command, field.name) for field in fields(command)}
     match command:
@@ -37,6 +55,8 @@ def next_step(present, tape):
             return AppointWithFacts(**given, facts=ElectionFacts(_stop(tape), present.last_known, present.synchronous))
         case EndStep():
             return EndStepWithKill(**given, killed=_stop(tape).killed)
+        case IssueToken():
+            return InviteMember(**given, order=Order("ada"))
         case EndTask():
             return EndTaskWithCause(**given, cause=tape.pick(*Failure))
     return command

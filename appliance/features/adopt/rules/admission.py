@@ -21,6 +21,7 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.features.adopt.rules.survey import FACTS_LIMIT_S, TRIAL_LIMIT_S, WARNING, Survey
 from appliance.frozen import frozen, replace
+from appliance.ha.admission.bootstrap import with_safe_access
 from appliance.ha.admission.config import minimums_check
 from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
@@ -69,7 +70,8 @@ def command(request: AdoptRequest, context: RequestContext) -> AdoptionCommand:
     match request.step:
         case "begin":
             assert request.found is not None
-            return BeginAdoption(request.cluster, request.found, request.document, context.order)
+            document = with_safe_access(request.document, context.state)
+            return BeginAdoption(request.cluster, request.found, document, context.order)
         case "release":
             return AdvanceMember(request.member, Stage.RELEASED, at=context.order.at)
         case "start":

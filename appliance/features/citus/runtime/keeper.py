@@ -102,10 +102,10 @@ class Keeper(Duty):
     def _log_in(self, database: str) -> str:
         """Log in as another group would. Return the digest of the groups that PostgreSQL has loaded."""
         config, tls = self.shared.config, self.shared.config.tls
-        if tls is None:
+        if tls is None or config.server_tls is None:
             raise PostgresError("node.yml has no `tls` section")
         host, port = split_address(config.postgres_address)
-        files = {"sslrootcert": str(tls.ca), "sslcert": str(tls.cert), "sslkey": str(tls.key)}
+        files = {"sslrootcert": str(config.server_tls.ca), "sslcert": str(tls.cert), "sslkey": str(tls.key)}
         target = {"host": host, "port": str(port), "sslmode": "verify-full", "gssencmode": "disable", **files}
         with closing(Session(config, database, **target)) as session:
             _expect_loaded(session)

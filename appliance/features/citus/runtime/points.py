@@ -76,8 +76,9 @@ class Points(Duty):
     def _connect(self, database: str, address: Address) -> Session:
         config = self.shared.config
         assert config.tls is not None
+        assert config.server_tls is not None
         files = {
-            "sslrootcert": config.postgresql.data_dir / CA_BUNDLE,
+            "sslrootcert": config.server_tls.linked_ca or config.postgresql.data_dir / CA_BUNDLE,
             "sslcert": config.tls.cert,
             "sslkey": config.tls.key,
         }

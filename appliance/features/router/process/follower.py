@@ -70,8 +70,8 @@ class Follower:
         for cluster, site in self.stored.directory.sites.items():
             for member, place in site.members.items():
                 channel = before.pop((cluster, member), None)
-                channel = channel or Channel(cluster, member, place, site.ca, self._hello, self._on_change)
-                channel.place, channel.ca = place, site.ca
+                channel = channel or Channel(cluster, member, place, site.member_ca, self._hello, self._on_change)
+                channel.place, channel.ca = place, site.member_ca
                 self.channels[cluster, member] = channel
         for channel in before.values():
             channel.close()

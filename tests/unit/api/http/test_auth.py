@@ -11,7 +11,8 @@ from pathlib import Path
 import httpx2
 import pytest
 
-from appliance.api.http.auth import PEER_UID, Requester, requester
+from appliance.api.http.auth import Requester, requester
+from appliance.api.http.peer import PEER_UID
 from appliance.api.server import ApiServer
 from appliance.cluster.records import Right
 from tests.unit.api.conftest import TOKEN

@@ -3,6 +3,7 @@
 import json
 import os
 import pwd
+import socket
 import ssl
 import subprocess
 from dataclasses import replace
@@ -33,10 +34,10 @@ def issue(appliance, place, member="n1", *more):
     assert ran.code == 0, ran.err
 
 
-def node_file(place, member="n1", **tls):
+def node_file(place, member="n1", members=None, **tls):
     config = place.parent / f"{member}.yml"
     given = {"ca": place / "ca.crt", "cert": place / f"{member}.crt", "key": place / f"{member}.key"} | tls
-    members = {"n1": "10.0.0.1:7400", "n2": "10.0.0.2:7400", "n3": "10.0.0.3:7400"}
+    members = members or {"n1": "10.0.0.1:7400", "n2": "10.0.0.2:7400", "n3": "10.0.0.3:7400"}
     config.write_text(
         yaml.safe_dump(
             {
@@ -187,10 +188,15 @@ def test_a_node_without_the_authoritys_key_cannot_renew(place, appliance):
     issue(appliance, place)
     before = (place / "n1.crt").read_bytes()
 
-    ran = appliance("certs", "renew", "--config", node_file(place, ca_key=place / "elsewhere.key"))
+    with socket.socket() as closed:  # the node asks the other members, so they must be on loopback
+        closed.bind(("127.0.0.1", 0))
+        members = {"n1": "127.0.0.1:7400", "n2": f"127.0.0.1:{closed.getsockname()[1]}"}
+        config = node_file(place, members=members, ca_key=place / "elsewhere.key")
+        ran = appliance("certs", "renew", "--config", config)
 
     assert ran.code == 1
-    assert f"the CA key {place / 'elsewhere.key'} is not on this node; run `appliance certs" in ran.err
+    assert f"the CA key {place / 'elsewhere.key'} is not on this node, and no other member has renewed" in ran.err
+    assert "; run `appliance certs issue" in ran.err
     assert (place / "n1.crt").read_bytes() == before
 
 

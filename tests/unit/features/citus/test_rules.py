@@ -64,7 +64,8 @@ def test_the_secondary_stays_until_it_has_been_unfit_for_ten_seconds():
 
 
 def access(directory):
-    return Access(NodeConfig.read(NODE_FILE | {"state_dir": str(directory)}))
+    tls = {name: str(directory / name) for name in ("ca", "cert", "key")}
+    return Access(NodeConfig.read(NODE_FILE | {"state_dir": str(directory), "tls": tls}))
 
 
 def completed(directory, present, *, in_recovery=False):

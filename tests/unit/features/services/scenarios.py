@@ -37,6 +37,8 @@ from appliance.features.standby import demotion
 from appliance.features.tune import service as tune
 from appliance.features.tune.rules.proposal import read_survey
 from appliance.features.upgrade.runtime.host import Host
+from appliance.features.withdrawals import catalog as withdrawal_catalog
+from appliance.features.withdrawals import rules as withdrawal_rules
 from appliance.frozen import replace
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.citus import CitusReport, NodeRow
@@ -243,7 +245,9 @@ class Link(Scenario):
         self.snapshot = seen(self.snapshot, linked=linked)
 
     def connect(self, *_):
-        return nullcontext(SimpleNamespace(opened_s=math.inf, ask=self.peer_answers))
+        connection = nullcontext(SimpleNamespace(opened_s=math.inf, ask=self.peer_answers))
+        connection.key = ""
+        return connection
 
     def peer_answers(self, watch, *_):
         if watch.known:  # one answer for each connection, so that the job returns
@@ -414,6 +418,23 @@ class Integrity(Scenario):
         return self.state.integrity.last_verify is not None
 
 
+class Withdrawals(Scenario):
+    """Check the roles after a restore, with another member's record."""
+
+    feature, primary_only = "withdrawals", frozenset({"RolesChecked"})
+
+    def set_up(self):
+        roles = withdrawal_rules.Roles(frozenset({("bob", "EXISTS")}))
+        self.script(withdrawal_catalog, "digest_and_lsn", ("digest", LSN))
+        self.script(withdrawal_catalog, "read_roles", (roles, {}))
+        self.script(withdrawal_catalog, "withdraw")
+        self.answers[withdrawal_rules.AskRolesRecord] = lambda *_: self.act("fetch", b"")
+        self.change(format=5, access=replace(self.state.access, unchecked_epoch=self.state.epoch))
+
+    def is_done(self):
+        return not self.state.access.unchecked_epoch
+
+
 class Tune(Scenario):
     """Describe this member's host."""
 
@@ -447,5 +468,5 @@ class Router(Scenario):
         return b'{"app":""}' in self.answer
 
 
-WITH_JOBS = (Integrity, Prewarm, Declared, Backup, Slots, Link, Sites, Citus)
+WITH_JOBS = (Integrity, Prewarm, Declared, Backup, Slots, Link, Sites, Citus, Withdrawals)
 ALL = (*WITH_JOBS, Upgrade, Adopt, Standby, Tune, Router)

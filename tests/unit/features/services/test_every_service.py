@@ -11,10 +11,20 @@ from appliance.features.declaration import Feature
 from appliance.features.registry import FEATURES
 from tests.harness.features import Driver
 from tests.unit.api.building import published, witness
-from tests.unit.features.services.scenarios import ALL, WITH_JOBS, Backup, Citus, Declared, Integrity, Link, Slots
+from tests.unit.features.services.scenarios import (
+    ALL,
+    WITH_JOBS,
+    Backup,
+    Citus,
+    Declared,
+    Integrity,
+    Link,
+    Slots,
+    Withdrawals,
+)
 
 SERVICES = {feature.name: feature for feature in FEATURES if feature.service}
-PROPOSING = (Declared, Backup, Slots, Link, Citus, Integrity)
+PROPOSING = (Declared, Backup, Slots, Link, Citus, Integrity, Withdrawals)
 
 
 class Killed(BaseException):

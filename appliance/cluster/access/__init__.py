@@ -1,0 +1,1 @@
+"""The members' keys, and access that was withdrawn."""

@@ -1,0 +1,86 @@
+"""Read what the roles may do, and change it. Every function raises PostgresError."""
+
+from collections.abc import Callable, Mapping, Sequence
+
+from appliance.cluster.lsn import parse_lsn
+from appliance.features.withdrawals import rules
+from appliance.features.withdrawals.rules import Fact, Password, Record, Roles, Statement
+from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.config.settings import SUPERUSER
+from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
+
+_LIMIT_S = 10.0
+_MEMBERS_ROLES = (REPLICATION_ROLE, REWIND_ROLE)
+_ROLES = """
+SELECT rolname, rolpassword, rolconnlimit <> 0,
+  CASE WHEN coalesce(rolvaliduntil, 'infinity') > '9999-01-01' THEN 'infinity'
+    ELSE to_char(greatest(rolvaliduntil, 'epoch') AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS"+00"') END,
+  rolcanlogin, rolsuper, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls
+FROM pg_authid WHERE NOT starts_with(rolname, 'pg_')
+"""
+_MEMBERSHIPS = """
+SELECT pg_get_userbyid(member), pg_get_userbyid(roleid), (SELECT rolname FROM pg_authid WHERE oid = grantor),
+  admin_option
+FROM pg_auth_members
+"""
+_DIGEST = """
+SELECT (SELECT sum(hashtextextended(a::text, 0)) FROM pg_authid AS a)
+  + (SELECT coalesce(sum(hashtextextended(m::text, 0)), 0) FROM pg_auth_members AS m), pg_current_wal_insert_lsn()
+"""
+_END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1"
+
+
+def digest_and_lsn(monitor: Monitor) -> tuple[str, int]:
+    """Return a value that changes with the roles, and the WAL position. This fails on a standby."""
+    ((digest, lsn),) = monitor.execute(_DIGEST, limit_s=_LIMIT_S)
+    return digest or "", parse_lsn(lsn or "")
+
+
+def read_roles(monitor: Monitor) -> tuple[Roles, Mapping[Fact, Sequence[str]]]:
+    """Return the roles, and the grantors of each membership. The appliance's own roles have only their passwords."""
+    facts: set[Fact] = set()
+    passwords: dict[str, Password] = {}
+    ordinary: set[str] = set()
+    for row in monitor.execute(_ROLES, limit_s=_LIMIT_S):
+        name, verifier, connects, until, *flags = (value or "" for value in row)
+        if name.startswith("appliance_") and name not in _MEMBERS_ROLES:
+            continue
+        facts.add((name, rules.EXISTS))
+        if verifier:
+            facts.add((name, rules.PASSWORD))
+            passwords[name] = Password(verifier, until)
+        if name not in {SUPERUSER, *_MEMBERS_ROLES}:
+            ordinary.add(name)
+            held = zip((rules.CONNECTIONS, *rules.ATTRIBUTES), (connects, *flags), strict=True)
+            facts.update((name, attribute) for attribute, flag in held if flag == "t")
+    grantors: dict[Fact, list[str]] = {}
+    for member, group, grantor, is_admin in monitor.execute(_MEMBERSHIPS, limit_s=_LIMIT_S):
+        kinds = (rules.MEMBER, rules.ADMIN) if is_admin == "t" else (rules.MEMBER,)
+        for kind in kinds if member in ordinary else ():
+            grantors.setdefault((member or "", kind, group or ""), []).append(grantor or "")
+    return Roles(frozenset({*facts, *grantors}), passwords), grantors
+
+
+def withdraw(monitor: Monitor, record: Record, on_change: Callable[[Statement], None]) -> None:
+    """Remove the access that the record lacks, and verify the result. A role that keeps some cannot log in."""
+
+    def run(statement: Statement) -> None:
+        monitor.execute(statement.sql, limit_s=_LIMIT_S)
+        on_change(statement)
+        if statement.role in _MEMBERS_ROLES:  # the connection gate does not stop these
+            monitor.execute(_END_SESSIONS, [statement.role])
+
+    for statement in list(rules.statements(record, *read_roles(monitor))):
+        try:
+            run(statement)
+        except PostgresUnreachable:
+            raise
+        except PostgresError:
+            continue  # one failure must not keep the other roles' access
+    found, grantors = read_roles(monitor)
+    for statement in list(rules.statements(record, found, grantors)):
+        if statement.role in {SUPERUSER, *_MEMBERS_ROLES}:
+            run(statement)
+        elif (statement.role, "LOGIN") in found.facts:
+            run(rules.disabling(statement.role))

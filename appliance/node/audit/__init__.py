@@ -1,0 +1,1 @@
+"""The audit log: each change and each denial on this member."""

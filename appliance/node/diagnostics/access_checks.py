@@ -1,0 +1,64 @@
+"""Name the ways in which more than the intended clients have access, each with the step that ends it."""
+
+from collections.abc import Iterator
+from contextlib import closing, suppress
+
+from appliance.cluster.access.values import RevokedKey
+from appliance.config.model import NodeConfig
+from appliance.node.tls import certificates
+from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.config.credentials import Credentials
+from appliance.postgres.config.scram import shows
+from appliance.postgres.config.ssl import INSTEAD, ignored_parameters
+from appliance.postgres.util.errors import PostgresError
+from appliance.status.snapshot import HostCheck, NodeSnapshot
+
+_Found = Iterator[tuple[str, str, str]]
+
+
+def access_checks(config: NodeConfig, snapshot: NodeSnapshot) -> Iterator[HostCheck]:
+    former_hosts = [each for each in snapshot.state.access.revoked_keys if each.host_left]
+    found = [*_certificates(config, snapshot, former_hosts)]
+    with suppress(PostgresError):  # `status` reports an unreadable file and a stopped server
+        if (credentials := Credentials.load(config.credentials_file)) is not None and snapshot.state.standby is None:
+            found += _known_passwords(credentials, former_hosts)
+            found += _application_password(config, snapshot, credentials)
+    return (HostCheck(code, False, detail, remedy, advice=True) for code, detail, remedy in found)
+
+
+def _certificates(config: NodeConfig, snapshot: NodeSnapshot, former_hosts: list[RevokedKey]) -> _Found:
+    if config.tls is None:
+        return
+    if config.http.tls and snapshot.state.initialised and snapshot.policy.api_certificates == "any":
+        detail = "every certificate that a CA in tls.ca has signed has the scope admin in the HTTP API"
+        remedy = "give your scripts tokens, and run `appliance config set api_certificates=members`"
+        yield "access.certificates", detail, remedy
+    _, trusted = certificates.authorities(config.tls)
+    if holders := sorted({each.member for each in former_hosts if each.binding.ca in trusted}):
+        detail = f"the former host of {', '.join(holders)} had the key of a CA that is still trusted"
+        yield "access.ca_key", detail, "replace the CA (docs/how-to/tls-and-passwords.md)"
+    if ignored := ignored_parameters(snapshot.policy.parameters):
+        detail = f"the cluster configuration sets {', '.join(ignored)}, which has no effect on a member with `tls`"
+        yield "access.ssl_ignored", detail, f"remove that, and {INSTEAD}"
+
+
+def _known_passwords(credentials: Credentials, former_hosts: list[RevokedKey]) -> _Found:
+    since = credentials.replication_rotated_at
+    if holders := sorted({each.member for each in former_hosts if each.had_passwords and each.at > since}):
+        detail = f"the former host of {', '.join(holders)} knows the replication password, and can copy all data"
+        remedy = "run `appliance passwords rotate`, and then rotate the applications' passwords, which it also had"
+        yield "access.passwords", detail, remedy
+
+
+def _application_password(config: NodeConfig, snapshot: NodeSnapshot, credentials: Credentials) -> _Found:
+    application = config.bootstrap.application
+    is_worker = snapshot.policy.citus is not None and snapshot.policy.citus.group != 0
+    if application is None or credentials.application is None or snapshot.state.primary != config.name or is_worker:
+        return
+    with closing(Monitor(config.postgresql.socket_dir, config.postgresql.port)) as monitor:
+        rows = monitor.execute(
+            "SELECT rolpassword FROM pg_authid WHERE rolname = $1 AND rolcanlogin", [application.user]
+        )
+    if rows and not shows(rows[0][0] or "", credentials.application):
+        detail = f"the role {application.user} has another password than the one that `appliance dsn` prints"
+        yield "access.application", detail, "run `appliance passwords rotate --application`"

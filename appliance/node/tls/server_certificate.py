@@ -1,0 +1,230 @@
+"""Serve the operator's own certificate to clients, once every member can verify it (docs/decisions/0084).
+
+PostgreSQL, PgBouncer and HTTPS read a copy, which is replaced only by a pair that has passed the checks. Without a
+valid one it holds the node's certificate, so that replication never depends on the operator's.
+"""
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from datetime import timedelta
+from pathlib import Path
+
+from appliance.cluster.addresses import split_address
+from appliance.cluster.values import NodeRole
+from appliance.config.model import NodeConfig
+from appliance.config.server_tls import server_files
+from appliance.config.tls import TlsSection
+from appliance.ha.model.reports import ServerCertificateSeen
+from appliance.node.runtime.clock import boottime_s
+from appliance.node.tls import certificates as files
+from appliance.node.tls.server_pair import ServerPair, digest_of, read_cas, read_pair, why_rejected
+from appliance.postgres.config.ssl import file_version
+from appliance.postgres.util.files import read_text, write_if_changed
+from appliance.status.snapshot import NodeSnapshot
+from raft import certificates
+from raft.certificates import CertificateError, words
+
+POLL_S = 1.0
+RECHECK_S = 60.0
+"""Unchanged files are checked again after this time, because a CA also expires."""
+_FIRST_REPORTS_S = 60.0
+"""After a start, a member without a report is awaited for this long, and then counts as offline."""
+_WARNING = timedelta(days=14)
+_WARNING_SHARE = 0.2
+"""of the lifetime, for a short-lived certificate"""
+
+
+class ServerCertificate:
+    """Runs in its own thread. The control loop sets `snapshot` and reads `seen`."""
+
+    def __init__(
+        self, config: NodeConfig, tls: TlsSection, pooler_problem: Callable[[], str], on_loaded: Callable[[str], None]
+    ) -> None:
+        self._config = config
+        self._tls = tls
+        self._files = server_files(tls, config.state_dir)
+        self._last_cas = self._files.ca.with_name("server-ca.crt")
+        self._pooler_problem = pooler_problem
+        self._on_loaded = on_loaded
+        self._started_s = boottime_s()
+        self._inputs: object = None
+        self._served: ServerPair | None = None
+        """the operator's certificate, if the copy holds it"""
+        self._stop = threading.Event()
+        self.snapshot: NodeSnapshot | None = None
+        self.seen: ServerCertificateSeen | None = None
+
+    def start(self) -> None:
+        """Write the files before any server needs them, and then follow their sources."""
+        self.step()
+        threading.Thread(target=self._run, name="server certificate", daemon=True).start()
+
+    def stop(self) -> None:
+        self._stop.set()
+
+    def _run(self) -> None:
+        while not self._stop.wait(POLL_S):
+            self.step()
+
+    def step(self) -> None:
+        tls, snapshot, now = self._tls, self.snapshot, files.now()
+        sources = (tls.ca, tls.cert, tls.key, tls.server_ca, tls.server_cert, tls.server_key, self._files.cert)
+        inputs = (
+            [file_version(path) for path in sources if path],
+            boottime_s() // RECHECK_S,
+            self._served is not None and self._served.not_after < now,
+            snapshot and list(self._peers(snapshot)),
+            self._linked_cas(),
+            self._pooler_problem(),
+        )
+        if inputs == self._inputs:
+            return
+        try:
+            self.seen = self._refresh()
+            self._inputs = inputs
+        except (OSError, CertificateError) as error:
+            self.seen = ServerCertificateSeen(problem=_reason(error))
+
+    def _refresh(self) -> ServerCertificateSeen:
+        self._files.ca.parent.mkdir(mode=0o700, exist_ok=True)
+        cas, ca_problem = self._write_cas()
+        served = self._valid_copy(cas)
+        offered, problem = self._offered(cas)
+        waiting = ""
+        if offered is not None and offered != served:
+            waiting = self._why_wait(digest_of(cas), is_first=served is None)
+            served = served if waiting else offered
+        pair = served or read_pair(self._tls.cert, self._tls.key)
+        if write_if_changed(self._files.cert, pair.pem) and served is not None:
+            self._on_loaded(served.not_after.isoformat())
+        self._served = served
+        if problem:
+            problem += f"; clients see the {'previous' if served else 'node'} certificate"
+        pooler = self._pooler_problem()
+        return ServerCertificateSeen(
+            cas=digest_of(cas) if cas and not pooler else "",
+            expires_at=served.not_after.isoformat() if served else "",
+            problem=ca_problem or problem or ("" if waiting else _expiry_warning(served)),
+            notice=pooler or waiting or "; ".join(self._unlisted_hosts(served, cas)),
+        )
+
+    def _write_cas(self) -> tuple[str, str]:
+        """Return the operator's CAs, which are the last readable ones if there is a problem, and that problem."""
+        assert self._tls.server_ca is not None
+        assert self._files.linked_ca is not None
+        problem = ""
+        try:
+            write_if_changed(self._last_cas, read_cas(self._tls.server_ca))
+        except (OSError, CertificateError) as error:
+            problem = f"tls.server_ca: {_reason(error)}"
+        cas = read_text(self._last_cas) or ""
+        trusted = read_cas(self._tls.ca) + cas
+        write_if_changed(self._files.ca, trusted)
+        # Before the log is replayed the links are unknown, but their connections go on.
+        if self.snapshot is not None or not self._files.linked_ca.exists():
+            write_if_changed(self._files.linked_ca, trusted + "".join(map(_readable, self._linked_cas())))
+        return cas, problem
+
+    def _linked_cas(self) -> list[str]:
+        links = self.snapshot.state.links.values() if self.snapshot is not None else ()
+        return sorted(link.card.authorities.pem for link in links if link.card and link.kind != "arbiter")
+
+    def _valid_copy(self, cas: str) -> ServerPair | None:
+        if self._tls.server_cert is None:
+            return None
+        with suppress(OSError, CertificateError):
+            pair = read_pair(self._files.cert, self._files.key)
+            return None if why_rejected(pair, cas, required_host(self._config)) else pair
+        return None
+
+    def _offered(self, cas: str) -> tuple[ServerPair | None, str]:
+        try:
+            return checked_pair(self._config, self._tls, cas), ""
+        except (OSError, CertificateError) as error:
+            return None, f"tls.server_cert: {_reason(error)}"
+
+    def _peers(self, snapshot: NodeSnapshot) -> Iterator[tuple[str, str | None]]:
+        """Yield each other member that connects to PostgreSQL, with the CAs that it trusts; None: unknown."""
+        is_early = boottime_s() - self._started_s < _FIRST_REPORTS_S
+        for name, member in sorted(snapshot.state.members.items()):
+            if name == self._config.name or member.role is NodeRole.WITNESS or member.maintenance is not None:
+                continue
+            if (seen := snapshot.reports.get(name)) is not None:
+                yield name, seen.report.server_certificate.cas if seen.report.server_certificate else ""
+            elif is_early:
+                yield name, None
+
+    def _why_wait(self, cas: str, *, is_first: bool) -> str:
+        snapshot = self.snapshot
+        if snapshot is None or self._config.name not in snapshot.state.members:
+            return "it is used once the other members have reported"
+        # A renewal must not wait for a member that may be offline.
+        late = [name for name, theirs in self._peers(snapshot) if theirs != cas and (is_first or theirs is not None)]
+        if late and (is_first or not self._has_same_issuer()):
+            return f"it is used once {', '.join(late)} can verify it, with the same tls.server_ca"
+        return self._pooler_problem() if is_first else ""
+
+    def _has_same_issuer(self) -> bool:
+        assert self._tls.server_cert is not None
+        return files.read(self._tls.server_cert)[0].issuer == files.read(self._files.cert)[0].issuer
+
+    def _unlisted_hosts(self, served: ServerPair | None, cas: str) -> Iterator[str]:
+        for host, clients in files.served_hosts(self._config).items() if served else ():
+            if served is not None and why_rejected(served, cas, host):
+                yield f"tls.server_cert does not list {host}, to which {clients} connect"
+
+
+def required_host(config: NodeConfig) -> str:
+    """Return the name that standbys and poolers verify; empty on a witness."""
+    return split_address(config.postgres_address)[0] if config.postgres_address else ""
+
+
+def checked_pair(config: NodeConfig, tls: TlsSection, cas: str) -> ServerPair | None:
+    """Return the configured pair, if there is one. Raise CertificateError or OSError if members would reject it."""
+    if tls.server_cert is None or tls.server_key is None:
+        return None
+    pair, host = read_pair(tls.server_cert, tls.server_key), required_host(config)
+    if pair.not_after < files.now():
+        raise CertificateError(f"{tls.server_cert} expired on {words(pair.not_after)}")
+    if why := why_rejected(pair, cas, ""):
+        raise CertificateError(
+            f"{tls.server_cert} does not verify with {tls.server_ca}, which needs its root CA: {why}"
+        )
+    if why_rejected(pair, cas, host):
+        remedy = "reissue it, or set postgresql.advertise to one of its names"
+        raise CertificateError(f"{tls.server_cert} does not list {host}, to which standbys connect; {remedy}")
+    return pair
+
+
+def _expiry_warning(pair: ServerPair | None) -> str:
+    if pair is None or pair.not_after - files.now() > min(
+        _WARNING, (pair.not_after - pair.not_before) * _WARNING_SHARE
+    ):
+        return ""
+    return f"tls.server_cert expires on {words(pair.not_after)}"
+
+
+def _readable(pem: str) -> str:
+    """Leave out a peer's unreadable CA, with which libpq would reject the whole file."""
+    try:
+        return certificates.certificates_to_pem(certificates.certificates_from_pem(pem.encode())).decode()
+    except CertificateError:
+        return ""
+
+
+def _reason(error: OSError | CertificateError) -> str:
+    return f"{error.filename}: {(error.strerror or '').lower()}" if isinstance(error, OSError) else str(error)
+
+
+def file_problems(config: NodeConfig, tls: TlsSection, can_read: Callable[[Path], bool]) -> Iterator[str]:
+    """Check the configured files for `appliance node --check`."""
+    paths = {"server_ca": tls.server_ca, "server_cert": tls.server_cert, "server_key": tls.server_key}
+    for name, path in paths.items():
+        if path is not None and not can_read(path):
+            yield f"tls.{name}: the node's user cannot read {path}; grant access to it and its parent directories"
+    try:
+        if tls.server_ca is not None:
+            checked_pair(config, tls, read_cas(tls.server_ca))
+    except (OSError, CertificateError) as error:
+        yield f"tls: {_reason(error)}"
