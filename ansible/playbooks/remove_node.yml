@@ -7,6 +7,13 @@
   become: true
   gather_facts: false
   roles: [pg_appliance.cluster.appliance]
+  vars:
+    remove_remaining: >-
+      {{ _appliance_members | reject('eq', appliance_remove) | map('extract', hostvars)
+         | selectattr('found.view.node', 'defined') | map(attribute='inventory_hostname') | first | d('') }}
+    remove_states: >-
+      {{ dict(_appliance_members | zip(_appliance_members | map('extract', hostvars)
+                                       | map('pg_appliance.cluster.placement') | map(attribute='state_dir'))) }}
   tasks:
     - name: Check that appliance_remove names a known node
       ansible.builtin.assert:
@@ -59,6 +66,24 @@
           delay: 2
           when: not ansible_check_mode
 
+    - name: Check that a remaining member has the CA key
+      ansible.builtin.stat:
+        path: "{{ remove_states[remove_remaining] }}/tls/ca.key"
+        get_checksum: false
+      delegate_to: "{{ remove_remaining }}"
+      register: remove_ca_key
+      when: hostvars[appliance_remove].found.view.node is defined and remove_remaining != ''
+
+    - name: Delete the CA key and the passwords from the removed host
+      ansible.builtin.file:
+        path: "{{ remove_states[appliance_remove] }}/{{ item }}"
+        state: absent
+      loop: [tls/ca.key, credentials.json, pgpass, application.password]
+      delegate_to: "{{ appliance_remove }}"
+      when: remove_ca_key.stat.exists | d(false)
+
     - name: Show the remaining manual steps
       ansible.builtin.debug:
-        msg: "delete {{ appliance_remove }} from the inventory, then run site.yml; otherwise site.yml adds it again"
+        msg: >-
+          delete {{ appliance_remove }} from the inventory, then run site.yml; otherwise site.yml adds it again.
+          If you no longer trust that host, run rotate_passwords.yml, and replace the CA with rotate_certs.yml

@@ -13,24 +13,6 @@
   changed_when: haproxy_selinux.stdout == 'changed'
   when: ansible_facts.selinux.status | d('') == 'enabled' and not ansible_check_mode
 
-- name: Trust the cluster's CA
-  when: hostvars[haproxy_node].appliance_node.http.tls | d(false)
-  ignore_errors: "{{ ansible_check_mode }}"
-  any_errors_fatal: false # after an ignored error, ansible-core 2.22 would drop the hosts that skip the task
-  block:
-    - name: Read the CA certificate
-      ansible.builtin.slurp:
-        src: "{{ haproxy_tls }}/ca.crt"
-      delegate_to: "{{ haproxy_node }}"
-      register: haproxy_authority
-
-    - name: Write the CA certificate
-      ansible.builtin.copy:
-        dest: /etc/haproxy/appliance-ca.crt
-        content: "{{ haproxy_authority.content | b64decode }}"
-        mode: "0644"
-      register: haproxy_trusted
-
 - name: Generate the HAProxy configuration on a node
   ansible.builtin.command: >-
     {{ _appliance_program }} --config /etc/appliance{{ haproxy_suffix }}/node.yml
@@ -41,6 +23,26 @@
   changed_when: false
   failed_when: haproxy_text.rc != 0 and not ansible_check_mode
   check_mode: false
+
+- name: Trust the cluster's CA
+  when: "'check-ssl' in haproxy_text.stdout"
+  ignore_errors: "{{ ansible_check_mode }}"
+  any_errors_fatal: false # after an ignored error, ansible-core 2.22 would drop the hosts that skip the task
+  block:
+    - name: Read the CA certificate
+      ansible.builtin.slurp:
+        src: "{{ haproxy_tls ~ ('/../server-tls' if haproxy_has_server_ca else '') }}/ca.crt"
+      vars:
+        haproxy_has_server_ca: "{{ hostvars[haproxy_node].appliance_node.tls.server_ca is defined }}"
+      delegate_to: "{{ haproxy_node }}"
+      register: haproxy_authority
+
+    - name: Write the CA certificate
+      ansible.builtin.copy:
+        dest: /etc/haproxy/appliance-ca.crt
+        content: "{{ haproxy_authority.content | b64decode }}"
+        mode: "0644"
+      register: haproxy_trusted
 
 - name: Write haproxy.cfg
   ansible.builtin.copy:

@@ -12,7 +12,9 @@
   block:
     - name: Read the CA certificates, which verify HTTPS
       ansible.builtin.slurp:
-        src: "{{ appliance_node.tls.ca | d(_appliance_tls ~ '/ca.crt') }}"
+        src: >-
+          {{ appliance_state_dir ~ '/server-tls/ca.crt' if appliance_node.tls.server_ca is defined
+             else appliance_node.tls.ca | d(_appliance_tls ~ '/ca.crt') }}
       register: node_context_ca
       when: node_urls | select('match', 'https:') is any
 

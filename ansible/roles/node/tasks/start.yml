@@ -1,6 +1,15 @@
 ---
+- name: Check whether this host has been a member
+  ansible.builtin.stat:
+    path: "{{ appliance_node.raft.dir | d(appliance_state_dir ~ '/raft') }}/journal"
+    get_checksum: false
+  register: node_journal
+
+# A host that replaces another needs a token too, because the name is bound to the key of the old host.
 - name: Join the existing cluster
-  when: node_members | length > 0 and inventory_hostname not in node_members[0].raft.members and not ansible_check_mode
+  when:
+    - node_members | length > 0 and not ansible_check_mode
+    - inventory_hostname not in node_members[0].raft.members or not node_journal.stat.exists
   block:
     - name: Get a join token from a member
       ansible.builtin.command: >-
