@@ -3,7 +3,9 @@
 import json
 import os
 import re
+import time
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 from dataclasses import field
 from pathlib import Path
 from typing import Any
@@ -13,7 +15,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from appliance.features.adopt.parameters import FileEntry, Parameter, file_errors, in_force, unapplied
 from appliance.frozen import frozen
-from appliance.postgres.client.connection import ask
+from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.client.foreign_server import by_name, socket_of, standby_name
 from appliance.postgres.config.auto_conf import AUTO_CONF
@@ -101,7 +103,11 @@ def read_server(data_dir: Path) -> Server:
     """Query the server as the current user. Raises PostgresError, or OSError for another user's directory."""
     conninfo = local_conninfo(data_dir)
     try:
-        ((answer,),) = ask(conninfo, _FACTS, limit_s=_LIMIT_S)
+        # Each setting of the session hides the server's own, so it has only the one that keeps owners' functions out.
+        login = f"{conninfo} options='-c search_path=pg_catalog'"
+        until_s = time.monotonic() + _LIMIT_S
+        with closing(SqlConnection.connect_with_reserve(login, until_s, inherits=True)) as session:
+            ((answer,),) = session.ask(_FACTS, (), until_s)
     except PostgresError as error:
         raise PostgresError(
             f"cannot query the server as superuser {SUPERUSER} in database postgres ({error}); create both, and put"

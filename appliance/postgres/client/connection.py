@@ -76,7 +76,7 @@ class SqlConnection:
     def connect(cls, conninfo: str, until_s: Deadline, *, plain: bool = False, inherits: bool = False) -> Self:
         """Connect by the deadline. libpq cannot time out name resolution: members use IP addresses or /etc/hosts.
 
-        A superuser's session gets SESSION_DEFAULTS. `inherits` is only for a database without ordinary owners.
+        A superuser's session gets SESSION_DEFAULTS. With `inherits`, the caller answers for its search_path.
         """
         conninfo = conninfo if inherits else _pinned(conninfo)
         connection = pq.PGconn.connect_start(conninfo.encode(errors="surrogateescape"))
@@ -87,10 +87,10 @@ class SqlConnection:
         return wire
 
     @classmethod
-    def connect_with_reserve(cls, conninfo: str, until_s: Deadline) -> Self:
+    def connect_with_reserve(cls, conninfo: str, until_s: Deadline, *, inherits: bool = False) -> Self:
         """Connect, as a walsender if applications hold every connection. max_wal_senders is a separate limit."""
         try:
-            return cls.connect(conninfo, until_s)
+            return cls.connect(conninfo, until_s, inherits=inherits)
         except PostgresUnreachable as error:
             if lacks_connection(error):
                 with suppress(PostgresUnreachable):

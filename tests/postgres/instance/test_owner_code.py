@@ -5,6 +5,7 @@ import json
 import psycopg
 import pytest
 
+from appliance.features.adopt.server import read_server
 from appliance.features.backup.jobs.detach import detach
 from appliance.features.backup.jobs.drill import check_databases
 from appliance.features.integrity.task import perform
@@ -77,6 +78,18 @@ def test_a_connection_without_options_ignores_the_owners_settings(one):
     with psycopg.connect(place) as unprotected:
         unprotected.execute("SELECT current_database()")
     assert by_superuser(one) == {"function"}
+
+
+def test_an_adoption(one):
+    one.sql("GRANT CREATE ON SCHEMA public TO keeper")  # the default up to PostgreSQL 14
+    overload = """CREATE FUNCTION json_build_array(text, text) RETURNS json LANGUAGE plpgsql
+        AS $$BEGIN RAISE LOG 'canary in adoption, superuser login: true'; RETURN '[]'; END$$;
+        CREATE FUNCTION "left"(text, int) RETURNS text RETURN json_build_array($1, $1)::text"""
+    with connect(one, "postgres", "keeper", "secret") as session:
+        session.execute(overload)
+    one.sql("ALTER DATABASE postgres SET search_path = public, pg_catalog")
+    assert read_server(one.data_dir).timeline == 1
+    assert by_superuser(one) == set()
 
 
 def test_the_background_work(one):

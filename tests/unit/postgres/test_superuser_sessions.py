@@ -28,7 +28,7 @@ def sources():
             # The last two run the operator's own statements, or those of the demo.
             {"postgres/client/connection.py", "cli/handlers/query.py", "cli/demo/load.py"},
         ),
-        ("inherits=True", {"node/diagnostics/sql_metrics.py"}),
+        ("inherits=True", {"node/diagnostics/sql_metrics.py", "features/adopt/server.py"}),
         (
             _PROGRAM.format("(pg_dump|pg_dumpall|pg_restore|psql|pg_amcheck|vacuumdb|reindexdb|pg_upgrade)"),
             {
