@@ -72,7 +72,9 @@
         get_checksum: false
       delegate_to: "{{ remove_remaining }}"
       register: remove_ca_key
-      when: hostvars[appliance_remove].found.view.node is defined and remove_remaining != ''
+      when:
+        - appliance_remove in _appliance_members and remove_remaining != ''
+        - hostvars[appliance_remove].found.view.node is defined
 
     - name: Delete the CA key and the passwords from the removed host
       ansible.builtin.file:

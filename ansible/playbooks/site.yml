@@ -29,7 +29,7 @@
         wait_for: "{{ 'whole' if appliance_guard | bool else 'members' }}"
         timeout: "{{ appliance_timeout | int or 3600 }}"
         since_progress: "{{ appliance_timeout | int == 0 }}"
-      when: not node_process.running and not ansible_check_mode
+      when: (not node_process.running or node_joined.rc is defined) and not ansible_check_mode
 
 - name: Restart outdated node processes
   ansible.builtin.import_playbook: parts/renew.yml

@@ -103,8 +103,10 @@ def certificate_fault(problem: str) -> CertificateFault:
     return CertificateFault.CONTENT
 
 
-def peer_refusal(text: str) -> Literal["removed", "certificate", "other"]:
+def peer_refusal(text: str) -> Literal["removed", "key", "certificate", "other"]:
     """Classify the refusal of a Raft connection. Raft protocol 2, which is still current, sends it only as text."""
     if "removed, or not added yet" in text:
         return "removed"
+    if "needs a join token" in text:
+        return "key"
     return "certificate" if "certificate" in text else "other"

@@ -184,7 +184,7 @@ def _open_primary(present: CurrentStatus, name: str) -> Iterator[Finding]:
     elif name == present.me:
         yield from _own_primary(present)
     elif seen.report.gate:
-        yield _gated(name, seen.report)
+        yield _gated(present, name, seen.report)
     elif not seen.report.running or seen.report.in_recovery is not False:
         message = f"primary {name} does not accept writes: PostgreSQL is {seen.report.status}"
         yield Finding("primary.not_writable", "critical", name, message, seen.report.doing or "check the node's log")
@@ -258,7 +258,7 @@ def _alerts(present: CurrentStatus) -> Iterator[Finding]:
 def _own_primary(present: CurrentStatus) -> Iterator[Finding]:
     """Check the local primary by the same test as `/primary`, so that the two always agree."""
     if present.published.report.gate:
-        yield _gated(present.me, present.published.report)
+        yield _gated(present, present.me, present.published.report)
     elif not present.writable:
         left_s, report = present.lease_left_s, present.published.report
         lease = "no lease" if left_s is None else f"{left_s:.1f} s left on the lease"
@@ -266,13 +266,15 @@ def _own_primary(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("primary.not_writable", "critical", present.me, message, report.doing or "check the node's log")
 
 
-def _gated(name: str, report: Report) -> Finding:
+def _gated(present: CurrentStatus, name: str, report: Report) -> Finding:
     hint = (
         "check why the synchronous standbys are not streaming; clients are blocked so that they cannot"
         " read commits that a failover could lose"
     )
     if report.health is not None and report.health.holds_gate:
         hint = "this takes a minute at most; `appliance switchover --dry-run` shows what the standbys lack"
+    if present.state.access.unchecked_epoch:
+        hint = "this is usually brief; otherwise the finding `roles.unchecked` names the role"
     if report.holds_clients or old_texts.holds_clients(report.gate):
         hint = "see `appliance operations list` and `appliance citus status`"
     return Finding("primary.gated", "critical", name, f"{name} {report.gate}", hint)
@@ -466,6 +468,8 @@ def _leaving(present: CurrentStatus, name: str) -> Finding:
 
 def _remedy(me: str, why: str) -> str:
     cause = old_texts.peer_refusal(why)
+    if cause == "key":
+        return "run `appliance members add NAME` on a member, and the command that it prints on the new host"
     if cause == "certificate":
         return (
             "run `appliance certs show` on both nodes: each needs a correct clock and a certificate from a CA"

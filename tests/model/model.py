@@ -119,7 +119,8 @@ class Model:
         """What no rule reads is left out: then states that differ in nothing else are the same."""
         election = replace(state.election, reason="") if state.election is not None else None
         state = replace(state, history=(), last_known=None, election=election)
-        key = repr((state.epoch, state.appointment, state.lease, state.election, state.sync, state.timelines,
+        key = repr((state.access.unchecked_epoch,
+                    state.epoch, state.appointment, state.lease, state.election, state.sync, state.timelines,
                     state.operations, sorted(state.members.items()), state.config.version,
                     sorted(state.reached.items()), state.upgrade, state.standby))  # fmt: skip
         if key not in self._numbers:

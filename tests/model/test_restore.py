@@ -96,8 +96,10 @@ def on_restored_data(state, world):
     return [node for node in world.nodes if node.running and state.backups.restored_timeline in node.wal]
 
 
-def opens_unchecked(state, world):
-    is_open = any(node.shown.admits for node in on_restored_data(state, world))
+def opens_unchecked(state, world, since_before):
+    """A standby that has run since before the restore can follow it only from behind, so its roles do not go back."""
+    started = (node for i, node in enumerate(world.nodes) if i not in since_before)
+    is_open = any(node.shown.admits for node in started if node in on_restored_data(state, world))
     return "R33: clients reach restored roles before their check" if is_open and state.access.unchecked_epoch else ""
 
 
@@ -113,12 +115,16 @@ def walks(seeds):
     checks, first = Checks(model), running(3, BOTH, left=FAULTS)
     first = first._replace(nodes=tuple(node._replace(wal=(1, 1)) for node in first.nodes), acked=(1, 1))
     for seed in seeds:
+        since_before = set()
         story, fault, serves = [], "", False
         for step, world in walk(model, first, Random(seed), STEPS):
             story.append(str(step))
             timeline = model.state(world.log).backups.restored_timeline
             serves |= any(node.running == "primary" and timeline in node.wal for node in world.nodes)
-            if fault := checks.fault(world) or opens_unchecked(model.state(world.log), world):
+            state = model.state(world.log)
+            are_running = {i for i, node in enumerate(world.nodes) if node.running}
+            since_before = are_running & since_before if state.access.unchecked_epoch else are_running
+            if fault := checks.fault(world) or opens_unchecked(state, world, since_before):
                 fault = "\n".join((f"seed {seed}: {fault}", *story))
                 break
         yield fault, serves

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import pytest
 
+from appliance.cluster.access.commands import RolesChecked
 from appliance.cluster.commands import OpenElection
 from appliance.cluster.records import Order
 from appliance.cluster.state import ClusterState
@@ -100,6 +101,8 @@ class Upgrading(Model):
                 continue
             if not harmful or world.left.crashes:
                 yield step, spend(after, crashes=1) if harmful else after
+        if state.access.unchecked_epoch and any(node.running == "primary" for node in world.nodes):
+            yield self.requested(world, RolesChecked(state.access.unchecked_epoch, "", ""))
         if upgrade is None or calm:
             return
         if upgrade.stage is Stage.UNFINISHED and not world.left.writes:

@@ -397,3 +397,16 @@ def test_nobody_there_is_another_exit_code_than_a_refusal(leader, here):
     with pytest.raises(CommandError, match=r"no member can be reached: n1 at 127.0.0.1:1: Connection refused") as found:
         join(away.encode(), here, 5.0)
     assert found.value.code == Code.UNREACHABLE
+
+
+@only_tls
+def test_a_host_with_a_certificate_of_its_own_joins_although_no_member_has_the_ca_key(leader, here, certificates):
+    leader.config.tls.issuing_key.unlink()
+    line, tls = leader.invite(), NodeConfig.load(here.config).tls
+    with pytest.raises(CommandError, match="or install a key and a certificate"):
+        join(line, here, 5.0)
+    issued = certificates.member("n4")
+    for name in ("ca", "cert", "key"):
+        getattr(tls, name).write_bytes(getattr(issued, name).read_bytes())
+    assert join(leader.invite(identity="i2"), here, 5.0) == 0
+    assert (leader.member("n4").role, tls.cert.read_bytes()) == ("joining", issued.cert.read_bytes())

@@ -32,6 +32,7 @@ _LIKE_A_SECRET = re.compile(r"pga\w*_[\w-]+|[\w=+-]{32,}", re.ASCII)
 _TRUE = frozenset({"1", "on", "t", "true", "y", "yes"})
 _TEXT_LIMIT = 200
 _FIELDS_LIMIT = 40
+_DETAILS_LIMIT_BYTES = 2000
 _PROBLEM_LIMIT_BYTES = 64 << 10
 
 
@@ -53,7 +54,7 @@ class AuditedRequest:
     def begin_change(self, body: bytes) -> None:
         """Record an authorized change before it is carried out, so that a crash cannot hide it."""
         query = parse_qs(self._scope["query_string"].decode("ascii", "replace"))
-        details = dict(_details(self._scope["path"], body))
+        details = dict(_fitting(_details(self._scope["path"], body)))
         if "reason" in query:
             details["reason"] = _text(query["reason"][-1])
         self._entry = replace(self._entry, details=details)
@@ -117,6 +118,14 @@ def _details(path: str, body: bytes) -> Iterator[tuple[str, str]]:
         if value not in ("", None, [], {}) and value is not False:
             is_public = name in _PUBLIC_FIELDS or isinstance(value, bool | int | float)
             yield _text(name), _text(value if isinstance(value, str) else json.dumps(value)) if is_public else HIDDEN
+
+
+def _fitting(details: Iterator[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+    left_bytes = _DETAILS_LIMIT_BYTES
+    for name, value in details:
+        if (size := len(json.dumps([name, value[:_TEXT_LIMIT]]))) <= left_bytes:
+            left_bytes -= size
+            yield name, value[:_DETAILS_LIMIT_BYTES]
 
 
 def _keys(document: Mapping[str, object], above: str = "") -> Iterator[str]:

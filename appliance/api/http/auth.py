@@ -68,7 +68,8 @@ def _is_administrator(certificate: ClientCertificate, state: ClusterState, now_u
     if not certificate.name or now_unix_s > certificate.expires_unix_s:
         return False
     status = key_status(state, certificate.name, certificate.key)
-    is_member = certificate.name in state.members
+    last_known = state.access.last_known_keys.get(certificate.name)
+    is_member = certificate.name in state.members and (last_known is None or last_known.key == certificate.key)
     accepts_any = state.initialised and policy_in_force(state).api_certificates == "any"
     return status is KeyStatus.BOUND or (status is KeyStatus.UNBOUND and (accepts_any or is_member))
 

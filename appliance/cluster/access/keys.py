@@ -3,7 +3,7 @@
 from enum import Enum, auto
 
 from appliance.cluster.access.commands import BindKey
-from appliance.cluster.access.values import MemberKey, RevokedKey
+from appliance.cluster.access.values import Access, MemberKey, RevokedKey
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.frozen import replace
@@ -55,15 +55,17 @@ def bind(state: ClusterState, command: BindKey) -> ClusterState | str:
     same_host = old is None or old.key == new.key or same_identity
     if not (same_host or command.replaces_host):
         return f"key.other: {name} is bound to another key; run `appliance members add {name}` and join again"
-    if old is not None and old.key != new.key:
-        state = _revoked(state, name, old, command.at, host_left=not same_host)
+    last = old or state.access.last_known_keys.get(name)
+    if last is not None and last.key != new.key:
+        state = _revoked(state, name, last, command.at, host_left=not (last.identity == new.identity != ""))
     revoked = tuple(each for each in state.access.revoked_keys if each.binding.key != new.key)
-    return replace(state, access=replace(state.access, keys={**state.access.keys, name: new}, revoked_keys=revoked))
+    access = _unbound(state.access, name)
+    return replace(state, access=replace(access, keys={**access.keys, name: new}, revoked_keys=revoked))
 
 
 def revoke(state: ClusterState, member: str, at: str) -> ClusterState:
     """Revoke the key of a member that is about to be removed."""
-    old = state.access.keys.get(member)
+    old = state.access.keys.get(member) or state.access.last_known_keys.get(member)
     return state if old is None else _revoked(state, member, old, at, host_left=True)
 
 
@@ -72,6 +74,11 @@ def _revoked(state: ClusterState, member: str, old: MemberKey, at: str, *, host_
     had_passwords = known is not None and known.role is not NodeRole.WITNESS
     revoked = (*state.access.revoked_keys, RevokedKey(member, old, at, host_left, had_passwords))
     forgotten = [each for each in revoked if each.host_left == host_left][:-REVOKED_KEPT]
-    keys = {name: each for name, each in state.access.keys.items() if name != member}
     kept = tuple(each for each in revoked if each not in forgotten)
-    return replace(state, access=replace(state.access, keys=keys, revoked_keys=kept))
+    return replace(state, access=replace(_unbound(state.access, member), revoked_keys=kept))
+
+
+def _unbound(access: Access, member: str) -> Access:
+    keys = {name: each for name, each in access.keys.items() if name != member}
+    last_known = {name: each for name, each in access.last_known_keys.items() if name != member}
+    return replace(access, keys=keys, last_known_keys=last_known)

@@ -35,7 +35,8 @@ def settled(before: ClusterState, command: Command, after: ClusterState) -> Clus
         dropped = (token for token in before.api_tokens if token.id == command.id)
         access = replace(access, revoked_tokens=(*access.revoked_tokens, *dropped)[-_TOKENS_KEPT:])
     elif isinstance(command, Recovered):
-        access = replace(access, keys={})  # the lost majority may have bound others
+        # The lost majority may have bound other keys.
+        access = replace(access, keys={}, last_known_keys={**access.last_known_keys, **access.keys})
     if after.standby is not None:
         unchecked_epoch = 0  # it has the roles of its source
     elif _went_back(before, after):

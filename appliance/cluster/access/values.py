@@ -35,6 +35,8 @@ class Access:
 
     keys: Mapping[str, MemberKey] = field(default_factory=dict)
     """by member"""
+    last_known_keys: Mapping[str, MemberKey] = field(default_factory=dict)
+    """the bindings that a quorum recovery has dropped, until their members are bound again or removed"""
     revoked_keys: tuple[RevokedKey, ...] = ()
     """newest last"""
     revoked_tokens: tuple[ApiToken, ...] = ()

@@ -11,6 +11,7 @@ from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.declared.values import (
     FLAGS,
     GENERATED,
+    NO_DEFAULT_ROLE,
     NO_PASSWORD,
     Database,
     Extension,
@@ -86,7 +87,7 @@ def _objects(make: Callable[..., _T], **readers: read.Reader) -> Callable[[str, 
 def _role(**settings: Any) -> Role:
     implied = {"login": True} if settings.get("password") == GENERATED else {}
     flags = implied | {flag: settings.pop(flag) for flag in FLAGS if flag in settings}
-    if group := settings.get("default_role"):
+    if (group := settings.get("default_role")) not in {None, NO_DEFAULT_ROLE}:
         settings["member_of"] = {group: Membership(), **settings.get("member_of", {})}
     return Role(flags=flags, **settings)
 
@@ -187,7 +188,7 @@ def _of_roles(roles: Mapping[str, Role]) -> Iterator[str]:
             yield f"roles.{name}: postgres, public, none, pg_* and appliance_* are reserved; choose another name"
         for group in groups:
             yield from _needs(f"roles.{name}.member_of", group, roles)
-        if (default := roles[name].default_role) and default not in groups:
+        if (default := roles[name].default_role) not in {None, NO_DEFAULT_ROLE, *groups}:
             yield f"roles.{name}.default_role: the membership in {default} has absent: true; remove one of them"
     try:
         TopologicalSorter(granted).prepare()

@@ -8,6 +8,8 @@ from appliance.frozen import frozen
 FLAGS = ("login", "superuser", "createdb", "createrole", "replication", "bypassrls", "inherit")
 """Each is also the keyword of CREATE ROLE."""
 GENERATED, NO_PASSWORD = "generated", "none"
+NO_DEFAULT_ROLE = "none"
+"""PostgreSQL reserves this name."""
 DROPS_SINCE_FORMAT = 3
 ROLLBACK_REASON = "rollback to version "
 

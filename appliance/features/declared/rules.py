@@ -7,6 +7,7 @@ from appliance.cluster import old_texts
 from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import (
     DROPS_SINCE_FORMAT,
+    NO_DEFAULT_ROLE,
     Database,
     Extension,
     ObjectPath,
@@ -91,8 +92,9 @@ def withdrawal_steps(wanted: Mapping[str, Role], found: Mapping[str, Role]) -> I
 
 def default_role_steps(wanted: Mapping[str, Role], found: Mapping[str, str]) -> Iterator[Step]:
     for name, role in wanted.items():
-        if role.default_role is not None and role.default_role != found.get(name):
-            sql = f"ALTER ROLE {quoted(name)} SET role = {quoted(role.default_role)}"
+        if role.default_role is not None and role.default_role != found.get(name, NO_DEFAULT_ROLE):
+            change = "RESET role" if role.default_role == NO_DEFAULT_ROLE else f"SET role = {quoted(role.default_role)}"
+            sql = f"ALTER ROLE {quoted(name)} {change}"
             yield Step(f"roles.{name}.default_role", "set the default role", sql)
 
 

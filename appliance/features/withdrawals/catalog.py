@@ -7,22 +7,28 @@ from appliance.features.withdrawals import rules
 from appliance.features.withdrawals.rules import Fact, Password, Record, Roles, Statement
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
-from appliance.postgres.config.settings import SUPERUSER
+from appliance.postgres.config.settings import DEPUTY_ROLE, READER_ROLE, SUPERUSER
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 
 _LIMIT_S = 10.0
 _MEMBERS_ROLES = (REPLICATION_ROLE, REWIND_ROLE)
+_NEEDED = {
+    *((role, need) for role in _MEMBERS_ROLES for need in ("LOGIN", "REPLICATION", "INHERIT", rules.CONNECTIONS)),
+    *((REWIND_ROLE, k, group) for k in (rules.MEMBER, "INHERIT OPTION") for group in ("pg_monitor", "pg_checkpoint")),
+}
+"""Members cannot work without these, so they are never withdrawn."""
 _ROLES = """
-SELECT rolname, rolpassword, rolconnlimit <> 0,
+SELECT encode(namesend(rolname), 'hex'), rolpassword, rolconnlimit <> 0,
   CASE WHEN coalesce(rolvaliduntil, 'infinity') > '9999-01-01' THEN 'infinity'
     ELSE to_char(greatest(rolvaliduntil, 'epoch') AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS"+00"') END,
-  rolcanlogin, rolsuper, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls
+  rolcanlogin, rolsuper, rolcreatedb, rolcreaterole, rolreplication, rolbypassrls, rolinherit
 FROM pg_authid WHERE NOT starts_with(rolname, 'pg_')
 """
 _MEMBERSHIPS = """
-SELECT pg_get_userbyid(member), pg_get_userbyid(roleid), (SELECT rolname FROM pg_authid WHERE oid = grantor),
-  admin_option
-FROM pg_auth_members
+SELECT encode(namesend(pg_get_userbyid(member)), 'hex'), encode(namesend(pg_get_userbyid(roleid)), 'hex'),
+  (SELECT encode(namesend(rolname), 'hex') FROM pg_authid WHERE oid = grantor),
+  admin_option, (to_jsonb(m) ->> 'inherit_option')::bool, (to_jsonb(m) ->> 'set_option')::bool  -- since release 16
+FROM pg_auth_members AS m
 """
 _DIGEST = """
 SELECT (SELECT sum(hashtextextended(a::text, 0)) FROM pg_authid AS a)
@@ -38,39 +44,48 @@ def digest_and_lsn(monitor: Monitor) -> tuple[str, int]:
 
 
 def read_roles(monitor: Monitor) -> tuple[Roles, Mapping[Fact, Sequence[str]]]:
-    """Return the roles, and the grantors of each membership. The appliance's own roles have only their passwords."""
+    """Return the roles, and the grantors of each membership. The superuser has only its password."""
     facts: set[Fact] = set()
     passwords: dict[str, Password] = {}
     ordinary: set[str] = set()
     for row in monitor.execute(_ROLES, limit_s=_LIMIT_S):
-        name, verifier, connects, until, *flags = (value or "" for value in row)
-        if name.startswith("appliance_") and name not in _MEMBERS_ROLES:
+        name = _decoded(row[0])
+        verifier, connects, until, *flags = (value or "" for value in row[1:])
+        if name in {READER_ROLE, DEPUTY_ROLE}:  # only the node can log in as these, and it sets their rights itself
             continue
         facts.add((name, rules.EXISTS))
         if verifier:
             facts.add((name, rules.PASSWORD))
             passwords[name] = Password(verifier, until)
-        if name not in {SUPERUSER, *_MEMBERS_ROLES}:
+        if name != SUPERUSER:
             ordinary.add(name)
             held = zip((rules.CONNECTIONS, *rules.ATTRIBUTES), (connects, *flags), strict=True)
             facts.update((name, attribute) for attribute, flag in held if flag == "t")
     grantors: dict[Fact, list[str]] = {}
-    for member, group, grantor, is_admin in monitor.execute(_MEMBERSHIPS, limit_s=_LIMIT_S):
-        kinds = (rules.MEMBER, rules.ADMIN) if is_admin == "t" else (rules.MEMBER,)
+    for row in monitor.execute(_MEMBERSHIPS, limit_s=_LIMIT_S):
+        member, group, grantor = map(_decoded, row[:3])
+        kinds = (rules.MEMBER, *(kind for kind, flag in zip(rules.OPTIONS, row[3:], strict=True) if flag == "t"))
         for kind in kinds if member in ordinary else ():
-            grantors.setdefault((member or "", kind, group or ""), []).append(grantor or "")
-    return Roles(frozenset({*facts, *grantors}), passwords), grantors
+            grantors.setdefault((member, kind, group), []).append(grantor)
+    return Roles(frozenset({*facts, *grantors} - _NEEDED), passwords), grantors
+
+
+def _decoded(name: str | None) -> str:
+    """Keep every byte: a role that was created in a database of another encoding has a name that is not UTF-8."""
+    return bytes.fromhex(name or "").decode(errors="surrogateescape")
 
 
 def withdraw(monitor: Monitor, record: Record, on_change: Callable[[Statement], None]) -> None:
     """Remove the access that the record lacks, and verify the result. A role that keeps some cannot log in."""
 
     def run(statement: Statement) -> None:
-        monitor.execute(statement.sql, limit_s=_LIMIT_S)
+        monitor.execute(rules.sendable(statement.sql), limit_s=_LIMIT_S)
         on_change(statement)
         if statement.role in _MEMBERS_ROLES:  # the connection gate does not stop these
             monitor.execute(_END_SESSIONS, [statement.role])
 
+    for grant in list(rules.regrants(record, *read_roles(monitor))):
+        monitor.execute(rules.sendable(grant), limit_s=_LIMIT_S)
     for statement in list(rules.statements(record, *read_roles(monitor))):
         try:
             run(statement)

@@ -1,5 +1,6 @@
 """The record of what the roles may do, and the statements that take away what older data grant beyond it (R33)."""
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
 
@@ -8,15 +9,21 @@ from appliance.cluster.records import Change
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
 from appliance.frozen import frozen, replace
+from appliance.words import escaped
 
-ATTRIBUTES = ("LOGIN", "SUPERUSER", "CREATEDB", "CREATEROLE", "REPLICATION", "BYPASSRLS")
+ATTRIBUTES = ("LOGIN", "SUPERUSER", "CREATEDB", "CREATEROLE", "REPLICATION", "BYPASSRLS", "INHERIT")
 EXISTS = "EXISTS"
 PASSWORD = "PASSWORD"  # noqa: S105
 CONNECTIONS = "CONNECTIONS"
 """its connection limit is not 0"""
 MEMBER = "MEMBER"
-ADMIN = "ADMIN"
+ADMIN = "ADMIN OPTION"
+OPTIONS = {ADMIN: "cannot administer", "INHERIT OPTION": "does not inherit from", "SET OPTION": "cannot act as"}
+"""of a membership, with the words for their loss"""
 _NAMED = 12
+_NAME_BY_BYTES = "(SELECT quote_ident(rolname) FROM pg_authid WHERE encode(namesend(rolname), 'hex') = '{}')"
+_RAW_BYTE = re.compile("[\udc80-\udcff]")
+_TOKEN = re.compile(r"""(?:"[^"]*")+|(?:'[^']*')+|[^"']+""")
 
 Fact = tuple[str, ...]
 """A role, one of the words above, and for a membership the granted role."""
@@ -94,6 +101,17 @@ def is_ahead(record: Record, state: ClusterState) -> bool:
     return lacking(state.timelines, record.position, entry.start) != 0
 
 
+def regrants(record: Record, found: Roles, grantors: Mapping[Fact, Sequence[str]]) -> Iterator[str]:
+    """Yield what saves the memberships that the record has, and that would fall with their grantor's admin option."""
+    allowed = record.roles.facts | record.rewound
+    for fact in sorted(found.facts & allowed):
+        if fact[1] in {MEMBER, ADMIN}:
+            member, kind, group = fact
+            rights = {(grantor, ADMIN, group) for grantor in grantors[fact]}
+            if rights & (found.facts - allowed):
+                yield f"GRANT {_name(group)} TO {_name(member)}" + (" WITH ADMIN OPTION" if kind == ADMIN else "")
+
+
 def statements(record: Record, found: Roles, grantors: Mapping[Fact, Sequence[str]]) -> Iterator[Statement]:
     """Yield what removes the access that `found` has beyond the record. Nothing is granted or dropped."""
     allowed = record.roles.facts | record.rewound
@@ -129,7 +147,7 @@ def _withdrawal(fact: Fact, grantors: Mapping[Fact, Sequence[str]]) -> Iterator[
     elif kind == CONNECTIONS:
         yield Statement(role, "has a connection limit of 0", f"{alter} CONNECTION LIMIT 0")
     else:
-        option, what = ("", "is no member of") if kind == MEMBER else ("ADMIN OPTION FOR ", "cannot administer")
+        option, what = ("", "is no member of") if kind == MEMBER else (f"{kind} FOR ", OPTIONS[kind])
         for grantor in grantors[fact]:
             by = f" GRANTED BY {_name(grantor)}" if grantor else ""
             yield Statement(
@@ -137,8 +155,23 @@ def _withdrawal(fact: Fact, grantors: Mapping[Fact, Sequence[str]]) -> Iterator[
             )
 
 
+def sendable(sql: str) -> str:
+    """Let the server insert the names that are not UTF-8, which it would reject in a statement."""
+    if not _RAW_BYTE.search(sql):
+        return sql
+    parts = []
+    for token in _TOKEN.findall(sql):
+        if token.startswith('"') and _RAW_BYTE.search(token):
+            raw = token[1:-1].replace('""', '"').encode(errors="surrogateescape").hex()
+            parts.append(_NAME_BY_BYTES.format(raw))
+        else:
+            parts.append(_literal(token))
+    block = f"BEGIN EXECUTE {' || '.join(parts)}; END"
+    return f"DO {_literal(block)}"
+
+
 def summary(done: Sequence[Statement]) -> str:
-    changes = list(dict.fromkeys(f"{each.role} {each.what}" for each in done))
+    changes = list(dict.fromkeys(escaped(f"{each.role} {each.what}") for each in done))
     more = f", and {len(changes) - _NAMED} more in the log" if len(changes) > _NAMED else ""
     return f"withdrawn access stays withdrawn: {', '.join(changes[:_NAMED])}{more}" if changes else ""
 

@@ -22,6 +22,7 @@ from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import write_atomically
 from appliance.status.snapshot import NodeSnapshot
+from appliance.words import escaped
 
 FILE = "roles.json"
 EVERY_S = 10.0
@@ -139,7 +140,9 @@ class WithdrawalService(Service):
 
     def _on_change(self, statement: Statement) -> None:
         self._done.append(statement)
-        self.node.events.emit("roles.withdrawn", "warning", role=statement.role, change=statement.what)
+        self.node.events.emit(
+            "roles.withdrawn", "warning", role=escaped(statement.role), change=escaped(statement.what)
+        )
 
     def _fetch(self, snapshot: NodeSnapshot, members: tuple[str, ...]) -> None:
         """Take the newest record of these members. One that does not answer is left out."""

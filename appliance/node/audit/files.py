@@ -1,6 +1,6 @@
 """The audit log's files: one JSON object per line, with a limit on their size.
 
-Changes and denials have separate files, so that a flood of denials cannot displace a change.
+Changes, attempts and denials have separate files, so that requests that change nothing cannot displace a change.
 """
 
 import json
@@ -14,13 +14,21 @@ from appliance.status.audit import AuditRecord
 
 CHANGES = "audit-changes.jsonl"
 DENIALS = "audit-denials.jsonl"
-LIMIT_BYTES = {CHANGES: 16 << 20, DENIALS: 4 << 20}
+ATTEMPTS = "audit-attempts.jsonl"
+"""The start of each change, and the end of those that were refused or denied."""
+LIMIT_BYTES = {CHANGES: 16 << 20, ATTEMPTS: 4 << 20, DENIALS: 4 << 20}
 """A full file replaces its predecessor, whose name ends in `.1`."""
+
+
+def file_of(record: AuditRecord) -> str:
+    if record.outcome in {"accepted", "unknown"}:
+        return CHANGES
+    return DENIALS if record.outcome == "denied" and not record.id else ATTEMPTS
 
 
 def append(directory: Path, record: AuditRecord) -> None:
     """Append a record, and sync a change. Root may call this for the node's user. Raises OSError."""
-    name = DENIALS if record.outcome == "denied" else CHANGES
+    name = file_of(record)
     path = directory / name
     with suppress(FileNotFoundError):
         if path.lstat().st_size >= LIMIT_BYTES[name]:
@@ -34,7 +42,7 @@ def append(directory: Path, record: AuditRecord) -> None:
         is_torn = size > 0 and os.pread(descriptor, 1, size - 1) != b"\n"
         file.write(b"\n" * is_torn + json.dumps(to_json(record)).encode() + b"\n")
         file.flush()
-        if name == CHANGES:
+        if name == CHANGES or record.outcome == "started":
             os.fsync(descriptor)
 
 

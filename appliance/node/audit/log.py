@@ -37,7 +37,10 @@ class AuditLog:
     def record(self, record: AuditRecord) -> None:
         record = replace(record, at=wall_time(), node=self._node)
         with self._change:
-            self._put(self._denials.add(record, boottime_s()) if record.outcome == "denied" else [record])
+            if record.outcome != "denied" or record.id:
+                self._put([record])
+            if record.outcome == "denied":
+                self._put(self._denials.add(replace(record, id=""), boottime_s()))
             if self._thread is None:
                 self._thread = threading.Thread(target=self._run, name="audit", daemon=True)
                 self._thread.start()
@@ -51,11 +54,12 @@ class AuditLog:
         """Return the newest records that fit into one response. Raises OSError."""
         with self._change:
             unwritten = [*self._queue, *self._denials.unwritten]
-        denials = self._newest(files.DENIALS, question, (each for each in unwritten if each.outcome == "denied"))
-        changes = self._newest(files.CHANGES, question, (each for each in unwritten if each.outcome != "denied"))
-        # A change that the Raft leader has denied starts in one file and ends in the other.
-        ended = {each.id for each in (*denials, *changes) if each.outcome != "started"}
-        changes = [each for each in changes if each.outcome != "started" or each.id not in ended]
+        denials, attempts, changes = (
+            self._newest(name, question, [each for each in unwritten if files.file_of(each) == name])
+            for name in (files.DENIALS, files.ATTEMPTS, files.CHANGES)
+        )
+        ended = {each.id for each in (*attempts, *changes) if each.outcome != "started"}
+        changes += (each for each in attempts if each.outcome == "refused" or each.id not in ended)
         wanted = {"all": [*changes, *denials], "changes": changes, "denials": denials}[question.kind]
         newest = sorted(wanted, key=lambda record: record.at, reverse=True)[: question.limit]
         return Audit(tuple(_fitting(newest))[::-1])
@@ -72,7 +76,7 @@ class AuditLog:
 
     def _put(self, records: list[AuditRecord]) -> None:
         for record in records:
-            if record.outcome != "started":
+            if record.outcome != "started" and not (record.outcome == "denied" and record.id):
                 fields = {
                     name: value for name, value in to_json(record).items() if value and name not in {"at", "node"}
                 }

@@ -1,6 +1,7 @@
 """The joining node's side: create a key, send a join request to any member, and store the returned certificates."""
 
 import os
+from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
 
@@ -45,7 +46,7 @@ def join(
         answer = _ask(invitation, _question(invitation, address, tls, hosts), timeout_s)
     if not isinstance(answer, Joined):
         raise JoinProblem(f"unexpected {type(answer).__name__} response; run the same version on all nodes")
-    if tls is not None:
+    if tls is not None and answer.certificate:
         files.write_readable(tls.ca, answer.ca)
         files.write_readable(tls.cert, answer.certificate)
     return answer
@@ -81,7 +82,18 @@ def _question(invitation: JoinTicket, address: str, tls: TlsSection | None, host
         raise JoinProblem(f"{tls.key}: {error}; move the file away to have a new key generated") from None
     pem = certificates.request_to_pem(request).decode()
     digest = key_digest(key.public_key())
-    return Join(invitation.token, invitation.secret, member, address, digest, pem, hosts, FORMAT)
+    has_certificate = _has_certificate(tls, Subject(invitation.cluster, member), digest)
+    return Join(invitation.token, invitation.secret, member, address, digest, pem, hosts, FORMAT, has_certificate)
+
+
+def _has_certificate(tls: TlsSection, subject: Subject, key: str) -> bool:
+    """Return whether a certificate for this key was installed by hand. The members verify it when the node connects."""
+    try:
+        own = files.read(tls.cert)[0]
+        is_current = own.not_valid_after_utc > datetime.now(UTC)
+        return tls.ca.exists() and is_current and (certificates.subject_of(own), key_digest(own)) == (subject, key)
+    except (CertificateError, OSError):
+        return False
 
 
 def _make_directory(path: Path) -> None:

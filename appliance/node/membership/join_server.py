@@ -116,7 +116,7 @@ class JoinServer:
                     vip = self._config.vip if token.role is not NodeRole.WITNESS else None
                     hosts = (*asked.hosts, *(vip.addresses.values() if vip else ()))
                     certify = Certify(token.id, asked.member, asked.address, asked.key, asked.request, hosts)
-                    certificate = self._certificate(certify)
+                    certificate = self._certificate(certify, is_needed=not asked.has_certificate)
                 # Last, because it revokes the key of a host that is being replaced.
                 admitted = self._admit(Admit(token.id, asked.member, asked.address, asked.key))
                 return encode(self._joined(admitted, token.role, certificate))
@@ -290,7 +290,7 @@ class JoinServer:
             raise JoinError("there is no Raft leader; try again")
         return self._ask(leader, asked, Admitted)
 
-    def _certificate(self, asked: Certify) -> str:
+    def _certificate(self, asked: Certify, *, is_needed: bool) -> str:
         """Obtain a certificate from this node, or else from any member that has the CA key."""
         names = sorted(self._replica.status().members.names, key=lambda name: name != self._config.name)
         problems = []
@@ -299,7 +299,10 @@ class JoinServer:
                 return self._ask(name, asked, Certified).certificate
             except JoinError as error:
                 problems.append(str(error))
-        raise JoinError(f"no member can issue a certificate: {'; '.join(problems)}")
+        if not is_needed:
+            return ""
+        remedy = "or install a key and a certificate from `appliance certs issue MEMBER` first"
+        raise JoinError(f"no member can issue a certificate: {'; '.join(problems)}; start one that can, {remedy}")
 
     def _ask(self, name: str, question: Admit | Certify, kind: type[T]) -> T:
         try:

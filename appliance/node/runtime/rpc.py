@@ -161,6 +161,8 @@ class Join:
     """additional host names and addresses for the certificate"""
     format: int = 0
     """the highest log and state format that its version supports; 0 for a version that predates formats"""
+    has_certificate: bool = False
+    """it has a valid one for this key, so it can join although no member has the CA key"""
 
 
 @frozen

@@ -1,5 +1,6 @@
 """R33 on real PostgreSQL: the roles of older data lose what the record lacks."""
 
+import psycopg
 import pytest
 
 from appliance.cluster.values import Position
@@ -40,7 +41,9 @@ def test_access_is_only_taken_away_and_a_later_restore_gets_the_rest_back(server
     catalog.withdraw(old.monitor, record, done.append)
     restored = recorded(old)
     kept_of_leaver = {("leaver", word) for word in ("EXISTS", "CONNECTIONS", "CREATEDB")} | {
-        ("leaver", "MEMBER", "team")
+        ("leaver", "MEMBER", "team"),
+        ("leaver", "INHERIT"),
+        *(("leaver", option, "team") for option in ("INHERIT OPTION", "SET OPTION") if old.binaries.major >= 16),
     }
     assert restored.roles.facts - record.roles.facts == kept_of_leaver
     assert {fact[0] for fact in record.roles.facts - restored.roles.facts} == {"intruder", "bob", "team"}
@@ -60,3 +63,50 @@ def test_the_digest_changes_with_the_roles_only(servers):
         server.sql(statement)
         digests.append(catalog.digest_and_lsn(server.monitor)[0])
     assert (digests[0], len(set(digests))) == (digests[1], 3)
+
+
+def test_a_role_whose_name_is_not_utf8_loses_its_access(copies):
+    server = copies("one")
+    server.start()
+    server.sql("CREATE DATABASE latin ENCODING LATIN1 LOCALE 'C' TEMPLATE template0")
+    server.sql("CREATE ROLE bob LOGIN")
+    with psycopg.connect(server.monitor.conninfo(dbname="latin"), autocommit=True) as latin:
+        latin.execute('CREATE ROLE "grüppe"')
+        record = recorded(server)
+        latin.execute("""CREATE ROLE "mü'""ller" LOGIN; GRANT "grüppe" TO bob""")
+        done = []
+        catalog.withdraw(server.monitor, record, done.append)
+        assert latin.execute("SELECT rolcanlogin FROM pg_roles WHERE rolname ~ '^mü'").fetchall() == [(False,)]
+        assert latin.execute("SELECT pg_has_role('bob', 'grüppe', 'member')").fetchall() == [(False,)]
+    assert "cannot log in" in rules.summary(done).encode().decode()
+
+
+def test_the_appliances_roles_and_others_of_its_prefix_lose_what_was_added_to_them(copies):
+    server = copies("one")
+    server.start()
+    record = recorded(server)
+    server.sql("CREATE ROLE appliance_ops LOGIN SUPERUSER")
+    server.sql("ALTER ROLE appliance_rewind CREATEROLE")
+    server.sql("GRANT pg_execute_server_program TO appliance_replication")
+    catalog.withdraw(server.monitor, record, lambda _: None)
+    assert server.sql("SELECT rolname FROM pg_roles WHERE rolcanlogin AND rolname ~ '^appliance_' ORDER BY 1") == [
+        ["appliance_replication"],
+        ["appliance_rewind"],
+    ]
+    assert server.value("SELECT rolcreaterole FROM pg_roles WHERE rolname = 'appliance_rewind'") == "f"
+    assert server.value("SELECT pg_has_role('appliance_replication', 'pg_execute_server_program', 'member')") == "f"
+    assert server.value("SELECT pg_has_role('appliance_rewind', 'pg_monitor', 'member')") == "t"
+
+
+def test_a_membership_outlives_its_grantors_admin_option_but_not_its_own_options(copies):
+    old, new = copies("old"), copies("new")
+    has_options = old.binaries.major >= 16
+    for server in (old, new):
+        server.start()
+        for statement in ("CREATE ROLE writers", "CREATE ROLE lead", "CREATE ROLE svc LOGIN"):
+            server.sql(statement)
+    old.sql("GRANT writers TO lead WITH ADMIN OPTION")
+    old.sql("GRANT writers TO svc GRANTED BY lead")
+    new.sql("GRANT writers TO svc" + " WITH SET FALSE" * has_options)
+    catalog.withdraw(old.monitor, recorded(new), lambda _: None)
+    assert catalog.read_roles(old.monitor)[0] == recorded(new).roles

@@ -56,6 +56,12 @@ def test_a_quorum_recovery_forgets_the_bindings():
     assert key_status(after(BOUND, Recovered(1, {})), "pg2", "k2") is KeyStatus.UNBOUND
 
 
+@pytest.mark.parametrize("command", [RemoveMember("pg2"), bind("k2", token=True)])
+def test_the_key_of_a_host_that_a_quorum_recovery_has_left_behind_is_still_revoked(command):
+    (revoked,) = after(BOUND, Recovered(1, {"pg1": "inc-pg1", "pg3": "inc-pg3"}), command).access.revoked_keys
+    assert (revoked.binding.key, revoked.host_left) == ("k1", True)
+
+
 @pytest.mark.parametrize(("number", "is_named"), [(4, False), (5, True)])
 def test_a_revoked_token_is_only_named(number, is_named):
     token = replace(API_TOKEN, digest=digest("secret"), expires_unix_s=None)

@@ -4,6 +4,7 @@ import pytest
 
 from appliance.cluster.config import KNOWN_KEYS, PARAMETER_SECTIONS, read_policy
 from appliance.ha.admission.config_scope import OPERATE_KEYS, is_tuning_parameter, needing_admin
+from appliance.ha.model.requests import Configure
 
 PRIVILEGED = (
     "ssl_crl_file", "lo_compat_privileges", "basebackup_to_shell.command", "archive_command", "search_path",
@@ -50,3 +51,11 @@ def test_other_settings(document, named):
 def test_every_listed_key_exists():
     assert all(key in KNOWN_KEYS or any(known.startswith(key[:-1]) for known in KNOWN_KEYS) for key in OPERATE_KEYS)
     assert is_tuning_parameter("pg_stat_statements.max")
+
+
+def test_a_whole_document_for_an_earlier_release_keeps_the_newer_protections():
+    present = {"api_certificates": "members", "pooled_sessions": "refuse", "ttl": 8}
+    kept = Configure({"ttl": 9}, whole=True).document(present)
+    assert kept == {**present, "ttl": 9}
+    assert changes(present, kept) == []
+    assert "api_certificates" not in Configure({"api_certificates": None}, whole=True).document(present)

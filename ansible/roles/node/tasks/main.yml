@@ -96,9 +96,16 @@
     - node_adopts and appliance_adopt_source != ''
     - not (node_before.view.adoption | d(none) or node_before.view.system_identifier | d(''))
 
+# It has started without a token, for example while the cluster had no quorum.
+- name: Stop a new host that the members refuse, so that it can join
+  ansible.builtin.systemd_service:
+    name: "{{ _appliance_unit }}"
+    state: stopped
+  when: node_process.running and node_refused | bool
+
 - name: Start nodes that are not running
   ansible.builtin.include_tasks: start.yml
-  when: not node_process.running
+  when: not node_process.running or node_refused | bool
 
 - name: Bootstrap the cluster
   ansible.builtin.include_tasks: bootstrap.yml

@@ -9,7 +9,7 @@
 - name: Join the existing cluster
   when:
     - node_members | length > 0 and not ansible_check_mode
-    - inventory_hostname not in node_members[0].raft.members or not node_journal.stat.exists
+    - inventory_hostname not in node_members[0].raft.members or not node_journal.stat.exists or node_refused | bool
   block:
     - name: Get a join token from a member
       ansible.builtin.command: >-

@@ -21,3 +21,9 @@ node_initializes: >-
 node_peers: >-
   {{ node_peer_status.results | d([]) | selectattr('view.quorum', 'defined') | selectattr('view.quorum')
      | selectattr('view.system_identifier') | list }}
+# node_refused: this host has no cluster state, and a member with a quorum refuses its key.
+node_refused: >-
+  {{ node_members | length > 0 and not (node_before.view.system_identifier | d(''))
+     and 'needs a join token' in
+       (node_members[0].raft.refusals[inventory_hostname] | d('')
+        ~ node_before.view.raft.refusals | d({}) | string) }}

@@ -60,6 +60,13 @@ def test_a_flood_is_counted_and_hides_no_real_token(log, tmp_path, journal):
     assert len(journal) == len((tmp_path / files.DENIALS).read_text().splitlines()) == KINDS_LIMIT + 2
 
 
+def test_repeated_changes_that_are_denied_after_their_start_leave_no_open_record(log):
+    for number in range(3):
+        log.record(replace(CHANGE, id=f"a{number}"))
+        log.record(replace(CHANGE, id=f"a{number}", outcome="denied"))
+    assert [(each.outcome, each.count) for each in log.read(AskAudit("", 10)).records] == [("denied", 1), ("denied", 2)]
+
+
 def test_repetitions_are_written_when_the_window_ends():
     denials = Denials()
     assert [denials.add(DENIED, float(n)) for n in range(4)] == [[DENIED], [], [], []]
@@ -68,11 +75,14 @@ def test_repetitions_are_written_when_the_window_ends():
 
 def test_denials_fill_only_their_own_files(tmp_path, monkeypatch):
     monkeypatch.setitem(files.LIMIT_BYTES, files.DENIALS, 2000)
-    files.append(tmp_path, CHANGE)
+    monkeypatch.setitem(files.LIMIT_BYTES, files.ATTEMPTS, 2000)
+    files.append(tmp_path, accepted := replace(CHANGE, outcome="accepted"))
     for number in range(200):
+        for outcome in ("started", "refused", "denied"):
+            files.append(tmp_path, replace(CHANGE, outcome=outcome))
         files.append(tmp_path, stranger(number))
-    assert sum(path.stat().st_size for path in tmp_path.iterdir()) < 6000
-    assert list(files.newest_first(tmp_path, files.CHANGES)) == [CHANGE]
+    assert sum(path.stat().st_size for path in tmp_path.iterdir()) < 11000
+    assert list(files.newest_first(tmp_path, files.CHANGES)) == [accepted]
     assert next(files.newest_first(tmp_path, files.DENIALS)) == stranger(199)
 
 
