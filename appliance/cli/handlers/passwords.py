@@ -25,6 +25,7 @@ from appliance.postgres.client.connection import ask
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE, Credentials, new_password
+from appliance.postgres.config.roles import OLD_SESSIONS
 from appliance.postgres.config.scram import shows, verifier
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.util.errors import PostgresError
@@ -70,12 +71,23 @@ def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> int:
             request(client, reload, replace(manner, yes=True))
         except (PostgresError, CommandError) as error:
             raise CommandError(Code.FAILED, f"{error}; run the command again") from None
-        _wait(client, monitor, new, declared, manner.timeout_s)
+        try:
+            _wait(client, monitor, new, declared, manner.timeout_s)
+        finally:
+            if new.replication_rotated_at == new.rotated_at:
+                _end_old_sessions(client, monitor, new.rotated_at)
     if role or declared:
         _wait_for_poolers(client, config)
     at = new.rotated_at
     emit({"rotated_at": at}, Table(["ROTATED"], [[at]]), manner.output, text=["✓ every member has the new passwords"])
     return Code.DONE
+
+
+def _end_old_sessions(client: Client, monitor: Monitor, rotated_at: str) -> None:
+    """An open session outlives its password. A member's base backup is one too; `doctor` names what remains."""
+    with suppress(CommandError, PostgresError):
+        if not any(member["copying"] or member["rebuilding"] for member in client.cluster()["members"]):
+            monitor.execute(f"SELECT pg_terminate_backend(pid) {OLD_SESSIONS}", [rotated_at])
 
 
 def _citus_databases(client: Client) -> list[str]:

@@ -8,6 +8,7 @@ from appliance.config.model import NodeConfig
 from appliance.node.tls import certificates
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.credentials import Credentials
+from appliance.postgres.config.roles import OLD_SESSIONS
 from appliance.postgres.config.scram import shows
 from appliance.postgres.config.ssl import INSTEAD, ignored_parameters
 from appliance.postgres.util.errors import PostgresError
@@ -22,6 +23,7 @@ def access_checks(config: NodeConfig, snapshot: NodeSnapshot) -> Iterator[HostCh
     with suppress(PostgresError):  # `status` reports an unreadable file and a stopped server
         if (credentials := Credentials.load(config.credentials_file)) is not None and snapshot.state.standby is None:
             found += _known_passwords(credentials, former_hosts)
+            found += _old_sessions(config, snapshot, credentials)
             found += _application_password(config, snapshot, credentials)
     return (HostCheck(code, False, detail, remedy, advice=True) for code, detail, remedy in found)
 
@@ -48,6 +50,16 @@ def _known_passwords(credentials: Credentials, former_hosts: list[RevokedKey]) -
         detail = f"the former host of {', '.join(holders)} knows the replication password, and can copy all data"
         remedy = "run `appliance passwords rotate`, and then rotate the applications' passwords, which it also had"
         yield "access.passwords", detail, remedy
+
+
+def _old_sessions(config: NodeConfig, snapshot: NodeSnapshot, credentials: Credentials) -> _Found:
+    if not (credentials.replication_rotated_at and snapshot.report.running):
+        return
+    with closing(Monitor(config.postgresql.socket_dir, config.postgresql.port)) as monitor:
+        rows = monitor.execute(f"SELECT pid {OLD_SESSIONS}", [credentials.replication_rotated_at])
+    if rows:
+        detail = f"process {rows[0][0]} has logged in with the previous replication or rewind password"
+        yield "access.sessions", detail, f"unless it copies a member, run `appliance restart {config.name}`"
 
 
 def _application_password(config: NodeConfig, snapshot: NodeSnapshot, credentials: Credentials) -> _Found:

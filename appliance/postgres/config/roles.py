@@ -85,3 +85,11 @@ def make_roles(credentials: Credentials, major: int, present: Collection[str | N
     yield f"ALTER ROLE {REWIND_ROLE} SET session_preload_libraries = {_INERT}"
     if major >= 17:
         yield f"ALTER ROLE {REWIND_ROLE} SET event_triggers = off"
+
+
+OLD_SESSIONS = f"""
+FROM pg_stat_activity WHERE usename IN ('{REPLICATION_ROLE}', '{REWIND_ROLE}') AND backend_start < $1::timestamptz
+  AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = pid AND NOT temporary)
+"""
+"""The sessions that have logged in before a rotation, except those on a slot: a standby's is one, and `status` lists
+all others."""
