@@ -28,7 +28,7 @@ TUNING_PARAMETERS: Mapping[str, tuple[str, ...]] = {
     "Planner": (
         "enable_*", "*_cost", "geqo*", "effective_cache_size", "min_parallel_*", "parallel_leader_participation",
         "default_statistics_target", "constraint_exclusion", "cursor_tuple_fraction", "*_collapse_limit",
-        "plan_cache_mode", "recursive_worktable_factor", "synchronize_seqscans", "gin_pending_list_limit", "jit",
+        "plan_cache_mode", "recursive_worktable_factor", "gin_pending_list_limit", "jit",
     ),
     "Vacuum": ("autovacuum*", "vacuum_*"),
     "WAL and checkpoints": (

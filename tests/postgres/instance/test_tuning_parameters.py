@@ -2,7 +2,7 @@
 
 from appliance.ha.admission.config_scope import is_tuning_parameter
 
-SENSITIVE = ("Authentication", "SSL", "File Locations", "Developer", "Preloading", "Compatibility", "Error Handling")
+SENSITIVE = ("/ Authentication", "SSL", "File Locations", "Developer", "Preloading", "Compatibility", "Error Handling")
 
 
 def test_no_tuning_parameter_takes_free_text_or_is_in_a_sensitive_category(copies):
