@@ -22,7 +22,7 @@
           pg_appliance.cluster.operation:
             node_file: "{{ _appliance_file }}"
             argv: [reload, --reason=ansible]
-          when: found.view.verdict == 'healthy'
+          when: found.view.problems | map(attribute='application', default=false) is all
 
         - name: Check for pending restarts
           pg_appliance.cluster.status:

@@ -109,7 +109,8 @@ def _epoch_s(text: str | None) -> float:
 
 
 def _node(page: Page, present: CurrentStatus, features: FeatureCalls) -> None:
-    found = Counter[str](finding.severity for finding in findings(present, features))
+    current = findings(present, features)
+    found = Counter[str](finding.severity for finding in current)
     page.gauges("appliance_info", "Running pg-appliance version.", "version", {present.published.version: 1})
     page.gauge("appliance_snapshot_age_seconds", "Time since the last control loop iteration.", present.age_s)
     page.gauge("appliance_quorum", "1 if this node is in contact with a quorum.", present.in_contact())
@@ -140,6 +141,12 @@ def _node(page: Page, present: CurrentStatus, features: FeatureCalls) -> None:
         page.gauge("appliance_multixact_age", "Age of the oldest multixact ID.", health.multixact_age)
     problems = {severity: found[severity] for severity in _SEVERITIES}
     page.gauges("appliance_problems", "Problems reported by `appliance status`.", "severity", problems)
+    kinds = Counter((finding.code, finding.member, finding.severity) for finding in current)
+    rows = [
+        {"code": code, "member": member, "severity": severity, "value": count}
+        for (code, member, severity), count in kinds.items()
+    ]
+    page.rows("appliance_finding", "gauge", "Problems reported by `appliance status`, by reason code.", rows)
 
 
 def _storage(page: Page, published: NodeSnapshot) -> None:

@@ -41,7 +41,7 @@ BODY_LIMIT_BYTES = 64 << 10
 BODY_LIMIT_S = 5.0
 
 _READS = {"GET", "HEAD", "OPTIONS"}
-_CLOSED = {"/api/v1/logs", "/api/v1/tokens", "/api/v1/audit"}
+_CLOSED = {"/api/v1/logs", "/api/v1/tokens", "/api/v1/audit", "/api/v1/activity"}
 """Reads that always need authentication."""
 _DOCUMENTS = {"api", "openapi.json", "metrics", "patroni", "cluster", "history", "config", "failsafe"}
 """A read of any other path is a health check, as in Patroni."""

@@ -26,6 +26,8 @@ from appliance.cluster import (
 )
 from appliance.cluster.access import steps as access
 from appliance.cluster.access.commands import AccessCommand
+from appliance.cluster.activity import steps as activity
+from appliance.cluster.activity.commands import ActivityCommand
 from appliance.cluster.adoption import steps as adoption
 from appliance.cluster.adoption.commands import (
     AdoptionCommand,
@@ -281,6 +283,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return unusable or upgrade.step(state, command)
         case _ if isinstance(command, AccessCommand):
             return access.step(state, command)
+        case _ if isinstance(command, ActivityCommand):
+            return activity.step(state, command)
         case _ if isinstance(command, BackupCommand):
             return tasks.step(state, command)
         case _ if isinstance(command, IntegrityCommand):

@@ -9,6 +9,7 @@ from dataclasses import field
 from typing import Any, ClassVar, cast
 
 from appliance.cluster.access.commands import AccessCommand
+from appliance.cluster.activity.commands import ActivityCommand
 from appliance.cluster.adoption.commands import AdoptionCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.backup.values import RestorePlan
@@ -549,6 +550,7 @@ Command = (
     | AddRouterToken
     | InviteMember
     | AccessCommand
+    | ActivityCommand
 )
 
 

@@ -12,6 +12,8 @@ from functools import lru_cache
 
 from appliance.cluster import config_parsers as read
 from appliance.cluster import patroni_keys as patroni
+from appliance.cluster.activity import policy as activity_policy
+from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.cluster.backup import policy as backup_policy
 from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.citus import policy as citus_policy
@@ -108,6 +110,7 @@ class Policy:
     """additional arguments of pg_basebackup"""
     backup: BackupPolicy = field(default_factory=BackupPolicy)
     integrity: IntegrityPolicy = field(default_factory=IntegrityPolicy)
+    activity: ActivityPolicy = field(default_factory=ActivityPolicy)
     logical: LogicalPolicy = field(default_factory=LogicalPolicy)
     source: Source | None = None
     """what a standby cluster follows"""
@@ -239,6 +242,7 @@ _SECTIONS = {
     "postgresql": _POSTGRESQL,
     "backup": backup_policy.SETTINGS,
     "integrity": integrity_policy.SETTINGS,
+    "activity": activity_policy.SETTINGS,
     "logical_slots": slot_policy.SETTINGS,
     zone_policy.SECTION: zone_policy.SETTINGS,
     standby_policy.SECTION: standby_policy.SETTINGS,
@@ -248,6 +252,7 @@ _SECTIONS = {
 _PLAIN_SECTIONS = {
     "backup": BackupPolicy,
     "integrity": IntegrityPolicy,
+    "activity": ActivityPolicy,
     zone_policy.SECTION: ZoneFailover,
     site_policy.SECTION: SiteFailover,
 }
@@ -337,6 +342,8 @@ def needing_format_4(document: Mapping[str, object]) -> str | None:
 
 def needing_format_5(document: Mapping[str, object]) -> str | None:
     """Return the first setting that a replica of format 4 would refuse."""
+    if "activity" in document:
+        return "activity"
     later = {"pooled_sessions", "drain_timeout", "api_certificates"}
     keys = (key for key, _ in _settings(document) if key in later)
     return next(keys, None) or declared_policy.needing_format_5(document)

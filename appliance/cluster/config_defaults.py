@@ -31,6 +31,8 @@ def _written(field: str, value: object) -> object:
         return None
     if field.endswith("_s"):
         return spelling.duration_text(float(value))
+    if field.endswith("_share"):
+        return f"{float(value):.0%}"
     if field.endswith("_bytes") and isinstance(value, int) and value % (1 << 20) == 0:
         return f"{value >> 20}MB"
     return f"{value}d" if field.endswith("_days") else value

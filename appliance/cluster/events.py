@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping
 from appliance.cluster import wording
 from appliance.cluster.access import steps as access
 from appliance.cluster.access.commands import AccessCommand
+from appliance.cluster.activity import steps as activity
+from appliance.cluster.activity.commands import ActivityCommand
 from appliance.cluster.adoption import events as adoption
 from appliance.cluster.backup import artifacts
 from appliance.cluster.backup.commands import (
@@ -86,10 +88,16 @@ def chronicled(before: ClusterState, command: Command, after: ClusterState) -> C
     found = (*_events_of(before, command, after), *standby.events_of(before, after, at))
     events = (_with_changes(event, before, after) for event in found)
     added = tuple(replace(event, number=number + n) for n, event in enumerate(events, 1))
-    return replace(after, events=(*before.events, *added)[-EVENTS_KEPT:]) if added else after
+    if not added:
+        return after
+    return replace(after, events=activity.without_old_finding_events((*before.events, *added))[-EVENTS_KEPT:])
 
 
 def _with_changes(event: Event, before: ClusterState, after: ClusterState) -> Event:
+    if event.kind == activity.BEGAN:
+        return event
+    if event.kind == activity.ENDED:
+        return _since(str(event.before["began_at"]), event)
     old, new = _about(event, before), _about(event, after)
     changed = sorted(key for key in old.keys() | new.keys() if old.get(key) != new.get(key))[:_CHANGES_KEPT]
     was, now = ({key: _short(key, side[key]) for key in changed if key in side} for side in (old, new))
@@ -204,6 +212,8 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
             yield _event("token.revoked", name, wording.TOKEN_REVOKED.render(after.format, name=name), command.order)
         case _ if isinstance(command, AccessCommand | InviteMember):
             yield from access.events_of(before, command)
+        case _ if isinstance(command, ActivityCommand):
+            yield from activity.events_of(before, command, after)
         case _ if isinstance(command, LinkCommand):
             yield from links.events_of(before, command, after)
         case _ if isinstance(command, CitusCommand):

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from appliance.cluster.access.values import Access
+from appliance.cluster.activity.commands import OpenFinding
 from appliance.cluster.adoption.values import Adoption
 from appliance.cluster.backup.values import Backups, RestorePlan
 from appliance.cluster.citus.values import Citus
@@ -143,6 +144,8 @@ class ClusterState:
     router_token_terms: Mapping[str, RouterTokenTerms] = field(default_factory=dict)
     """by ID, for the valid tokens that were created in format 5 or later"""
     access: Access = field(default_factory=Access)
+    open_findings: tuple[OpenFinding, ...] = ()
+    """those whose beginning is an event, and whose end is not yet; empty before format 5"""
 
     @property
     def primary(self) -> str | None:

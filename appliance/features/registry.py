@@ -24,6 +24,7 @@ NAMES = (
     "commit_wait",
     "sessions",
     "router",
+    "activity",
 )
 FEATURES: tuple[Feature, ...] = tuple(import_module(f"{__package__}.{name}.feature").FEATURE for name in NAMES)
 MESSAGES: Mapping[str, tuple[Feature, Reference]] = {

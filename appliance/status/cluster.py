@@ -258,9 +258,10 @@ def cluster_view(
     advice = (*notices(present), *features.collect("notices", present))
     held, found = state.appointment, findings(present, features)  # last, to include the failures above
     judged = verdict(found)
-    spare = can_lose(present) if judged in {"healthy", "degraded"} else 0
+    of_cluster = tuple(finding for finding in found if not finding.application)
+    spare = can_lose(present) if verdict(of_cluster) in {"healthy", "degraded"} else 0
     members = members_view(published, now_s, secrets=secrets)
-    views["citus"] = views["citus"] and _with_own_group(views["citus"], found, members)
+    views["citus"] = views["citus"] and _with_own_group(views["citus"], of_cluster, members)
     return ClusterView(
         **views,
         failed_views=features.failed_views(),

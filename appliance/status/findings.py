@@ -17,6 +17,7 @@ from appliance.ha.admission.restart import switchover_refusals
 from appliance.ha.election import clock_drift
 from appliance.ha.model import slow_disk, storage
 from appliance.ha.model.activity import Work, progresses
+from appliance.ha.model.load import CONNECTION_CODES, Load
 from appliance.ha.model.reports import Report
 from appliance.status import commits, durability
 from appliance.status.current import CurrentStatus
@@ -252,7 +253,16 @@ def _alerts(present: CurrentStatus) -> Iterator[Finding]:
     for name, seen in sorted(present.heard().items()):
         for alert in seen.report.alerts:
             severity: Literal["critical", "degraded"] = "critical" if alert.critical else "degraded"
-            yield Finding(alert.code, severity, name, f"{name}: {alert.message}", alert.hint)
+            finding = Finding(alert.code, severity, name, f"{name}: {alert.message}", alert.hint)
+            yield _with_holders(finding, seen.report.load) if alert.code in CONNECTION_CODES else finding
+
+
+def _with_holders(finding: Finding, load: Load | None) -> Finding:
+    if load is None or not load.holders:
+        return replace(finding, application=True)
+    message = f"{finding.message}; {load.holders}"
+    hint = f"`appliance activity` shows who holds them; {finding.hint}"
+    return replace(finding, message=message, hint=hint, application=True)
 
 
 def _own_primary(present: CurrentStatus) -> Iterator[Finding]:

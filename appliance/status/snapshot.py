@@ -118,6 +118,10 @@ class Sample:
     commits_per_s: float | None = None
     connections: int | None = None
     """application connections to all members"""
+    leader: str = ""
+    """the primary or the standby leader"""
+    sessions: tuple[float, ...] | None = None
+    """its `Load.sessions`"""
 
 
 @frozen
@@ -288,3 +292,5 @@ class Finding:
     """empty if the finding concerns the whole cluster"""
     message: str
     hint: str
+    application: bool = False
+    """It concerns the application's sessions or data. A failover still works, and no operation waits for it."""

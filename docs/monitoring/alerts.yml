@@ -39,6 +39,20 @@ groups:
         annotations:
           summary: "{{ $labels.name }}: the cluster has been degraded for ten minutes"
           description: "Run `appliance status` to see each problem and its suggested fix."
+      - alert: ApplianceApplicationHangs
+        expr: max by (scope, code, member) (appliance_finding{code=~"locks.queue|transactions.failing"}) > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.code }} on {{ $labels.member }}"
+          description: "Run `appliance activity` to see the cause, and the command that ends it."
+      - alert: ApplianceSequenceNearLimit
+        expr: max by (scope) (appliance_sequence_used_ratio) > 0.75
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: a sequence has used {{ $value | humanizePercentage }} of its range"
+          description: "Lower `activity.sequence_used` so that `appliance status` names it. Plan the change to bigint."
       - alert: ApplianceMemberUnfit
         expr: appliance_faults > 0
         for: 2m

@@ -28,6 +28,7 @@ disks; it needs root, four times that much memory and eight times that much disk
 switchovers at full write speed. `release` compares failover times and idle cost with the last release.
 `tune` compares pgbench with and without `config tune`; each run takes about two minutes.
 `commit-wait` compares pgbench and failovers with and without that module.
+`activity` measures the sampling of sessions, while idle and with 1,000 connections.
 """
 
 import argparse
@@ -44,6 +45,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from tests.bench.activity import activity
 from tests.bench.admission import admission
 from tests.bench.adopt import adopt
 from tests.bench.against import patroni
@@ -93,6 +95,7 @@ SHORTEST = {"failure_timeout": "500ms"}
 HOST_LOST_FAST = {"host-lost": "host of the primary lost, failure_timeout 500 ms: writes stop for"}
 AT_REST = {"health": health, "cli": commands, "config": configuration, "page": page}
 ON_REQUEST = (
+    "activity",
     "load",
     "overload",
     "databases",
@@ -180,6 +183,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
     yield from adopt(runs, options.megabytes, options.mode) if "adopt" in wanted else ()
     yield from (run(options.minutes) for name, run in LOADS.items() if name in wanted)
     for benchmark in (
+        activity,
         backlog,
         slots,
         routes,

@@ -15,7 +15,7 @@ from pathlib import Path
 from appliance.cli.client.demo_layout import ROOTS_DIRECTORY
 from tests.harness.sweeper import REPOSITORY
 
-PAGES = {name: REPOSITORY / f"docs/tutorial/{name}.md" for name in ("local-demo", "restore")}
+PAGES = {name: REPOSITORY / f"docs/tutorial/{name}.md" for name in ("local-demo", "restore", "lock-queue")}
 CLIENT = "appliance demo load\n"
 LIMIT_S = 400
 _BLOCK = re.compile(r"^```(sh|text)\n(.*?)^```$", re.MULTILINE | re.DOTALL)

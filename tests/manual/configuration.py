@@ -20,6 +20,7 @@ from pydantic import BaseModel, StrictBool
 from appliance.cluster import config as cluster
 from appliance.cluster import config_parsers as readers
 from appliance.cluster import patroni_keys as patroni
+from appliance.cluster.activity import policy as activity
 from appliance.cluster.backup import policy as backup
 from appliance.cluster.citus import policy as citus
 from appliance.cluster.declared import policy as declared
@@ -56,6 +57,8 @@ NODE_TYPES = (
     (values.Zone, "name"),
 )
 CLUSTER_TYPES = {
+    activity._duration_s: "duration or `off`",
+    activity._share: "percentage or `off`",
     readers.drain_timeout_s: "duration",
     backup._archive_timeout_s: "duration",
     backup._days: "days",
@@ -183,7 +186,7 @@ def _default(value, kind: str) -> str:
             return f"`[{', '.join(map(_duration, value))}]`"
         case "size":
             return f"`{value >> 20}MB`" if value % (1 << 20) == 0 else f"`{value}`"
-        case "percentage":
+        case "percentage" | "percentage or `off`":
             return f"`{100 * value:g}%`"
     return f"`{value}`"
 

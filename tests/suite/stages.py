@@ -221,6 +221,10 @@ AREAS = {
         *("unit/api/http", "unit/api/test_scopes.py", "unit/features/withdrawals", "nodes/access", _SERVICES),
         *("postgres/instance/test_withdrawals.py", "postgres/instance/test_tuning_parameters.py"),
     ),
+    "activity": (
+        *("unit/features/activity", "postgres/instance/test_activity.py", "nodes/activity", "ui/test_activity.py"),
+        _SERVICES,
+    ),
     "declared": (
         "unit/features/declared",
         "postgres/instance/test_declared.py",
@@ -267,6 +271,7 @@ AREA_SOURCES = {
     "router": _feature("router", "sessions"),
     "adopt": _feature("adopt", "adoption"),
     "access": (*_feature("withdrawals", "access"), "appliance/node/tls/", "appliance/node/audit/"),
+    "activity": _feature("activity"),
     "drivers": ("appliance/node/routing/",),
     "commit-wait": _feature("commit_wait"),
     "upgrade": _feature("upgrade", "joint"),

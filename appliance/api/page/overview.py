@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
 from appliance.api.page.members import MemberShown, members_shown
-from appliance.api.page.panels import BackupsShown, CitusShown
+from appliance.api.page.panels import ActivityPanel, BackupsShown, CitusShown
 from appliance.api.page.sites import SitesShown, sites_shown
 from appliance.api.page.standby import StandbyShown, standby_shown
 from appliance.api.page.zones import ZonesShown, zones_shown
@@ -111,6 +111,8 @@ class Overview:
     """null unless the cluster is a Citus group"""
     routers: str
     """a summary; empty without routers"""
+    activity: ActivityPanel | None
+    """null if sampling is off"""
 
 
 def overview(published: NodeSnapshot, now_s: float, features: FeatureCalls | None = None) -> Overview:
@@ -153,6 +155,7 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
         sites=sites_shown(view),
         citus=features.page("citus", view.citus, view.verdict != "stale") if view.citus else None,
         routers="".join(features.page("routers", {"routers": to_json(view.routers)}) or ()) if view.routers else "",
+        activity=features.page("activity", present) if present.policy.activity.enabled else None,
     )
 
 

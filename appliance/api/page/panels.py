@@ -69,3 +69,24 @@ class CitusShown:
     groups: tuple[GroupShown, ...]
     rebalances: tuple[RebalanceShown, ...]
     """on the coordinator: those that are running or have failed"""
+
+
+@frozen
+class LeaderChange:
+    index: int
+    """in `ActivityPanel.values`"""
+    member: str
+
+
+@frozen
+class ActivityPanel:
+    member: str
+    """the primary or the standby leader"""
+    waits: tuple[str, ...]
+    now: tuple[float, ...] | None
+    """its number of sessions in each of `waits`; null if unknown"""
+    values: tuple[tuple[float, ...] | None, ...]
+    """the same for the last 15 minutes, newest last"""
+    changes: tuple[LeaderChange, ...]
+    blockers: tuple[str, ...]
+    """the lines of the blocker trees of all members"""

@@ -284,3 +284,8 @@ def leader_of(view: Document) -> str | None:
     """Return the primary or the standby leader. A node of 0.1.0 does not send `standby`."""
     leader: str | None = view["primary"] or (view.get("standby") or {}).get("leader")
     return leader
+
+
+def cluster_problems(view: Document) -> list[Document]:
+    """Return the findings without those about the application, for which no operation waits."""
+    return [problem for problem in view["problems"] if not problem.get("application")]

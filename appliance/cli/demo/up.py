@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from appliance.cli.client.api import Client, Document, leader_of
+from appliance.cli.client.api import Client, Document, cluster_problems, leader_of
 from appliance.cli.client.demo_layout import (
     ROUTER_PORT,
     SITES,
@@ -322,7 +322,7 @@ def _missing(view: Document, nodes: int) -> tuple[str, str]:
     leader = leader_of(view) if view["name"] in SITES else view["primary"]
     if not leader:
         return "primary", "no primary yet"
-    critical = [problem for problem in view["problems"] if problem["severity"] == "critical"]
+    critical = [problem for problem in cluster_problems(view) if problem["severity"] == "critical"]
     if critical:
         return critical[0]["code"], critical[0]["message"]
     streaming = [m for m in view["members"] if m["name"] == leader or m["state"] == "streaming"]

@@ -15,6 +15,7 @@ from appliance.cli.client.api import (
     Client,
     Document,
     Method,
+    cluster_problems,
     connect,
     leader_of,
     unknown,
@@ -359,7 +360,7 @@ def wait_for_primary(client: Client, timeout_s: float, operation: str, bar: Bar)
             view = client.cluster()
         except CommandError:
             view = {}
-        if view and not [p for p in view["problems"] if p["severity"] == "critical"] and leader_of(view):
+        if view and not [p for p in cluster_problems(view) if p["severity"] == "critical"] and leader_of(view):
             return view
         expect_bootstrap(view, operation)
         deadline.observe(view)

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 
 from appliance import __version__
-from appliance.cli.client.api import Client, Document
+from appliance.cli.client.api import Client, Document, cluster_problems
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import find_target
 from appliance.cli.handlers.check_table import check_lines
@@ -36,7 +36,8 @@ def checks(view: Document, operations: Sequence[Document], version: str, known_f
     used = view.get("format", 1)
     detail = f"the cluster uses state format {used}; {version} supports up to format {known_format}"
     yield Check("upgrade.format", "", used <= known_format, detail)
-    yield Check("upgrade.spare", "", view["can_lose"] > 0 or view["verdict"] == "healthy", view["summary"])
+    is_healthy = view["verdict"] == "healthy" or bool(view.get("problems") and not cluster_problems(view))
+    yield Check("upgrade.spare", "", view["can_lose"] > 0 or is_healthy, view["summary"])
     running = [each for each in operations if each["phase"] not in _DORMANT]
     for each in running:
         ok = each["kind"] in _INTERRUPTIBLE

@@ -22,6 +22,8 @@ _CHANGES = {
 }
 _LEADERS = {"primary": "★", "standby leader": "☆"}
 _CHANGES_SHOWN = 2
+_WAIT_STYLES = ("green", "blue", "red", "magenta", "yellow", "white")
+_SHORT_WAITS = {"Idle in transaction": "idle tx", "Replication": "repl."}
 
 
 def text(words: str, style: str = "") -> Text:
@@ -49,6 +51,8 @@ def body(view: Document, width: int) -> Iterator[Text]:
         named = " ".join(f"[{step}]" if index == int(done) else step for index, step in enumerate(steps))
         progress = f"{_bar(done / (len(steps) or 1))} {named} {operation['detail']}"
         yield joined(text(line, "cyan") for line in (operation["title"], progress))
+    activity = view.get("activity")  # a node before 0.5.0 does not send the field
+    yield from map(text, activity["blockers"] if activity else ())
     yield from _members(view["members"])
     lease, seen = view["lease"], f"seen from {view['node']}"
     if standby := view.get("standby"):  # a node of 0.1.0 does not send the field
@@ -57,6 +61,8 @@ def body(view: Document, width: int) -> Iterator[Text]:
         yield text(f"Lease {_bar(lease['left_s'] / lease['ttl_s'])} {lease['left_s']:.1f} s · {seen}")
     yield text(f"Raft  {view['raft']}")
     yield from map(_group, view["citus"]["groups"] if view.get("citus") else ())
+    if activity:
+        yield from _sessions(activity, width)
     for trend in view["trends"]:
         label, peak = escaped(f"{trend['title']:<12}{trend['now']:>10} "), escaped(f" peak {trend['peak']:<10}")
         yield Text.assemble(label, (sparkline(trend["values"], width - len(label + peak)), "cyan"), (peak, "dim"))
@@ -68,6 +74,28 @@ def body(view: Document, width: int) -> Iterator[Text]:
     yield text("EVENTS", "bold")
     for event in view["events"]:
         yield text(f"{_moment(event['at'])} {event['text']}")
+
+
+def _sessions(activity: Document, width: int) -> Iterator[Text]:
+    """Draw one line for each kind of wait that has occurred, all to one scale, and mark the changes of the primary."""
+    values = activity["values"]
+    seen = [index for index in range(len(activity["waits"])) if any(each and each[index] for each in values)]
+    top = max((each[index] for each in values if each for index in seen), default=0)
+    room = 0
+    for index in seen or [0]:
+        series = [each and each[index] for each in values]
+        now = "-" if activity["now"] is None else f"{activity['now'][index]:g}"
+        title = escaped(f"Sessions {_SHORT_WAITS.get(activity['waits'][index], activity['waits'][index])}")
+        label = f"{title:<18}{now:>4} "
+        peak = f" peak {max(filter(None, series), default=0):<10g}"
+        room = min(width - len(label + peak), len(values))
+        yield Text.assemble(
+            label, (sparkline(series, room, top), _WAIT_STYLES[index % len(_WAIT_STYLES)]), (peak, "dim")
+        )
+    if activity["changes"] and room > 0:
+        columns = {change["index"] * room // len(values) for change in activity["changes"]}
+        marks = "".join("★" if column in columns else " " for column in range(room))
+        yield text(f"{'New primary':<23}{marks} {activity['changes'][-1]['member']}")
 
 
 def _group(group: Document) -> Text:
@@ -107,10 +135,10 @@ def _bar(share: float) -> str:
     return ("█" * round(10 * share)).ljust(10, "░")
 
 
-def sparkline(values: Sequence[float | None], width: int) -> str:
+def sparkline(values: Sequence[float | None], width: int, top: float = 0) -> str:
     """Draw each interval's maximum as one character, or a dot if it has no data. Textual's sparkline has no gaps."""
     width = min(width, len(values))
     parts = (values[n * len(values) // width : (n + 1) * len(values) // width] for n in range(width))
     peaks = [max((value for value in part if value is not None), default=None) for part in parts]
-    top = max(filter(None, peaks), default=1)
+    top = top or max(filter(None, peaks), default=1)
     return "".join("·" if peak is None else _LEVELS[round((len(_LEVELS) - 1) * peak / top)] for peak in peaks)

@@ -11,7 +11,7 @@ OPERATE_KEYS = (
     "primary_stop_timeout", "drain_timeout", "maximum_lag_on_failover", "maximum_lag_on_syncnode", "synchronous_mode",
     "synchronous_mode_strict", "synchronous_node_count", "synchronous_cross_site", "commit_wait", "failsafe_mode",
     "failover.*", "zones", "zone_failover.*", "slots", "ignore_slots", "member_slots_ttl", "logical_slots.*",
-    "backup.*", "integrity.*", "postgresql.basebackup", "postgresql.use_pg_rewind",
+    "backup.*", "integrity.*", "activity.*", "postgresql.basebackup", "postgresql.use_pg_rewind",
 )  # fmt: skip
 
 TUNING_PARAMETERS: Mapping[str, tuple[str, ...]] = {

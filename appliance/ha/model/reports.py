@@ -22,6 +22,7 @@ from appliance.ha.model.declared import DeclaredReport
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.health import Health
 from appliance.ha.model.links import SiteReport
+from appliance.ha.model.load import Load
 from appliance.ha.model.logical_slots import LogicalReport
 from appliance.ha.model.observation import (
     Alert,
@@ -69,6 +70,7 @@ _MOVING = {
     "logical",
     "citus",
     "routers",
+    "load",
     "source_lag_bytes",
 }
 
@@ -306,6 +308,8 @@ class Report:
     server_certificate: ServerCertificateSeen | None = None
     roles_record: tuple[int, ...] = ()
     """the version of the record of roles that it has stored; empty: none"""
+    load: Load | None = None
+    """None: its sessions were not sampled lately"""
 
     @property
     def replay_backlog_bytes(self) -> int:

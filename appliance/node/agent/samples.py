@@ -23,9 +23,15 @@ class Sampler:
         period = int(shown.taken_s // SAMPLE_S)
         if period != self._period:
             missed = 0 if self._period is None else min(period - self._period - 1, SAMPLES_KEPT)
-            samples = (*self._recent.samples, *[Sample()] * missed, self._sample(CurrentStatus(shown, 0.0)))
+            samples = (*self._recent.samples, *[Sample()] * missed, self._with_load(CurrentStatus(shown, 0.0)))
             self._recent, self._period = replace(self._recent, samples=samples[-SAMPLES_KEPT:]), period
         return self._recent
+
+    def _with_load(self, present: CurrentStatus) -> Sample:
+        leader = present.state.leader or ""
+        seen = present.heard().get(leader)
+        load = None if seen is None else seen.report.load
+        return replace(self._sample(present), leader=leader, sessions=None if load is None else load.sessions)
 
     def _sample(self, present: CurrentStatus) -> Sample:
         before, self._counted = self._counted, None

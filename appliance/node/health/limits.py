@@ -47,7 +47,7 @@ _HOLDERS = """
 SELECT to_json(ARRAY(SELECT holder FROM (
   SELECT format('the transaction of process %s', pid), greatest(age(backend_xid), age(backend_xmin))
     FROM pg_stat_activity
-  UNION ALL SELECT format('prepared transaction %L', gid), age(transaction) FROM pg_prepared_xacts
+  UNION ALL SELECT format('prepared transaction %s', transaction), age(transaction) FROM pg_prepared_xacts
   UNION ALL SELECT format('replication slot %s', slot_name), greatest(age(xmin), age(catalog_xmin))
     FROM pg_replication_slots
 ) AS holders (holder, age) WHERE age > $1::int / 2 ORDER BY age DESC, holder LIMIT 3))

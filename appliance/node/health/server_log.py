@@ -11,7 +11,7 @@ from pathlib import Path
 from appliance.postgres.util.files import read_text
 
 CORRUPT_STATES = ("XX001", "XX002")
-_READ_LIMIT_BYTES = 1 << 20
+READ_LIMIT_BYTES = 1 << 20
 _LEVEL = re.compile(r"^(?!\t)(.*?)\b([A-Z]{3,9}\d?):  (?:(\w{5}): )?(.*)", re.MULTILINE)
 _INTERRUPTED = re.compile("canceling (the )?wait for synchronous replication")
 
@@ -35,7 +35,7 @@ class ServerLog:
                     self._read_to[file, form] = size
                 start = before.get((file, form), 0 if before else size)
                 start = start if start <= size else 0
-                is_cut = log.seek(max(start, size - _READ_LIMIT_BYTES)) > start
+                is_cut = log.seek(max(start, size - READ_LIMIT_BYTES)) > start
                 text = log.read(size - log.tell()).decode(errors="replace")
                 yield text.partition("\n")[2] if is_cut else text, form
 

@@ -141,6 +141,7 @@ class DesiredSettings:
             admits=self.conditions.admits,
             serves_kept=state.upgrade is not None and state.upgrade.current is not None,
             source_roles=self._source_roles(state),
+            query_ids=policy.activity.enabled,
         )
         if policy.citus is None:
             return settings

@@ -103,6 +103,10 @@ class SqlConnection:
         return cls.connect(f"{conninfo} replication=database application_name='appliance reserve'", until_s, plain=True)
 
     @property
+    def is_walsender(self) -> bool:
+        return self._plain
+
+    @property
     def closed(self) -> bool:
         return self._connection.status == pq.ConnStatus.BAD
 

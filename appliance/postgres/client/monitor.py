@@ -280,6 +280,11 @@ class Monitor:
         until_s = time.monotonic() + limit_s
         return self._connected(until_s).ask(sql, parameters, until_s)
 
+    def execute_prepared(self, sql: str, parameters: Sequence[str | None], *, limit_s: float) -> list[Row]:
+        """Act as `execute`, for a frequent statement."""
+        until_s = time.monotonic() + limit_s
+        return self._connected(until_s).ask_prepared(sql, parameters, until_s)
+
     def checkpoint(self, limit_s: float, *, switch_wal: bool = False) -> bool:
         """Start a checkpoint on a separate connection, without waiting. Return False if one is still running.
 
@@ -307,6 +312,11 @@ class Monitor:
         if self._wire is not None:
             self._wire.close()
         self._wire, self._known = None, self._known.for_new_session()
+
+    def release_reserve(self) -> None:
+        """Close the connection if it is a walsender, so that the next call tries an ordinary one."""
+        if self._wire is not None and self._wire.is_walsender:
+            self.close()
 
     def _connected(self, until_s: float) -> SqlConnection:
         if self._wire is None or self._wire.closed:

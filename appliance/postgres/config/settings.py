@@ -15,7 +15,7 @@ from typing import Any, Self
 
 from appliance.cluster.defaults import REPLICATION_PLACES, WAL_KEEP_SIZE
 from appliance.cluster.spelling import pg_boolean, pg_integer
-from appliance.frozen import frozen
+from appliance.frozen import frozen, replace
 from appliance.postgres.config.auto_conf import clean_auto_conf, foreign_auto_conf
 from appliance.postgres.config.credentials import METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE, REPLICATION_FILE, include_last, included_last
@@ -191,6 +191,8 @@ class Settings:
     """The replication role may connect to every database, for the subscriptions of an upgrade's kept member."""
     peer_ca: str | None = None
     """If set, PostgreSQL trusts these CAs as well as the certificate's."""
+    query_ids: bool = False
+    """The default of compute_query_id is on, so that the activity history can tell statements apart."""
 
     @property
     def socket(self) -> Path:
@@ -282,6 +284,7 @@ def effective(settings: Settings, data_dir: Path, floor: ControlData | None = No
         **DEFAULTS,
         **({"wal_retrieve_retry_interval": "5s"} if settings.restore_command else {}),  # each retry runs a program
         **fitted,
+        **({"compute_query_id": "on"} if settings.query_ids else {}),
         **{name.lower(): value for name, value in settings.parameters.items()},
         **_REQUIRED,
         **_NO_TARGET,
@@ -386,7 +389,7 @@ def _ours(data_dir: Path, settings: Settings) -> frozenset[str]:
     The max_standby_*_delay parameters are excluded. An election lowers them only temporarily, and an operator's
     permanent setting would be lost. No vote depends on them, because the node terminates sessions that block replay.
     """
-    return CONTROLLED | (effective(settings, data_dir).keys() - _PATIENT.keys())
+    return CONTROLLED | (effective(replace(settings, query_ids=False), data_dir).keys() - _PATIENT.keys())
 
 
 def _rendered(data_dir: Path, settings: Settings, floor: ControlData | None, override: Path | None) -> dict[str, str]:

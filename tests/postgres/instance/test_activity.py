@@ -1,112 +1,275 @@
-"""The observer follows slow work of a real PostgreSQL without SQL, and notices when it stands still."""
+"""The queries of the activity feature on real PostgreSQL, with pg_blocking_pids() as the reference."""
 
-import os
-import signal
 import time
-from dataclasses import replace
 
+import psycopg
 import pytest
 
-from appliance.ha.model.actions import StopMode, StopPostgres
-from appliance.ha.model.activity import Work
-from appliance.node.instance.watches.activity import ActivityWatch
-from appliance.node.runtime.clock import boottime_s
-from tests.harness.slow_postgres import HANG, Delay, SlowPostgres
-from tests.postgres.instance import conftest
-from tests.postgres.instance.test_observed import observed
-from tests.postgres.instance.test_rewind import remove_old_wal
-from tests.unit.ha import building
+from appliance.cluster.activity.policy import ActivityPolicy
+from appliance.cluster.records import Order
+from appliance.features.activity import catalogs, live, signals, sql
+from appliance.features.activity.messages import Signal
+from appliance.features.activity.rules import findings
+from appliance.features.activity.rules.locks import CONFLICTS, blocker_trees
+from appliance.features.activity.sampler import Sampler
+from appliance.node.health.server_log import ServerLog
+from appliance.postgres.client.monitor import Monitor
+from tests.harness.incidents import ORDERS, Sessions, error_of, pid_of
+
+AT_ONCE = ActivityPolicy(lock_wait_s=0.0, old_transaction_s=0.0, prepared_transaction_s=0.0)
+SECRET = "hunter2-planted"
 
 
 @pytest.fixture
-def slow(primary, monkeypatch):
-    slow, environment = SlowPostgres(primary.root), conftest.server_environment()
-    monkeypatch.setattr(conftest, "server_environment", lambda: {**environment, **slow.environment})
-    primary.stop()
-    primary.start()
-    yield slow
-    slow.reset()
+def pg(copies):
+    pg = copies("one", parameters={"max_prepared_transactions": "5", "max_connections": "30"})
+    pg.start()
+    pg.sql("CREATE DATABASE shop")
+    return pg
 
 
-def until(node, claim):
-    until_s = time.monotonic() + 60
-    while not ((activity := node.look().activity) and claim(activity)):
-        assert time.monotonic() < until_s, activity
-        time.sleep(0.1)
-    return activity
+@pytest.fixture
+def sessions(pg):
+    def connect():
+        return psycopg.connect(host=str(pg.root), port=pg.port, user="postgres", dbname="shop", autocommit=True)
+
+    with Sessions(connect) as opened:
+        opened.open(ORDERS, "INSERT INTO orders (n) VALUES (1)").close()
+        yield opened
 
 
-def test_a_shutdown_that_this_process_has_not_begun_progresses_and_then_hangs(primary, slow):
-    node = observed(primary)
-    assert node.look().activity is None
-    slow.set(Delay.SHUTDOWN, 600)
-    primary.process.send_signal(signal.SIGINT)
-    assert until(node, lambda activity: activity.done_bytes and not activity.stalled_s).work is Work.SHUTDOWN
-    slow.set(Delay.SHUTDOWN, HANG)
-    until(node, lambda activity: activity.stalled_s > 1 and not activity.busy)
+def monitor(pg):
+    return Monitor(pg.root, pg.port)
 
 
-@pytest.mark.slow
-def test_a_checkpoint_gives_the_rate_for_the_estimate_of_a_stop(primary, slow):
-    node = observed(primary)
-    primary.monitor.execute("CREATE TABLE public.t AS SELECT generate_series(1, 100000)", limit_s=60)
-    node.look()
-    slow.set(Delay.PAGE_WRITE, 0.05)
-    node.checkpoint("op")
-    activity = until(node, lambda activity: activity.seconds > 3 and activity.left_s)
-    assert activity.work is Work.CHECKPOINT
-    assert 3 << 20 < activity.total_bytes < 12 << 20
-    assert node.look().stop_estimate.checkpoints_s > 443 * 0.05
+def await_waiters(pg, count):
+    until_s = time.monotonic() + 20
+    while pg.monitor.execute("SELECT count(*) FROM pg_locks WHERE waitstart IS NOT NULL") != [[str(count)]]:
+        assert time.monotonic() < until_s
+        time.sleep(0.01)
 
 
-@pytest.mark.slow
-def test_crash_recovery_progresses_through_files_and_segments(primary, slow):
-    primary.monitor.execute(
-        "CREATE TABLE public.t AS SELECT repeat('x', 1000) FROM generate_series(1, 60000)", limit_s=60
-    )
-    primary.crash()
-    slow.set(Delay.FILE_SYNC, 0.1)
-    slow.set(Delay.PAGE_READ, 0.001)
-    primary.start(wait=False)
-    node = observed(primary)
-    assert until(node, lambda activity: activity.seconds > 2 and not activity.stalled_s).work is Work.RECOVERY
-    slow.set(Delay.FILE_SYNC, 0)
-    assert until(node, lambda activity: activity.done_bytes).total_bytes >= 48 << 20
-    slow.set(Delay.PAGE_READ, HANG)
-    assert not until(node, lambda activity: activity.stalled_s > 2).awaits_wal
+def sampled(pg):
+    sampler = Sampler("pg1", pg.monitor, ServerLog(pg.data_dir, pg.root / "none"), lambda _: None)
+    sampler.step(pg.binaries.major, AT_ONCE, 0)
+    return sampler
 
 
-@pytest.mark.slow
-def test_a_standby_that_only_retries_for_wal_makes_no_progress(primary):
-    primary.stop()
-    with (primary.data_dir / "postgresql.auto.conf").open("a") as file:
-        file.write("wal_retrieve_retry_interval = 200ms\n")
-    primary.start(standby=True)
-    primary.monitor.look = lambda limit_s: None
-    assert until(observed(primary), lambda activity: activity.stalled_s > 5).awaits_wal
+def present(pg, *, statements=True):
+    return live.present_summary("pg1", monitor(pg), pg.binaries.major, sampled(pg), 0, statements=statements)
 
 
-def test_the_pid_file_of_a_killed_server_does_not_mean_that_the_next_one_stops(tmp_path):
-    (tmp_path / "postmaster.pid").write_text(f"{os.getpid() + 1}\n{tmp_path}\nstopping\n")
-    assert ActivityWatch(tmp_path).observe(building.primary(instance=None), os.getpid(), 0.0, None, 0) is None
+def test_a_migration_behind_a_reader_is_named_with_every_connection_taken(pg, sessions):
+    reader = sessions.open("BEGIN", "SELECT count(*) FROM orders", f"SELECT '{SECRET}'")
+    migration = sessions.send("ALTER TABLE orders ADD note text")
+    await_waiters(pg, 1)
+    for _ in range(5):
+        sessions.send("INSERT INTO orders (n) VALUES (1)")
+    await_waiters(pg, 6)
+    with pytest.raises(psycopg.OperationalError, match="too many clients"):
+        [sessions.open() for _ in range(30)]
+
+    summary = present(pg)
+    assert [(row.depth, row.sessions, row.blocks, row.lock) for row in summary.blockers] == [
+        (0, 1, 6, ""),
+        (1, 1, 5, "AccessExclusiveLock on public.orders"),
+        (2, 5, 0, "RowExclusiveLock on public.orders"),
+    ]
+    assert [row.process.pid for row in summary.blockers[:2]] == [reader.info.backend_pid, migration.info.backend_pid]
+    assert SECRET in summary.blockers[0].process.statement
+    load = sampled(pg).load
+    assert SECRET not in str((present(pg, statements=False), load))
+    queue = next(alert for alert in load.alerts if alert.code == "locks.queue")
+    assert queue.critical
+    assert f"terminate {reader.info.backend_pid} " in queue.hint
+    assert f"cancel {migration.info.backend_pid} " in queue.hint
+    assert "role postgres holds" in load.holders
 
 
-@pytest.mark.slow
-def test_the_wait_for_standbys_does_not_begin_while_the_shutdown_checkpoint_recycles_wal(primary, slow):
-    """That follows the update of the control file. A kill there would lose the statistics."""
-    primary.settings = replace(primary.settings, parameters={"max_wal_size": "1GB"})
-    remove_old_wal(primary)
+def test_the_trees_agree_with_postgresql_for_every_pair_of_lock_modes(pg, sessions):
+    spelled = {mode: "".join(f" {c}" if c.isupper() else c for c in mode.removesuffix("Lock")) for mode in CONFLICTS}
+    holder, waiter = sessions.open(), sessions.open()
+    for held, conflicts in CONFLICTS.items():
+        holder.execute(f"BEGIN; LOCK orders IN {spelled[held]} MODE")
+        for wanted in CONFLICTS:
+            waiter.execute("BEGIN")
+            try:
+                waiter.execute(f"LOCK orders IN {spelled[wanted]} MODE NOWAIT")
+                blocked = False
+            except psycopg.errors.LockNotAvailable:
+                blocked = True
+            waiter.execute("ROLLBACK")
+            assert blocked == (wanted in conflicts), (held, wanted)
+        holder.execute("ROLLBACK")
+
+
+def test_a_hot_row_leads_to_its_writer_and_not_to_the_other_waiters(pg, sessions):
+    writer = sessions.open("BEGIN", "UPDATE orders SET n = 2")
+    for count in range(1, 7):
+        sessions.send("UPDATE orders SET n = 3")
+        await_waiters(pg, count)
+    (tree,) = blocker_trees(sql.read_sample(pg.monitor, pg.binaries.major, totals=False))
+    assert (tree.root.pid, tree.stuck) == (writer.info.backend_pid, 6)
+    for above, below in zip(tree.branches, tree.branches[1:], strict=False):
+        blockers = pg.monitor.execute(f"SELECT unnest(pg_blocking_pids({below.session.pid}))")
+        assert [str(above.session.pid)] in blockers
+    assert {row.lock for row in present(pg).blockers[1:]} == {"a row of public.orders"}
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_prepared_transaction_is_named_by_its_id_and_only_live_by_its_name(pg, sessions, restarts):
+    sessions.open("BEGIN", "SAVEPOINT s", "UPDATE orders SET n = 2", f"PREPARE TRANSACTION '{SECRET}'")
+    if restarts:
+        pg.stop()
+        pg.start()
+        pg.monitor.close()
+    sessions.send("ALTER TABLE orders ADD note text")
+    await_waiters(pg, 1)
+    ((xid,),) = pg.monitor.execute("SELECT transaction FROM pg_prepared_xacts")
+    alerts = sampled(pg).load.alerts
+    assert [alert.code for alert in alerts if f"prepared transaction {xid} " in alert.message] == [
+        "locks.queue",
+        "transaction.prepared",
+    ]
+    assert ("ROLLBACK PREPARED" in alerts[0].hint, SECRET in str(alerts)) == (True, False)
+    assert present(pg).blockers[0].process.statement == SECRET
+
+
+def test_waits_on_purpose_are_shown_but_are_no_finding(pg, sessions):
+    sessions.open("SELECT pg_advisory_lock(1)")
     for _ in range(4):
-        primary.sql("SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()")
-    node, recycling = observed(primary), []
-    old = sorted((primary.data_dir / "pg_wal").glob("0*"))[:3]
-    slow.set(Delay.FILE_SYNC, 0.5)
-    primary.process.send_signal(signal.SIGINT)
-    node.pending_actions.stopping(StopPostgres(StopMode.FAST), boottime_s())
-    while (seen := node.look()) and all(file.exists() for file in old):
-        assert primary.process.poll() is None, (primary.root / "log").read_text()[-900:]
-        recycling += [seen.shut_down_s] * seen.directory.shut_down
-        time.sleep(0.05)
-    assert set(recycling) == {None}
-    slow.set(Delay.FILE_SYNC, HANG)
-    until(node, lambda _: node.look().shut_down_s)
+        sessions.send("SELECT pg_advisory_lock(1)")
+    sessions.open("BEGIN", "UPDATE orders SET n = 2")
+    sessions.send("CREATE INDEX CONCURRENTLY ON orders (n)")
+    await_waiters(pg, 5)
+    sessions.send("VACUUM orders")
+    await_waiters(pg, 6)
+    load = sampled(pg).load
+    assert ([alert.code for alert in load.alerts if alert.code == "locks.queue"], load.lock_waiters) == ([], 0)
+    assert sorted(row.blocks for row in present(pg).blockers if not row.depth) == [2, 4]
+
+
+@pytest.mark.parametrize(
+    ("statements", "column", "limit", "exhausted"),
+    [
+        (["SELECT setval('orders_id_seq', 2146000000)"], "public.orders.id", 2**31 - 1, False),
+        (
+            ["ALTER SEQUENCE orders_id_seq AS bigint", "SELECT setval('orders_id_seq', 2147483647)"],
+            "public.orders.id",
+            2**31 - 1,
+            True,
+        ),
+        (
+            [
+                "CREATE SEQUENCE s",
+                "CREATE DOMAIN d AS int2",
+                "CREATE TABLE t (i d DEFAULT nextval('s'))",
+                "SELECT setval('s', 32000)",
+            ],
+            "public.t.i",
+            32767,
+            False,
+        ),
+        (
+            [
+                "CREATE TABLE t (id int8 PRIMARY KEY GENERATED ALWAYS AS IDENTITY)",
+                "CREATE TABLE u (t int REFERENCES t)",
+                "SELECT setval('t_id_seq', 3e9::int8)",
+            ],
+            "public.u.t",
+            2**31 - 1,
+            True,
+        ),
+        (
+            [
+                "CREATE SEQUENCE s INCREMENT -1",
+                "CREATE TABLE t (i int DEFAULT nextval('s'))",
+                "SELECT setval('s', -2146000000)",
+            ],
+            "public.t.i",
+            -(2**31),
+            False,
+        ),
+        (
+            ["CREATE TABLE t (i int GENERATED ALWAYS AS IDENTITY (START 2146000000))", "INSERT INTO t DEFAULT VALUES"],
+            "public.t.i",
+            2**31 - 1,
+            False,
+        ),
+        (["CREATE SEQUENCE s MAXVALUE 100", "SELECT setval('s', 95)"], "", 100, False),
+    ],
+)
+def test_a_sequence_ends_with_its_narrowest_column(pg, sessions, statements, column, limit, exhausted):
+    sessions.open(*statements)
+    found = max(catalogs.fullest_sequences(pg.monitor, "shop", lambda: True))
+    assert (found.column, found.limit, found.exhausted) == (column, limit, exhausted)
+    (alert,) = findings.sequence_alerts([found], ActivityPolicy())
+    assert alert.critical == exhausted
+
+
+def test_unusual_sequences_hide_no_other(pg, sessions):
+    many = "DO $$ BEGIN FOR i IN 1..450 LOOP EXECUTE format('CREATE SEQUENCE s%s MAXVALUE 100', i); END LOOP; END $$"
+    sessions.open("CREATE SEQUENCE c MAXVALUE 10 CYCLE", "SELECT setval('c', 10)", many, "SELECT setval('s450', 60)")
+    sessions.open("CREATE TEMPORARY SEQUENCE t MAXVALUE 10", "SELECT setval('t', 10)")
+    sessions.open("BEGIN", "ALTER SEQUENCE orders_id_seq RESTART")
+    sessions.open("CREATE SEQUENCE r START 40000", "CREATE TABLE jobs (n int2 DEFAULT nextval('r') % 16)")
+    sessions.open("INSERT INTO jobs DEFAULT VALUES", "SELECT setval('s449', 100)")
+    found = catalogs.fullest_sequences(pg.monitor, "shop", lambda: True)
+    assert [(each.sequence, each.exhausted) for each in found] == [("public.s450", False), ("public.s449", True)]
+
+
+def test_logins_that_wait_for_a_catalog_are_a_queue(pg, sessions):
+    holder = sessions.open("BEGIN", "LOCK pg_class")
+    login = psycopg.pq.PGconn.connect_start(pg.monitor.conninfo(dbname="shop").encode())
+    sessions.callback(login.finish)
+    while login.connect_poll() == psycopg.pq.PollingStatus.WRITING:
+        pass
+    await_waiters(pg, 1)
+    (alert,) = (each for each in sampled(pg).load.alerts if each.code == "locks.queue")
+    assert all(part in alert.message for part in (f"process {holder.info.backend_pid} ", "shop", "system catalog 1259"))
+
+
+def signalled(pg, pid, *, terminate, began=None, dry_run=False):
+    return signals.signal(monitor(pg), "pg1", Signal(pid, terminate, began, dry_run, Order()))
+
+
+def test_a_signal_reaches_only_the_transaction_that_was_meant(pg, sessions):
+    pid = pid_of(holder := sessions.open("BEGIN", "LOCK orders"))
+    waiter = sessions.send("SELECT * FROM orders")
+    await_waiters(pg, 1)
+    began = signalled(pg, pid, terminate=True, dry_run=True).process.began
+    ((checkpointer,),) = pg.monitor.execute("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+    ((own,),) = pg.monitor.execute("SELECT pg_backend_pid()")
+    assert signalled(pg, pid, terminate=True, began=began - 1).code == "session.changed"
+    assert signalled(pg, pid, terminate=False).code == "session.idle"
+    assert signalled(pg, 2**31 - 1, terminate=True).code == "session.unknown"
+    assert {signalled(pg, int(each), terminate=True).code for each in (checkpointer, own)} == {"session.protected"}
+    assert pid_of(holder) == pid
+
+    assert signalled(pg, waiter.info.backend_pid, terminate=False).code == ""
+    assert "canceling statement" in error_of(waiter)
+    assert signalled(pg, pid, terminate=True, began=began).code == ""
+    assert pg.monitor.execute(f"SELECT FROM pg_stat_activity WHERE pid = {pid}") == []
+
+
+def test_a_commit_that_waits_for_a_standby_is_not_signalled(pg, sessions):
+    """A cancel would acknowledge it without a standby."""
+    pg.sql("ALTER SYSTEM SET synchronous_standby_names = 'missing'")
+    pg.sql("SELECT pg_reload_conf()")
+    time.sleep(0.5)
+    writer = sessions.send("SELECT pg_sleep(60)", "BEGIN", "INSERT INTO orders (n) VALUES (1)").info.backend_pid
+    time.sleep(0.2)
+    assert signalled(pg, writer, terminate=False).code == "session.committing"
+    assert signalled(pg, writer, terminate=True).code == ""
+    pid = sessions.send("INSERT INTO orders (n) VALUES (1)").info.backend_pid
+    until_s = time.monotonic() + 20
+    while not pg.monitor.execute("SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'"):
+        assert time.monotonic() < until_s
+    assert {signalled(pg, pid, terminate=each).code for each in (False, True)} == {"session.committing"}
+
+
+def test_text_of_another_encoding_does_not_stop_the_sampling(pg, sessions):
+    pg.sql("CREATE DATABASE latin ENCODING LATIN1 LOCALE 'C' TEMPLATE template0")
+    with psycopg.connect(host=str(pg.root), port=pg.port, user="postgres", dbname="latin") as connection:
+        connection.execute("SELECT 'é'")
+        assert any(group.statement.startswith("SELECT '") for group in present(pg).groups)

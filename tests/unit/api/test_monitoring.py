@@ -14,7 +14,8 @@ from appliance.cluster.config import Policy
 from appliance.cluster.records import RouterToken
 from appliance.cluster.sites.values import SiteFailover
 from appliance.ha.model.archiving import Archived
-from appliance.ha.model.observation import Backlog
+from appliance.ha.model.load import Load
+from appliance.ha.model.observation import Alert, Backlog
 from appliance.ha.model.reports import ReportSeen, RoutersSeen
 from tests.unit.api.building import LSN, published, report
 from tests.unit.api.citus import sharded
@@ -81,6 +82,8 @@ def test_every_metric_that_is_asked_for_exists(name):
     kinds |= families(with_site_failover())[0]
     kinds |= families(sharded())[0] | families(with_routers())[0]
     kinds |= families(replace(seen, seen=replace(seen.seen, health=replace(UNFIT, xid_age=0, multixact_age=0))))[0]
+    load = Load(alerts=(Alert("locks.queue", "", ""),), sequence_used=0.5)
+    kinds |= families(replace(seen, report=replace(seen.report, load=load)))[0]
     there = set(kinds) | {
         f"{one}_{part}" for one, kind in kinds.items() if kind == "summary" for part in ("sum", "count")
     }

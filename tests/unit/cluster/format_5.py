@@ -3,7 +3,8 @@
 from dataclasses import fields
 
 from appliance.cluster.access.commands import BindKey, RolesChecked
-from appliance.cluster.access.values import MemberKey
+from appliance.cluster.access.values import Access, MemberKey
+from appliance.cluster.activity.commands import EndedFinding, NoteFindings, NoteSignal, OpenFinding
 from appliance.cluster.backup.commands import EndTask, EndTaskWithCause
 from appliance.cluster.causes import Failure, PrimaryStop, StopCause
 from appliance.cluster.commands import (
@@ -20,7 +21,7 @@ from appliance.cluster.commands import (
 )
 from appliance.cluster.records import ElectionFacts, Order, RouterToken, RouterTokenTerms
 from tests.unit.cluster import backups
-from tests.unit.cluster.building import contested, next_command, state, turning, vacant
+from tests.unit.cluster.building import AT, contested, next_command, state, turning, vacant
 
 COMMANDS = {
     ReleaseWithCause,
@@ -31,11 +32,14 @@ COMMANDS = {
     BindKey,
     RolesChecked,
     InviteMember,
+    NoteFindings,
+    NoteSignal,
 }
 
 
 def phases():
-    return [state(), contested(), vacant(), turning(), backups.enabled(), backups.staging()] * 12
+    unchecked = state(access=Access(unchecked_epoch=4))
+    return [state(), contested(), vacant(), turning(), backups.enabled(), backups.staging(), unchecked] * 12
 
 
 def next_step(present, tape):
@@ -46,6 +50,11 @@ def next_step(present, tape):
     if tape.pick(True, *[False] * 5):
         binding = MemberKey(tape.pick("k1", "k2", "k3", "k4"), tape.pick("", "i1", "i2"), tape.pick("", "ca-1"))
         return BindKey(tape.pick("pg1", "pg2", "pg3"), binding, "", tape.pick(False, True))
+    if tape.pick(True, *[False] * 9):
+        began = OpenFinding("locks.queue", tape.pick("", "pg1"), tape.pick("degraded", "critical"), AT, "why")
+        ended = EndedFinding("locks.queue", tape.pick("", "pg1"), AT)
+        signal = NoteSignal("pg1", 812, tape.pick(False, True), Order("ada"))
+        return tape.pick(NoteFindings(began=(began,)), NoteFindings(ended=(ended,)), signal)
     command = next_command(present, tape)
     given = {field.name: getattr(command, field.name) for field in fields(command)}
     match command:

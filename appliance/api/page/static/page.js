@@ -257,6 +257,35 @@ function drawTrends() {
   }));
 }
 
+/** One column for each sample, stacked by wait. A shaded column has no sample. */
+function drawActivity() {
+  $("activity").hidden = !view.activity;
+  if (!view.activity) return;
+  const { member, waits, now, values, changes, blockers } = view.activity;
+  const sum = (counts) => counts.reduce((total, count) => total + count, 0);
+  const peak = Math.max(...values.map((counts) => sum(counts ?? [])));
+  const scale = 85 / Math.max(peak, 4);
+  const column = (wait) => (counts, x) => (counts?.[wait]
+    ? `M${x} ${(100 - scale * sum(counts.slice(0, wait))).toFixed(1)}v${(-scale * counts[wait]).toFixed(1)}h1v${(scale * counts[wait]).toFixed(1)}z`
+    : "");
+  const mark = ({ index, member }) => {
+    const x = `${100 * index / values.length}%`;
+    return [svg("line", { x1: x, x2: x, y1: 0, y2: "100%" }), svg("text", { x, dx: -4, y: 11 }, `★ ${shortened(member, 5)}`)];
+  };
+  fill($("peak"), `${member ? `on ${member} · ` : ""}peak ${peak} · shaded: no data · ★ new primary`);
+  fill($("load"), svg("svg", { "aria-hidden": "true" },
+    svg("svg", { viewBox: `0 0 ${values.length} 100`, preserveAspectRatio: "none" },
+      svg("path", { class: "gap", d: values.map((counts, x) => (counts ? "" : `M${x} 0h1v100h-1z`)).join("") }),
+      waits.map((_, wait) => svg("path", { class: `wait-${wait}`, d: values.map(column(wait)).join("") }))),
+    changes.flatMap(mark)));
+  fill($("waits"), waits.map((name, wait) =>
+    html("li", { class: `wait-${wait}` },
+      svg("svg", { width: 10, height: 10, "aria-hidden": "true" }, svg("rect", { width: 10, height: 10 })),
+      name, html("b", {}, now ? `${now[wait]}` : "-"))));
+  $("blockers").hidden = !blockers.length;
+  fill($("blockers"), blockers.join("\n"));
+}
+
 function drawLeadership() {
   const tenures = view.leadership.filter(({ at }) => Date.parse(at));
   if (!tenures.length) return;
@@ -351,6 +380,7 @@ const DRAWN = {
   members: [drawTopology, drawMembers],
   connections: [drawConnections],
   trends: [drawTrends, drawLeadership, drawBackups],
+  activity: [drawActivity],
   leadership: [drawLeadership],
   backups: [drawBackups],
   slots: [drawSlots],

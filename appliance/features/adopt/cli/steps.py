@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from appliance.cli.client.api import Client, Document, connect
+from appliance.cli.client.api import Client, Document, cluster_problems, connect
 from appliance.cli.client.deadline import Deadline
 from appliance.cli.client.http import Answer
 from appliance.cli.handlers.check_table import check_lines, refused
@@ -124,7 +124,8 @@ def _follow(client: Client, timeout_s: float) -> Document:
         with suppress(CommandError):
             deadline.observe(view := client.cluster())
             phase = view["adoption"]["phase"] if view["adoption"] else "adopted" if view["primary"] else ""
-            if phase == "adopted" and not [p for p in view["problems"] if p["severity"] in {"critical", "stale"}]:
+            severities = {problem["severity"] for problem in cluster_problems(view)}
+            if phase == "adopted" and not severities & {"critical", "stale"}:
                 return view
             doing = {member["name"]: member["doing"] for member in view["members"] if member["doing"]}
             say(sys.stderr, *(f"  {name}: {text}" for name, text in doing.items() if shown.get(name) != text))

@@ -434,6 +434,7 @@ def test_the_schema_is_complete(http):
     schema = http.get("/openapi.json").json()
     assert schema["openapi"].startswith("3.1")
     named = (
+        "activity/cancel", "activity/terminate",
         "adoption", "backups", "backups/check", "backups/close", "backups/expire", "backups/extract", "backups/find",
         "backups/open", "backups/pin", "backups/unpin", "backups/verify",
         "bootstrap", "citus/acknowledgements", "citus/rebalances", "citus/removals",

@@ -13,6 +13,9 @@ from appliance.cluster.links.commands import NoteCard
 from appliance.cluster.records import Config, Phase
 from appliance.cluster.upgrade.values import Stage
 from appliance.cluster.values import Position
+from appliance.features.activity import sql as activity_sql
+from appliance.features.activity.messages import KeepSummary
+from appliance.features.activity.rules.sample import Totals
 from appliance.features.adopt.rules.survey import AskSurvey
 from appliance.features.adopt.runtime import service as adoption
 from appliance.features.backup.jobs.specs import Result
@@ -29,6 +32,7 @@ from appliance.features.integrity import service as integrity
 from appliance.features.link import client, token
 from appliance.features.link.messages import Accept, AskPasswords, LinkError, Passwords
 from appliance.features.prewarm import blocks
+from appliance.features.registry import FEATURES
 from appliance.features.router import service as router
 from appliance.features.sites import service as site_service
 from appliance.features.slots.rules.copies import LocalSlot
@@ -57,6 +61,7 @@ from tests.harness.features import Driver
 from tests.unit.api.building import LSN, published, seen, state
 from tests.unit.cluster import backups, citus, sites, upgrades
 from tests.unit.cluster.backups import after
+from tests.unit.features.activity.building import row_queue
 from tests.unit.features.slots.building import OID, SPEC
 
 
@@ -67,12 +72,14 @@ class Scenario(Driver):
     primary_only = frozenset()
     """the actions that need the role of the primary"""
     prewarm_interval = "off"
+    samples_activity = False
 
     def __init__(self, monkeypatch, directory):
         self.patch, self.actions, self.on_action = monkeypatch.setattr, [], lambda _: None
         tls = {name: str(directory / name) for name in ("ca", "cert", "key")}
         postgresql = {"prewarm_interval": self.prewarm_interval}
-        super().__init__(monkeypatch, directory, published(), tls=tls, postgresql=postgresql)
+        features = [each for each in FEATURES if self.samples_activity or each.name != "activity"]
+        super().__init__(monkeypatch, directory, published(), features, tls=tls, postgresql=postgresql)
         self.patch(client.Connection, "open", self.connect)
         self.patch(client, "time", SimpleNamespace(sleep=lambda _: None))
         self.local.passwords.keep(Credentials.generate())
@@ -435,6 +442,27 @@ class Withdrawals(Scenario):
         return not self.state.access.unchecked_epoch
 
 
+class Activity(Scenario):
+    """Sample a lock queue until it is a finding and an event."""
+
+    feature, samples_activity = "activity", True
+
+    def set_up(self):
+        totals = Totals(1, 100, (), (), ())
+        self.patch(
+            activity_sql, "read_sample", lambda *_, **__: self.act("sample", replace(row_queue(3, 20.0), totals=totals))
+        )
+        self.answers[KeepSummary] = lambda *_: None
+        self.change(format=5)
+        self.snapshot = replace(self.snapshot, raft=replace(self.snapshot.raft, role="leader"))
+
+    def tick(self):
+        self.snapshot = replace(self.snapshot, report=replace(self.snapshot.report, load=self.report.load))
+
+    def is_done(self):
+        return "locks.queue" in [each.code for each in self.state.open_findings]
+
+
 class Tune(Scenario):
     """Describe this member's host."""
 
@@ -469,4 +497,4 @@ class Router(Scenario):
 
 
 WITH_JOBS = (Integrity, Prewarm, Declared, Backup, Slots, Link, Sites, Citus, Withdrawals)
-ALL = (*WITH_JOBS, Upgrade, Adopt, Standby, Tune, Router)
+ALL = (*WITH_JOBS, Upgrade, Adopt, Standby, Tune, Router, Activity)

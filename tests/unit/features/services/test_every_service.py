@@ -7,13 +7,16 @@ from pathlib import Path
 import pytest
 
 from appliance import features
+from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.features.declaration import Feature
 from appliance.features.registry import FEATURES
+from appliance.frozen import replace
 from tests.harness.features import Driver
 from tests.unit.api.building import published, witness
 from tests.unit.features.services.scenarios import (
     ALL,
     WITH_JOBS,
+    Activity,
     Backup,
     Citus,
     Declared,
@@ -24,7 +27,7 @@ from tests.unit.features.services.scenarios import (
 )
 
 SERVICES = {feature.name: feature for feature in FEATURES if feature.service}
-PROPOSING = (Declared, Backup, Slots, Link, Citus, Integrity, Withdrawals)
+PROPOSING = (Declared, Backup, Slots, Link, Citus, Integrity, Withdrawals, Activity)
 
 
 class Killed(BaseException):
@@ -65,6 +68,10 @@ def test_every_service_has_a_scenario():
 def test_an_inactive_service_is_not_imported_and_never_wakes(monkeypatch, tmp_path, snapshot):
     loaded = []
     monkeypatch.setattr(Feature, "load", lambda *reference: loaded.append(reference))
+    unsampled = replace(snapshot.policy, activity=ActivityPolicy(enabled=False))
+    snapshot = replace(
+        snapshot, policy=unsampled, raft=replace(snapshot.raft, role="follower")
+    )  # a leader records findings
     node = Driver(monkeypatch, tmp_path, snapshot, postgresql={"prewarm_interval": "off"})
     modules = set(sys.modules)
     for _ in range(3):
@@ -112,7 +119,7 @@ def test_a_job_that_hangs_in_each_action_is_a_finding_and_its_facts_are_unknown(
 def test_a_proposal_with_an_unknown_outcome_is_repeated_until_the_state_shows_it(begin, scenario, lost):
     node = begin(scenario)
     node.loses = lost
-    node.work(3)
+    node.work(12 if scenario is Activity else 3)  # a finding must last before it is recorded
     sent, node.loses = len(node.proposed), ""
     assert (sent > 0, node.failures) == (True, [])
     assert lost == "response" or not node.is_done()

@@ -1,0 +1,1 @@
+"""The settings of activity sampling, and the events for findings and signals."""

@@ -1,0 +1,72 @@
+"""The questions that members ask each other about their sessions, and the answers."""
+
+from appliance.cluster.records import Order
+from appliance.features.activity.rules.summary import Process, Summary
+from appliance.frozen import frozen
+
+
+@frozen
+class AskActivity:
+    """Is answered with a `Present`."""
+
+    statements: bool
+
+
+@frozen
+class Present:
+    summary: Summary | None = None
+    problem: str = ""
+    """why the summary is missing or old"""
+    history_problem: str = ""
+
+
+@frozen
+class AskPastActivity:
+    """Is answered with a `Past`."""
+
+    at_s: float
+
+
+@frozen
+class Point:
+    member: str
+    start_s: float
+    seconds: float
+    sessions: float
+
+
+@frozen
+class Past:
+    nearest: tuple[Summary, ...] = ()
+    """for each member, the last summary that begins before the time"""
+    points: tuple[Point, ...] = ()
+    """the summaries of the surrounding minutes"""
+    first_s: float | None = None
+    """the beginning of the history"""
+    history_problem: str = ""
+
+
+@frozen
+class KeepSummary:
+    """The primary's summary, for the history of another member. The answer is empty."""
+
+    summary: Summary
+
+
+@frozen
+class Signal:
+    """Is answered with a `Signalled`."""
+
+    pid: int
+    terminate: bool
+    began: int | None
+    dry_run: bool
+    order: Order
+
+
+@frozen
+class Signalled:
+    code: str
+    """of a refusal, or `outcome.unknown`; empty after success"""
+    message: str
+    process: Process | None = None

@@ -1,0 +1,238 @@
+"""`/api/v1/activity`: the members' sessions now and in the past, and signals to them."""
+
+import asyncio
+import json
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import Annotated, Any
+
+from fastapi import Query
+from pydantic import Field
+from starlette.responses import JSONResponse
+
+from appliance.api.http.body import NAME_LIMIT
+from appliance.api.http.dispatcher import Dispatcher
+from appliance.api.http.problem import Problem, ProblemError, problem
+from appliance.api.v1.dependencies import TOKEN, AtDesk, SeesSecrets, Submission, Submitted, answer
+from appliance.api.v1.router import Router
+from appliance.api.v1.schemas import Name, ReasonBody
+from appliance.api.v1.submission import responses
+from appliance.cluster.activity.steps import BEGAN, ENDED
+from appliance.cluster.events import parse_unix_s
+from appliance.cluster.json_values import from_json
+from appliance.cluster.records import Event, Order
+from appliance.cluster.redaction import hidden_event
+from appliance.cluster.values import NodeRole
+from appliance.features.activity.history import KEPT_S
+from appliance.features.activity.messages import AskActivity, AskPastActivity, Past, Point, Present, Signal, Signalled
+from appliance.features.activity.rules.summary import Process, Summary
+from appliance.features.activity.store import AROUND_S
+from appliance.frozen import frozen
+from appliance.ha.model.load import WAITS
+from appliance.node.runtime.clock import wall_time
+from appliance.status.snapshot import Finding
+from appliance.words import utc
+from raft.errors import PeerUnreachable, ReplicaError
+
+_ASK_LIMIT_S = 4.0
+_SIGNAL_LIMIT_S = 8.0
+_UNSUMMARIZED_S = 12.0
+_LARGEST_PID = 2**31 - 1
+router = Router(prefix="/api/v1/activity", dependencies=[TOKEN])
+
+
+@frozen
+class MemberActivity:
+    member: str
+    summary: Summary | None
+    problem: str
+    """why the summary is missing, or is from before the requested time"""
+    history_problem: str = ""
+
+
+@frozen
+class ActivityView:
+    at_s: float
+    """Unix time"""
+    wait_classes: tuple[str, ...]
+    members: tuple[MemberActivity, ...]
+    """the primary first"""
+    findings: tuple[Finding, ...]
+    """of that time; those of the past have no hints"""
+    events: tuple[Event, ...] = ()
+    points: tuple[Point, ...] = ()
+    """both only for the past: the five minutes before and after"""
+
+
+@frozen
+class SignalResult:
+    message: str
+    member: str
+    process: Process | None
+
+
+class SignalBody(ReasonBody):
+    pid: Annotated[int, Field(ge=1, le=_LARGEST_PID, strict=True)]
+    member: Annotated[Name, Field(description="Default: the primary.")] = ""
+    began: Annotated[
+        int | None, Field(ge=0, le=2**40, description="Refuse unless the session's transaction has this `began`.")
+    ] = None
+
+
+_ERRORS: dict[int | str, dict[str, Any]] = {401: {"model": Problem}, 404: {"model": Problem}}
+_SIGNALLED = responses((200, SignalResult, "The statement or session has ended, or a dry run has found it."))
+
+
+@router.get("", response_model=ActivityView, responses=_ERRORS)
+async def activity(
+    dispatcher: AtDesk,
+    is_admin: SeesSecrets,
+    at: Annotated[float | None, Query(ge=0, le=2**40, description="A past Unix time. Default: now.")] = None,
+    member: Annotated[str, Query(max_length=NAME_LIMIT, description="Default: all members.")] = "",
+) -> JSONResponse:
+    """Get the load by wait, the blocker trees, the old transactions and the holders of connections.
+
+    Statements are included only for the present, and only with scope `admin`.
+    """
+    if at is not None:
+        return answer(await _past(dispatcher, at, member, is_admin=is_admin))
+    names = [_data_member(dispatcher, member)] if member else _data_members(dispatcher)
+    answers = await asyncio.gather(*(_ask(dispatcher, name, AskActivity(is_admin), Present) for name in names))
+    members = (
+        MemberActivity(name, None, each)
+        if isinstance(each, str)
+        else MemberActivity(name, each.summary, each.problem, each.history_problem)
+        for name, each in zip(names, answers, strict=True)
+    )
+    return answer(ActivityView(round(time.time(), 1), WAITS, tuple(members), dispatcher.cluster().problems))
+
+
+def _data_members(dispatcher: Dispatcher) -> list[str]:
+    state = dispatcher.gateway.published().state
+    names = (name for name, member in state.members.items() if member.role is not NodeRole.WITNESS)
+    return sorted(names, key=lambda name: (name != state.leader, name))
+
+
+def _data_member(dispatcher: Dispatcher, name: str) -> str:
+    if name not in (names := _data_members(dispatcher)):
+        detail = f"{name!r} is not a member with PostgreSQL; those are: {', '.join(sorted(names)) or 'none'}"
+        raise ProblemError(problem(404, "member.unknown", detail))
+    return name
+
+
+async def _ask(dispatcher: Dispatcher, member: str, question: object, kind: type) -> Any:
+    """Return the answer, or a text that says why there is none."""
+    asked = asyncio.wrap_future(dispatcher.gateway.fetch(member, question, _ASK_LIMIT_S))
+    await asyncio.wait([asked])
+    if asked.exception() is None:
+        with suppress(ValueError):
+            return from_json(kind, json.loads(asked.result()))
+    return "it does not answer, or is older than 0.5.0; for its last minutes, run `appliance activity --at -30s`"
+
+
+async def _past(dispatcher: Dispatcher, at_s: float, member: str, *, is_admin: bool) -> ActivityView:
+    now_s = time.time()
+    if at_s > now_s + 1:
+        raise _outside(f"{utc(at_s)} is in the future")
+    state = dispatcher.gateway.published().state
+    names = sorted(state.members)
+    answers = await asyncio.gather(*(_ask(dispatcher, name, AskPastActivity(at_s), Past) for name in names))
+    answered = {name: each for name, each in zip(names, answers, strict=True) if isinstance(each, Past)}
+    starts = [each.first_s for each in answered.values() if each.first_s is not None]
+    if not starts:
+        raise _outside("no member that answers has any history yet")
+    if at_s < (first_s := max(min(starts), now_s - KEPT_S)):
+        raise _outside(f"{utc(at_s)} is before the history, which begins at {utc(first_s + 1)}")
+    # A member's own line is the complete one: the copies come first, and are replaced.
+    nearest = sorted(
+        (
+            (summary.start_s, summary.member == name, summary)
+            for name, each in answered.items()
+            for summary in each.nearest
+        ),
+        key=lambda found: found[:2],
+    )
+    summaries = {summary.member: summary for _, _, summary in nearest}
+    wanted = list(dict.fromkeys([*_data_members(dispatcher), *summaries]))
+    if member:
+        wanted = [member if member in summaries else _data_member(dispatcher, member)]
+    members = [_member_then(name, summaries.get(name), answered.get(name), at_s) for name in wanted]
+    members.sort(key=lambda each: (each.summary is None or not each.summary.is_primary, each.member))
+    points = {(point.member, point.start_s): point for each in answered.values() for point in each.points}
+    events = [event if is_admin else hidden_event(event) for event in state.events]
+    return ActivityView(
+        at_s=at_s,
+        wait_classes=WAITS,
+        members=tuple(members),
+        findings=tuple(_findings_at(events, at_s)),
+        events=tuple(sorted((e for e in events if abs(_unix_s(e.at) - at_s) <= AROUND_S), key=lambda e: _unix_s(e.at))),
+        points=tuple(point for _, point in sorted(points.items()) if point.member in wanted),
+    )
+
+
+def _outside(detail: str) -> ProblemError:
+    return ProblemError(problem(404, "activity.outside_history", detail, hint="the history covers the last 24 hours"))
+
+
+def _member_then(name: str, summary: Summary | None, own: Past | None, at_s: float) -> MemberActivity:
+    history_problem = "" if own is None else own.history_problem
+    if summary is not None and at_s <= summary.end_s + 1:
+        return MemberActivity(name, summary, "", history_problem)
+    if own is not None and summary is not None and time.time() - summary.end_s < _UNSUMMARIZED_S:
+        return MemberActivity(name, summary, "that time is not in the history yet", history_problem)
+    gap = "there are no samples of that time" if own is not None else "it does not answer, and no copy covers that time"
+    return MemberActivity(name, summary, gap, history_problem)
+
+
+def _unix_s(at: object) -> float:
+    with suppress(ValueError):
+        return parse_unix_s(str(at))
+    return 0.0
+
+
+def _findings_at(events: Iterable[Event], at_s: float) -> Iterator[Finding]:
+    found = dict[tuple[str, object], Event]()
+    for event in events:
+        if event.kind == BEGAN and _unix_s(event.at) <= at_s:
+            found[event.subject, event.after["member"]] = event
+        elif event.kind == ENDED and _unix_s(event.at) < at_s:
+            found.pop((event.subject, event.before["member"]), None)
+    for event in found.values():
+        message = event.text.removeprefix(f"{event.subject}: ")
+        critical = event.after["severity"] == "critical"
+        yield Finding(event.subject, "critical" if critical else "degraded", str(event.after["member"]), message, "")
+
+
+@router.post("/cancel", response_model=None, responses=_SIGNALLED)
+async def cancel(asked: Submitted, body: SignalBody) -> JSONResponse:
+    """Cancel the running statement of a session."""
+    return await _signal(asked, body, terminate=False)
+
+
+@router.post("/terminate", response_model=None, responses=_SIGNALLED)
+async def terminate(asked: Submitted, body: SignalBody) -> JSONResponse:
+    """Terminate a session. Its transaction is rolled back."""
+    return await _signal(asked, body, terminate=True)
+
+
+async def _signal(asked: Submission, body: SignalBody, *, terminate: bool) -> JSONResponse:
+    dispatcher = asked.dispatcher
+    member = body.member or dispatcher.gateway.published().state.leader
+    if not member:
+        raise ProblemError(problem(409, "cluster.no_primary", "there is no primary", hint="name a member"))
+    _data_member(dispatcher, member)
+    order = Order(asked.requester.name, body.reason, wall_time())
+    question = Signal(body.pid, terminate, body.began, asked.dry_run, order)
+    sent = asyncio.wrap_future(dispatcher.gateway.fetch(member, question, _SIGNAL_LIMIT_S))
+    await asyncio.wait([sent])
+    try:
+        result: Signalled = from_json(Signalled, json.loads(sent.result()))
+    except (ReplicaError, ValueError) as error:
+        if asked.dry_run or isinstance(error, PeerUnreachable | ValueError):
+            result = Signalled("activity.unavailable", f"{member} does not answer, or is older than 0.5.0")
+        else:
+            result = Signalled("outcome.unknown", f"{member} has not answered: {error}")
+    if result.code:
+        raise ProblemError(problem(503 if result.code == "outcome.unknown" else 409, result.code, result.message))
+    return answer(SignalResult(result.message, member, result.process))

@@ -1,0 +1,1 @@
+"""The pure part: samples in, summaries and findings out."""

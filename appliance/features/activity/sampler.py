@@ -1,0 +1,168 @@
+"""Sample the local server, and turn the samples into summaries and the member's `Load`."""
+
+import math
+from collections import deque
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+
+from appliance.cluster.activity.policy import ActivityPolicy
+from appliance.features.activity import catalogs, sql
+from appliance.features.activity.log_errors import count_errors
+from appliance.features.activity.rules import findings, words
+from appliance.features.activity.rules.locks import Tree, blocker_trees, waits_on_purpose
+from appliance.features.activity.rules.sample import FIRST_USER_OID, Sample, Totals
+from appliance.features.activity.rules.summary import (
+    Blocked,
+    Period,
+    RelationNames,
+    Summary,
+    blocker_rows,
+    shown_branches,
+    wait_counts,
+)
+from appliance.ha.model.load import Load
+from appliance.node.health.server_log import ServerLog
+from appliance.node.runtime.clock import boottime_s
+from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.util.errors import PostgresError
+
+PERIOD_S = 10.0
+BUSY_PAUSE_S = 1.0
+IDLE_PAUSE_S = 5.0
+_WAIT_FACTOR = 70
+"""Sampling takes about this fraction of the time, one part in so many, until the pause is that of an idle server."""
+_GAP_S = 15.0
+_NAME_AFTER_S = 2.0
+_NAMES_KEPT_S = 60.0
+_LINES_REPORTED = 8
+_SCARCE_SHARE = 0.75
+
+
+class Names:
+    """Looks up the relations that sessions wait for. Any thread may use it."""
+
+    def __init__(self, monitor: Monitor) -> None:
+        self._monitor = monitor
+        self._cleared_s = 0.0
+        self._tried: set[tuple[str, int]] = set()
+        self._known: dict[tuple[str, int], str] = {}
+
+    def of(self, trees: Iterable[Tree], after_s: float) -> RelationNames:
+        if boottime_s() - self._cleared_s > _NAMES_KEPT_S:
+            self._cleared_s = boottime_s()
+            self._tried = set()
+            self._known = {}
+        wanted = {
+            (branch.session.database, branch.lock.relation)
+            for branch in shown_branches(trees)
+            if branch.lock is not None and branch.lock.relation >= FIRST_USER_OID and branch.lock.waited_s >= after_s
+        }
+        missing = wanted - self._tried
+        for database in {database for database, _ in missing}:
+            with suppress(PostgresError):  # the OID stands in for the name
+                found = catalogs.relation_names(self._monitor, database, [o for d, o in missing if d == database])
+                self._known = self._known | {(database, oid): name for oid, name in found.items()}
+        self._tried = self._tried | missing
+        return self._known
+
+
+class Sampler:
+    """One job calls `step`. Other threads read the attributes, which are replaced whole."""
+
+    def __init__(self, member: str, monitor: Monitor, log: ServerLog, on_summary: Callable[[Summary], None]) -> None:
+        self._member = member
+        self._monitor = monitor
+        self._log = log
+        self._on_summary = on_summary
+        self._period: Period | None = None
+        self._last: Sample | None = None
+        self._totals: Totals | None = None
+        self._busy_s = -math.inf
+        self._costs_s = deque[float](maxlen=3)
+        self._queues = findings.LockQueues()
+        self._subscriptions = findings.Subscriptions()
+        self.transactions = findings.Transactions()
+        self.names = Names(monitor)
+        self.recent: tuple[tuple[Sample, float], ...] = ()
+        """the samples of the last period, each with the seconds that it stands for"""
+        self.databases: tuple[str, ...] = ()
+        self.sampled_s = -math.inf
+        self.load = Load()
+
+    def step(self, major: int, policy: ActivityPolicy, router_waiters: int) -> float:
+        """Take a sample, and return the pause. Raises PostgresError."""
+        began_s = boottime_s()
+        if began_s - self.sampled_s > _GAP_S:
+            self.interrupt()
+        closes = self._period is None or self._period.seconds + began_s - self.sampled_s > PERIOD_S - 0.5
+        sample = sql.read_sample(self._monitor, major, totals=closes, locks=bool(self._last and self._last.locks))
+        trees = blocker_trees(sample)
+        self._costs_s.append(boottime_s() - began_s)
+        seconds = began_s - self.sampled_s
+        self._queues.observe(trees, began_s)
+        is_lasting = any(self._queues.duration_s(tree) >= _NAME_AFTER_S for tree in trees)
+        names = self.names.of(trees, 0.0 if is_lasting else _NAME_AFTER_S)
+        rows = blocker_rows(sample, trees, names)
+        if sample.totals is not None:
+            self._monitor.release_reserve()
+            self._totals = sample.totals
+            self.databases = tuple(each.database for each in sample.totals.counters)
+            self.transactions.observe(sample.totals.counters, count_errors(self._log), began_s)
+            self._subscriptions.observe(sample.totals.subscriptions, began_s)
+        self._summarize(sample, seconds, rows, router_waiters)
+        self.load = self._load(sample, trees, names, rows, policy)
+        self.sampled_s = began_s
+        if any(self.load.sessions):
+            self._busy_s = began_s
+        if began_s - self._busy_s > PERIOD_S:
+            pause_s = IDLE_PAUSE_S
+        else:
+            pause_s = min(max(BUSY_PAUSE_S, min(self._costs_s) * _WAIT_FACTOR), IDLE_PAUSE_S)
+        assert self._period is not None
+        return min(pause_s, max(BUSY_PAUSE_S, PERIOD_S - self._period.seconds))
+
+    def interrupt(self) -> None:
+        """Keep what was sampled. The time until the next sample is a gap."""
+        if self._period is not None and self._period.seconds and self._last is not None:
+            self._on_summary(self._period.summary(self._last, None))
+        self._period = None
+        self.recent = ()
+
+    def _summarize(self, sample: Sample, seconds: float, rows: tuple[Blocked, ...], router_waiters: int) -> None:
+        self._last = sample
+        if self._period is not None:
+            self._period.add(sample, seconds, rows, router_waiters)
+            kept = [*self.recent, (sample, seconds)]
+            while sum(each_s for _, each_s in kept[1:]) >= PERIOD_S:
+                del kept[0]
+            self.recent = tuple(kept)
+            if sample.totals is None:
+                return
+            self._on_summary(self._period.summary(sample, self.transactions.rates))
+        self._period = Period(self._member, sample.unix_s)
+
+    def _load(
+        self, sample: Sample, trees: list[Tree], names: RelationNames, rows: tuple[Blocked, ...], policy: ActivityPolicy
+    ) -> Load:
+        alerts = (
+            *self._queues.alerts(self._member, sample, trees, names, policy),
+            *self.transactions.alerts(self._monitor.database, policy, in_recovery=sample.in_recovery),
+            *findings.old_transaction_alerts(self._member, sample, policy),
+            *self._subscriptions.alerts(policy),
+        )
+        totals = self._totals
+        is_scarce = totals is not None and totals.connections + 5 >= _SCARCE_SHARE * totals.max_connections
+        waits = [lock.waited_s for lock in sample.locks if not lock.granted and not waits_on_purpose(lock)]
+        counts = wait_counts(sample)
+        # Waits of a moment are normal, and would only make the display flicker.
+        has_lasted = any(row.waited_s for row in rows) or any(self._queues.duration_s(tree) >= 1 for tree in trees)
+        return Load(
+            sessions=counts if any(counts) else (),
+            alerts=alerts,
+            blockers=tuple(words.tree_lines(rows[:_LINES_REPORTED])) if has_lasted else (),
+            holders=words.describe_holders(totals.holders) if totals is not None and is_scarce else "",
+            lock_waiters=len(waits),
+            lock_wait_s=int(max(waits, default=0)),
+            snapshot_age_s=max(map(sample.age_s, findings.snapshot_holders(sample)), default=0),
+            prepared_age_s=max(map(sample.age_s, findings.prepared_transactions(sample)), default=0),
+        )

@@ -1,0 +1,48 @@
+"""Check the sequences of one database after another, on the primary."""
+
+from collections import deque
+from collections.abc import Collection
+
+from appliance.features.activity import catalogs
+from appliance.features.activity.rules.findings import SequenceUse
+from appliance.node.features.service import IsCurrent
+from appliance.node.runtime.clock import boottime_s
+from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.util.errors import PostgresError
+
+PAUSE_S = 5.0
+_BRIEF_S = 1.0
+_WAIT_FACTOR = 100
+"""Beyond a brief check, the pause is this many times as long as the work."""
+_LONGEST_PAUSE_S = 600.0
+
+
+class SequenceWatch:
+    def __init__(self, monitor: Monitor) -> None:
+        self._monitor = monitor
+        self._turn = deque[str]()
+        self._checked_lsn = 0
+        self.fullest: tuple[SequenceUse, ...] = ()
+        self.is_complete = False
+
+    def step(self, databases: Collection[str], lsn: int, is_current: IsCurrent) -> float:
+        """Return the pause. A round starts only after new WAL, because otherwise no sequence has moved."""
+        if not self._turn and databases and lsn != self._checked_lsn:
+            # The fullest ones come first, so that a correction shows soon.
+            shares = {each.database: each.share for each in sorted(self.fullest)}
+            self._turn.extend(sorted(databases, key=lambda name: (-shares.get(name, 0), name == "postgres", name)))
+            self._checked_lsn = lsn
+        if not self._turn:
+            return PAUSE_S
+        database = self._turn.popleft()
+        began_s = boottime_s()
+        known = [each for each in self.fullest if each.database in databases]
+        try:
+            found = catalogs.fullest_sequences(self._monitor, database, is_current)
+        except PostgresError:  # the health checks report a database that cannot be used
+            self._checked_lsn = 0
+        else:
+            known = [*(each for each in known if each.database != database), *found]
+        self.fullest = tuple(known)
+        self.is_complete = self.is_complete or not self._turn
+        return min(max(PAUSE_S, (boottime_s() - began_s - _BRIEF_S) * _WAIT_FACTOR), _LONGEST_PAUSE_S)

@@ -1,0 +1,210 @@
+"""The jobs of the activity feature, and its answers to other members."""
+
+import json
+import math
+import time
+from collections import deque
+from collections.abc import Iterator
+from typing import assert_never
+
+from appliance.cluster.activity.commands import SINCE_FORMAT, NoteSignal
+from appliance.cluster.json_values import to_json
+from appliance.cluster.zones.members import zone_of
+from appliance.features.activity import finding_events, live, signals
+from appliance.features.activity.history import HOUR_S
+from appliance.features.activity.messages import AskActivity, AskPastActivity, KeepSummary, Present, Signal, Signalled
+from appliance.features.activity.rules.findings import sequence_alerts
+from appliance.features.activity.rules.summary import Summary
+from appliance.features.activity.sampler import BUSY_PAUSE_S, Sampler
+from appliance.features.activity.sequences import SequenceWatch
+from appliance.features.activity.store import Store
+from appliance.frozen import replace
+from appliance.ha.model.reports import Report
+from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
+from appliance.node.health.server_log import ServerLog
+from appliance.node.runtime.clock import boottime_s
+from appliance.node.runtime.cluster_access import Applied
+from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.util.errors import PostgresError
+from appliance.status.current import CurrentStatus
+from appliance.status.durability import has_commit_wait
+from appliance.status.snapshot import NodeSnapshot
+
+_FRESH_S = 20.0
+_COPIES = 2
+_COPY_LIMIT_S = 3.0
+_EVENT_LIMIT_S = 2.0
+_OWN_MISTAKES = ("22", "42601", "42703", "42883", "42P01")
+"""These errors are a defect of the query. Any other only leaves a gap."""
+
+
+class ActivityService(Service):
+    def __init__(self, node: Node, runtime: Runtime) -> None:
+        super().__init__(node, runtime)
+        self._name = node.config.name
+        self._monitor = self._new_monitor()
+        self._store = Store(node.config.state_dir / "activity")
+        self._sampler = self._new_sampler()
+        self._sampled_server: object = None
+        self._sequences = SequenceWatch(self._monitor)
+        self._events = finding_events.FindingEvents(node.cluster)
+        self._uncopied = deque[Summary](maxlen=6)
+
+    def _new_monitor(self) -> Monitor:
+        return Monitor(self.node.config.postgresql.socket_dir, self.node.config.postgresql.port)
+
+    def _new_sampler(self) -> Sampler:
+        log = ServerLog(self.node.local.data_dir, self.node.local.log_file)
+        return Sampler(self._name, self._monitor, log, self._keep)
+
+    def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
+        state = snapshot.state
+        if snapshot.raft.role == "leader" and state.format >= SINCE_FORMAT and state.initialised:
+            yield Job("events", self._record_findings, 60.0)
+        # No job has a limit that a hung disk would exceed: that costs only history, and has its own finding.
+        yield Job("history", self._write, math.inf)
+        is_sampled = self._is_sampled(snapshot)
+        if is_sampled or self._sampled_server is not None:
+            yield Job("sample", self._sample, math.inf, key=is_sampled)
+        if is_sampled and state.leader == self._name and state.format >= SINCE_FORMAT:
+            yield Job("copy", self._copy, 60.0)
+        if is_sampled and self._checks_sequences(snapshot):
+            yield Job("sequences", self._check_sequences, math.inf, key=state.epoch)
+
+    def _is_sampled(self, snapshot: NodeSnapshot) -> bool:
+        state = snapshot.state
+        return snapshot.policy.activity.enabled and snapshot.report.running and state.initialised and not state.frozen
+
+    def _checks_sequences(self, snapshot: NodeSnapshot) -> bool:
+        is_primary = snapshot.state.primary == self._name and snapshot.report.in_recovery is not True
+        return is_primary and snapshot.policy.activity.sequence_used_share is not None
+
+    def amend(self, report: Report) -> Report:
+        snapshot = self.runtime.snapshot
+        if snapshot is None or not self._is_sampled(snapshot) or boottime_s() - self._sampler.sampled_s > _FRESH_S:
+            return report
+        load = self._sampler.load
+        if self._checks_sequences(snapshot) and (self._sequences.is_complete or self._sequences.fullest):
+            fullest = self._sequences.fullest
+            load = replace(
+                load,
+                alerts=(*load.alerts, *sequence_alerts(fullest, snapshot.policy.activity)),
+                sequence_used=round(max((each.share for each in fullest), default=0.0), 4),
+            )
+        return replace(report, load=load)
+
+    def _record_findings(self, _: IsCurrent) -> float:
+        assert self.runtime.snapshot is not None
+        self._events.step(self.runtime.snapshot)
+        return finding_events.PAUSE_S
+
+    def _sample(self, _: IsCurrent) -> float | None:
+        snapshot = self.runtime.snapshot
+        assert snapshot is not None
+        server = snapshot.report.postmaster_start or self._sampled_server or ""
+        if not self._is_sampled(snapshot):
+            self._interrupt()
+            self._monitor.close()
+            self._sampled_server = None
+            return None
+        if server != self._sampled_server:  # the counters and the process IDs start again
+            self._interrupt()
+            self._sampler = self._new_sampler()
+            self._sampled_server = server
+        try:
+            self._monitor.go_home()  # a session in a user's database would keep it from being dropped
+            pause_s = self._sampler.step(self.node.local.binaries.major, snapshot.policy.activity, _waiters(snapshot))
+        except PostgresError as error:
+            self._interrupt()
+            if error.sqlstate.startswith(_OWN_MISTAKES):
+                raise
+            return 2 * BUSY_PAUSE_S
+        return pause_s
+
+    def _interrupt(self) -> None:
+        self._sampler.interrupt()
+        self._keep(None)
+
+    def _keep(self, summary: Summary | None) -> None:
+        for ready in self._store.completed(summary):
+            self._store.add(ready)
+            self.runtime.run_soon("history")
+            if self.runtime.snapshot is not None and self.runtime.snapshot.state.leader == self._name:
+                self._uncopied.append(ready)
+                self.runtime.run_soon("copy")
+
+    def _write(self, _: IsCurrent) -> float:
+        self._store.write()
+        self._store.prune(time.time())
+        return HOUR_S
+
+    def _copy(self, _: IsCurrent) -> None:
+        """Prefer members in another zone. A summary that cannot be delivered is not sent again."""
+        snapshot = self.runtime.snapshot
+        assert snapshot is not None
+        members = snapshot.state.members
+        others = CurrentStatus.at(snapshot, boottime_s()).heard().keys() - {self._name}
+        zone = zone_of(members.get(self._name))
+        keepers = sorted(others, key=lambda name: (zone_of(members[name]) == zone, name))[:_COPIES]
+        while self._uncopied:
+            self.node.cluster.ask_each(dict.fromkeys(keepers, KeepSummary(self._uncopied.popleft())), _COPY_LIMIT_S)
+
+    def _check_sequences(self, is_current: IsCurrent) -> float:
+        snapshot = self.runtime.snapshot
+        assert snapshot is not None
+        return self._sequences.step(self._sampler.databases, snapshot.report.lsn, is_current)
+
+    def answer(self, peer: str, question: AskActivity | AskPastActivity | KeepSummary | Signal) -> bytes:
+        match question:
+            case AskActivity():
+                return _encoded(self._present(statements=question.statements))
+            case AskPastActivity():
+                return _encoded(self._store.past(question.at_s, time.time()))
+            case KeepSummary():
+                self._store.add(replace(question.summary, member=peer))
+                self.runtime.run_soon("history")
+                return b""
+            case Signal():
+                return _encoded(self._signal(question))
+            case _:
+                assert_never(question)
+
+    def _present(self, *, statements: bool) -> Present:
+        snapshot = self.runtime.snapshot
+        if snapshot is None or not snapshot.report.running:
+            return Present(problem="PostgreSQL is not running")
+        major = self.node.local.binaries.major
+        try:
+            summary = live.present_summary(
+                self._name, self._new_monitor(), major, self._sampler, _waiters(snapshot), statements=statements
+            )
+        except PostgresError as error:
+            now_s = time.time()
+            last = next((each for each in self._store.past(now_s, now_s).nearest if each.member == self._name), None)
+            return Present(last, f"PostgreSQL does not answer: {error}", self._store.problem)
+        return Present(summary, history_problem=self._store.problem)
+
+    def _signal(self, asked: Signal) -> Signalled:
+        """Send the signal first: it must work without a quorum too. The audit log has it in any case."""
+        snapshot = self.runtime.snapshot
+        is_protected = snapshot is not None and has_commit_wait(CurrentStatus.at(snapshot, boottime_s()))
+        result = signals.signal(self._new_monitor(), self._name, asked, has_commit_wait=is_protected)
+        if asked.dry_run or result.code not in {"", "outcome.unknown"}:
+            return result
+        self.runtime.run_soon("sample")
+        event = NoteSignal(self._name, asked.pid, asked.terminate, asked.order)
+        if self.node.cluster.view().state.format >= SINCE_FORMAT and isinstance(
+            self.node.cluster.propose(event, _EVENT_LIMIT_S), Applied
+        ):
+            return result
+        return replace(result, message=f"{result.message}; no event was recorded, but `appliance audit` has it")
+
+
+def _waiters(snapshot: NodeSnapshot) -> int:
+    """Every router reports to every member, so only the leader counts their waiting clients."""
+    routers = snapshot.report.routers
+    return routers.waiting if routers is not None and snapshot.state.leader == snapshot.node else 0
+
+
+def _encoded(answer: object) -> bytes:
+    return json.dumps(to_json(answer)).encode()

@@ -1,0 +1,62 @@
+"""The findings, the metrics and the panel of the status page, from the members' reports."""
+
+from collections.abc import Iterator
+from typing import Literal
+
+from appliance.api.http.prometheus import Page
+from appliance.api.page.panels import ActivityPanel, LeaderChange
+from appliance.ha.model.load import WAITS
+from appliance.status.current import CurrentStatus
+from appliance.status.snapshot import SAMPLES_KEPT, Finding
+
+_NONE = (0,) * len(WAITS)
+
+
+def activity_findings(present: CurrentStatus) -> Iterator[Finding]:
+    for name, seen in sorted(present.heard().items()):
+        for alert in seen.report.load.alerts if seen.report.load is not None else ():
+            severity: Literal["critical", "degraded"] = "critical" if alert.critical else "degraded"
+            yield Finding(alert.code, severity, name, f"{name}: {alert.message}", alert.hint, application=True)
+
+
+def metrics(page: Page, present: CurrentStatus) -> None:
+    load = present.published.report.load
+    if load is None:
+        return
+    sessions = dict(zip(WAITS, load.sessions or _NONE, strict=False))
+    page.gauges("appliance_sessions", "Sessions that are not idle, by what they wait for.", "wait", sessions)
+    page.gauge("appliance_lock_waiters", "Sessions that wait for a lock, unless on purpose.", load.lock_waiters)
+    page.gauge("appliance_lock_wait_longest_seconds", "Longest current wait of those sessions.", load.lock_wait_s)
+    page.gauge(
+        "appliance_oldest_snapshot_seconds",
+        "Age of the oldest transaction that holds back vacuum.",
+        load.snapshot_age_s,
+    )
+    page.gauge("appliance_oldest_prepared_seconds", "Age of the oldest prepared transaction.", load.prepared_age_s)
+    page.gauge("appliance_sequence_used_ratio", "Highest used share of the range of any sequence.", load.sequence_used)
+
+
+def panel(present: CurrentStatus) -> ActivityPanel:
+    known = present.published.recent.samples
+    missing = SAMPLES_KEPT - len(known)
+    values = (*[None] * missing, *(None if each.sessions is None else each.sessions or _NONE for each in known))
+    changes = list[LeaderChange]()
+    leader = ""
+    for index, sample in enumerate(known, missing):
+        if sample.leader and leader and sample.leader != leader:
+            changes.append(LeaderChange(index, sample.leader))
+        leader = sample.leader or leader
+    heard = present.heard()
+    loads = {name: seen.report.load for name, seen in heard.items() if seen.report.load is not None}
+    load = loads.get(present.state.leader or "")
+    blockers = list[str]()
+    for name in sorted(loads, key=lambda name: (name != present.state.leader, name)):
+        blockers += (line if line.lstrip().startswith("└") else f"{name}: {line}" for line in loads[name].blockers)
+    return ActivityPanel(
+        member=present.state.leader or "",
+        waits=WAITS,
+        now=None if load is None else load.sessions or _NONE,
+        values=values,
+        changes=tuple(changes),
+        blockers=tuple(blockers),
+    )
