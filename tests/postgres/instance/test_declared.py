@@ -103,7 +103,7 @@ def test_names_stay_text(one):
     assert {name for (name,) in one.sql(owned)} == {*NAMES, "postgres"}
 
     absent = {name: {"absent": True} for name in NAMES}
-    assert len(settled(one, {"roles": absent, "databases": absent})) == 2 * len(NAMES)
+    assert len(settled(one, {"roles": absent, "databases": absent})) == 3 * len(NAMES)  # a role first loses LOGIN
     assert one.sql(owned) == [["postgres"]]
 
 
@@ -117,7 +117,7 @@ def test_a_drop_takes_nothing_else_with_it(one):
         work, changed = converge(one, inner)
         assert (changed, ["depend" in error for error in work.failures.values()]) == ([], [True] * 3)
         work, changed = converge(one, whole)
-        assert (changed, work.password_removed) == ([], set())
+        assert (changed, work.password_removed) == (["roles.shop.login"], set())
         assert "has sessions" in work.failures["databases.shop"]
         assert "owner of database shop" in work.failures["roles.shop"]
         shop.execute("DROP TABLE sales.orders")

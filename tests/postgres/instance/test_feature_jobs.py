@@ -85,7 +85,8 @@ def test_members_of_linked_groups_log_in_by_certificate_and_the_superuser_only_a
     worker = replace(worker, authorities=replace(worker.authorities, pem=pem))
     state = citus.after(state, citus.invitation(state, "group1"), citus.acceptance(worker))
     one = copies("pg1", certificate=Certificate.found(tls.ca, tls.cert, tls.key))
-    access, plain = Access(NodeConfig.read(node_file(one))), one.settings
+    files = {"ca": str(tls.ca), "cert": str(tls.cert), "key": str(tls.key)}
+    access, plain = Access(NodeConfig.read(node_file(one) | {"tls": files})), one.settings
     access.resolved = {"10.0.1.1": ("127.0.0.1",)}
 
     def restart(*, in_recovery):

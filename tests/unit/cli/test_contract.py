@@ -92,6 +92,8 @@ CHANGES += SINCE_FORMAT_2 + SINCE_FORMAT_3
 ON_THE_HOST = {"passwords rotate", "adopt release", "adopt undo", "adopt finish"}
 """They need a host's files and PostgreSQL: see tests/nodes/test_passwords.py and tests/nodes/adopt/."""
 OFFLINE = {"raft recover"}
+SIGNALS = {"activity cancel", "activity terminate"}
+"""They go to one member's PostgreSQL, not to the Raft leader: see tests/nodes/activity/."""
 ENDINGS = {
     3: OperatorAnswer("no_quorum", code="quorum.none", message="because"),
     4: OperatorAnswer("refused", code="member.unreachable", message="because"),
@@ -150,7 +152,8 @@ def run(appliance, node, config, tmp_path, monkeypatch):
 
 
 def test_no_command_that_asks_first_is_left_out():
-    assert {name for name in ASKING if not any(line.startswith(name) for line in CHANGES)} <= OFFLINE | ON_THE_HOST
+    untested = {name for name in ASKING if not any(line.startswith(name) for line in CHANGES)}
+    assert untested <= OFFLINE | ON_THE_HOST | SIGNALS
 
 
 @pytest.mark.parametrize("line", CHANGES)

@@ -121,7 +121,8 @@ def test_a_new_feature_has_its_job_route_command_finding_and_metric(seen):
 
 def test_a_plain_node_imports_only_the_declarations(seen):
     assert (json.loads(seen["health"])["role"], seen["failures"]) == ("primary", [])
-    below = {name.split(".", 3)[3] for name in seen["idle"] if re.match(r"appliance\.features\.\w+\.", name)}
+    optional = (name for name in seen["idle"] if not name.startswith("appliance.features.activity."))  # on by default
+    below = {name.split(".", 3)[3] for name in optional if re.match(r"appliance\.features\.\w+\.", name)}
     assert below == {"feature"}
 
 

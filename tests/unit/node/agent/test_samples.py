@@ -16,11 +16,11 @@ def test_rates_gaps_and_a_new_timeline():
     recorder = Sampler()
     *_, recent = map(recorder.see, (at(0), at(2), at(5), at(16), at(20, timeline=3)))
     assert recent.samples == (
-        Sample(0, None, None, 4),
-        Sample(5000, 1000, 3, 4),
+        Sample(0, None, None, 4, "pg1"),
+        Sample(5000, 1000, 3, 4, "pg1"),
         Sample(),
-        Sample(16000, 1000, 3, 4),
-        Sample(20000, None, None, 4),
+        Sample(16000, 1000, 3, 4, "pg1"),
+        Sample(20000, None, None, 4, "pg1"),
     )
     assert len(recorder.see(at(10**9)).samples) == SAMPLES_KEPT
 

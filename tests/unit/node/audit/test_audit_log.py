@@ -64,7 +64,8 @@ def test_repeated_changes_that_are_denied_after_their_start_leave_no_open_record
     for number in range(3):
         log.record(replace(CHANGE, id=f"a{number}"))
         log.record(replace(CHANGE, id=f"a{number}", outcome="denied"))
-    assert [(each.outcome, each.count) for each in log.read(AskAudit("", 10)).records] == [("denied", 1), ("denied", 2)]
+    found = log.read(AskAudit("", 10)).records
+    assert sorted((each.outcome, each.count) for each in found) == [("denied", 1), ("denied", 2)]
 
 
 def test_repetitions_are_written_when_the_window_ends():
