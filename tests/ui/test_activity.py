@@ -34,8 +34,6 @@ def test_the_blocker_and_the_new_primary_are_shown(cluster, visit, terminal):  #
         page.set_viewport_size(PHONE)
         looked_at(page, None)
         terminal.run(viewer, "top")
-        terminal.shows("has blocked")
-        terminal.tmux("resize-window", "-x", "110", "-y", "45")
         print(terminal.shows(f"process {pid} (role app", "Sessions Lock", "New primary"))
     cluster.wait_until(lambda: viewer.view()["verdict"] == "healthy", 40, "the queue has ended")
     primary.sql("DROP TABLE orders")

@@ -52,7 +52,10 @@ def body(view: Document, width: int) -> Iterator[Text]:
         progress = f"{_bar(done / (len(steps) or 1))} {named} {operation['detail']}"
         yield joined(text(line, "cyan") for line in (operation["title"], progress))
     activity = view.get("activity")  # a node before 0.5.0 does not send the field
-    yield from map(text, activity["blockers"] if activity else ())
+    blockers = [text(line) for line in activity["blockers"]] if activity else []
+    sessions = list(_sessions(activity, width)) if activity else []
+    # During a queue the sessions matter more than the members, and a small terminal must show them.
+    yield from (*blockers, *sessions) if blockers else ()
     yield from _members(view["members"])
     lease, seen = view["lease"], f"seen from {view['node']}"
     if standby := view.get("standby"):  # a node of 0.1.0 does not send the field
@@ -61,8 +64,7 @@ def body(view: Document, width: int) -> Iterator[Text]:
         yield text(f"Lease {_bar(lease['left_s'] / lease['ttl_s'])} {lease['left_s']:.1f} s · {seen}")
     yield text(f"Raft  {view['raft']}")
     yield from map(_group, view["citus"]["groups"] if view.get("citus") else ())
-    if activity:
-        yield from _sessions(activity, width)
+    yield from () if blockers else sessions
     for trend in view["trends"]:
         label, peak = escaped(f"{trend['title']:<12}{trend['now']:>10} "), escaped(f" peak {trend['peak']:<10}")
         yield Text.assemble(label, (sparkline(trend["values"], width - len(label + peak)), "cyan"), (peak, "dim"))

@@ -81,7 +81,10 @@ class SignalBody(ReasonBody):
 
 
 _ERRORS: dict[int | str, dict[str, Any]] = {401: {"model": Problem}, 404: {"model": Problem}}
-_SIGNALLED = responses((200, SignalResult, "The statement or session has ended, or a dry run has found it."))
+_SIGNALLED = responses(
+    (200, SignalResult, "The statement or session has ended, or a dry run has found it."),
+    (404, Problem, "The member is unknown."),
+)
 
 
 @router.get("", response_model=ActivityView, responses=_ERRORS)
