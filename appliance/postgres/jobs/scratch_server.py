@@ -16,17 +16,22 @@ LIMIT_S = 60.0
 
 @contextmanager
 def scratch_server(binaries: Binaries, module: Path, data_dir: Path, settings: Mapping[str, str] = {}) -> Iterator[str]:
-    """Yield the superuser's connection string. Raises PostgresError."""
+    """Yield the superuser's connection string. Raises PostgresError.
+
+    `settings` go into postgresql.conf, not onto the command line, so that a trial can change them with a reload.
+    """
     check_loads(binaries, module, LIMIT_S)
     run([binaries.tool("initdb"), "-N", "-U", SUPERUSER, "-A", "trust", "-D", str(data_dir)], limit_s=LIMIT_S)
-    (data_dir / "postgresql.conf").write_text("shared_buffers = 1MB\n")
+    lines = [f"{name} = {value}\n" for name, value in {"shared_buffers": "1MB", **settings}.items()]
+    (data_dir / "postgresql.conf").write_text("".join(lines))
     server = PrivateServer(
         binaries,
         data_dir,
         data_dir / "log",
         socket_dir=data_dir,
         logins=(SUPERUSER,),
-        settings={"fsync": "off", **settings},
+        settings={"fsync": "off"},
+        inherits=tuple(settings),
         environment=preloaded(server_environment(), module),
     )
     place = {"host": str(data_dir), "port": str(server.port), "user": SUPERUSER}
