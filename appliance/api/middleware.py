@@ -96,7 +96,8 @@ class Middleware:
         return requester(scope, self._token, self._dispatcher.gateway.published().state, time.time())
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send, *, health: bool) -> None:
-        path, identity = scope["path"], scope["state"]["requester"]
+        path = scope["path"]
+        identity = scope["state"]["requester"]
         if path.split("/")[1] in {"api", "openapi.json"}:
             across = across_origins(scope, self._dispatcher.gateway.published())
             preflight = Response(status_code=204) if across and scope["method"] == "OPTIONS" else None

@@ -17,7 +17,7 @@ from appliance.ha.admission.restart import switchover_refusals
 from appliance.ha.election import clock_drift
 from appliance.ha.model import slow_disk, storage
 from appliance.ha.model.activity import Work, progresses
-from appliance.ha.model.load import CONNECTION_CODES, Load
+from appliance.ha.model.load import CONNECTION_CODES, UNCHECKED_CODE, Load
 from appliance.ha.model.reports import Report
 from appliance.status import commits, durability
 from appliance.status.current import CurrentStatus
@@ -253,7 +253,8 @@ def _alerts(present: CurrentStatus) -> Iterator[Finding]:
     for name, seen in sorted(present.heard().items()):
         for alert in seen.report.alerts:
             severity: Literal["critical", "degraded"] = "critical" if alert.critical else "degraded"
-            finding = Finding(alert.code, severity, name, f"{name}: {alert.message}", alert.hint)
+            message = f"{name}: {alert.message}"
+            finding = Finding(alert.code, severity, name, message, alert.hint, application=alert.code == UNCHECKED_CODE)
             yield _with_holders(finding, seen.report.load) if alert.code in CONNECTION_CODES else finding
 
 

@@ -117,7 +117,8 @@ def _details(path: str, body: bytes) -> Iterator[tuple[str, str]]:
     for name, value in list(document.items())[:_FIELDS_LIMIT]:
         if value not in ("", None, [], {}) and value is not False:
             is_public = name in _PUBLIC_FIELDS or isinstance(value, bool | int | float)
-            yield _text(name), _text(value if isinstance(value, str) else json.dumps(value)) if is_public else HIDDEN
+            written = value if isinstance(value, str) else json.dumps(value)
+            yield _text(name), (_text(written) if is_public else HIDDEN)
 
 
 def _fitting(details: Iterator[tuple[str, str]]) -> Iterator[tuple[str, str]]:

@@ -307,7 +307,8 @@ def read_application(configs: Sequence[Path]) -> Application:
 
 
 def _application(config: NodeConfig) -> Application:
-    wanted, ca = config.bootstrap.application, str(config.server_tls.ca) if config.server_tls else ""
+    wanted = config.bootstrap.application
+    ca = str(config.server_tls.ca) if config.server_tls else ""
     if wanted is None:
         where = config.postgresql.socket_dir
         hint = f"{config.name} has no bootstrap.application; a superuser can connect locally through {where}"

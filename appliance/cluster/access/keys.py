@@ -41,7 +41,8 @@ def keys_of_former_hosts(state: ClusterState) -> tuple[str, ...]:
 
 
 def bind(state: ClusterState, command: BindKey) -> ClusterState | str:
-    name, new = command.member, command.binding
+    name = command.member
+    new = command.binding
     old = state.access.keys.get(name)
     if name in state.removed:
         return f"member.removed: {name} was removed from the cluster"

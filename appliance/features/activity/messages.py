@@ -62,6 +62,8 @@ class Signal:
     began: int | None
     dry_run: bool
     order: Order
+    request_id: str = ""
+    """the idempotency key"""
 
 
 @frozen

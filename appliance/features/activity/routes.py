@@ -3,7 +3,7 @@
 import asyncio
 import json
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Annotated, Any
 
@@ -36,6 +36,8 @@ from appliance.words import utc
 from raft.errors import PeerUnreachable, ReplicaError
 
 _ASK_LIMIT_S = 4.0
+"""A member that takes longer is shown with its last summary, which needs no answer of PostgreSQL."""
+_FALLBACK_LIMIT_S = 2.0
 _SIGNAL_LIMIT_S = 8.0
 _UNSUMMARIZED_S = 12.0
 _LARGEST_PID = 2**31 - 1
@@ -102,8 +104,10 @@ async def activity(
         return answer(await _past(dispatcher, at, member, is_admin=is_admin))
     names = [_data_member(dispatcher, member)] if member else _data_members(dispatcher)
     answers = await asyncio.gather(*(_ask(dispatcher, name, AskActivity(is_admin), Present) for name in names))
+    is_complete = all(isinstance(each, Present) for each in answers)
+    last = {} if is_complete else _newest_summaries(await _ask_history(dispatcher, time.time(), _FALLBACK_LIMIT_S))
     members = (
-        MemberActivity(name, None, each)
+        MemberActivity(name, last.get(name), each)
         if isinstance(each, str)
         else MemberActivity(name, each.summary, each.problem, each.history_problem)
         for name, each in zip(names, answers, strict=True)
@@ -124,29 +128,24 @@ def _data_member(dispatcher: Dispatcher, name: str) -> str:
     return name
 
 
-async def _ask(dispatcher: Dispatcher, member: str, question: object, kind: type) -> Any:
+async def _ask(dispatcher: Dispatcher, member: str, question: object, kind: type, limit_s: float = _ASK_LIMIT_S) -> Any:
     """Return the answer, or a text that says why there is none."""
-    asked = asyncio.wrap_future(dispatcher.gateway.fetch(member, question, _ASK_LIMIT_S))
+    asked = asyncio.wrap_future(dispatcher.gateway.fetch(member, question, limit_s))
     await asyncio.wait([asked])
     if asked.exception() is None:
         with suppress(ValueError):
             return from_json(kind, json.loads(asked.result()))
-    return "it does not answer, or is older than 0.5.0; for its last minutes, run `appliance activity --at -30s`"
+    return "it does not answer in time, or is older than 0.5.0"
 
 
-async def _past(dispatcher: Dispatcher, at_s: float, member: str, *, is_admin: bool) -> ActivityView:
-    now_s = time.time()
-    if at_s > now_s + 1:
-        raise _outside(f"{utc(at_s)} is in the future")
-    state = dispatcher.gateway.published().state
-    names = sorted(state.members)
-    answers = await asyncio.gather(*(_ask(dispatcher, name, AskPastActivity(at_s), Past) for name in names))
-    answered = {name: each for name, each in zip(names, answers, strict=True) if isinstance(each, Past)}
-    starts = [each.first_s for each in answered.values() if each.first_s is not None]
-    if not starts:
-        raise _outside("no member that answers has any history yet")
-    if at_s < (first_s := max(min(starts), now_s - KEPT_S)):
-        raise _outside(f"{utc(at_s)} is before the history, which begins at {utc(first_s + 1)}")
+async def _ask_history(dispatcher: Dispatcher, at_s: float, limit_s: float) -> dict[str, Past]:
+    """Return the history of each member that answers."""
+    names = sorted(dispatcher.gateway.published().state.members)
+    answers = await asyncio.gather(*(_ask(dispatcher, name, AskPastActivity(at_s), Past, limit_s) for name in names))
+    return {name: each for name, each in zip(names, answers, strict=True) if isinstance(each, Past)}
+
+
+def _newest_summaries(answered: Mapping[str, Past]) -> dict[str, Summary]:
     # A member's own line is the complete one: the copies come first, and are replaced.
     nearest = sorted(
         (
@@ -156,7 +155,21 @@ async def _past(dispatcher: Dispatcher, at_s: float, member: str, *, is_admin: b
         ),
         key=lambda found: found[:2],
     )
-    summaries = {summary.member: summary for _, _, summary in nearest}
+    return {summary.member: summary for _, _, summary in nearest}
+
+
+async def _past(dispatcher: Dispatcher, at_s: float, member: str, *, is_admin: bool) -> ActivityView:
+    now_s = time.time()
+    if at_s > now_s + 1:
+        raise _outside(f"{utc(at_s)} is in the future")
+    state = dispatcher.gateway.published().state
+    answered = await _ask_history(dispatcher, at_s, _ASK_LIMIT_S)
+    starts = [each.first_s for each in answered.values() if each.first_s is not None]
+    if not starts:
+        raise _outside("no member that answers has any history yet")
+    if at_s < (first_s := max(min(starts), now_s - KEPT_S)):
+        raise _outside(f"{utc(at_s)} is before the history, which begins at {utc(first_s + 1)}")
+    summaries = _newest_summaries(answered)
     wanted = list(dict.fromkeys([*_data_members(dispatcher), *summaries]))
     if member:
         wanted = [member if member in summaries else _data_member(dispatcher, member)]
@@ -226,7 +239,7 @@ async def _signal(asked: Submission, body: SignalBody, *, terminate: bool) -> JS
         raise ProblemError(problem(409, "cluster.no_primary", "there is no primary", hint="name a member"))
     _data_member(dispatcher, member)
     order = Order(asked.requester.name, body.reason, wall_time())
-    question = Signal(body.pid, terminate, body.began, asked.dry_run, order)
+    question = Signal(body.pid, terminate, body.began, asked.dry_run, order, asked.id)
     sent = asyncio.wrap_future(dispatcher.gateway.fetch(member, question, _SIGNAL_LIMIT_S))
     await asyncio.wait([sent])
     try:

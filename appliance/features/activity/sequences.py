@@ -15,6 +15,8 @@ _BRIEF_S = 1.0
 _WAIT_FACTOR = 100
 """Beyond a brief check, the pause is this many times as long as the work."""
 _LONGEST_PAUSE_S = 600.0
+_FAILING_S = 600.0
+"""A shorter failure is usually a lock, or a database that is being dropped."""
 
 
 class SequenceWatch:
@@ -22,6 +24,9 @@ class SequenceWatch:
         self._monitor = monitor
         self._turn = deque[str]()
         self._checked_lsn = 0
+        self._failures: dict[str, tuple[float, str]] = {}
+        """by database, the time of the first failure in a row and the last error"""
+        self.problem = ""
         self.fullest: tuple[SequenceUse, ...] = ()
         self.is_complete = False
 
@@ -39,10 +44,22 @@ class SequenceWatch:
         known = [each for each in self.fullest if each.database in databases]
         try:
             found = catalogs.fullest_sequences(self._monitor, database, is_current)
-        except PostgresError:  # the health checks report a database that cannot be used
+        except PostgresError as error:
             self._checked_lsn = 0
+            first_s, _ = self._failures.get(database, (began_s, ""))
+            self._failures[database] = (first_s, f"SQLSTATE {error.sqlstate}" if error.sqlstate else "no answer")
         else:
+            self._failures.pop(database, None)
             known = [*(each for each in known if each.database != database), *found]
         self.fullest = tuple(known)
+        self._failures = {name: failure for name, failure in self._failures.items() if name in databases}
+        self.problem = self._lasting_failure()
         self.is_complete = self.is_complete or not self._turn
         return min(max(PAUSE_S, (boottime_s() - began_s - _BRIEF_S) * _WAIT_FACTOR), _LONGEST_PAUSE_S)
+
+    def _lasting_failure(self) -> str:
+        """Name only the SQLSTATE, because an error's text can quote a user's data."""
+        for database, (first_s, error) in sorted(self._failures.items()):
+            if boottime_s() - first_s > _FAILING_S:
+                return f"the sequences of database {database} cannot be checked ({error})"
+        return ""

@@ -19,6 +19,8 @@ from appliance.features.activity.sampler import BUSY_PAUSE_S, Sampler
 from appliance.features.activity.sequences import SequenceWatch
 from appliance.features.activity.store import Store
 from appliance.frozen import replace
+from appliance.ha.model.load import UNCHECKED_CODE
+from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.node.health.server_log import ServerLog
@@ -36,6 +38,8 @@ _COPY_LIMIT_S = 3.0
 _EVENT_LIMIT_S = 2.0
 _OWN_MISTAKES = ("22", "42601", "42703", "42883", "42P01")
 """These errors are a defect of the query. Any other only leaves a gap."""
+_UNCHECKED_HINT = "check postgres.log and the host's load; `appliance activity --at -1min` shows the last samples"
+_SIGNALS_REMEMBERED = 100
 
 
 class ActivityService(Service):
@@ -49,6 +53,10 @@ class ActivityService(Service):
         self._sequences = SequenceWatch(self._monitor)
         self._events = finding_events.FindingEvents(node.cluster)
         self._uncopied = deque[Summary](maxlen=6)
+        self._expected_since_s = math.inf
+        """since when a sample has been possible, as far as the control loop sees"""
+        self._sample_error = ""
+        self._signalled: dict[tuple[str, int, bool], Signalled] = {}
 
     def _new_monitor(self) -> Monitor:
         return Monitor(self.node.config.postgresql.socket_dir, self.node.config.postgresql.port)
@@ -56,6 +64,11 @@ class ActivityService(Service):
     def _new_sampler(self) -> Sampler:
         log = ServerLog(self.node.local.data_dir, self.node.local.log_file)
         return Sampler(self._name, self._monitor, log, self._keep)
+
+    def observe(self, snapshot: NodeSnapshot) -> None:
+        # A server that the control loop cannot query has findings of its own.
+        is_expected = self._is_sampled(snapshot) and snapshot.seen.instance is not None
+        self._expected_since_s = min(self._expected_since_s, boottime_s()) if is_expected else math.inf
 
     def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
         state = snapshot.state
@@ -78,6 +91,16 @@ class ActivityService(Service):
     def _checks_sequences(self, snapshot: NodeSnapshot) -> bool:
         is_primary = snapshot.state.primary == self._name and snapshot.report.in_recovery is not True
         return is_primary and snapshot.policy.activity.sequence_used_share is not None
+
+    def alerts(self) -> Iterator[Alert]:
+        snapshot = self.runtime.snapshot
+        if boottime_s() - max(self._sampler.sampled_s, self._expected_since_s) > _FRESH_S:
+            cause = self._sample_error or "the query does not return"
+            message = f"the sessions cannot be sampled, so lock queues and failing transactions are unknown: {cause}"
+            yield Alert(UNCHECKED_CODE, message, _UNCHECKED_HINT)
+        elif self._sequences.problem and snapshot and self._is_sampled(snapshot) and self._checks_sequences(snapshot):
+            hint = "correct the error, or set activity.sequence_used to off"
+            yield Alert(UNCHECKED_CODE, self._sequences.problem, hint)
 
     def amend(self, report: Report) -> Report:
         snapshot = self.runtime.snapshot
@@ -116,9 +139,11 @@ class ActivityService(Service):
             pause_s = self._sampler.step(self.node.local.binaries.major, snapshot.policy.activity, _waiters(snapshot))
         except PostgresError as error:
             self._interrupt()
+            self._sample_error = str(error).partition("\n")[0][:200]
             if error.sqlstate.startswith(_OWN_MISTAKES):
                 raise
             return 2 * BUSY_PAUSE_S
+        self._sample_error = ""
         return pause_s
 
     def _interrupt(self) -> None:
@@ -165,7 +190,7 @@ class ActivityService(Service):
                 self.runtime.run_soon("history")
                 return b""
             case Signal():
-                return _encoded(self._signal(question))
+                return _encoded(self._signal_once(question))
             case _:
                 assert_never(question)
 
@@ -183,6 +208,23 @@ class ActivityService(Service):
             last = next((each for each in self._store.past(now_s, now_s).nearest if each.member == self._name), None)
             return Present(last, f"PostgreSQL does not answer: {error}", self._store.problem)
         return Present(summary, history_problem=self._store.problem)
+
+    def _signal_once(self, asked: Signal) -> Signalled:
+        """Answer a repeated request with its first result, because the session may run another statement by now."""
+        if asked.dry_run or not asked.request_id:
+            return self._signal(asked)
+        key = (asked.request_id, asked.pid, asked.terminate)
+        running = Signalled("outcome.unknown", f"process {asked.pid} is being signalled for this request")
+        if (earlier := self._signalled.setdefault(key, running)) is not running:
+            return earlier
+        result = self._signal(asked)
+        if result.code in {"", "outcome.unknown"}:
+            self._signalled[key] = result
+        else:
+            self._signalled.pop(key, None)
+        for old in list(self._signalled)[:-_SIGNALS_REMEMBERED]:
+            self._signalled.pop(old, None)
+        return result
 
     def _signal(self, asked: Signal) -> Signalled:
         """Send the signal first: it must work without a quorum too. The audit log has it in any case."""

@@ -39,7 +39,8 @@ def metrics(page: Page, present: CurrentStatus) -> None:
 def panel(present: CurrentStatus) -> ActivityPanel:
     known = present.published.recent.samples
     missing = SAMPLES_KEPT - len(known)
-    values = (*[None] * missing, *(None if each.sessions is None else each.sessions or _NONE for each in known))
+    sampled = [None if each.sessions is None else each.sessions or _NONE for each in known]
+    values = (*[None] * missing, *sampled)
     changes = list[LeaderChange]()
     leader = ""
     for index, sample in enumerate(known, missing):

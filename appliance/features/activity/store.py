@@ -24,7 +24,8 @@ class Store:
 
     def completed(self, summary: Summary | None) -> list[Summary]:
         """Take the member's next summary, or None at a gap. Return those that are ready to be kept."""
-        held, self._quiet = self._quiet, None
+        held = self._quiet
+        self._quiet = None
         if summary is None:
             return [] if held is None else [held]
         ready = []

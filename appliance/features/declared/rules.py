@@ -81,7 +81,9 @@ def _literal(text: str) -> str:
 def withdrawal_steps(wanted: Mapping[str, Role], found: Mapping[str, Role]) -> Iterator[Step]:
     """Yield what takes access away, each by itself, so that no other failure can keep it."""
     for name in sorted(wanted.keys() & found.keys()):
-        role, key, alter = wanted[name], f"roles.{name}", f"ALTER ROLE {quoted(name)}"
+        role = wanted[name]
+        key = f"roles.{name}"
+        alter = f"ALTER ROLE {quoted(name)}"
         held = {flag for flag, on in found[name].flags.items() if on}
         if role.absent and "login" in held:  # DROP ROLE fails while the role owns anything
             yield Step(f"{key}.login", "disable the role", f"{alter} NOLOGIN", drops=("roles", name))

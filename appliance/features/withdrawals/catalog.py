@@ -5,12 +5,15 @@ from collections.abc import Callable, Mapping, Sequence
 from appliance.cluster.lsn import parse_lsn
 from appliance.features.withdrawals import rules
 from appliance.features.withdrawals.rules import Fact, Password, Record, Roles, Statement
+from appliance.postgres.client.connection import Row
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.settings import DEPUTY_ROLE, READER_ROLE, SUPERUSER
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 
 _LIMIT_S = 10.0
+_READ_ALL_LIMIT_S = 3600.0
+"""Reading takes longer with more roles, and the gate stays closed until it succeeds. A lock still ends it."""
 _MEMBERS_ROLES = (REPLICATION_ROLE, REWIND_ROLE)
 _NEEDED = {
     *((role, need) for role in _MEMBERS_ROLES for need in ("LOGIN", "REPLICATION", "INHERIT", rules.CONNECTIONS)),
@@ -37,9 +40,16 @@ SELECT (SELECT sum(hashtextextended(a::text, 0)) FROM pg_authid AS a)
 _END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1"
 
 
+def _read_all(monitor: Monitor, query: str) -> list[Row]:
+    monitor.execute("SET statement_timeout = 0")
+    rows = monitor.execute(query, limit_s=_READ_ALL_LIMIT_S)
+    monitor.execute("RESET statement_timeout")
+    return rows
+
+
 def digest_and_lsn(monitor: Monitor) -> tuple[str, int]:
     """Return a value that changes with the roles, and the WAL position. This fails on a standby."""
-    ((digest, lsn),) = monitor.execute(_DIGEST, limit_s=_LIMIT_S)
+    ((digest, lsn),) = _read_all(monitor, _DIGEST)
     return digest or "", parse_lsn(lsn or "")
 
 
@@ -48,7 +58,7 @@ def read_roles(monitor: Monitor) -> tuple[Roles, Mapping[Fact, Sequence[str]]]:
     facts: set[Fact] = set()
     passwords: dict[str, Password] = {}
     ordinary: set[str] = set()
-    for row in monitor.execute(_ROLES, limit_s=_LIMIT_S):
+    for row in _read_all(monitor, _ROLES):
         name = _decoded(row[0])
         verifier, connects, until, *flags = (value or "" for value in row[1:])
         if name in {READER_ROLE, DEPUTY_ROLE}:  # only the node can log in as these, and it sets their rights itself
@@ -62,7 +72,7 @@ def read_roles(monitor: Monitor) -> tuple[Roles, Mapping[Fact, Sequence[str]]]:
             held = zip((rules.CONNECTIONS, *rules.ATTRIBUTES), (connects, *flags), strict=True)
             facts.update((name, attribute) for attribute, flag in held if flag == "t")
     grantors: dict[Fact, list[str]] = {}
-    for row in monitor.execute(_MEMBERSHIPS, limit_s=_LIMIT_S):
+    for row in _read_all(monitor, _MEMBERSHIPS):
         member, group, grantor = map(_decoded, row[:3])
         kinds = (rules.MEMBER, *(kind for kind, flag in zip(rules.OPTIONS, row[3:], strict=True) if flag == "t"))
         for kind in kinds if member in ordinary else ():

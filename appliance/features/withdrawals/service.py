@@ -96,7 +96,8 @@ class WithdrawalService(Service):
         return _ASK_LIMIT_S
 
     def _on_primary(self, snapshot: NodeSnapshot, is_current: IsCurrent) -> float:
-        section, state = self.node.config.postgresql, snapshot.state
+        section = self.node.config.postgresql
+        state = snapshot.state
         is_last = self._last_read is not None and self._last_read[0] == state.epoch
         try:
             with closing(Monitor(section.socket_dir, section.port)) as monitor:
@@ -123,7 +124,8 @@ class WithdrawalService(Service):
 
     def _check(self, snapshot: NodeSnapshot, monitor: Monitor, is_current: IsCurrent) -> None:
         """Every step can be repeated. The record of this epoch is stored only after the last statement."""
-        state, epoch = snapshot.state, snapshot.state.access.unchecked_epoch
+        state = snapshot.state
+        epoch = state.access.unchecked_epoch
         self._fetch(snapshot, tuple(name for name, m in state.members.items() if m.postgres and name != snapshot.node))
         record = self._record
         if record is None or (record.recovery, record.epoch) < (state.recovery.number, epoch):
@@ -179,7 +181,8 @@ class WithdrawalService(Service):
 
 
 def _is_primary(snapshot: NodeSnapshot) -> bool:
-    held, instance = snapshot.state.appointment, snapshot.seen.instance
+    held = snapshot.state.appointment
+    instance = snapshot.seen.instance
     is_elected = snapshot.state.primary == snapshot.node and held is not None and held.opened
     return is_elected and instance is not None and not instance.in_recovery
 

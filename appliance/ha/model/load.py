@@ -5,6 +5,7 @@ from appliance.ha.model.observation import Alert
 
 WAITS = ("CPU", "I/O", "Lock", "Replication", "Idle in transaction", "Other")
 CONNECTION_CODES = frozenset({"connections.full", "connections.high"})
+UNCHECKED_CODE = "activity.unchecked"
 
 
 @frozen

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 from appliance.cluster.activity.commands import OpenFinding
+from appliance.ha.model.load import UNCHECKED_CODE
 from appliance.status.snapshot import Finding
 
 BEGIN_AFTER_S = {"critical": 5.0, "degraded": 15.0}
@@ -12,6 +13,8 @@ END_AFTER_S = 30.0
 """This doubles with each return of the finding."""
 _LONGEST_S = 3600.0
 _STEP_LIMIT_S = 5.0
+_SAMPLED = ("locks.", "transaction.", "transactions.", "subscription.", "sequence.")
+"""The codes of the findings that are unknown while a member's sampling fails."""
 Key = tuple[str, str]
 
 
@@ -54,9 +57,12 @@ class Damper:
             track.present_s += step_s
         for key, each in opened.items():  # from an earlier Raft leader
             self._tracks.setdefault(key, Track(Finding(each.code, "degraded", each.member, "", ""), 0, unix_s, now_s))
-        began, ended = list[Track](), list[Track]()
+        began = list[Track]()
+        ended = list[Track]()
         for key, track in list(self._tracks.items()):
-            if key in current or (key in opened and key[1] in silent):
+            code, member = key
+            is_unknown = member in silent or (code.startswith(_SAMPLED) and (UNCHECKED_CODE, member) in current)
+            if key in current or (key in opened and is_unknown):
                 track.last_s = now_s
                 track.last_unix_s = unix_s
             if key in current and _is_news(track, opened.get(key)):

@@ -139,7 +139,8 @@ class Transactions:
     def observe(self, counters: Iterable[Counters], errors: Errors, now_s: float) -> None:
         """`errors`: those in PostgreSQL's log since the last call."""
         current = {each.database: each for each in counters}
-        before, self._last = self._last, (now_s, current)
+        before = self._last
+        self._last = (now_s, current)
         if before is None or now_s <= before[0]:
             return
         seconds = now_s - before[0]

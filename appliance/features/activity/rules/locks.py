@@ -24,7 +24,7 @@ _ROWS_PER_TREE = 8
 
 
 class Branch(NamedTuple):
-    """One row of a tree. Waiters for the same lock that block nobody share a row."""
+    """One row of a tree. Waiters for the same lock that block no session share a row."""
 
     depth: int
     session: Session

@@ -457,7 +457,9 @@ class Activity(Scenario):
         self.snapshot = replace(self.snapshot, raft=replace(self.snapshot.raft, role="leader"))
 
     def tick(self):
-        self.snapshot = replace(self.snapshot, report=replace(self.snapshot.report, load=self.report.load))
+        alerts = tuple(dict.fromkeys(self.report.alerts))
+        report = replace(self.snapshot.report, load=self.report.load, alerts=alerts)
+        self.snapshot = replace(self.snapshot, report=report)
 
     def is_done(self):
         return "locks.queue" in [each.code for each in self.state.open_findings]

@@ -10,6 +10,10 @@ from appliance.cli.handlers import passwords
 from appliance.cluster.backup.values import Backups
 from appliance.cluster.commands import SetConfig
 from appliance.cluster.links.card import card_of
+from appliance.cluster.records import Order
+from appliance.features.activity import sequences, signals
+from appliance.features.activity import sql as activity_sql
+from appliance.features.activity.messages import Signal, Signalled
 from appliance.features.citus.runtime import catalog, hold_request, locks, mover
 from appliance.features.link.messages import AskHold, AskPasswords, LinkError
 from appliance.features.slots.runtime import sql
@@ -24,7 +28,18 @@ from appliance.postgres.util.errors import PostgresError
 from tests.unit.api.building import state
 from tests.unit.cluster import citus, sites
 from tests.unit.cluster.backups import after
-from tests.unit.features.services.scenarios import Adopt, Backup, Citus, Declared, Link, Prewarm, Sites, Slots, Upgrade
+from tests.unit.features.services.scenarios import (
+    Activity,
+    Adopt,
+    Backup,
+    Citus,
+    Declared,
+    Link,
+    Prewarm,
+    Sites,
+    Slots,
+    Upgrade,
+)
 from tests.unit.features.services.test_every_service import fail
 
 
@@ -263,3 +278,53 @@ def test_a_hung_survey_holds_up_neither_the_control_loop_nor_the_next_survey(beg
     node.on_action = hang
     node.tick()
     assert found == [True]
+
+
+def unchecked(node):
+    return [alert.message for alert in node.report.alerts if alert.code == "activity.unchecked"]
+
+
+def test_failing_samples_are_a_finding_and_end_no_open_finding(begin):
+    node = begin(Activity)
+    node.finish()
+    working = activity_sql.read_sample
+
+    def refused(*_, **__):
+        raise PostgresError("out of shared memory")
+
+    node.patch(activity_sql, "read_sample", refused)
+    node.work(120)
+    assert "out of shared memory" in unchecked(node)[0]
+    assert {"locks.queue", "activity.unchecked"} <= {each.code for each in node.state.open_findings}
+    node.patch(activity_sql, "read_sample", working)
+    node.snapshot = replace(node.snapshot, report=replace(node.snapshot.report, alerts=()))
+    node.run(10)
+    assert not unchecked(node)
+
+
+def test_a_database_whose_sequences_cannot_be_checked_is_named(monkeypatch):
+    now_s = [0.0]
+    monkeypatch.setattr(sequences, "boottime_s", lambda: now_s[0])
+
+    def check(_, database, __):
+        if database == "shop" and now_s[0] < 700:
+            raise PostgresError("a secret")
+        return []
+
+    monkeypatch.setattr(sequences.catalogs, "fullest_sequences", check)
+    watch = sequences.SequenceWatch(None)
+    problems = {}
+    while now_s[0] < 720:
+        now_s[0] += watch.step(["app", "shop"], 1, lambda: True)
+        problems[now_s[0]] = watch.problem
+    assert problems[600] == problems[720] == ""
+    assert problems[650] == "the sequences of database shop cannot be checked (no answer)"
+
+
+def test_a_repeated_request_sends_no_second_signal(begin):
+    node = begin(Activity)
+    node.finish()
+    node.script(signals, "signal", Signalled("", "cancelled"))
+    answers = [node.service.answer("pg2", Signal(7, False, None, False, Order(), key)) for key in ("a", "a", "b")]
+    assert node.actions.count("signal") == 2
+    assert answers[0] == answers[1]
