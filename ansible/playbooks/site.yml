@@ -94,6 +94,22 @@
               {{ 'standby leader is ' ~ found.view.standby.leader if found.view.standby.leader | d(none)
                  else 'primary is ' ~ found.view.primary }}
 
+    - name: Name the secrets that a restore needs
+      ansible.builtin.debug:
+        msg: >-
+          keep this inventory away from these hosts: after their loss, restore.yml needs the repository's
+          location{{ ', and ' ~ secrets | join(', ') if secrets else '' }}
+      vars:
+        secrets: >-
+          {{ {'appliance_backup_cipher_pass': appliance_backup_cipher_pass,
+              'appliance_backup_s3_key': appliance_backup_s3_key,
+              'appliance_backup_s3_secret': appliance_backup_s3_secret,
+              'appliance_backup_azure_key': appliance_backup_azure_key,
+              'the key_file of appliance_backup_gcs': appliance_backup_gcs.key_file | d(''),
+              'the secrets in appliance_backup_second': appliance_backup_second}
+             | dict2items | selectattr('value') | map(attribute='key') | list }}
+      when: _appliance_backup_enabled and inventory_hostname == _appliance_play_members[0]
+
     - name: Save the cluster's context on the controller
       ansible.builtin.include_role:
         name: pg_appliance.cluster.node

@@ -59,6 +59,10 @@ def target_of(to: str, lsn: str, name: str, timeline: int | None, backup: str, *
     return {**chosen, "timeline": timeline, "backup": backup}
 
 
+def repository_time(text: str) -> str:
+    return time_of("--repo-target-time", text, sign="-").isoformat() if text else ""
+
+
 def _lsn(text: str) -> str:
     from appliance.cluster.lsn import parse_lsn
 

@@ -33,6 +33,9 @@ from appliance.cluster.adoption.commands import (
     AdoptionCommand,
     BeginAdoption,
 )
+from appliance.cluster.archive_replay import steps as archive_replay
+from appliance.cluster.archive_replay.commands import BeginReplay, ReplayCommand
+from appliance.cluster.archive_replay.sources import stanzas
 from appliance.cluster.backup import sharing, tasks
 from appliance.cluster.backup.commands import (
     BackupCommand,
@@ -53,6 +56,7 @@ from appliance.cluster.commands import (
     BeginStep,
     BootstrapDamaged,
     BootstrapFromBackup,
+    BootstrapWithOptions,
     CancelOperation,
     ChangeSync,
     Command,
@@ -195,9 +199,7 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
         case BeginBootstrap():
             return _begin_bootstrap(state, command)
         case BootstrapFromBackup():
-            begun = _begin_bootstrap(state, command.begin)
-            backups = replace(state.backups, damage_allowed=isinstance(command, BootstrapDamaged))
-            return begun if isinstance(begun, str) else replace(begun, bootstrap_plan=command.plan, backups=backups)
+            return _begin_from_backup(state, command)
         case AbandonBootstrap():
             return _abandon_bootstrap(state, command)
         case FinishBootstrap():
@@ -209,7 +211,7 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
         case OpenElection():
             return elections.open_election(state, command)
         case Appoint():
-            return elections.appoint(state, command)
+            return archive_replay.appointment_refused(state) or elections.appoint(state, command)
         case Promoted():
             return _promoted(state, command)
         case ChangeSync():
@@ -285,6 +287,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return access.step(state, command)
         case _ if isinstance(command, ActivityCommand):
             return activity.step(state, command)
+        case _ if isinstance(command, ReplayCommand):
+            return archive_replay.step(state, command)
         case _ if isinstance(command, BackupCommand):
             return tasks.step(state, command)
         case _ if isinstance(command, IntegrityCommand):
@@ -383,7 +387,19 @@ def _begin_bootstrap(state: ClusterState, command: BeginBootstrap) -> ClusterSta
         config=Config(
             state.config.version + 1, command.document, command.order.at, command.order.requester, "bootstrap"
         ),
+        access=replace(state.access, passwords_kept=False),
     )
+
+
+def _begin_from_backup(state: ClusterState, command: BootstrapFromBackup) -> ClusterState | str:
+    begun = _begin_bootstrap(state, command.begin)
+    if isinstance(begun, str):
+        return begun
+    if not isinstance(command, BootstrapWithOptions):
+        command = BootstrapWithOptions(command.begin, command.plan, allow_damage=isinstance(command, BootstrapDamaged))
+    backups = replace(state.backups, damage_allowed=command.allow_damage, repository_time_s=command.repository_time_s)
+    access = replace(state.access, passwords_kept=command.keep_passwords)
+    return replace(begun, bootstrap_plan=command.plan, backups=backups, access=access)
 
 
 def _abandon_bootstrap(state: ClusterState, command: AbandonBootstrap) -> ClusterState | str:
@@ -570,7 +586,8 @@ def _recovered(state: ClusterState, command: Recovered) -> ClusterState | str:
             held = synchronous.without_holder(held, name)
     # The lost majority may have archived timelines whose numbers are assigned again, so the stanza is left to it.
     backups = Backups(restored_timeline=state.backups.restored_timeline)
-    recovered = replace(state, recovery=Recovery(command.number, kept), members=members, appointment=held)
+    recovery = Recovery(command.number, kept, stanzas(state) if state.format >= BeginReplay.since_format else ())
+    recovered = replace(state, recovery=recovery, members=members, appointment=held)
     running = state.running_task()
     if running is not None:
         ended = operations.advance(recovered, AdvanceOperation(running.id, Phase.FAILED, command.at, "quorum recovery"))

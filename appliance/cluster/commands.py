@@ -11,6 +11,7 @@ from typing import Any, ClassVar, cast
 from appliance.cluster.access.commands import AccessCommand
 from appliance.cluster.activity.commands import ActivityCommand
 from appliance.cluster.adoption.commands import AdoptionCommand
+from appliance.cluster.archive_replay.commands import ReplayCommand
 from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.causes import PrimaryStop
@@ -87,6 +88,16 @@ class BootstrapDamaged(BootstrapFromBackup):
     """The bootstrap goes on although a restored database cannot be opened."""
 
     since_format: ClassVar[int] = 3
+
+
+@frozen
+class BootstrapWithOptions(BootstrapFromBackup):
+    """A bootstrap from a backup, with the options for a cluster that replaces a lost one."""
+
+    since_format: ClassVar[int] = 5
+    allow_damage: bool = False
+    keep_passwords: bool = False
+    repository_time_s: int = 0
 
 
 @frozen
@@ -528,6 +539,7 @@ Command = (
     | RaiseFormat
     | BootstrapFromBackup
     | BootstrapDamaged
+    | BootstrapWithOptions
     | BackupCommand
     | IntegrityCommand
     | AdoptionCommand
@@ -551,6 +563,7 @@ Command = (
     | InviteMember
     | AccessCommand
     | ActivityCommand
+    | ReplayCommand
 )
 
 

@@ -15,6 +15,8 @@ from appliance.cluster.access.commands import AccessCommand
 from appliance.cluster.activity import steps as activity
 from appliance.cluster.activity.commands import ActivityCommand
 from appliance.cluster.adoption import events as adoption
+from appliance.cluster.archive_replay import steps as archive_replay
+from appliance.cluster.archive_replay.commands import ReplayCommand
 from appliance.cluster.backup import artifacts
 from appliance.cluster.backup.commands import (
     BeginTask,
@@ -214,6 +216,8 @@ def _events_of(before: ClusterState, command: Command, after: ClusterState) -> I
             yield from access.events_of(before, command)
         case _ if isinstance(command, ActivityCommand):
             yield from activity.events_of(before, command, after)
+        case _ if isinstance(command, ReplayCommand):
+            yield from archive_replay.events_of(command, after)
         case _ if isinstance(command, LinkCommand):
             yield from links.events_of(before, command, after)
         case _ if isinstance(command, CitusCommand):

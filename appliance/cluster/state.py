@@ -9,6 +9,7 @@ from dataclasses import field
 from appliance.cluster.access.values import Access
 from appliance.cluster.activity.commands import OpenFinding
 from appliance.cluster.adoption.values import Adoption
+from appliance.cluster.archive_replay.values import ArchiveReplay
 from appliance.cluster.backup.values import Backups, RestorePlan
 from appliance.cluster.citus.values import Citus
 from appliance.cluster.declared.values import Drop
@@ -146,6 +147,8 @@ class ClusterState:
     access: Access = field(default_factory=Access)
     open_findings: tuple[OpenFinding, ...] = ()
     """those whose beginning is an event, and whose end is not yet; empty before format 5"""
+    archive_replay: ArchiveReplay | None = None
+    """None before format 5"""
 
     @property
     def primary(self) -> str | None:

@@ -242,3 +242,5 @@ class Recovery:
     """the Raft cluster generation that it started, in seconds since 1970"""
     kept: Mapping[str, str] = field(default_factory=dict)
     """the data directories that were kept, as ID by member"""
+    stanzas: tuple[str, ...] = ()
+    """those to which the lost majority may have archived (R34); empty before format 5"""

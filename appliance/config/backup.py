@@ -18,7 +18,7 @@ _FLAGS = {"true": "y", "yes": "y", "y": "y", "on": "y", "false": "n", "no": "n",
 _MANAGED = (
     r"(pg|archive|log|config|cmd|link|tablespace|target|tls-server|checksum-page|expire).*|db-(in|ex)clude|(lock|spool)-path"
     r"|annotation|backup-standby|compress(-type)?|delta|exclude|force|online|process-max|recovery-option|set|stanza|type"
-    r"|start-fast|repo(?!1-).*|repo1-((retention|cipher|host|target|sftp).*|type|path|bundle|hardlink|storage-(host|port))"
+    r"|start-fast|repo(?!1-).*|repo1-((retention|cipher|host|target|sftp).*|type|path|format|bundle|hardlink|storage-(host|port))"
     r"|repo1-(s3|azure|gcs)-(account|bucket|container|endpoint|region|uri-style|key-type)|repo1-storage-ca-file"
 )
 """The options that the node sets, or that would change what a backup or a restore contains."""
@@ -121,6 +121,8 @@ class AccessSection(Section):
                 raise ValueError("has a name that is repeated, or that is not of the form compress-level")
             if name.endswith(("-key", "-secret", "-token", "-pass")):
                 raise ValueError(f"{name} is a secret, which node.yml must not hold; see backup.secrets_file")
+            if name == "repo1-target-time":
+                raise ValueError("repo-target-time would hide new backups; pass --repo-target-time to `bootstrap`")
             if re.fullmatch(_MANAGED, name):
                 raise ValueError(f"{name} is managed by the node; remove it")
             if not isinstance(text, str) or not text.strip() or not text.isprintable():

@@ -10,6 +10,7 @@ NAMES = (
     "reload",
     "tune",  # before "backup", which tests the configuration of a bootstrap
     "backup",
+    "archive_replay",
     "adopt",
     "upgrade",
     "zones",

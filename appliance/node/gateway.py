@@ -198,6 +198,7 @@ class NodeGateway:
         from appliance.node.diagnostics.access_checks import access_checks
         from appliance.node.diagnostics.host_checks import host_checks, ports_check, setup_checks
         from appliance.node.diagnostics.production_checks import production_checks
+        from appliance.node.diagnostics.recovery_checks import recovery_checks
         from appliance.node.routing.pgbouncer_checks import pgbouncer_checks
 
         checks = (
@@ -205,6 +206,7 @@ class NodeGateway:
             *setup_checks(self._config, self.binaries),
             *production_checks(self._config, state=self.published().state),
             *access_checks(self._config, self.published()),
+            *recovery_checks(self._config, self.published().state),
             *(pgbouncer_checks(self._config.pgbouncer_dir, pooler.port) if (pooler := self._config.pgbouncer) else ()),
         )
         members = self.published().state.members.values()

@@ -98,6 +98,27 @@ def test_after_a_kill_all_groups_or_none_are_restored(backed_up, group, phase):
     assert whole_transfers(groups) == (before if result == "done" else before | set(bank.acknowledged))
 
 
+def test_a_restore_that_could_not_be_undone_is_refused_with_the_sessions_name(backed_up):
+    groups = backed_up
+    groups.settled()
+    target = shown(new_point(groups))
+    with connect(groups) as migration:
+        migration.execute("SET application_name = 'migration'")
+        with migration.transaction(force_rollback=True):
+            migration.execute("CREATE INDEX ON entries (transfer)")
+            refusal = run(groups.primary(0), "restore", "--to", target, "--yes", code=4)
+        assert f"session {migration.info.backend_pid} (user app, application 'migration')" in refusal
+    with Bank(groups) as bank:
+        bank.wait_for_all()
+    before = set(whole_transfers(groups))
+    undo = re.search(r"`appliance (restore --latest.*?)`", run(groups.primary(0), "restore", "--to", target, "--yes"))
+    assert set(whole_transfers(groups)) < before
+    groups.settled()
+    assert "its later commits are not restored" in run(groups.primary(0), *undo[1].split(), "--dry-run")
+    run(groups.primary(0), *undo[1].split(), "--yes")
+    assert set(whole_transfers(groups)) == before
+
+
 def test_refusals_name_the_way_out(backed_up):
     coordinator, worker = backed_up.primary(0), backed_up.primary(2)
     assert "run this in coordinator" in run(worker, "restore", "--latest", "--yes", code=4)

@@ -74,7 +74,7 @@ def start_over(lab):
     kept = host.run(FILES)
     lab.play("destroy", "-e", "appliance_confirm=main appliance_wipe=true")
     assert host.run(FILES) == kept
-    lab.play("site")
+    assert f"the repository has backups of this cluster: {stanza} (" in lab.play("site").said
     assert backups(lab)["windows"]
     assert backups(lab)["stanza"] != stanza
 

@@ -720,3 +720,28 @@ def test_a_templated_ignore_errors_turns_any_errors_fatal_off():
     texts = [text for file in ANSIBLE.glob("roles/*/tasks/*.yml") if "ignore_errors" in (text := file.read_text())]
     assert texts
     assert [name for text in texts for name in exposed(yaml.safe_load(text))] == []
+
+
+def stanza(name, code=0, finished_s=None):
+    backups = [{"timestamp": {"stop": finished_s}, "info": {"size": 3 << 20}}] if finished_s else []
+    return {
+        "name": name,
+        "status": {"code": code, "message": "why\nmore"},
+        "db": [{"version": "15"}],
+        "backup": backups,
+    }
+
+
+def test_only_the_clusters_own_stanzas_with_backups_are_listed(load):
+    stanzas_of = load("stanzas").stanzas_of
+    info = [
+        stanza("a-b-0000000a", finished_s=2e9),
+        stanza("a-b-0000000b-repo2", finished_s=1e9),
+        stanza("a-b-0000000c", code=2),
+        stanza("a-b-test-0000000d", finished_s=1e9),
+        stanza("other-0000000e", code=99),
+    ]
+    assert [each["name"] for each in stanzas_of("a.b", info)] == ["a-b-0000000b-repo2", "a-b-0000000a"]
+    for unreadable in ("a-b-0000000f", "[invalid]"):
+        with pytest.raises(ValueError, match=r"why$"):
+            stanzas_of("a.b", [*info, stanza(unreadable, code=99)])

@@ -122,7 +122,7 @@ class Model:
         key = repr((state.access.unchecked_epoch,
                     state.epoch, state.appointment, state.lease, state.election, state.sync, state.timelines,
                     state.operations, sorted(state.members.items()), state.config.version,
-                    sorted(state.reached.items()), state.upgrade, state.standby))  # fmt: skip
+                    sorted(state.reached.items()), state.upgrade, state.standby, state.archive_replay))  # fmt: skip
         if key not in self._numbers:
             self._numbers[key] = len(self._states)
             self._states.append(state)

@@ -21,6 +21,7 @@ class Kind(Enum):
     SENDER_EXIT = auto()
     CONNECT = auto()
     RECEIVE = auto()
+    FETCH = auto()
     RECEIVER_EXIT = auto()
     SHUTDOWN = auto()
     # Faults. The subject of a restart or a return is the state that the node has applied.

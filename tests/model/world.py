@@ -97,6 +97,8 @@ class Node(NamedTuple):
     """the last report of it that the raft leader has, where reports may be late"""
     upgrade: tuple = ()
     """its files of a major upgrade, in a model with one (R22)"""
+    restores: int = 0
+    """the timeline of its restore_command, in a model with an archive (R34)"""
 
 
 class Budget(NamedTuple):

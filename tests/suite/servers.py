@@ -73,6 +73,14 @@ def s3_program() -> str:
     return found or str(own / "bin" / "weed")
 
 
+def minio_program() -> Path:
+    """Return the path of MinIO, an S3 server with versioning, which is installed from conda-forge."""
+    own = Path(sys.prefix, "minio")
+    if not (own / "complete").exists():
+        install(own, "minio-server")
+    return own / "bin" / "minio"
+
+
 def azure_program() -> Path:
     """Return the path of Azurite's blob service, which is installed from npm."""
     own = Path(sys.prefix, "azurite")

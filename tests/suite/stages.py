@@ -163,7 +163,7 @@ AREAS = {
         *("unit/features/backup", "unit/cluster/test_backups.py", "unit/cluster/test_restore.py"),
         *("model/test_restore.py", "postgres/instance/test_extract.py", "nodes/backup", _SERVICES),
         *("postgres/instance/test_parallel_archive.py", "postgres/instance/test_archive_backlog.py"),
-        "postgres/test_large_repository.py",
+        *("postgres/test_large_repository.py", "model/test_archive_replay.py"),
     ),
     "adopt": (
         "unit/features/adopt",
@@ -250,7 +250,7 @@ AREAS = {
     "ansible": ("lab", "vagrant"),
     "docs": (
         *("unit/docs", "unit/config/test_node_yml.py", "unit/cli/test_help.py"),
-        *("nodes/test_tutorial.py", "nodes/test_plain_postgresql.py"),
+        *("nodes/test_tutorial.py", "nodes/test_plain_postgresql.py", "nodes/test_move_a_database.py"),
     ),
     "harness": ("unit/harness", "unit/chaos"),
     "releases": ("postgres/instance", "nodes/test_releases.py"),

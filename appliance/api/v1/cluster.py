@@ -58,6 +58,7 @@ _IfMatch = Annotated[
     str, Header(description='The ETag from `GET /api/v1/config`, such as `"7"`, or `*` for any version.')
 ]
 _Reason = Annotated[str, Query(max_length=1000, description="Recorded in the configuration history.")]
+_BOOTSTRAP_NOTES = frozenset({"restore.last_commit", "restore.config", "restore.passwords", "tune.hosts"})
 
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
@@ -68,7 +69,9 @@ async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> 
     dispatcher, wish = asked.dispatcher, requests.Bootstrap(standby_of=body.standby_of)
     if (source := body.from_backup) is not None:
         wish = replace(wish, stanza=source.stanza, target=source.target.value(), allow_damage=source.allow_damage)
-        wish = replace(wish, with_config=source.with_config)
+        wish = replace(wish, with_config=source.with_config, keep_passwords=source.keep_passwords)
+        if source.repo_target_time is not None:
+            wish = replace(wish, repository_time_s=int(source.repo_target_time.timestamp()))
     reply = await accepted(dispatcher, asked.for_(wish, body.reason))
     if asked.dry_run:
         return answer(DryRun(reply.message, reply.checks))
@@ -78,7 +81,7 @@ async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> 
         detail = f"the bootstrap failed on {failed.node}: {failed.reason}"
         raise ProblemError(problem(409, "bootstrap.failed", detail, hint="no data was kept; fix the cause and retry"))
     headers = {"location": "/api/v1/cluster"}
-    notes = (c.detail for c in reply.checks if c.code in {"restore.last_commit", "restore.config", "tune.hosts"})
+    notes = (check.detail for check in reply.checks if check.code in _BOOTSTRAP_NOTES)
     message = "; ".join(notes) or reply.message
     return answer(Bootstrapping(asked.id, done, message), 200 if done else 202, headers)
 

@@ -20,6 +20,7 @@ from appliance.status.history import ChangeView
 from appliance.status.snapshot import HostCheck
 
 KEYS_LIMIT = 32
+_LAST_YEAR = 9999
 _FIRST_YEAR = 1971
 Name = Annotated[str, Field(max_length=NAME_LIMIT)]
 _From = Annotated[Name, Field(alias="from", description="Refuse the request unless this member is the primary.")]
@@ -87,6 +88,20 @@ class FromBackupBody(Body):
     target: TargetBody
     allow_damage: AllowDamage = False
     with_config: Annotated[StrictBool, Field(description="Also restore the cluster configuration.")] = False
+    keep_passwords: Annotated[
+        StrictBool, Field(description="Leave the applications' passwords as they are in the backup.")
+    ] = False
+    repo_target_time: Annotated[
+        AwareDatetime | None,
+        BeforeValidator(_with_minutes),
+        Field(description="Read a versioned bucket as it was at this time."),
+    ] = None
+
+    @model_validator(mode="after")
+    def _possible_time(self) -> Self:
+        if self.repo_target_time is not None and not _FIRST_YEAR <= self.repo_target_time.year < _LAST_YEAR:
+            raise PydanticCustomError("time_out_of_range", "no repository existed at repo_target_time")
+        return self
 
 
 class BootstrapBody(ReasonBody):

@@ -69,6 +69,16 @@ def bootstrap(
         bool,
         typer.Option("--with-config", help="Also restore the cluster configuration; bootstrap.config overrides it."),
     ] = False,
+    keep_passwords: Annotated[
+        bool,
+        typer.Option(
+            "--keep-passwords", help="Keep the applications' passwords of the backup. `dsn` cannot print them."
+        ),
+    ] = False,
+    repo_target_time: Annotated[
+        str,
+        typer.Option(metavar="TIME", help="Read a versioned bucket as it was at this time, before it was damaged."),
+    ] = "",
     wait: Wait = True,
     timeout: Annotated[
         str | None,
@@ -98,10 +108,17 @@ def bootstrap(
         body["from_backup"] = {
             "stanza": from_backup,
             "target": target,
-            **targets.accepted(allow_damage=allow_damage, with_config=with_config),
+            **targets.accepted(
+                allow_damage=allow_damage,
+                with_config=with_config,
+                keep_passwords=keep_passwords,
+                repo_target_time=targets.repository_time(repo_target_time),
+            ),
         }
     elif any((to, to_lsn, to_name, latest, timeline, backup, allow_damage, with_config)):
         raise CommandError(Code.USAGE, "a restore target needs --from-backup STANZA")
+    elif keep_passwords or repo_target_time:
+        raise CommandError(Code.USAGE, "--keep-passwords and --repo-target-time need --from-backup STANZA")
     return bootstrap(timeout_of(timeout, "24h" if body else "120s"), wait, output, dry_run, body)
 
 

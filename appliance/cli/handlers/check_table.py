@@ -18,16 +18,16 @@ def check_lines(checks: Sequence[dict[str, Any]]) -> list[str]:
     """
     if not checks:
         return []
-    rows = [
-        [
-            "✓" if check["ok"] else "✗",
-            check["candidate"] or "cluster",
-            "passed" if check["ok"] else check["code"],
-            check["detail"],
-        ]
-        for check in checks
-    ]
-    return Table(["OK", "CANDIDATE", "CHECK", "DETAIL"], rows).lines()
+    return Table(["OK", "CANDIDATE", "CHECK", "DETAIL"], [_row(check) for check in checks]).lines()
+
+
+def _row(check: dict[str, Any]) -> list[str]:
+    subject = check["candidate"] or "cluster"
+    if not check["ok"]:
+        return ["✗", subject, check["code"], check["detail"]]
+    if check.get("warning"):  # older nodes do not send the field
+        return ["!", subject, check["code"], check["detail"]]
+    return ["✓", subject, "passed", check["detail"]]
 
 
 def refused(what: str, answer: Answer) -> CommandError:

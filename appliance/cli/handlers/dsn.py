@@ -217,7 +217,10 @@ def _chosen(target: Target, view: Document, login: Login) -> Application:
     newest = max(stored, key=lambda each: each.rotated_at)
     if login.user not in newest.roles or any((m["passwords_at"] or "") > newest.rotated_at for m in view["members"]):
         message = f"this host does not have the current password of {login.user}; see `appliance status`, and try again"
-        raise CommandError(Code.FAILED, message)
+        hint = (
+            "a password that was restored or adopted is unknown until `appliance passwords rotate --user` replaces it"
+        )
+        raise CommandError(Code.FAILED, message, [hint] if login.user not in newest.roles else [])
     return replace(chosen, password=newest.roles[login.user])
 
 
@@ -318,6 +321,8 @@ def _application(config: NodeConfig) -> Application:
         return Application(wanted.user, wanted.database, file.read_text(encoding="utf-8").strip(), ca)
     except OSError as error:
         hint = f"password omitted: {file}: {(error.strerror or 'unreadable').lower()}"
+        if isinstance(error, FileNotFoundError) and config.credentials_file.exists():
+            hint += "; the role keeps a password that this cluster did not generate"
         return Application(wanted.user, wanted.database, ca=ca, hint=hint)
 
 

@@ -132,12 +132,23 @@ def _known(prospect: Document) -> str:
 
 def _given_up(prospect: Document) -> str:
     target, much = prospect["target"], prospect["lost_bytes"]
-    if not prospect["objection"] and much == 0:
+    archive_end = prospect.get("archive_end")  # a node before 0.5.0 does not send the field
+    if not prospect["objection"] and much == 0 and archive_end is None:
         return f"{target} passes all checks and can be promoted without data loss."
-    bytes_ = "an unknown amount" if much is None else f"{much} bytes"
     within = "No check blocks this: the loss is within maximum_lag_on_failover."
     why = f"A normal failover is blocked by {prospect['objection']}" if prospect["objection"] else within
-    return f"Promoting {target} loses {bytes_} of WAL up to the last known position, and any later commits. {why}"
+    if archive_end is None:
+        loss = f"{_amount(much)} of WAL up to the last known position, and any later commits"
+        return f"Promoting {target} loses {loss}. {why}"
+    return (
+        f"{target} first replays the archive, up to {_at(archive_end)}. Promoting it then loses {_amount(much)} of WAL"
+        " up to the last known position, and any later commits that are not archived. If the archive fails meanwhile,"
+        f" it loses up to {_amount(prospect['lost_without_archive_bytes'])}. {why}"
+    )
+
+
+def _amount(count: int | None) -> str:
+    return "an unknown amount" if count is None else f"{count} bytes"
 
 
 def _may_write(prospect: Document) -> str:

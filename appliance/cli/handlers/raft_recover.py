@@ -33,6 +33,7 @@ from appliance.node.membership.quorum_recovery import (
     look,
     recovery_checks,
 )
+from appliance.node.membership.recovery_archive import search_for_recovery
 
 ANSWER_LIMIT_S = 1.0
 
@@ -75,7 +76,17 @@ def recover(others: Sequence[str], dead: Sequence[str], left: str, manner: Recov
         message = f"{message}, but node.yml is for {config.name} of {config.cluster}"
         raise CommandError(Code.REFUSED, f"{message}; pass the matching node.yml with --config")
     gone = frozenset(dead)
-    checks = recovery_checks(own, copies, gone, _answering(own, gone), left, loss_accepted=manner.allow_data_loss)
+    archive, archive_checks = search_for_recovery(config, keeps_data=own.name in kept_data(own, copies, left))
+    checks = recovery_checks(
+        own,
+        copies,
+        gone,
+        _answering(own, gone),
+        left,
+        loss_accepted=manner.allow_data_loss,
+        archive_end=archive.position if archive is not None else None,
+    )
+    checks += archive_checks
     document = {"copies": to_json([own, *copies]), "checks": to_json(checks)}
     plan = [*_table([own, *copies]).lines(), "", *check_lines(document["checks"])]
     if manner.dry_run:
@@ -140,8 +151,8 @@ def _what_next(config: NodeConfig, after: SurvivorCopy, kept: Path, rest: Sequen
 def _question(own: SurvivorCopy, dead: frozenset[str]) -> str:
     gone = f" Confirm that these members are permanently lost and cannot start again: {', '.join(sorted(dead))}."
     return (
-        f"Acknowledged commits that are not in a kept data directory will be lost.{gone if dead else ''}"
-        f" Recover the cluster with {own.name} as the only voter?"
+        "Acknowledged commits that are neither in a kept data directory nor archived will be lost."
+        f"{gone if dead else ''} Recover the cluster with {own.name} as the only voter?"
     )
 
 

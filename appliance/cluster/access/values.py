@@ -45,3 +45,5 @@ class Access:
     """the epoch of a restore or a rollback whose roles may still have access that was withdrawn; otherwise 0"""
     roles_summary: str = ""
     """what the last such check has changed"""
+    passwords_kept: bool = False
+    """the cluster was restored with --keep-passwords, so its roles have passwords that no member has stored"""

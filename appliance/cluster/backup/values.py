@@ -245,6 +245,8 @@ class Backups:
     """the running task uses the second repository"""
     replaced_end: Position | None = None
     """the last record of the history that the last restore replaced, if the repository had all of it (R12a)"""
+    repository_time_s: int = 0
+    """the bootstrap from a backup reads a versioned repository as it was at this Unix time; 0: as it is now"""
 
     @property
     def open_copy(self) -> Artifact | None:

@@ -29,7 +29,7 @@ from appliance.postgres.util.errors import PostgresError
 PERIOD_S = 10.0
 BUSY_PAUSE_S = 1.0
 IDLE_PAUSE_S = 5.0
-_WAIT_FACTOR = 70
+_WAIT_FACTOR = 100
 """Sampling takes about this fraction of the time, one part in so many, until the pause is that of an idle server."""
 _GAP_S = 15.0
 _NAME_AFTER_S = 2.0

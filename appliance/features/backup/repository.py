@@ -21,7 +21,8 @@ from appliance.features.backup import stored_config
 from appliance.features.backup.errors import BAD_CONTENT, explain, for_second, without_noise
 from appliance.features.backup.jobs.specs import Serve, Site, TakeBackup
 from appliance.features.backup.probe import control_file
-from appliance.features.backup.versions import NEEDED, OLDEST, format_version, parse_version
+from appliance.features.backup.verify_log import LABEL, VerifyLog
+from appliance.features.backup.versions import NEEDED, OLDEST, REPOSITORY_TIME, format_version, parse_version
 from appliance.frozen import frozen
 from appliance.postgres.client.conninfo import session_options
 from appliance.postgres.config.auto_conf import AUTO_CONF
@@ -31,10 +32,12 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, write_atomically
 from appliance.postgres.util.stall import Processes, Stall, server_processes
 from appliance.postgres.util.subprocesses import capture, environment, run, stream
+from appliance.words import utc
 
 PROBE_PREFIX = "appliance-check-"
 QUICK_LIMIT_S = 6.0
 _LIMIT_S = 300.0
+_FORMAT = 5
 _ARCHIVER_STALL_S = 120.0
 """After three failures, PostgreSQL's archiver pauses for 60 s."""
 _LONGEST_TIMEOUTS = {"db-timeout": 604000, "protocol-timeout": 604800}
@@ -47,13 +50,9 @@ FILES_NOTE, WAL_NOTE = "appliance-damaged-files", "appliance-damaged-wal"
 PIN_NOTE = "appliance-pinned"
 _KEEP_ALL = "--repo1-retention-full=9999999"
 """pgBackRest's own retention counts damaged backups, and those of abandoned timelines."""
-_LABEL = re.compile(r"\d{8}-\d{6}F(?:_\d{8}-\d{6}[DI])?")
-_INVALID = re.compile(r"(?:INFO|ERROR): (?:\[\d+\]: )?(file missing|invalid (?:checksum|size|result)) '?([^\s':]+)")
-_NO_MANIFEST = re.compile(r"backup: (\S+), status: (?:manifest missing|in-progress|invalid, total files checked: 0,)")
 _KEY = "appliance-key"
 _SECRET_OPTION = re.compile(r"^repo1-(?:s3-key|s3-key-secret|azure-key|cipher-pass)=(.+)$", re.MULTILINE)
 _FILE_DONE = re.compile(r"DETAIL: (?:backup|restore|match) file .*\((?:[^()]*, )?([\d.]+)([KMGT]?)B, ([\d.]+)%\)")
-_SEGMENT = re.compile(r"[0-9A-F]{16}/([0-9A-F]{24})-[0-9a-f]{40}(?:\.\w+)?")
 _SEGMENT_FILE = re.compile(r"(?:[0-9A-F]{16}/)?([0-9A-F]{16}00000[0-9A-F]{3})-[0-9a-f]{40}(?:\.\w+)?")
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 _DATABASE_FILE = re.compile(r"(?:pg_data/base|pg_tblspc/\d+/[^/]+)/(\d+)/(.*)")
@@ -133,6 +132,10 @@ class Repository:
             raise PostgresError(
                 f"{shown} is too old for PostgreSQL {major}; install pgBackRest {format_version(needed)} or newer"
             )
+        if self.site.repository_time_s and parse_version(shown) < REPOSITORY_TIME:
+            raise PostgresError(
+                f"{shown} has no --repo-target-time; install pgBackRest {format_version(REPOSITORY_TIME)} or newer"
+            )
         return shown
 
     # A probe is an empty stanza. That of 0.2.0 is only the file archive.info, which holds the stanza's name.
@@ -145,7 +148,7 @@ class Repository:
         with tempfile.TemporaryDirectory(prefix="query-", dir=self.site.directory) as place:
             Path(place, "global").mkdir()
             Path(place, "global/pg_control").write_bytes(control_file())
-            options = ("--no-online", f"--pg1-path={place}", f"--lock-path={place}")
+            options = ("--no-online", f"--pg1-path={place}", f"--lock-path={place}", *self._format_option())
             try:
                 self._run("stanza-create", self._stanza, *options, limit_s=QUICK_LIMIT_S)
             except PostgresError:
@@ -218,6 +221,10 @@ class Repository:
         """The operator's limit for work that moves data."""
         return int(self._options().get("process-max", 1))  # that of [global], which is the last section
 
+    @property
+    def is_object_store(self) -> bool:
+        return "repo1-type" in self._options()
+
     def _sizes(self, folder: str) -> dict[str, int]:
         entries = self._json("repo-ls", folder, "--recurse", "--sort=none")
         return {path: entry["size"] for path, entry in entries.items() if entry["type"] == "file"}
@@ -232,7 +239,8 @@ class Repository:
 
         Raises PostgresError for a file that cannot be read, which is neither sound nor damaged.
         """
-        files, segments, until_s = dict[str, str](), set[str](), time.monotonic() + limit_s
+        log = VerifyLog()
+        until_s = time.monotonic() + limit_s
 
         def waits() -> bool:
             if time.monotonic() > until_s:
@@ -240,16 +248,17 @@ class Repository:
             return False
 
         def read(line: str) -> None:
-            _note_invalid(line, files, segments)
+            log.read(line)
             waits()
 
         try:
             self._stream("verify", ("--verbose",), read, waits)
         except TimeoutError:
-            return files, segments, False
+            return log.files, log.segments, False
         except PostgresError as error:
             raise PostgresError(f"{error}{self._first_segment_hint(stanza)}") from None
-        return files, segments, True
+        log.expect_explained({label: each.chain for label, each in stanza.details.items()})
+        return log.files, log.segments, True
 
     def _first_segment_hint(self, stanza: Stanza) -> str:
         """`verify` takes the segment size from the oldest segment, and cannot go on without it."""
@@ -344,7 +353,7 @@ class Repository:
     # Writing
 
     def create(self) -> None:
-        self._run("stanza-create", self._stanza, *self._local(1))
+        self._run("stanza-create", self._stanza, *self._local(1), *self._format_option())
 
     def push(self, file: Path) -> None:
         """Store a WAL file. On a path, all writers of one name share its temporary file, so they take turns (R18)."""
@@ -424,7 +433,7 @@ class Repository:
         options = self._options()
         if "repo1-type" not in options:
             for folder in Path(options["repo1-path"], "backup", self.stanza).iterdir():
-                if _LABEL.fullmatch(folder.name) and folder.name not in keep and not (folder / MANIFEST).exists():
+                if LABEL.fullmatch(folder.name) and folder.name not in keep and not (folder / MANIFEST).exists():
                     shutil.rmtree(folder)
 
     def remove(self, limit_s: float | None = None) -> None:
@@ -436,10 +445,15 @@ class Repository:
 
     def _accept_page_errors(self) -> Sequence[str]:
         """The callers decide about backups with invalid pages. From 2.60, pgBackRest would refuse them by itself."""
+        return ("--checksum-page-error=n",) if self._has_option("restore", "--checksum-page-error") else ()
+
+    def _format_option(self) -> Sequence[str]:
+        """A newer default would make the stanza unreadable for members with an older pgBackRest, and for this code."""
+        return (f"--repo1-format={_FORMAT}",) if self._has_option("stanza-create", "--repo-format") else ()
+
+    def _has_option(self, command: str, option: str) -> bool:
         # Even `help` reads /etc/pgbackrest.conf, which Debian lets only the user postgres read.
-        usage = run([self.site.program, f"--config={os.devnull}", "help", "restore"], limit_s=_LIMIT_S)
-        known = "--checksum-page-error" in usage
-        return ("--checksum-page-error=n",) if known else ()
+        return option in run([self.site.program, f"--config={os.devnull}", "help", command], limit_s=_LIMIT_S)
 
     def server_command(self, spec: Serve) -> list[str]:
         return self._with_session(
@@ -478,6 +492,8 @@ class Repository:
         return f"--stanza={self.stanza}"
 
     def _argv(self, command: str, *arguments: str) -> list[str]:
+        if self.site.repository_time_s:  # pgBackRest refuses the option for any command that writes
+            arguments = ("--repo=1", f"--repo-target-time={utc(self.site.repository_time_s)}", *arguments)
         return [self.site.program, f"--config={self._config_file}", command, *arguments]
 
     def _with_session(self, command: str, *arguments: str) -> list[str]:
@@ -578,18 +594,6 @@ class Repository:
         for secret in _SECRET_OPTION.findall(read_text(self._config_file) or ""):
             text = text.replace(secret, "<redacted>")
         return re.sub(rf"{stored_config.CONFIG_NOTE}=\S+", "<redacted>", text)
-
-
-def _note_invalid(line: str, files: dict[str, str], segments: set[str]) -> None:
-    if found := _INVALID.search(line):
-        if found[1] == "invalid result" and not BAD_CONTENT.search(line):
-            raise PostgresError(line[found.start(2) :])
-        if segment := _SEGMENT.search(found[2]):
-            segments.add(segment[1])
-        elif label := _LABEL.search(found[2]):
-            files.setdefault(label[0], f"its file {found[2][label.end() + 1 :]} is missing or corrupt")
-    elif found := _NO_MANIFEST.search(line):
-        files[found[1]] = "its manifest cannot be read"
 
 
 def _file_counter(on_progress: OnProgress) -> Callable[[str], None]:

@@ -3,8 +3,9 @@
 import re
 
 OLDEST = (2, 45)
-NEEDED = {16: (2, 46), 17: (2, 52), 18: (2, 55), 19: (2, 59, 2)}
+NEEDED = {16: (2, 46), 17: (2, 53, 1), 18: (2, 55), 19: (2, 59, 2)}
 """By PostgreSQL's major version."""
+REPOSITORY_TIME = (2, 54)
 AZURE_IDENTITY = (2, 58)
 NEWEST_TESTED = (2, 60)
 

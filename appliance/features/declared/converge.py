@@ -44,6 +44,8 @@ class Round:
     drops: tuple[Drop, ...] = ()
     unlogged: dict[ObjectPath, str | None] = field(default_factory=dict)
     """the identities of further objects to drop, which only this process knows; the round looks up each None"""
+    keeps_passwords: bool = False
+    """a password that this cluster did not generate is wanted, as after `bootstrap --keep-passwords`"""
     ended: list[Drop] = field(default_factory=list)
     kept: set[str] = field(default_factory=set)
     """the keys with `absent: true` whose object may not be dropped"""
@@ -142,9 +144,10 @@ class Round:
     def _password_steps(self, verifiers: Mapping[str, str]) -> Iterator[Step]:
         for name, role in self.policy.roles.items():
             written, password = verifiers.get(name), self.passwords.get(name)
+            is_kept = self.keeps_passwords and bool(written) and password is None
             if role.password == NO_PASSWORD and written:
                 yield rules.password_step(name, None)
-            elif role.password != GENERATED or written is None or (password and shows(written, password)):
+            elif role.password != GENERATED or written is None or is_kept or (password and shows(written, password)):
                 continue
             elif obstacle := self._password_obstacle(name, written):
                 yield Step(f"roles.{name}.password", "set the password", obstacle=obstacle)

@@ -136,6 +136,7 @@ class DeclaredService(Service):
             frozenset(doubtful),
             shown.state.drops,
             self._unlogged,
+            keeps_passwords=shown.state.access.passwords_kept,
         )
         try:
             work.run(self._local.monitor.database)

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from appliance.cluster import durability
 from appliance.cluster.apply import apply
-from appliance.cluster.commands import BeginBootstrap, BootstrapDamaged, BootstrapFromBackup
+from appliance.cluster.commands import BeginBootstrap, BootstrapDamaged, BootstrapFromBackup, BootstrapWithOptions
 from appliance.cluster.config import read_policy
 from appliance.cluster.integrity.policy import WEEKLY
 from appliance.cluster.refusal import Refusal
@@ -98,5 +98,15 @@ def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> B
     if context.state.format >= 5:
         document.setdefault("pooled_sessions", "refuse")
     begin = BeginBootstrap(request.cluster, request.node, document, context.id, order=context.order)
+    if request.plan is None:
+        return begin
+    if request.keep_passwords or request.repository_time_s:
+        return BootstrapWithOptions(
+            begin,
+            request.plan,
+            allow_damage=request.allow_damage,
+            keep_passwords=request.keep_passwords,
+            repository_time_s=request.repository_time_s,
+        )
     restore = BootstrapDamaged if request.allow_damage else BootstrapFromBackup
-    return begin if request.plan is None else restore(begin, request.plan)
+    return restore(begin, request.plan)

@@ -1,8 +1,11 @@
 """Requests for a switchover or a manual failover."""
 
+from collections.abc import Mapping
+
 from appliance.cluster.commands import Command, Requested, StartUnheld
 from appliance.cluster.operations import replaced_by_failover
 from appliance.cluster.records import OperationKind
+from appliance.cluster.state import ClusterState
 from appliance.cluster.zones.members import members_in
 from appliance.frozen import replace
 from appliance.ha.admission import standby_leader
@@ -10,8 +13,10 @@ from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import acceptance_checks, stopped_check, switchover_winner
 from appliance.ha.election.eligibility import confirmed_check, failover_checks, switchover_checks
 from appliance.ha.model import conflicts, requests
+from appliance.ha.model.archive_search import archive_checks
 from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.conflicts import Conflicts
+from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.situation import Situation
 from appliance.ha.model.storage import has_lossless_successor
 from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
@@ -113,7 +118,18 @@ def _data_loss_checks(request: requests.Failover, context: RequestContext) -> tu
     accepts = acceptance_checks(shown, request.accepts)
     stated = request.accepts.stopped if request.accepts is not None else ""
     stopped = stopped_check(state, context.reports, shown, stated) if stated or not dry_run else ()
-    return (*accepts, *stopped) if dry_run else (confirmed_check(state, request.cluster), *accepts, *stopped)
+    if not dry_run:
+        return (confirmed_check(state, request.cluster), *accepts, *stopped)
+    may_lose = bool(shown.objection) or not state.synchronous
+    archive = archive_checks(state, context.policy, request.to, context.archive) if may_lose else ()
+    return (*accepts, *stopped, *archive)
+
+
+def replayer(request: requests.Failover, state: ClusterState, reports: Mapping[str, ReportSeen]) -> str:
+    """A primary that reports is stopped first, and then has all the WAL that it has archived."""
+    primary = reports.get(state.primary or "")
+    has_primary = primary is not None and primary.age_s <= FRESH_S and primary.report.in_recovery is False
+    return request.to if request.allow_data_loss and not has_primary and state.standby_leader is None else ""
 
 
 def failover_command(request: requests.Failover, context: RequestContext) -> Command:

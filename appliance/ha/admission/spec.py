@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import field
 from typing import Any, Generic
 
+from appliance.cluster.archive_replay.values import ArchiveEnd
 from appliance.cluster.commands import Command, StartOperation
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.records import Operation, OperationKind, Order, Right
@@ -40,6 +41,8 @@ class RequestContext:
     prospect: Prospect | None = None
     """what a failover with `allow_data_loss` may lose"""
     linked: Linked = UNLINKED
+    archive: ArchiveEnd | None = None
+    """in the dry run of a request with `OperationSpec.replayer`: what that member has found in the archive"""
 
     @property
     def policy(self) -> Policy:
@@ -73,6 +76,7 @@ class Needs:
 
 ADMIN = Needs(Right.ADMIN)
 BACKUPS, BACKUPS_3 = Needs(format=2, code="backup.format"), Needs(format=3, code="backup.format")
+BACKUPS_5 = Needs(format=5, code="backup.format")
 LINKS, ZONES = Needs(format=2, code="link.format"), Needs(format=2, code="zone.format")
 MAX_STOP = Needs(format=4).only("--max-stop", lambda request: request.max_stop_s)
 ALLOW_DAMAGE = BACKUPS_3.only("--allow-damage", lambda request: request.allow_damage)
@@ -96,6 +100,8 @@ class OperationSpec(Generic[R]):
     needs: tuple[Needs, ...] = ()
     constraints: Mapping[str, Callable[[R], object]] = field(default_factory=dict, hash=False)
     """Maps an error message to the test for the invalid combination of options."""
+    replayer: Callable[[R, ClusterState, Mapping[str, ReportSeen]], str] = lambda _request, _state, _reports: ""
+    """Returns the member that would replay the archive before its promotion, if any (R34)."""
 
     def unmet(self, request: R, scope: Right, state_format: int) -> Check | None:
         """Check `needs` and `constraints`. The receiving node does so too, as the Raft leader may be older."""

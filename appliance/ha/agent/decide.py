@@ -7,6 +7,7 @@ clock or keeps state: anything that must outlive a loop iteration is in the clus
 from collections.abc import Callable
 
 from appliance.cluster import member_validation
+from appliance.cluster.archive_replay.sources import replayed_timeline
 from appliance.cluster.commands import Announce, Command, Rebuilt
 from appliance.cluster.config import Policy
 from appliance.cluster.defects import Defect
@@ -276,6 +277,7 @@ RULES: tuple[Rule, ...] = (
     storage.restart_for_logins,
     votes.restart_detached,
     upstream.start_larger,
+    upstream.replay_archive,
     upstream.follow,
     upstream.left_behind,
     upstream.leave_dead_timeline,
@@ -415,6 +417,8 @@ def _at_rest(state: ClusterState, seen: Observation) -> str:
         return (
             f"primary of epoch {state.appointment.epoch}{failsafe.in_words(seen)}" if state.appointment else "primary"
         )
+    if replayed_timeline(state, seen.me.name, seen.notes.pledge) is not None:
+        return "replaying the archive before its promotion"
     source = seen.instance.upstream if seen.instance.restoring else upstream.source(state, seen)
     if state.standby_leader == seen.me.name:
         return f"standby leader, following {seen.instance.upstream}" if seen.instance.upstream else "standby leader"

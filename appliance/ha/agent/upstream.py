@@ -1,5 +1,6 @@
 """Rules for a running standby: which upstream it receives WAL from."""
 
+from appliance.cluster.archive_replay.sources import replayed_timeline
 from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.standby.values import SOURCE
@@ -28,6 +29,7 @@ FETCH_LIMIT_S = 120.0
 """An archive that has not delivered the next segment for this long is given up."""
 _HUNG_FETCH_S = 900.0
 """The same if replay does not show that it waits for WAL, because each attempt takes long to fail."""
+_BLOCKED_S = 1.0
 _STOP = StopPostgres(StopMode.FAST)
 _RESTART_PAUSE_S = 10.0
 """A standby that has just started is not stopped again for the same reason, because its upstream may be offline."""
@@ -62,6 +64,19 @@ def restores(state: ClusterState, policy: Policy, name: str) -> bool:
     return not state.may_wait_for(name)
 
 
+def replay_archive(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Restore WAL from the archive before a promotion. Neither paused replay nor a query may hold that up (R34)."""
+    timeline = replayed_timeline(state, seen.me.name, seen.notes.pledge)
+    if timeline is None or not _in_recovery(seen):
+        return None
+    configured = seen.instance.upstream if seen.instance is not None else seen.told_upstream
+    if configured != f"{ARCHIVE}{timeline}":
+        return Decision(f"replaying timeline {timeline} from the archive", (Follow(""),))
+    if seen.instance is not None and seen.activity is not None and seen.activity.stalled_s > _BLOCKED_S:
+        return Decision("ending what blocks the replay of the archive", (FreeReplay(),))
+    return None
+
+
 def follow(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Point the standby at its current upstream, or at none, with a reload (R6).
 
@@ -72,6 +87,8 @@ def follow(state: ClusterState, seen: Observation, policy: Policy) -> Decision |
     receiver, so the node does that itself if replay is blocked.
     """
     if not _in_recovery(seen) or me(state, seen).role is NodeRole.WITNESS:
+        return None
+    if replayed_timeline(state, seen.me.name, seen.notes.pledge) is not None:
         return None
     instance, wanted = seen.instance, source(state, seen)
     address = state.members[wanted].postgres if wanted in state.members else ""

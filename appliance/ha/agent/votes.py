@@ -1,5 +1,6 @@
 """A node's vote in a primary election: the end of the WAL on its disk, once no more WAL can arrive (R6)."""
 
+from appliance.cluster.archive_replay.sources import last_replay, replayed_timeline
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position, Vote
@@ -28,11 +29,11 @@ def cast_vote(state: ClusterState, seen: Observation) -> Vote | None:
         return None
     if state.format < 2 and not_promotable(seen):
         return None  # a Raft leader that runs 0.1.0 would elect it
-    position = _final_position(seen)
+    position = _final_position(state, seen)
     return None if position is None else Vote(election.number, seen.me.name, seen.directory.incarnation, position)
 
 
-def _final_position(seen: Observation) -> Position | None:
+def _final_position(state: ClusterState, seen: Observation) -> Position | None:
     instance = seen.instance
     if instance is None:
         return seen.wal_end
@@ -40,15 +41,17 @@ def _final_position(seen: Observation) -> Position | None:
         return None
     if instance.replayed_all:
         return Position(instance.timeline, instance.lsn)
-    if seen.electing_s < REPLAY_GRACE_S or _may_be_fetching(seen):
+    if seen.electing_s < REPLAY_GRACE_S or _may_be_fetching(state, seen):
         return None
     return Position(instance.timeline, instance.lsn) if instance.received_whole else seen.wal_end
 
 
-def _may_be_fetching(seen: Observation) -> bool:
+def _may_be_fetching(state: ClusterState, seen: Observation) -> bool:
     """Return whether a restore_command from before the pledge may still be running."""
     busy = seen.instance is not None and seen.instance.in_recovery and not seen.instance.replay_waits
-    return busy and seen.notes.way is Way.ARCHIVE and not seen.started_detached
+    replay = last_replay(state)
+    has_replayed = replay is not None and replay.member == seen.me.name
+    return busy and (seen.notes.way is Way.ARCHIVE or has_replayed) and not seen.started_detached
 
 
 def replay_pending(seen: Observation) -> bool:
@@ -67,7 +70,9 @@ def not_promotable(seen: Observation) -> str:
 
 def restart_detached(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Restart a standby that answers no SQL: only a start without an upstream proves that no more WAL arrives (R6)."""
-    if state.election is not None and seen.electing_s >= NO_SQL_S and _may_be_fetching(seen):
+    if replayed_timeline(state, seen.me.name, seen.notes.pledge) is not None:
+        return None
+    if state.election is not None and seen.electing_s >= NO_SQL_S and _may_be_fetching(state, seen):
         reason = "PostgreSQL may be waiting for the archive during an election: restarting it without an upstream"
         return Decision(reason, (StopPostgres(StopMode.KILL),))
     if seen.postmaster is None or seen.instance is not None or is_writable(seen) or seen.started_detached:

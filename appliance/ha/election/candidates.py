@@ -7,6 +7,7 @@ one.
 from collections.abc import Collection, Iterator, Mapping
 
 from appliance.cluster import data_loss, elections, progress, synchronous
+from appliance.cluster.archive_replay.values import ArchiveEnd
 from appliance.cluster.config import Policy
 from appliance.cluster.records import AcceptedLoss
 from appliance.cluster.refusal import Refusal
@@ -103,6 +104,10 @@ class Prospect:
     """why the last primary may still be writable, so that it must be declared stopped; empty if the votes fence it"""
     warnings: tuple[str, ...] = ()
     """what the failover means for a linked site or for other Citus groups"""
+    archive_end: Position | None = None
+    """the target replays the archive up to here first, and `lost_bytes` is what remains; None: it gains nothing"""
+    lost_without_archive_bytes: int | None = None
+    """with `archive_end`: the loss if the archive fails before the replay; None: unknown"""
 
 
 def field(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy) -> Field:
@@ -177,6 +182,17 @@ def prospect(
         objection=f"{obstacle.code}: {obstacle.detail}" if obstacle is not None else "",
         may_write=_may_write(state, reports, policy),
         warnings=() if lossless else tuple(_warnings(state, policy, linked, target, position)),
+    )
+
+
+def after_replay(state: ClusterState, expected: Prospect, found: ArchiveEnd | None) -> Prospect:
+    """Count only the loss that remains after the replay of the archive (R34). The acceptance covers a failed one."""
+    if found is None or found.position is None or expected.accepts is None:
+        return expected
+    known = expected.accepts.known
+    remaining = 0 if found.position >= known else data_loss.lacking(state.timelines, known, found.position)
+    return replace(
+        expected, lost_bytes=remaining, archive_end=found.position, lost_without_archive_bytes=expected.lost_bytes
     )
 
 

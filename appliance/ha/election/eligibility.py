@@ -246,7 +246,9 @@ def _archive(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tuple[Ch
     if "archive.failing" in alerts:
         detail = f"{alerts['archive.failing']}; fix archiving first, or use `appliance failover --to MEMBER`"
         return (Check("archive.failing", "", False, detail),)
-    return (Check("archive.failing", "", True, alerts.get("archive.gap", "WAL archiving works")),)
+    return (
+        Check("archive.failing", "", True, alerts.get("archive.gap", "WAL archiving works"), "archive.gap" in alerts),
+    )
 
 
 def _busy(state: ClusterState, target: str) -> tuple[Check, ...]:

@@ -21,6 +21,7 @@ from appliance.ha.election.ranking import (
     why_no_winner,
 )
 from appliance.ha.election.sync_selection import wanted_next
+from appliance.ha.leader.archive_replay import begin_replay, replay_note
 from appliance.ha.leader.unclean_stop import election_facts, primary_stop, with_kill
 from appliance.ha.model.predicates import free_timeline
 from appliance.ha.model.reports import FRESH_S
@@ -191,7 +192,10 @@ def appoint(now: Situation) -> Plan | None:
     needless = election.target and elections.winner_refused(state, choice, votes) is None
     if missing and not needless and now.leader.election_s <= _votes_wait_s(state, missing):
         return Plan(f"election {election.number}: waiting for the votes of {', '.join(sorted(missing))}")
+    if (replay := begin_replay(now, choice, votes)) is not None:
+        return replay
     notes = f"{for_want_of_room(now, choice)}{for_its_clock(now, choice)}{in_vain(now.leader)}"
+    notes += replay_note(state, choice)
     facts = election_facts(now, choice, votes)
     summary = outcome.summary(state, choice, votes, facts, now.commit_wait_epoch)
     previous = state.appointment.node if state.appointment is not None else ""

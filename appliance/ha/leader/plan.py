@@ -8,6 +8,7 @@ import zlib
 
 from appliance.cluster import progress, synchronous
 from appliance.cluster.apply import apply
+from appliance.cluster.archive_replay.commands import EndReplay
 from appliance.cluster.commands import (
     AbandonBootstrap,
     ChangeSync,
@@ -32,6 +33,7 @@ from appliance.ha.admission.primary_change import target_of
 from appliance.ha.election.eligibility import switchover_checks
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.leader.adoption import advance_adoption
+from appliance.ha.leader.archive_replay import advance_replay
 from appliance.ha.leader.backup_schedule import name_stanza, start_due
 from appliance.ha.leader.failover import appoint, depose_silent_primary, drop_target, open_election
 from appliance.ha.leader.joint import advance_joint
@@ -212,6 +214,7 @@ RULES: tuple[Rule, ...] = (
     advance_upgrade,
     lead_standby_cluster,
     open_election,
+    advance_replay,
     advance_operation,
     advance_restore,
     drop_target,
@@ -266,6 +269,8 @@ def _tried(rule: Rule, now: Situation) -> Plan | Defect | None:
 
 def _abort(rule: Rule, now: Situation, reason: str) -> Command | None:
     state = now.state
+    if rule is advance_replay and state.election is not None:
+        return EndReplay(state.election.number, reason, at=now.wall_time)
     if rule is lead_site:
         return abort_handover(state, reason, now.wall_time)
     operations: dict[Rule, Operation | None] = {

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from appliance.cluster import elections
+from appliance.cluster.archive_replay.sources import last_replay
 from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginScheduledTo, Requested
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
@@ -69,6 +70,8 @@ def _fail_without_winner(now: Situation, operation: Operation, waited_s: float) 
     if refused is not None and refused.startswith("loss."):
         return (Phase.FAILED, refused)
     limit_s = max(ELECTING_LIMIT_S, 2 * now.policy.ttl_s)
+    if last_replay(now.state) is not None:  # its end has opened the election
+        waited_s = min(waited_s, now.leader.election_s)
     if standstill_s(now, waited_s, now.state.members) <= limit_s or choose(now, votes):
         return None
     return (Phase.FAILED, f"no primary was elected within {limit_s:.0f} s: {why_no_winner(now, votes)}")

@@ -12,7 +12,12 @@ class Check:
     detail: str
     """the result with its figures, and how to fix a failure"""
     warning: bool = False
-    """the check failed, but does not stop an adoption that has begun"""
+    """the check failed or could not run, but does not refuse the request; `ok` is then true"""
+
+
+def not_verified(code: str, candidate: str, detail: str) -> Check:
+    """Return the result of a check that could not run, and does not refuse the request."""
+    return Check(code, candidate, True, detail, warning=True)
 
 
 def runs_owner_code(detail: str) -> Check:

@@ -310,6 +310,8 @@ class Report:
     """the version of the record of roles that it has stored; empty: none"""
     load: Load | None = None
     """None: its sessions were not sampled lately"""
+    searches_archive: bool = False
+    """it is looking for the end of the archive, in steps that each have a timeout (R34)"""
 
     @property
     def replay_backlog_bytes(self) -> int:

@@ -11,6 +11,7 @@ from appliance.cluster.json_values import from_json
 from appliance.cluster.records import AcceptedLoss, ApiToken, Operation, RestartWish
 from appliance.cluster.values import Scalar
 from appliance.frozen import frozen
+from appliance.ha.model.archive_search import SEARCH_LIMIT_S
 
 TUNE_WAIT_S = 10.0
 REPOSITORY_WAIT_S = 180.0
@@ -54,6 +55,10 @@ class Bootstrap:
     """apply `document` as a patch to the cluster configuration that is stored with the backup"""
     tune: bool = False
     """add settings that are derived from the hosts to `document`"""
+    keep_passwords: bool = False
+    """leave the applications' passwords as they are in the backup"""
+    repository_time_s: int = 0
+    """read a versioned repository as it was at this Unix time; 0: as it is now"""
     kind: Literal["bootstrap"] = "bootstrap"
 
     @property
@@ -95,6 +100,10 @@ class Failover:
     accepts: AcceptedLoss | None = None
     """the loss that was shown to the operator; None: the loss known when the request arrives"""
     kind: Literal["failover"] = "failover"
+
+    @property
+    def tests_s(self) -> float:
+        return SEARCH_LIMIT_S if self.allow_data_loss else 0.0
 
 
 @frozen

@@ -7,6 +7,7 @@ import math
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
+from appliance.cluster.archive_replay.sources import running_replay
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
 from appliance.ha.model.activity import Work, progresses
@@ -44,12 +45,13 @@ class ProgressClock:
         self, state: ClusterState, reports: Mapping[str, ReportSeen], now_s: float, linked: Linked = UNLINKED
     ) -> "ProgressClock":
         links = (link for link, seen in linked.links.items() if seen.working and seen.up)
-        wait = (state.epoch, state.lease, tuple((each.id, len(each.marks)) for each in state.under_way))
+        marks = tuple((each.id, len(each.marks)) for each in state.under_way)
+        wait = (state.epoch, state.lease, marks, _archive_end_lsn(state))
         tracks = dict(self.tracks) if wait == self.wait else {}
         advanced_s, source = {**self.advanced_s, **dict.fromkeys(links, now_s)}, reports.get(state.leader or "")
         for name, seen in reports.items():
             if seen.age_s <= FRESH_S:
-                end_lsn = source.report.lsn if source is not None else 0
+                end_lsn = source.report.lsn if source is not None else _archive_end_lsn(state)
                 tracks[name], age_s = _follow(tracks.get(name, _NEW), state, seen.report, end_lsn)
                 if age_s is not None:
                     advanced_s[name] = now_s - age_s
@@ -62,10 +64,18 @@ class ProgressClock:
         return frozenset(name for name, at_s in self.advanced_s.items() if now_s - at_s <= RECENT_S)
 
 
+def _archive_end_lsn(state: ClusterState) -> int:
+    replay = running_replay(state)
+    end = replay.found.position if replay is not None and replay.found is not None else None
+    return 0 if end is None else end.lsn
+
+
 def _work(state: ClusterState, report: Report) -> str:
     """Name the member's work that has an end. A job that stands still is ended by its own node."""
     if report.upgrade is not None and report.upgrade.running:
         return f"upgrade {report.upgrade.step}"
+    if report.searches_archive:
+        return "archive search"
     if report.activity is None:
         return "job" if report.progress and not report.running else ""
     if report.activity.work is Work.CHECKPOINT and any(o.id == report.checkpointed_operation for o in state.under_way):

@@ -28,7 +28,8 @@ def stop_check(
     """Assume that the slowest candidate is promoted. Without a limit, the check only informs."""
     replay_s = max(map(replay_left_s, candidates), default=0.0)
     if estimate is None and not final:
-        return Check("operation.stop", "", True, "the length of the write stop is unknown until checkpoints have run")
+        detail = "the length of the write stop is unknown until checkpoints have run"
+        return Check("operation.stop", "", True, detail, warning=bool(max_stop_s))
     if estimate is None or math.isinf(replay_s):
         why = "the primary has no measured write rate" if estimate is None else "replay is not advancing"
         remedy = "; omit --max-stop to accept that" if max_stop_s else ""

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 
+from appliance.cluster.backup.values import SECOND_SUFFIX
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
@@ -41,9 +42,26 @@ def restore_command(config: NodeConfig, state: ClusterState, policy: Policy, *, 
     It exits with code 1 for a missing file. It also delivers abandoned timelines, so a standby needs the filter of R14.
     `prefetch` is only for a server under the guard, which ends the detached workers.
     """
-    stanza, data_dir = state.backups.stanza, config.postgresql.data_dir
-    if not (policy.backup.enabled and stanza and config.backup):
-        return ""
+    stanza = state.backups.stanza
+    return (
+        stanza_command(config, stanza, prefetch=prefetch) if policy.backup.enabled and stanza and config.backup else ""
+    )
+
+
+def replay_command(config: NodeConfig, state: ClusterState, policy: Policy) -> str:
+    """Return the restore_command for the archive that this member replays before its promotion (R34)."""
+    assert state.archive_replay is not None
+    assert state.archive_replay.found is not None
+    stanza = state.archive_replay.found.stanza
+    if not stanza:
+        return policy.restore_command or "false"
+    # PostgreSQL would stop after an exit code above 125, as for a missing program.
+    return f"{stanza_command(config, stanza, prefetch=True)} || exit 1"
+
+
+def stanza_command(config: NodeConfig, stanza: str, *, prefetch: bool) -> str:
+    """Return the restore_command for any stanza of this host's repositories."""
+    data_dir = config.postgresql.data_dir
     get = _pgbackrest(config, stanza, "archive-get", data_dir)
     commands = shlex.join(get), prefetching(get, data_dir, _prefetch_bytes(data_dir))
     single, ahead = (f"{text.replace('%', '%%')} %f %p" for text in commands)
@@ -57,7 +75,9 @@ def _prefetch_bytes(data_dir: Path) -> int:
 
 
 def _pgbackrest(config: NodeConfig, stanza: str, command: str, data_dir: Path) -> tuple[str, ...]:
-    site = (f"--config={config.backup_dir / 'pgbackrest.conf'}", f"--pg1-path={data_dir}")
+    is_second = stanza.endswith(SECOND_SUFFIX) and config.backup is not None and config.backup.second is not None
+    file = config.backup_dir / ("pgbackrest-second.conf" if is_second else "pgbackrest.conf")
+    site = (f"--config={file}", f"--pg1-path={data_dir}")
     # Variables that were meant for the operator's own pgBackRest would override the configuration file.
     unset = [f"--unset={name}" for name in sorted(config.postgresql.environment) if name.startswith("PGBACKREST_")]
     return (*(("/usr/bin/env", *unset) if unset else ()), backup_program(config), *site, f"--stanza={stanza}", command)

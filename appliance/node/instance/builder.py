@@ -69,6 +69,9 @@ class DirectoryBuilder:
     def first_directory(self, state: ClusterState, policy: Policy) -> Initialise:
         """Generate and store the passwords, and describe the first data directory."""
         section = self._config.bootstrap.application
+        if state.access.passwords_kept:
+            section = None
+            self._passwords.forget_application()
         if self._passwords.credentials is None or (
             section is not None and self._passwords.credentials.application is None
         ):

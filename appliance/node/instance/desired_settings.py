@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from appliance.cluster import spelling, synchronous
+from appliance.cluster.archive_replay.sources import replayed_timeline
 from appliance.cluster.config import Policy
 from appliance.cluster.config_parsers import duration_s
 from appliance.cluster.names import slot_name
@@ -17,7 +18,7 @@ from appliance.ha.model.observation import Alert, FailedStart
 from appliance.ha.model.storage import Room
 from appliance.ha.slots.members import DECODES_ON_DEMAND
 from appliance.ha.slots.sites import with_feedback
-from appliance.node.instance.archive_settings import archive_parameters, restore_command
+from appliance.node.instance.archive_settings import archive_parameters, replay_command, restore_command
 from appliance.node.instance.citus_access import Access
 from appliance.node.instance.connections import Connections
 from appliance.node.instance.installation import Installation
@@ -50,6 +51,8 @@ class Conditions:
     fetches_wal: bool = False
     """Whether the standby takes missing WAL from the backup repository (R15)."""
     failed_start: FailedStart | None = None
+    pledge: int = 0
+    """The last primary election to which this member has pledged (R6)."""
 
 
 def _names(wanted: SyncSet | None, state: ClusterState) -> str:
@@ -120,6 +123,9 @@ class DesiredSettings:
             # PostgreSQL would stop after an exit code above 125, as for a missing program.
             fetch = restore_command(self._config, state, policy)
             restore = fetch and archive.filtered(f"{fetch} || exit 1", state.appointment.timeline)
+        elif (timeline := replayed_timeline(state, self._config.name, self.conditions.pledge)) is not None:
+            restore = archive.filtered(replay_command(self._config, state, policy), timeline)
+            parameters |= {"recovery_min_apply_delay": "0", "wal_retrieve_retry_interval": "1s"}
         settings = Settings(
             cluster_name=self._config.name,
             port=section.port,

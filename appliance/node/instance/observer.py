@@ -4,6 +4,7 @@ import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from appliance.cluster.archive_replay.sources import running_replay
 from appliance.cluster.config import Policy
 from appliance.cluster.progress import is_record_end, reached_lsn
 from appliance.cluster.state import ClusterState
@@ -198,7 +199,8 @@ class Observer:
             self._answered_s = now_s
         if instance is not None or postmaster is None:
             self._seen_s = now_s
-        if state.election is None:
+        replay = running_replay(state)
+        if state.election is None or (replay is not None and replay.member == self.me.name):  # it votes afterwards
             self._elected_s = now_s
         if postmaster is None:
             self._pending_actions.stop_s = self._pending_actions.promote_s = None
@@ -341,6 +343,7 @@ class Observer:
             standby_admits=standby_admits(state, seen),
             confirms_locally=self._checkpointer.confirms,
             fetches_wal=needs_archive(seen),
+            pledge=seen.notes.pledge,
             failed_start=seen.failed_start,
         )
 

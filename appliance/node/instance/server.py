@@ -112,7 +112,7 @@ class Server:
         self._files.prepare_archive(state, settings)
         self._histories_at_start = self._history_files()
         self.start(settings, None, self._installation.floor())
-        self._files.note_detached(detached=not upstream)
+        self._files.note_detached(detached=not (upstream or settings.restore_command))
         return self._desired.needs_logical(policy)
 
     def histories_for_restart(self, above: int) -> frozenset[int]:

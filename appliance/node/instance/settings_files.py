@@ -123,7 +123,7 @@ class SettingsFiles:
             self._reload_checked = True
             repaired = self._installation.configuration.repair(settings.parameters)
             settings = self._desired.settings(state, policy, upstream)
-        self.started_detached &= not upstream
+        self.started_detached &= not (upstream or settings.restore_command)
         self.prepare_archive(state, settings)
         taken_back = overruled(self._data_dir, settings)
         changed = write_settings(self._data_dir, settings, self._installation.floor(), self.override_file)

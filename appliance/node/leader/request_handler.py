@@ -6,6 +6,7 @@ from concurrent.futures import Future
 from typing import Protocol
 
 from appliance.cluster.apply import refusal_of
+from appliance.cluster.archive_replay.values import ArchiveEnd
 from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command, Requested, RevokeToken
@@ -22,9 +23,10 @@ from appliance.frozen import replace
 from appliance.ha.admission.idempotency import digest_of, with_request
 from appliance.ha.admission.members import never_announced
 from appliance.ha.admission.spec import RequestContext
-from appliance.ha.election.candidates import Prospect, prospect
+from appliance.ha.election.candidates import Prospect, after_replay, prospect
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model import requests
+from appliance.ha.model.archive_search import SEARCH_LIMIT_S, ArchiveSearched, SearchArchive, can_replay
 from appliance.ha.model.checks import Check
 from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, ReportSeen, loading_config
@@ -108,7 +110,9 @@ class RequestHandler:
         if spec.needs_reports:
             self._hear(wish)
         try:
-            context = self._context(request, shown := self._prospect(wish))
+            archive = self._search_archive(wish) if request.dry_run else None
+            shown = self._prospect(wish, archive)
+            context = replace(self._context(request, shown), archive=archive)
             wish, checks = self._checked(wish, context)
         except Exception as error:  # noqa: BLE001  nothing was proposed, so the outcome is not unknown
             return self._failed(request, error)
@@ -230,7 +234,19 @@ class RequestHandler:
                 return
             time.sleep(HEAR_LOOK_S)
 
-    def _prospect(self, wish: requests.Request) -> Prospect | None:
+    def _search_archive(self, wish: requests.Request) -> ArchiveEnd | None:
+        """Ask the member that would replay the archive how far it would get (R34)."""
+        state = self._replica.view().state
+        member = spec_of(wish.kind).replayer(wish, state, self._reports())
+        if member not in state.members or not can_replay(state, read_policy(state.config.document)):
+            return None
+        answer = ClusterAccess(self._replica).ask(member, SearchArchive(), SEARCH_LIMIT_S)
+        if isinstance(answer, ArchiveSearched):
+            return answer.found
+        problem = f"{member} has not searched the archive in time; it searches again before its promotion"
+        return ArchiveEnd(problems=(problem,))
+
+    def _prospect(self, wish: requests.Request, archive: ArchiveEnd | None) -> Prospect | None:
         """Estimate the data that a failover may lose. Retry briefly, because a busy PostgreSQL can miss one poll."""
         if not isinstance(wish, requests.Failover) or not wish.allow_data_loss:
             return None
@@ -240,7 +256,7 @@ class RequestHandler:
             policy = read_policy(state.config.document)
             shown = prospect(state, self._reports(), policy, wish.to, noted_s, self.linked(state))
             if shown.accepts is not None or wish.to not in state.members or time.monotonic() > until_s:
-                return shown
+                return after_replay(state, shown, archive)
             time.sleep(HEAR_LOOK_S)
         return None
 

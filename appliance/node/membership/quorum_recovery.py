@@ -202,8 +202,12 @@ def recovery_checks(
     left: str = "",
     *,
     loss_accepted: bool = False,
+    archive_end: Position | None = None,
 ) -> tuple[Check, ...]:
-    """Return the checks, all of which must pass. `answering` lists the dead members that accept Raft connections."""
+    """Return the checks, all of which must pass.
+
+    `answering` lists the dead members that accept Raft connections. `archive_end` is where the archive takes this host.
+    """
     members = {member.name for member in own.log.members.all}
     return (
         _belongs(own),
@@ -213,7 +217,7 @@ def recovery_checks(
         _majority_gone(own, others),
         *_data_left(own, others, left),
         *_named_data(own, others, dead, left),
-        *_may_lack(own, others, left, loss_accepted=loss_accepted),
+        *_may_lack(own, others, left, archive_end, loss_accepted=loss_accepted),
     )
 
 
@@ -294,7 +298,9 @@ def _data_left(own: SurvivorCopy, others: Sequence[SurvivorCopy], left: str) -> 
         yield Check("data.kept", "", False, detail)
 
 
-def _may_lack(own: SurvivorCopy, others: Sequence[SurvivorCopy], left: str, *, loss_accepted: bool) -> Iterator[Check]:
+def _may_lack(
+    own: SurvivorCopy, others: Sequence[SurvivorCopy], left: str, archive_end: Position | None, *, loss_accepted: bool
+) -> Iterator[Check]:
     """Require the operator to accept possible data loss, because R7 cannot be proven without a majority.
 
     Whatever the local log shows, the lost majority may have changed or emptied the synchronous set, or elected another
@@ -311,10 +317,12 @@ def _may_lack(own: SurvivorCopy, others: Sequence[SurvivorCopy], left: str, *, l
         reason += " have continued without it"
     remedy = "; supply the copies of more hosts with --with, or accept the risk with --allow-data-loss"
     remedy = " (accepted)" if loss_accepted else remedy
-    yield Check("data.may_lack", "", loss_accepted, f"{reason}; {_positions(own, others, kept)}{remedy}")
+    yield Check("data.may_lack", "", loss_accepted, f"{reason}; {_positions(own, others, kept, archive_end)}{remedy}")
 
 
-def _positions(own: SurvivorCopy, others: Sequence[SurvivorCopy], kept: Collection[str]) -> str:
+def _positions(
+    own: SurvivorCopy, others: Sequence[SurvivorCopy], kept: Collection[str], archive_end: Position | None
+) -> str:
     """Describe the primary's last known WAL position, its age, and how far the kept WAL can reach."""
     known = own.position
     if known is None:
@@ -322,6 +330,9 @@ def _positions(own: SurvivorCopy, others: Sequence[SurvivorCopy], kept: Collecti
     age_s = seconds_between(own.position_at, wall_time())
     at = "at an unknown time" if age_s is None else f"{age_s:.0f} s ago ({own.position_at})"
     text = f"{own.primary} had reached at least {known.timeline}:{format_lsn(known.lsn)} {at} and may have written more"
+    if archive_end is not None:
+        missing = f", so at least {known.lsn - archive_end.lsn} bytes are missing" if archive_end < known else ""
+        return f"{text}; the archive ends at {archive_end.timeline}:{format_lsn(archive_end.lsn)}{missing}"
     ends = {copy.name: copy.data_lsn for copy in (own, *others) if copy.name in kept and copy.data_lsn}
     for name, lsn in sorted(ends.items()):
         behind = known.lsn - lsn

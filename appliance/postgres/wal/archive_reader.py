@@ -7,6 +7,7 @@ the end counts only while the archive delivers an earlier file, and no later one
 import re
 import shlex
 import struct
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
@@ -18,6 +19,7 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.user_scripts import ProgramResult, run_program
 from appliance.postgres.wal.segments import segment_name
 from appliance.postgres.wal.timeline_history import TimelineSwitch, parse_history, without_empty
+from appliance.postgres.wal.wal_end import last_record_end
 
 _LIMIT_S = 120.0
 _TARGET = "pg_wal/RECOVERYSOURCE"
@@ -35,11 +37,11 @@ _FIRST_PAGE = struct.Struct("=8xQ20xI")
 """The address of a segment's first page, and the page size."""
 
 
-def run_command(command: str, directory: Path, name: str, path: str) -> ProgramResult:
+def run_command(command: str, directory: Path, name: str, path: str, limit_s: float = _LIMIT_S) -> ProgramResult:
     """Return why the command failed, if it did, and its output. As in PostgreSQL, `path` is relative to `directory`."""
     values = {"f": name, "p": path, "r": "0" * 24, "%": "%"}
     expanded = re.sub(r"%([fpr%])", lambda found: values[found[1]], command)
-    return run_program(["sh", "-c", f"cd {shlex.quote(str(directory))} || exit; {expanded}"], _LIMIT_S)
+    return run_program(["sh", "-c", f"cd {shlex.quote(str(directory))} || exit; {expanded}"], limit_s)
 
 
 @frozen
@@ -51,6 +53,16 @@ class Archive:
     segment_bytes: int
     timeline: int
     history: tuple[TimelineSwitch, ...] = ()
+    target: str = _TARGET
+    """the temporary file, relative to the data directory"""
+
+    def probe(self, limit_s: float, *, exact: bool) -> None:
+        """Ask for a file that cannot exist. With `exact`, only exit code 1 means that it is missing."""
+        name = f"{_UNUSED_TIMELINE}.history"
+        failure, output, exit_code = run_command(self.command, self.data_dir, name, self.target, limit_s)
+        (self.data_dir / self.target).unlink(missing_ok=True)
+        if exit_code is None or exit_code < 0 or (exact and exit_code > 1):
+            raise PostgresError(f"it cannot be read ({failure})", None, _causes(output))
 
     def fetch(self, name: str) -> bytes | None:
         """Return the content, or None if the command fails as it does for a file that cannot exist."""
@@ -67,10 +79,10 @@ class Archive:
         raise PostgresError(f"restore_command cannot read {name} ({failure or 'it is empty'})", None, _causes(output))
 
     def _run(self, name: str) -> tuple[bytes, ProgramResult]:
-        target = self.data_dir / _TARGET
+        target = self.data_dir / self.target
         target.unlink(missing_ok=True)
         try:
-            result = run_command(self.command, self.data_dir, name, _TARGET)
+            result = run_command(self.command, self.data_dir, name, self.target)
             return b"" if result.failure or not target.exists() else target.read_bytes(), result
         finally:
             target.unlink(missing_ok=True)
@@ -111,6 +123,18 @@ class Archive:
         while (step := step // 2) >= self.segment_bytes:
             lsn += step if self.fetch(self.name(lsn + step)) else 0
         return lsn
+
+    def last_record_end(self, after_lsn: int, lsn: int) -> int | None:
+        """Return the end of the last complete record beyond `after_lsn`, up to the end of the segment of `lsn`."""
+        size = self.segment_bytes
+        for begin_lsn in range(lsn - lsn % size, after_lsn - size, -size):
+            with tempfile.TemporaryDirectory() as directory:
+                file = Path(directory, segment_name(self.timeline, begin_lsn + 1, size))
+                file.write_bytes(self.fetch(self.name(begin_lsn)) or b"")
+                end_lsn = last_record_end(file.parent, self.timeline, max(after_lsn, begin_lsn), begin_lsn + size, size)
+            if end_lsn is not None:
+                return end_lsn
+        return None
 
     def unreplayed(self, replayed_lsn: int, *, thorough: bool, final: bool = False, latest: bool = True) -> int | None:
         """Return a position in the first segment with WAL beyond `replayed_lsn`, or None at the archive's end.

@@ -5,12 +5,17 @@ from dataclasses import fields
 from appliance.cluster.access.commands import BindKey, RolesChecked
 from appliance.cluster.access.values import Access, MemberKey
 from appliance.cluster.activity.commands import EndedFinding, NoteFindings, NoteSignal, OpenFinding
+from appliance.cluster.archive_replay.commands import BeginReplay, EndReplay, NoteArchiveEnd
+from appliance.cluster.archive_replay.sources import running_replay
+from appliance.cluster.archive_replay.values import ArchiveEnd
 from appliance.cluster.backup.commands import EndTask, EndTaskWithCause
 from appliance.cluster.causes import Failure, PrimaryStop, StopCause
 from appliance.cluster.commands import (
     AddRouterToken,
     Appoint,
     AppointWithFacts,
+    BeginBootstrap,
+    BootstrapWithOptions,
     EndStep,
     EndStepWithKill,
     InviteMember,
@@ -20,8 +25,10 @@ from appliance.cluster.commands import (
     SetRouterToken,
 )
 from appliance.cluster.records import ElectionFacts, Order, RouterToken, RouterTokenTerms
+from appliance.cluster.state import ClusterState
+from appliance.cluster.values import Position
 from tests.unit.cluster import backups
-from tests.unit.cluster.building import AT, contested, next_command, state, turning, vacant
+from tests.unit.cluster.building import AT, PLAN, contested, next_command, state, turning, vacant
 
 COMMANDS = {
     ReleaseWithCause,
@@ -34,17 +41,27 @@ COMMANDS = {
     InviteMember,
     NoteFindings,
     NoteSignal,
+    BeginReplay,
+    NoteArchiveEnd,
+    EndReplay,
+    BootstrapWithOptions,
 }
 
 
 def phases():
     unchecked = state(access=Access(unchecked_epoch=4))
-    return [state(), contested(), vacant(), turning(), backups.enabled(), backups.staging(), unchecked] * 12
+    new = ClusterState(members=state().members)
+    return [state(), contested(), vacant(), turning(), backups.enabled(), backups.staging(), unchecked, new] * 12
 
 
 def next_step(present, tape):
     if tape.pick(True, *[False] * 7):
         return _router_token(tape)
+    if not present.initialised and tape.pick(True, False):
+        begin = BeginBootstrap("shop", "pg1", {})
+        return BootstrapWithOptions(begin, PLAN, False, tape.pick(False, True), tape.pick(0, 1_800_000_000))
+    if present.election is not None and tape.pick(True, running_replay(present) is not None, False):
+        return _replay_step(present, tape)
     if present.access.unchecked_epoch and tape.pick(True, False):
         return RolesChecked(present.access.unchecked_epoch, tape.pick("", "bob cannot log in"), "")
     if tape.pick(True, *[False] * 5):
@@ -69,6 +86,15 @@ def next_step(present, tape):
         case EndTask():
             return EndTaskWithCause(**given, cause=tape.pick(*Failure))
     return command
+
+
+def _replay_step(present, tape):
+    number = present.election.number
+    if running_replay(present) is None:
+        return BeginReplay(number, "pg2", Position(1, 100), AT)
+    timeline = tape.pick(present.appointment.timeline, present.highest_timeline + 1)
+    found = ArchiveEnd(Position(timeline, 900), "shop-1", timeline, (Position(1, 100),))
+    return tape.pick(NoteArchiveEnd(number, found), EndReplay(number, "done", tape.pick(False, True), AT))
 
 
 def _router_token(tape):

@@ -113,6 +113,10 @@ appliance_to: ""
 appliance_remove: ""
 appliance_authority: keep
 appliance_rotate_application: false
+appliance_restore_stanza: ""
+appliance_restore_options: [--latest, --with-config]
+appliance_restore_repo_target_time: ""
+appliance_restore_ca_dir: appliance-restored
 appliance_logs_dir: appliance-logs
 appliance_confirm: ""
 appliance_wipe: false

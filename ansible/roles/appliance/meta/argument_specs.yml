@@ -422,6 +422,23 @@ argument_specs:
           For rotate_passwords.yml, also rotate the application's password. The old one stops working immediately.
         type: bool
         default: false
+      appliance_restore_stanza:
+        description: For restore.yml, the stanza to restore. Needed unless the cluster has exactly one.
+        type: str
+        default: ""
+      appliance_restore_options:
+        description: For restore.yml, the target and further options of `appliance bootstrap --from-backup`.
+        type: list
+        elements: str
+        default: [--latest, --with-config]
+      appliance_restore_repo_target_time:
+        description: For restore.yml, read a versioned bucket as it was at this time, such as "2027-01-03 14:05:00+00".
+        type: str
+        default: ""
+      appliance_restore_ca_dir:
+        description: For restore.yml, the directory on the controller that gets the new CA certificate.
+        type: str
+        default: appliance-restored
       appliance_logs_dir:
         description: For collect_logs.yml, the destination directory on the controller.
         type: str

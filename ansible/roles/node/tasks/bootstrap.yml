@@ -19,12 +19,20 @@
   ansible.builtin.include_tasks: link.yml
   when: node_initializes and (appliance_standby_of != '' or groups.peer_site | d([]) | length > 0)
 
-- name: Initialize the first primary, or copy the source of a standby cluster
+- name: Look for backups of this cluster
+  ansible.builtin.include_tasks: backups.yml
+  when:
+    - node_initializes and _appliance_wanted.backup
+    - appliance_standby_of == '' and not appliance_config.standby_cluster | d(none)
+
+- name: Initialize the first primary, restore it, or copy the source of a standby cluster
   pg_appliance.cluster.operation:
     node_file: "{{ _appliance_file }}"
     argv: "{{ ['bootstrap'] + _appliance_timeout + node_source }}"
   vars:
-    node_source: "{{ ['--standby-of', appliance_standby_of] if appliance_standby_of else [] }}"
+    node_source: >-
+      {{ node_restore_arguments if _appliance_restores | d(false)
+         else ['--standby-of', appliance_standby_of] if appliance_standby_of else [] }}
   register: node_bootstrap
   when: node_initializes
 

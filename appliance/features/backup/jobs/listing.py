@@ -164,6 +164,8 @@ def _described(repository: Repository, binaries: Binaries) -> Stanza:
     stanza = repository.describe()
     if stanza is None:
         others = ", ".join(repository.stanzas()) or "none; is it mounted?"
+        if repository.is_object_store and not repository.site.repository_time_s:
+            others += "; `bootstrap --repo-target-time` reads a versioned bucket as it was before a deletion"
         raise PostgresError(f"stanza {repository.stanza} is not in the repository; its stanzas are: {others}")
     if stanza.major != binaries.major:
         raise PostgresError(

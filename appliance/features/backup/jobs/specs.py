@@ -45,6 +45,8 @@ class Site:
     port: int
     prepared_transactions: int = 0
     has_second: bool = False
+    repository_time_s: int = 0
+    """read a versioned repository as it was at this Unix time; 0: as it is now"""
 
     @property
     def config_file(self) -> Path:

@@ -41,6 +41,7 @@ class ResolveTarget:
     moves_copy: bool = False
     finds_point: bool = False
     """only find the last consistent point of all Citus groups up to the target"""
+    repository_time_s: int = 0
 
 
 @frozen

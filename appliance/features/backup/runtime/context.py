@@ -61,8 +61,8 @@ class Context:
     def site(self) -> Site:
         return site_of(self.config, self.binaries, self.shown.policy)
 
-    def start(self, name: str, spec: specs.Spec) -> Job:
-        return Job.launch(name, MODULE, specs.encode(self.site, spec), self.config.backup_dir / name)
+    def start(self, name: str, spec: specs.Spec, site: Site | None = None) -> Job:
+        return Job.launch(name, MODULE, specs.encode(site or self.site, spec), self.config.backup_dir / name)
 
     def run_once(self, name: str, work: Callable[[], None], limit_s: float) -> None:
         self._runtime.run_once(service.Job(name, lambda _: work(), limit_s))
@@ -71,10 +71,10 @@ class Context:
         found: Result = from_json(Result, json.loads((self.config.backup_dir / name / specs.RESULT_FILE).read_bytes()))
         return found
 
-    def query(self, spec: specs.Spec, limit_s: float) -> Result:
+    def query(self, spec: specs.Spec, limit_s: float, site: Site | None = None) -> Result:
         """Run a short job and wait for it. A listing has `limit_s` for each step. Raises PostgresError."""
         name, until_s = f"query-{secrets.token_hex(4)}", time.monotonic() + limit_s
-        job, done_bytes = self.start(name, spec), None
+        job, done_bytes = self.start(name, spec, site), None
         try:
             while (seen := job.look()).running:
                 if isinstance(spec, specs.ListRepository) and seen.done_bytes != done_bytes:

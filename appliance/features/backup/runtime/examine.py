@@ -38,7 +38,7 @@ from appliance.features.backup.rules.recovery import (
 from appliance.features.backup.rules.repository_tasks import PinRequest, UnpinRequest
 from appliance.features.backup.runtime.archive import FLUSH_LIMIT_S
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
-from appliance.features.backup.runtime.groups import chosen_point, new_point
+from appliance.features.backup.runtime.groups import chosen_point, new_point, undo_point
 from appliance.features.backup.runtime.way_back import ways_back
 from appliance.features.backup.soundness import damage_in_words, override, remedy, unreplaced
 from appliance.features.backup.windows import target_in_words
@@ -47,7 +47,7 @@ from appliance.ha.admission.bootstrap import bootstrap_checks
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.leader.backup_members import archiving_primary, expiry_member
 from appliance.ha.model import requests
-from appliance.ha.model.checks import Check
+from appliance.ha.model.checks import Check, not_verified
 from appliance.node.leader.request_handler import EXAMINE_LIMIT_S
 from appliance.node.runtime.cluster_access import ClusterAccess, Unanswered
 from appliance.node.runtime.rpc import Examine
@@ -154,7 +154,7 @@ def _archive(context: RequestContext, cluster: ClusterAccess, *, second: bool) -
     if newest is not None:
         yield Check("backup.damaged", "", False, f"{damage_in_words(newest)}; {remedy(newest)}")
     for damage in [each for each in answer.damage if each != newest][-_DAMAGE_SHOWN:]:
-        yield Check("backup.damaged", "", True, f"{damage_in_words(damage)}; no window relies on it")
+        yield Check("backup.damaged", "", True, f"{damage_in_words(damage)}; no window relies on it", warning=True)
     ranges = ", ".join(f"{utc(window.start_s)} to {utc(window.end_s)}" for window in catalog.windows)
     none = "no backup can be restored yet: run `appliance backup now`"
     yield Check("backup.none", "", bool(ranges), f"can be restored: {ranges}" if ranges else none)
@@ -166,7 +166,8 @@ def _archive(context: RequestContext, cluster: ClusterAccess, *, second: bool) -
 def _bootstrap(wish: requests.Bootstrap, context: RequestContext, cluster: ClusterAccess) -> Examined:
     wish, checks = replace(wish, plan=None), list[Check]()
     if wish.stanza:
-        answer = ask(cluster, (wish.node,), ResolveTarget(wish.stanza, wish.target), _RESOLVE_LIMIT_S)[wish.node]
+        question = ResolveTarget(wish.stanza, wish.target, repository_time_s=wish.repository_time_s)
+        answer = ask(cluster, (wish.node,), question, _RESOLVE_LIMIT_S)[wish.node]
         wish = replace(wish, plan=answer.plan)
         checks += (*_planned(wish.node, answer, context.state), *_damaged(answer, allowed=wish.allow_damage))
         if wish.with_config and all(check.ok for check in checks):
@@ -175,12 +176,23 @@ def _bootstrap(wish: requests.Bootstrap, context: RequestContext, cluster: Clust
         elif answer.stored_config:
             detail = "the backup's cluster configuration is not used, because --with-config is not given"
             checks.append(Check("restore.config", "", True, detail))
+        if wish.plan is not None:
+            checks.append(_passwords_check(keeps=wish.keep_passwords))
         citus = read_policy(wish.document).citus
         if citus is not None and citus.group == COORDINATOR and wish.target.kind in {"time", "latest"} and wish.plan:
-            checks.append(
-                replace(chosen_point(context.state, cluster, wish.node, wish.stanza, wish.target)[1], ok=True)
-            )
+            _, chosen = chosen_point(context.state, cluster, wish.node, question)
+            checks.append(chosen if chosen.ok else not_verified(chosen.code, chosen.candidate, chosen.detail))
     return wish, (*_access(context, cluster, read_policy(wish.document).backup), *checks)
+
+
+def _passwords_check(*, keeps: bool) -> Check:
+    if keeps:
+        return Check("restore.passwords", "", True, "the applications' roles keep the passwords of the backup")
+    detail = (
+        "the role of bootstrap.application gets a new password, which `appliance dsn` prints, so the old one is"
+        " refused; --keep-passwords prevents that"
+    )
+    return Check("restore.passwords", "", True, detail, warning=True)
 
 
 def _with_config(
@@ -218,7 +230,7 @@ def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAcce
     state, copy = context.state, context.state.backups.open_copy
     until_s = time.monotonic() + requests.REPOSITORY_WAIT_S - _PROBE_LIMIT_S
     leads = wish.covers_groups(state) and not wish.share.relayed
-    flushed = [replace(check, ok=True) for check in new_point(state, cluster)] if leads else []  # it allows an undo
+    flushed = list(undo_point(state, cluster)) if leads else []
     flushed += [_flushed(context, cluster), *([_flushed(context, cluster, second=True)] if wish.second else [])]
     current = state.appointment.timeline if state.appointment is not None else 0
     if wish.from_open or wish.target.kind != "latest" or wish.target.timeline not in {0, current}:
@@ -227,7 +239,7 @@ def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAcce
         ]
     if leads:
         stanza = state.backups.of(second=wish.second).stanza
-        point, chosen = chosen_point(state, cluster, candidates(wish, context)[0], stanza, wish.target)
+        point, chosen = chosen_point(state, cluster, candidates(wish, context)[0], ResolveTarget(stanza, wish.target))
         flushed.append(chosen)
         if point is None:
             return wish, tuple(flushed)
@@ -266,7 +278,7 @@ def _recovery(wish: RecoveryRequest, context: RequestContext, cluster: ClusterAc
     if not flushed.ok:  # only the newest commits need that
         needed = wish.target.kind == "latest" and not isinstance(wish, FindRequest)
         detail = f"new WAL is missing: {flushed.detail}{'; name a time with --to instead of --latest' * needed}"
-        flushed = replace(flushed, ok=not needed, detail=detail)
+        flushed = replace(flushed, ok=not needed, detail=detail, warning=not needed)
     checks.append(flushed)
     if isinstance(wish, FindRequest):
         return wish, tuple(checks)
@@ -309,13 +321,14 @@ def _elsewhere(target: Target, context: RequestContext) -> str:
 
 def _damaged(answer: BackupAnswer, *, allowed: bool) -> Iterator[Check]:
     for damage in answer.damage:
-        yield Check("backup.damaged", "", allowed, damage_in_words(damage) if allowed else override(damage))
+        detail = damage_in_words(damage) if allowed else override(damage)
+        yield Check("backup.damaged", "", allowed, detail, warning=allowed)
 
 
 def _flushed(context: RequestContext, cluster: ClusterAccess, *, second: bool = False) -> Check:
     """Archive the primary's WAL up to now, so that recent targets are in the window."""
     if context.state.primary is None:
-        return Check("archive.failing", "", True, "there is no primary, so WAL that is not archived is lost")
+        return not_verified("archive.failing", "", "there is no primary, so WAL that is not archived is lost")
     if not (primary := archiving_primary(context.state, context.reports)):
         return Check("backup.not_archiving", context.state.primary, False, "is not running with archive_mode = on")
     return _check(
@@ -326,7 +339,7 @@ def _flushed(context: RequestContext, cluster: ClusterAccess, *, second: bool = 
 def _despite_backlog(flushed: Check, effect: str) -> Check:
     """Accept an archive that is only behind. The plan checks that the target is in it."""
     return (
-        replace(flushed, ok=True, detail=f"{flushed.detail}; {effect}")
+        not_verified(flushed.code, flushed.candidate, f"{flushed.detail}; {effect}")
         if flushed.code == "archive.lagging"
         else flushed
     )

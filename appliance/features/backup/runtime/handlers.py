@@ -3,6 +3,7 @@
 from appliance.features.backup.host import prepare, prepare_for, site_of
 from appliance.features.backup.jobs import specs
 from appliance.features.backup.runtime.context import MODULE, listing_of
+from appliance.frozen import replace
 from appliance.ha.agent.replacement import has_consent
 from appliance.ha.model.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
 from appliance.node.agent.action_context import ActionContext, Handlers
@@ -10,8 +11,9 @@ from appliance.node.runtime.local_state import new_incarnation
 from appliance.postgres.jobs.specs import encode
 
 
-def _launch(context: ActionContext, kind: str, spec: specs.Spec) -> bool:
+def _launch(context: ActionContext, kind: str, spec: specs.Spec, repository_time_s: int = 0) -> bool:
     site = site_of(context.local.config, context.local.binaries, context.policy)
+    site = replace(site, repository_time_s=repository_time_s)
     context.local.jobs.launch(kind, MODULE, specs.encode(site, spec))
     return True
 
@@ -20,7 +22,7 @@ def _restore_first(action: RestoreFirst, context: ActionContext) -> bool:
     prepare_for(context.local.config, action.plan.stanza)
     first = context.local.builder.first_directory(context.state, context.policy)
     spec = specs.CreateFirst(action.plan, encode(first), context.state.backups.damage_allowed)
-    return _launch(context, "initialise", spec)
+    return _launch(context, "initialise", spec, context.state.backups.repository_time_s)
 
 
 def _restore_standby(action: RestoreStandby, context: ActionContext) -> bool:

@@ -209,6 +209,7 @@ class BackupService(Service):
                 listing, question.target, question.delta, question.database, question.moves_copy, question.finds_point
             ),
             QUERY_LIMIT_S,
+            replace(self._context.site, repository_time_s=question.repository_time_s),
         )
         if result.code:
             return BackupAnswer(result.message, result.code, plan=result.plan)

@@ -10,7 +10,7 @@ from appliance.features.backup.rules.messages import BackupAnswer, ResolveTarget
 from appliance.features.backup.runtime.context import ask
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
-from appliance.ha.model.checks import Check
+from appliance.ha.model.checks import Check, not_verified
 from appliance.ha.model.copies import why_needed
 from appliance.ha.model.free_space import floor_bytes
 from appliance.ha.model.reports import FRESH_S, Report
@@ -35,7 +35,7 @@ def ways_back(
     for name, member in sorted(others.items()):
         seen = context.reports.get(name)
         if member.maintenance is not None or seen is None or seen.age_s > FRESH_S:
-            yield Check(_CODE, name, True, "is offline or in maintenance, so its disk space is not checked")
+            yield not_verified(_CODE, name, "is offline or in maintenance, so its disk space is not checked")
         elif blocked := next((each for each in seen.report.alerts if each.code == "member.copy_blocked"), None):
             yield _refusal(name, f"{blocked.message}; {blocked.hint}")
         elif not _has_room(seen.report, plan):

@@ -59,6 +59,9 @@ class AskCitus:
     dry_run: bool
 
 
+POINT_BLOCKED = "restore.point_blocked"
+
+
 @frozen
 class RecordPoint:
     """Asks the coordinator's primary for a consistent point of all groups now."""

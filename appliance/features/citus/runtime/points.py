@@ -14,10 +14,10 @@ from appliance.cluster.lsn import parse_lsn
 from appliance.features.citus.rules.rows import Address
 from appliance.features.citus.runtime import catalog
 from appliance.features.citus.runtime.duty import Duty, Round, Shared
-from appliance.features.citus.runtime.session import Session
+from appliance.features.citus.runtime.session import APPLICATION, Session
 from appliance.node.runtime.clock import boottime_s, wall_s
 from appliance.postgres.config.settings import CA_BUNDLE
-from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 
 EVERY_S = 60.0
 _RETRY_S = 5.0
@@ -30,6 +30,20 @@ _WRITE = "SELECT lsn, pg_walfile_name(lsn - 1) FROM pg_create_restore_point($1) 
 _IS_ARCHIVED = (
     "SELECT last_archived_wal ~ '^[0-9A-F]{24}$' AND last_archived_wal COLLATE \"C\" >= $1 FROM pg_stat_archiver"
 )
+_BLOCKER = """
+SELECT l.pid, usename, application_name, floor(date_part('epoch', clock_timestamp() - xact_start))
+FROM pg_locks AS l LEFT JOIN pg_stat_activity USING (pid)
+WHERE granted AND mode <> 'AccessShareLock' AND relation = ANY ($1::regclass[])
+  AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+  AND (l.pid IS NULL OR (application_name <> $2 AND xact_start < clock_timestamp() - interval '250ms'))
+ORDER BY xact_start LIMIT 1
+"""
+"""A prepared transaction holds its locks without a process."""
+_LOCK_NOT_AVAILABLE = "55P03"
+
+
+class BlockedError(PostgresError):
+    """Work that an operator can end, or wait for, prevents the point."""
 
 
 class Points(Duty):
@@ -57,11 +71,44 @@ class Points(Duty):
 
     def record(self, now: Round) -> None:
         """Callable from any thread. Raises PostgresError."""
+        try:
+            self._record(now)
+        except PostgresError as error:
+            # This node's own deadline can pass just before the lock's.
+            if error.sqlstate == _LOCK_NOT_AVAILABLE or isinstance(error, PostgresUnreachable):
+                self._name_blocker(now)
+            raise
+
+    def _name_blocker(self, now: Round) -> None:
+        """Raise BlockedError if a transaction holds a lock that the point needs."""
+        with ExitStack() as stack:
+            groups, _ = self._sessions(now, stack)
+            for group, sessions in groups.items():
+                tables = "pg_dist_transaction" + (",pg_dist_node,pg_dist_partition" if group == COORDINATOR else "")
+                for session in sessions:
+                    for pid, user, application, age_s in session.ask(_BLOCKER, f"{{{tables}}}", APPLICATION):
+                        place = f"in database {session.database} of group {group}"
+                        if not pid:
+                            raise BlockedError(f"a prepared transaction {place} locks Citus' metadata; finish it")
+                        raise BlockedError(
+                            f"session {pid} (user {user}, application {application!r}) {place} has locked Citus'"
+                            f" metadata in a transaction of {age_s} s; wait for its end, or run"
+                            f" `appliance activity terminate {pid}` in that group"
+                        )
+
+    def _sessions(self, now: Round, stack: ExitStack) -> tuple[dict[int, list[Session]], dict[int, Address]]:
+        """Return each group's sessions, one for each Citus database, and the addresses of the workers."""
+        local = [stack.enter_context(closing(Session(self.shared.config, name))) for name in now.policy.databases]
+        workers = _workers(local)
+        groups = {COORDINATOR: local}
+        for group, address in workers.items():
+            groups[group] = [stack.enter_context(closing(self._connect(each.database, address))) for each in local]
+        return groups, workers
+
+    def _record(self, now: Round) -> None:
         with self._lock, ExitStack() as stack:
-            local = [stack.enter_context(closing(Session(self.shared.config, name))) for name in now.policy.databases]
-            workers, groups = _workers(local), {COORDINATOR: local}
-            for group, address in workers.items():
-                groups[group] = [stack.enter_context(closing(self._connect(each.database, address))) for each in local]
+            groups, workers = self._sessions(now, stack)
+            local = groups[COORDINATOR]
             for group, session in ((group, session) for group, sessions in groups.items() for session in sessions):
                 if catalog.local_group(session) != group or session.column(_SETTINGS) == ["off"]:
                     raise PostgresError(f"group {group} does not archive its WAL; enable backups there")
@@ -87,7 +134,9 @@ class Points(Duty):
 
 
 def _workers(sessions: Sequence[Session]) -> dict[int, Address]:
-    if any(map(catalog.moves_shards, sessions)):
+    if any(catalog.running_job(session) is not None for session in sessions):
+        raise BlockedError("a shard is being moved; wait for that, or run `appliance citus rebalance --stop`")
+    if any(map(catalog.moves_shards, sessions)):  # also the remains of a failed move, which no command may end
         raise PostgresError("a shard is being moved")
     rows = (row for session in sessions for row in catalog.node_rows(session))
     return {row.group: row.address for row in rows if row.role == "primary" and row.group != COORDINATOR}

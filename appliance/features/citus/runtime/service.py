@@ -11,6 +11,7 @@ from appliance.cluster.citus.values import COORDINATOR
 from appliance.cluster.links.values import Link
 from appliance.cluster.state import ClusterState
 from appliance.features.citus.rules.admission import (
+    POINT_BLOCKED,
     AskCitus,
     CitusAnswer,
     RebalanceRequest,
@@ -24,7 +25,7 @@ from appliance.features.citus.runtime.duty import Round, Shared
 from appliance.features.citus.runtime.hold_request import HoldRequest
 from appliance.features.citus.runtime.keeper import Keeper
 from appliance.features.citus.runtime.mover import Mover
-from appliance.features.citus.runtime.points import Points
+from appliance.features.citus.runtime.points import BlockedError, Points
 from appliance.features.citus.runtime.recovery import Recovery
 from appliance.features.citus.runtime.registration import Registration
 from appliance.features.link.client import checked
@@ -181,6 +182,7 @@ class CitusService(Service):
         return answer
 
     def _record_point(self) -> CitusAnswer:
+        code = "restore.point"
         problem = "it is not the open primary"
         for _ in range(_POINT_ATTEMPTS):
             began_s = boottime_s()
@@ -189,10 +191,11 @@ class CitusService(Service):
                     self._points.record(now)
                     return CitusAnswer(())
             except PostgresError as error:
+                code = POINT_BLOCKED if isinstance(error, BlockedError) else "restore.point"
                 problem = reason(error)
             if boottime_s() - began_s > _POINT_RETRY_WITHIN_S:
                 break
-        return CitusAnswer((Check("restore.point", "", False, f"cannot record a new point of all groups: {problem}"),))
+        return CitusAnswer((Check(code, "", False, f"cannot record a new point of all groups: {problem}"),))
 
 
 def examine(request: Request, context: RequestContext, cluster: ClusterAccess) -> tuple[Request, tuple[Check, ...]]:

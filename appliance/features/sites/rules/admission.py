@@ -1,9 +1,10 @@
 """The requests `site switchover`, `site promote` and `site resume`."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Literal
 
 from appliance.cluster import data_loss
+from appliance.cluster.archive_replay.sources import promotes_site
 from appliance.cluster.config import read_policy
 from appliance.cluster.links.values import LinkKind
 from appliance.cluster.refusal import Refusal
@@ -14,20 +15,22 @@ from appliance.cluster.sites.steps import NOT_LINKED
 from appliance.cluster.sites.values import Site
 from appliance.cluster.slots.lost import SLOTS_LOST
 from appliance.cluster.standby.values import StandbyStage
+from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole, Position
 from appliance.features.link.rules.admission import applies
 from appliance.features.sites.facts import slots_of
 from appliance.frozen import frozen
 from appliance.ha.admission.spec import ADMIN, LINKS, OperationSpec, RequestContext
 from appliance.ha.agent.sites import ANSWER_TTLS, heard_card, is_up
-from appliance.ha.election.eligibility import voters
+from appliance.ha.election.eligibility import leader_candidates, voters
 from appliance.ha.election.other_site import reached_primary, still_runs
 from appliance.ha.leader.sites.progress import best_position, lacking_bytes, progress_of
 from appliance.ha.model import conflicts
-from appliance.ha.model.checks import Check
+from appliance.ha.model.archive_search import SEARCH_LIMIT_S, archive_checks
+from appliance.ha.model.checks import Check, not_verified
 from appliance.ha.model.conflicts import Conflicts
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S
-from appliance.ha.model.reports import REPLAY_LIMIT_BYTES
+from appliance.ha.model.reports import REPLAY_LIMIT_BYTES, ReportSeen
 from appliance.ha.slots.sites import not_ready, other_site
 
 _NOT_LINKED = Check("site.none", "", False, Refusal.parse(NOT_LINKED).message)
@@ -51,6 +54,10 @@ class ForceRequest:
     """False: `site resume`"""
     stopped: str = ""
     kind: Literal["site_force"] = "site_force"
+
+    @property
+    def tests_s(self) -> float:
+        return SEARCH_LIMIT_S if self.promote else 0.0
 
 
 def _number(context: RequestContext) -> int:
@@ -171,20 +178,24 @@ def _loss_checks(context: RequestContext, site: Site) -> Iterator[Check]:
         yield Check("candidate.no_data", "", False, "no member that may become primary has reported a WAL position")
         return
     yield Check("site.position", "", True, f"this site has WAL up to {data_loss.shown(own)}")
-    yield Check("site.loss", "", True, _loss(context, site, seen.known, own))
     state = context.state
+    member = _furthest_member(state, context.reports)
+    yield from archive_checks(state, context.policy, member, context.archive) if context.dry_run else ()
+    archive_end = context.archive.position if context.archive is not None else None
+    yield Check("site.loss", "", True, _loss(context, site, seen.known, archive_end or own))
     if state.upgrade is not None and state.upgrade.previous is None:
         old, new = state.upgrade.plan.old_major, state.upgrade.plan.new_major
         yield Check("site.loss", "", True, f"this site stays on PostgreSQL {old}, so all commits on {new} are lost")
     data = {member.name for member in state.members.values() if member.role is not NodeRole.WITNESS}
     if missing := ", ".join(sorted(data - set(voters(state, context.reports)))):
-        yield Check("site.position", "", True, f"{missing}: cannot vote now, and may have more WAL")
+        yield not_verified("site.position", "", f"{missing}: cannot vote now, and may have more WAL")
     declared = read_policy(settings.inherited(state, context.order).config.document).logical.declared
     slots = slots_of(state, context.reports, 0)
     if lost := declared.keys() - state.logical_slots.kept.keys():
         yield Check("slot.lost", "", True, SLOTS_LOST.format(", ".join(sorted(lost))))
     if names := not_ready(state, slots):
-        yield Check("slot.lost", "", True, f"these logical slots are not ready here, and may need a reset: {names}")
+        detail = f"these logical slots are not ready here, and may need a reset: {names}"
+        yield Check("slot.lost", "", True, detail, warning=True)
     if state.logical_slots.kept:
         yield Check("site.slots", "", True, "the consumers of logical slots may have received commits that are lost")
     uncopied = site.copy is None and site.term.owner == site.peer
@@ -192,8 +203,20 @@ def _loss_checks(context: RequestContext, site: Site) -> Iterator[Check]:
         yield Check("site.settings", "", True, notice)
 
 
+def _furthest_member(state: ClusterState, reports: Mapping[str, ReportSeen]) -> str:
+    """Return the member that has the position of `best_position`."""
+    best = best_position(state, reports)
+    candidates = (reports[name].report for name in leader_candidates(state, reports))
+    return next((each.node for each in candidates if Position(each.timeline, each.lsn) == best), "")
+
+
+def _replayer(request: ForceRequest, state: ClusterState, reports: Mapping[str, ReportSeen]) -> str:
+    return _furthest_member(state, reports) if request.promote and promotes_site(state) else ""
+
+
 def _loss(context: RequestContext, site: Site, known: Position | None, own: Position) -> str:
-    age_s, lacks = context.linked.site.known_age_s, lacking_bytes(context.state, known, own)
+    age_s = context.linked.site.known_age_s
+    lacks = 0 if known is not None and own >= known else lacking_bytes(context.state, known, own)
     if known is None or age_s is None:
         return f"the position of {site.peer} is unknown, so any amount of WAL may be lost"
     amount = "an unknown amount" if lacks is None else f"{lacks} bytes"
@@ -204,4 +227,6 @@ def _loss(context: RequestContext, site: Site, known: Position | None, own: Posi
 SWITCHOVER = OperationSpec(
     SiteSwitchover, _switchover_checks, _begin, conflicts=conflicts.EXCLUSIVE, needs=(ADMIN, LINKS)
 )
-FORCE = OperationSpec(ForceRequest, _force_checks, _force, conflicts=_force_conflicts, needs=(ADMIN, LINKS))
+FORCE = OperationSpec(
+    ForceRequest, _force_checks, _force, conflicts=_force_conflicts, needs=(ADMIN, LINKS), replayer=_replayer
+)

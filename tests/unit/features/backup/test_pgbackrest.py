@@ -134,3 +134,14 @@ def test_a_probe_needs_no_internal_command(tmp_path):
     assert reader.has_probe()
     writer.remove()
     assert not reader.has_probe()
+
+
+def test_a_pgbackrest_with_several_formats_is_asked_for_format_5(tmp_path):
+    program = tmp_path / "pgbackrest"
+    program.write_text(f'#!/bin/sh\necho "$@" >> {tmp_path}/calls\necho "  --repo-format  repository format"\n')
+    program.chmod(0o755)
+    repository = Repository(Site(str(program), str(tmp_path), "", str(tmp_path), "", "", 1), "shop")
+    repository.create()
+    repository.write_probe()
+    created = [line for line in (tmp_path / "calls").read_text().splitlines() if "--stanza=shop" in line]
+    assert [line.split()[-1] for line in created] == ["--repo1-format=5"] * 2

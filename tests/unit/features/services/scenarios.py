@@ -7,17 +7,20 @@ import math
 from contextlib import nullcontext, suppress
 from types import SimpleNamespace
 
+from appliance.cluster.archive_replay import values as replay_values
+from appliance.cluster.archive_replay.values import ArchiveEnd
 from appliance.cluster.declared.values import Drop
 from appliance.cluster.links.card import card_of
 from appliance.cluster.links.commands import NoteCard
 from appliance.cluster.records import Config, Phase
 from appliance.cluster.upgrade.values import Stage
-from appliance.cluster.values import Position
+from appliance.cluster.values import Election, Position
 from appliance.features.activity import sql as activity_sql
 from appliance.features.activity.messages import KeepSummary
 from appliance.features.activity.rules.sample import Totals
 from appliance.features.adopt.rules.survey import AskSurvey
 from appliance.features.adopt.runtime import service as adoption
+from appliance.features.archive_replay import service as replay_service
 from appliance.features.backup.jobs.specs import Result
 from appliance.features.backup.runtime import tasks
 from appliance.features.backup.runtime.archive import ArchiveWatch
@@ -498,5 +501,21 @@ class Router(Scenario):
         return b'{"app":""}' in self.answer
 
 
+class ArchiveReplay(Scenario):
+    """Search the archive before a forced promotion, and record its end."""
+
+    feature = "archive_replay"
+
+    def set_up(self):
+        self.patch(replay_service, "read_control", lambda *_: SimpleNamespace(wal_segment_bytes=1 << 24))
+        self.script(replay_service.archive_search, "search_archives", ArchiveEnd())
+        epoch = self.state.epoch + 1
+        replay = replay_values.ArchiveReplay(self.state.appointment.epoch, epoch, "pg1", Position(1, LSN))
+        self.change(format=5, epoch=epoch, election=Election(epoch, "forced"), archive_replay=replay)
+
+    def is_done(self):
+        return self.state.archive_replay.found is not None
+
+
 WITH_JOBS = (Integrity, Prewarm, Declared, Backup, Slots, Link, Sites, Citus, Withdrawals)
-ALL = (*WITH_JOBS, Upgrade, Adopt, Standby, Tune, Router, Activity)
+ALL = (*WITH_JOBS, Upgrade, Adopt, Standby, Tune, Router, Activity, ArchiveReplay)

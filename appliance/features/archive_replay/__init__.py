@@ -1,0 +1,1 @@
+"""Search the archive before a promotion that gives up data."""
