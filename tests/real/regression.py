@@ -118,11 +118,12 @@ class Regression(Production):
         argv = [self.binaries.directory / "../lib/pgxs/src/test/regress/pg_regress", f"--schedule={source}/schedule"]
         argv += [f"--inputdir={source}/src/test/regress", f"--bindir={self.binaries.directory}", "--max-connections=4"]
         argv += [f"--host={primary.directory}/run", f"--port={primary.place.postgres_port}", "--user=postgres"]
+        # A query ID would change the expected output of EXPLAIN VERBOSE.
         done = subprocess.run(
             argv,
             cwd=self.directory,
             user=self.directory.stat().st_uid,
-            env={"PATH": os.environ["PATH"], "PGOPTIONS": "-c synchronous_commit=off"},
+            env={"PATH": os.environ["PATH"], "PGOPTIONS": "-c synchronous_commit=off -c compute_query_id=off"},
             capture_output=True,
             text=True,
             timeout=LIMIT_S,
