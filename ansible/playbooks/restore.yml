@@ -50,7 +50,7 @@
   roles: [pg_appliance.cluster.appliance]
   tasks:
     - name: Deliver what the clients need
-      when: node_bootstrap.changed | d(false)
+      when: node_restore_plan.rc | d(1) == 0
       vars:
         has_server_ca: "{{ appliance_node.tls.server_ca is defined }}"
         ca_copy: "{{ [lookup('env', 'PWD'), appliance_restore_ca_dir, appliance_cluster ~ '-ca.crt'] | path_join }}"

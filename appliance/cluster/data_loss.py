@@ -3,6 +3,7 @@
 An accepted loss is valid only for one node, one epoch and two WAL positions.
 """
 
+from appliance.cluster.archive_replay.sources import last_replay
 from appliance.cluster.records import AcceptedLoss, Lost
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import UNENDED, Position, Timeline, Vote
@@ -58,7 +59,9 @@ def lost(state: ClusterState, own: Vote, votes: tuple[Vote, ...], refusal: str |
     asked = state.running_operation()
     if asked is None or asked.accepted is None or accepted(state, own.node) is None:
         return None
-    known = max(p for p in (state.last_known, *(v.position for v in votes)) if p is not None)
+    replay = last_replay(state)
+    archived = replay.found.furthest if replay is not None and replay.found is not None else None
+    known = max(p for p in (state.last_known, archived, *(v.position for v in votes)) if p is not None)
     lacks = lacking(state.timelines, known, own.position)
     if refusal is None and (state.synchronous or lacks == 0):
         return None

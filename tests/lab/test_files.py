@@ -352,7 +352,7 @@ def test_each_repository_has_its_own_protected_secrets(backup_role, tmp_path):
     assert "appliance_backup_second.cipher_pass differs" in play("second", fails=True, cipher_pass="hunter3")
     assert "which destroy.yml deletes" in play("second", fails=True, path=str(tmp_path / "etc/backups"))
     assert "second.cypher_pass" in play("second", fails=True, cypher_pass="hunter3")
-    assert {file.name: file.read_text().splitlines()[1:] for file in (tmp_path / "etc").iterdir()} == {
+    assert {file.name: file.read_text().splitlines()[2:] for file in (tmp_path / "etc").iterdir()} == {
         "backup.secrets": ['s3_key: "hunter0"', 'cipher_pass: "hunter1"'],
         "backup-second.secrets": ['cipher_pass: "hunter2"'],
     }

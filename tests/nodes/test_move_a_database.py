@@ -12,6 +12,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.old_clusters import DebianCluster
 from tests.harness.outsider import Outsider, as_postgres
 from tests.harness.sweeper import REPOSITORY
+from tests.suite.servers import prefix_of
 
 pytestmark = pytest.mark.timeout(600)
 PAGE = REPOSITORY / "docs/how-to/move-a-database.md"
@@ -23,12 +24,15 @@ INSERT INTO orders (total) SELECT n / 7.0 FROM generate_series(1, 100) AS n;
 CREATE TABLE tenants (id serial PRIMARY KEY, tenant int);
 INSERT INTO tenants (tenant) SELECT n % 100 FROM generate_series(1, 1000) AS n;
 ALTER TABLE tenants ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
-CREATE POLICY own ON tenants USING (tenant = 1);
+CREATE POLICY "Tenants move rows" ON tenants USING (tenant = 1);
 CREATE TABLE "Without a ""key"".*" AS SELECT generate_series(1, 10) AS t;
 CREATE TABLE parts (n int PRIMARY KEY) PARTITION BY RANGE (n);
 CREATE TABLE parts_1 PARTITION OF parts DEFAULT;
 INSERT INTO parts VALUES (1);
 CREATE UNLOGGED TABLE cache AS SELECT 'warm' AS state;
+CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'the copy has fired a trigger'; END$$;
+CREATE TRIGGER refuse BEFORE INSERT ON cache EXECUTE FUNCTION refuse();
+CREATE MATERIALIZED VIEW visible AS SELECT count(*) AS n FROM tenants;
 CREATE SEQUENCE unused;
 ALTER SEQUENCE unused RESTART 500;
 SELECT lo_from_bytea(4711, 'a contract');
@@ -46,8 +50,9 @@ def blocks(heading, language="sh"):
 
 
 class Move:
-    def __init__(self, cluster, source):
+    def __init__(self, cluster, source, bin_dir):
         self.cluster = cluster
+        self.bin_dir = bin_dir
         self.source = source
 
     def on_source(self, statement, user="postgres"):
@@ -61,7 +66,7 @@ class Move:
             "PGHOST": primary.directory / "run",
             "PGPORT": primary.place.postgres_port,
             "PGUSER": "postgres",
-            "PATH": f"{find().directory}:/usr/bin:/bin",
+            "PATH": f"{self.bin_dir}:/usr/bin:/bin",
             "SOURCE": f"host=127.0.0.1 port={self.source.port} dbname=shop user=mover",
             "APP_PASSWORD": PASSWORD,
         }
@@ -73,24 +78,30 @@ class Move:
         self.run(*blocks("Compare and finish"))
         primary = self.cluster.primary()
         assert primary.order("SELECT count(*) FROM tenants", "shop") == [(1000,)]
-        assert primary.order("SELECT polname FROM pg_policy", "shop") == [("own",)]
+        assert primary.order("SELECT polname FROM pg_policy", "shop") == [("Tenants move rows",)]
         place = {"host": primary.place.host, "port": primary.place.postgres_port, "dbname": "shop"}
         with psycopg.connect(**place, user="shop", password=PASSWORD) as application:
-            values = """SELECT (SELECT count(*) FROM tenants), (SELECT n FROM doubled), (SELECT state FROM cache),
+            values = """SELECT (SELECT n FROM visible), (SELECT n FROM doubled), (SELECT state FROM cache),
                 nextval('unused'), lo_get(4711)"""
             assert application.execute(values).fetchone() == (10, 2 * orders, "warm", 500, b"a contract")
             assert application.execute("INSERT INTO orders DEFAULT VALUES RETURNING id").fetchone() == (orders + 1,)
 
 
-@pytest.fixture
-def move():
-    with Cluster(3, roles={"n3": "witness"}).up() as cluster, Outsider(cluster.directory) as source:
+@pytest.fixture(params=["the same version", "PostgreSQL 17"])
+def move(request, monkeypatch):
+    if request.param == "PostgreSQL 17":  # conda-forge's build rejects a schema from Debian's newer minor release
+        monkeypatch.setattr("tests.harness.outsider.find", lambda: find(prefix_of(15, debian=False) / "bin"))
+    with Cluster(3, roles={"n3": "witness"}) as cluster, Outsider(cluster.directory) as source:
+        bin_dir = prefix_of(17) / "bin" if request.param == "PostgreSQL 17" else find().directory
+        for node in cluster:
+            node.config["postgresql"]["bin_dir"] = str(bin_dir)
+        cluster.up()
         source.initdb()
         source.configure(wal_level="logical", timezone="Asia/Tokyo")
         source.start()
         source.sql("CREATE ROLE shop LOGIN; CREATE ROLE admin LOGIN CREATEROLE")
         source.sql("CREATE DATABASE shop OWNER shop")
-        move = Move(cluster, source)
+        move = Move(cluster, source, bin_dir)
         move.on_source(TRAPS)
         move.on_source(*blocks("Prepare a copy", "sql"), user="admin")
         move.on_source("ALTER ROLE mover REPLICATION")  # the provider's part
@@ -98,7 +109,7 @@ def move():
         move.on_source("CREATE POLICY hides ON tenants AS RESTRICTIVE USING (id < 5)")
         assert "can hide rows of tenants" in move.run(open_rows, check=False).stderr
         move.on_source("DROP POLICY hides ON tenants")
-        move.run(create_roles, open_rows)
+        move.run(create_roles, open_rows, open_rows)
         yield move
 
 

@@ -20,6 +20,8 @@ class ArchiveEnd:
     """where each ancestor of `timeline` ended, oldest first; empty if the cluster has recorded that timeline"""
     problems: tuple[str, ...] = ()
     """each archive that cannot be read, and archived WAL that cannot be reached"""
+    furthest: Position | None = None
+    """WAL is archived at least up to here, also behind a gap; None: no further than the member's own"""
 
 
 @frozen

@@ -12,6 +12,7 @@ _NO_MANIFEST = re.compile(r"backup: (\S+), status: (?:manifest missing|in-progre
 _SEGMENT = re.compile(r"[0-9A-F]{16}/([0-9A-F]{24})-[0-9a-f]{40}(?:\.\w+)?")
 _BACKUP_RESULT = re.compile(r"backup: (\S+), status: ([^,]+),")
 _ARCHIVE_RESULT = re.compile(r"archiveId: \S+, total WAL checked: (\d+), total valid WAL: (\d+)")
+_DUPLICATE = re.compile(r"duplicate WAL '([0-9A-F]{24})'")
 _NO_ARCHIVE = "archiveId: none found"
 
 
@@ -40,6 +41,8 @@ class VerifyLog:
             self._statuses[found[1]] = found[2]
         elif found := _ARCHIVE_RESULT.search(line):
             self._invalid_segments.append(int(found[1]) - int(found[2]))
+        elif found := _DUPLICATE.search(line):
+            raise PostgresError(f"the archive has two files for WAL segment {found[1]}; move the wrong one away")
         elif _NO_ARCHIVE in line:
             self._has_no_archive = True
 

@@ -76,7 +76,8 @@ def advance_replay(now: Situation) -> Plan | None:
         return _end(now, replay, f"{replay.member} has replayed {amount} bytes from the archive, up to {end}{problems}")
     if stands_still:
         stopped = f"the replay on {replay.member} has stopped at {data_loss.shown(reached)}"
-        return _end(now, replay, f"{stopped}, although the archive has WAL up to {end}; see postgres.log{problems}")
+        hint = "if postgres.log shows a record that fails, such as a missing tablespace, correct that and try again"
+        return _end(now, replay, f"{stopped}, although the archive has WAL up to {end}; {hint}{problems}")
     return Plan(
         f"{replay.member} is replaying the archive up to {end}; {found.position.lsn - reached.lsn} bytes are left"
     )

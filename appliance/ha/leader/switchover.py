@@ -70,11 +70,13 @@ def _fail_without_winner(now: Situation, operation: Operation, waited_s: float) 
     if refused is not None and refused.startswith("loss."):
         return (Phase.FAILED, refused)
     limit_s = max(ELECTING_LIMIT_S, 2 * now.policy.ttl_s)
-    if last_replay(now.state) is not None:  # its end has opened the election
+    replay = last_replay(now.state)
+    if replay is not None:  # its end has opened the election
         waited_s = min(waited_s, now.leader.election_s)
     if standstill_s(now, waited_s, now.state.members) <= limit_s or choose(now, votes):
         return None
-    return (Phase.FAILED, f"no primary was elected within {limit_s:.0f} s: {why_no_winner(now, votes)}")
+    reason = f"no primary was elected within {limit_s:.0f} s: {why_no_winner(now, votes)}"
+    return (Phase.FAILED, reason if replay is None else f"{reason}; {replay.result}")
 
 
 def _after_appointment(now: Situation, operation: Operation) -> tuple[Phase, str] | None:

@@ -15,14 +15,18 @@ from appliance.cluster.timelines import descent
 from appliance.cluster.values import Position
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
-from appliance.node.instance.archive_settings import stanza_command
+from appliance.node.instance.archive_settings import listing_command, stanza_command
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.parallel import in_order
+from appliance.postgres.wal.archive_listing import ArchiveListing
 from appliance.postgres.wal.archive_reader import Archive
+from appliance.postgres.wal.segments import segment_name
 from appliance.postgres.wal.timeline_history import TimelineSwitch, without_empty
 
 PROBE_LIMIT_S = 10.0
 """An archive that does not even report a missing file within this time is unreachable."""
+_DOWNLOADS_LIMIT = 32
+"""Without a listing, each segment must be downloaded to know that it exists."""
 
 
 def search_archives(
@@ -41,7 +45,13 @@ def search_archives(
     def search(numbered: tuple[int, str]) -> ArchiveEnd:
         number, stanza = numbered
         archive = Archive(
-            commands[stanza], data_dir, segment_bytes, timeline, history, f"pg_wal/RECOVERYSEARCH{number}"
+            commands[stanza],
+            data_dir,
+            segment_bytes,
+            timeline,
+            history,
+            target=f"pg_wal/RECOVERYSEARCH{number}",
+            is_listed=ArchiveListing(listing_command(config, stanza), stanza).has if stanza else None,
         )
         found = _search(archive, state, own, is_pgbackrest=bool(stanza))
         name = f"stanza {stanza}" if stanza else "the archive of restore_command"
@@ -49,8 +59,11 @@ def search_archives(
 
     with _alone(data_dir / "pg_wal"):
         results = [found for _, found in in_order(search, enumerate(commands), len(commands))]
-    furthest = max(results, key=lambda found: found.position or own, default=ArchiveEnd())
-    return replace(furthest, problems=tuple(problem for found in results for problem in found.problems))
+    return replace(
+        max(results, key=lambda found: found.position or own, default=ArchiveEnd()),
+        problems=tuple(problem for found in results for problem in found.problems),
+        furthest=max((found.furthest for found in results if found.furthest is not None), default=None),
+    )
 
 
 @contextmanager
@@ -72,18 +85,34 @@ def _search(archive: Archive, state: ClusterState, own: Position, *, is_pgbackre
         followed = _followed(archive, state)
         _expect_ancestor(own, followed)
         first_lsn = followed.unreplayed(own.lsn, thorough=False)
-        last_lsn = None if first_lsn is None else followed.last_segment(first_lsn)
+        last_lsn, problems = (None, ()) if first_lsn is None else _before_gap(followed, first_lsn)
         end_lsn = None if last_lsn is None else followed.last_record_end(own.lsn, last_lsn)
         if end_lsn is not None:
             is_new = followed.timeline != archive.timeline
             ancestors = tuple(Position(each.timeline, each.switch_lsn) for each in followed.history if is_new)
-            found = ArchiveEnd(_position(followed, end_lsn), timeline=followed.timeline, ancestors=ancestors)
+            end = _position(followed, end_lsn)
+            found = ArchiveEnd(end, timeline=followed.timeline, ancestors=ancestors, problems=problems, furthest=end)
+        if (behind_lsn := followed.behind_gap(last_lsn or own.lsn)) is not None:
+            segments = (followed.last_segment(behind_lsn) or behind_lsn) // archive.segment_bytes + 1
+            found = replace(found, furthest=_position(followed, segments * archive.segment_bytes))
         later_lsn = followed.unreplayed(end_lsn or own.lsn, thorough=True, final=True, latest=False)
         if later_lsn is not None:
             raise PostgresError(f"segment {followed.name(later_lsn)} is damaged, or has only just been archived")
     except (PostgresError, OSError) as error:
-        return replace(found, problems=(str(error),))
+        return replace(found, problems=(*found.problems, str(error)))
     return found
+
+
+def _before_gap(archive: Archive, lsn: int) -> tuple[int, tuple[str, ...]]:
+    """Return a position in the last segment that follows that of `lsn` without a gap, and any doubt about it."""
+    checked = 0
+    while archive.has(archive.name(lsn + archive.segment_bytes)):
+        lsn += archive.segment_bytes
+        checked += 1
+        if archive.is_listed is None and checked == _DOWNLOADS_LIMIT:
+            doubt = f"only {checked} segments were checked for gaps beforehand, so the replay may end earlier"
+            return archive.last_segment(lsn) or lsn, (doubt,)
+    return lsn, ()
 
 
 def _followed(archive: Archive, state: ClusterState) -> Archive:
@@ -93,7 +122,22 @@ def _followed(archive: Archive, state: ClusterState) -> Archive:
     if not (sources.may_follow(state, held.timeline) or sources.may_follow(state, state.highest_timeline + 1)):
         return archive
     newest = archive.newest(thorough=True)
-    return newest if sources.may_follow(state, newest.timeline) else archive
+    if not sources.may_follow(state, newest.timeline):
+        return archive
+    if newest.timeline != held.timeline:
+        _expect_one_branch(newest, archive.timeline)
+    return newest
+
+
+def _expect_one_branch(archive: Archive, known_timeline: int) -> None:
+    """A timeline that the log does not know can also be that of a test copy which was left archiving."""
+    for switch in archive.history:
+        name = segment_name(switch.timeline, switch.switch_lsn + 1, archive.segment_bytes)
+        if switch.timeline >= known_timeline and archive.has(name):
+            raise PostgresError(
+                f"timeline {switch.timeline} continues beyond {format_lsn(switch.switch_lsn)}, where the history of"
+                f" timeline {archive.timeline} leaves it; neither branch is replayed, so restore the right one instead"
+            )
 
 
 def _expect_ancestor(own: Position, archive: Archive) -> None:

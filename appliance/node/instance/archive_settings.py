@@ -74,10 +74,18 @@ def _prefetch_bytes(data_dir: Path) -> int:
     return disk_space.measure(disk_space.nearest(data_dir)).total_bytes // 200
 
 
-def _pgbackrest(config: NodeConfig, stanza: str, command: str, data_dir: Path) -> tuple[str, ...]:
+def listing_command(config: NodeConfig, stanza: str) -> tuple[str, ...]:
+    """Return the command that takes a folder of this stanza's repository."""
+    return backup_program(config), f"--config={_config_file(config, stanza)}", "--log-level-console=off", "repo-ls"
+
+
+def _config_file(config: NodeConfig, stanza: str) -> Path:
     is_second = stanza.endswith(SECOND_SUFFIX) and config.backup is not None and config.backup.second is not None
-    file = config.backup_dir / ("pgbackrest-second.conf" if is_second else "pgbackrest.conf")
-    site = (f"--config={file}", f"--pg1-path={data_dir}")
+    return config.backup_dir / ("pgbackrest-second.conf" if is_second else "pgbackrest.conf")
+
+
+def _pgbackrest(config: NodeConfig, stanza: str, command: str, data_dir: Path) -> tuple[str, ...]:
+    site = (f"--config={_config_file(config, stanza)}", f"--pg1-path={data_dir}")
     # Variables that were meant for the operator's own pgBackRest would override the configuration file.
     unset = [f"--unset={name}" for name in sorted(config.postgresql.environment) if name.startswith("PGBACKREST_")]
     return (*(("/usr/bin/env", *unset) if unset else ()), backup_program(config), *site, f"--stanza={stanza}", command)

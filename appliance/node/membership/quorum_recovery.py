@@ -332,7 +332,9 @@ def _positions(
     text = f"{own.primary} had reached at least {known.timeline}:{format_lsn(known.lsn)} {at} and may have written more"
     if archive_end is not None:
         missing = f", so at least {known.lsn - archive_end.lsn} bytes are missing" if archive_end < known else ""
-        return f"{text}; the archive ends at {archive_end.timeline}:{format_lsn(archive_end.lsn)}{missing}"
+        return (
+            f"{text}; the archive can be replayed up to {archive_end.timeline}:{format_lsn(archive_end.lsn)}{missing}"
+        )
     ends = {copy.name: copy.data_lsn for copy in (own, *others) if copy.name in kept and copy.data_lsn}
     for name, lsn in sorted(ends.items()):
         behind = known.lsn - lsn

@@ -8,7 +8,7 @@ import re
 import shlex
 import struct
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Self
 
@@ -55,6 +55,11 @@ class Archive:
     history: tuple[TimelineSwitch, ...] = ()
     target: str = _TARGET
     """the temporary file, relative to the data directory"""
+    is_listed: Callable[[str], bool] | None = None
+    """tells without a download whether a file is archived; None if there is only the command"""
+
+    def has(self, name: str) -> bool:
+        return self.is_listed(name) if self.is_listed is not None else bool(self.fetch(name))
 
     def probe(self, limit_s: float, *, exact: bool) -> None:
         """Ask for a file that cannot exist. With `exact`, only exit code 1 means that it is missing."""
@@ -79,6 +84,8 @@ class Archive:
         raise PostgresError(f"restore_command cannot read {name} ({failure or 'it is empty'})", None, _causes(output))
 
     def _run(self, name: str) -> tuple[bytes, ProgramResult]:
+        if self.is_listed is not None and not self.is_listed(name):
+            return b"", ProgramResult("exit code 1", "", 1)
         target = self.data_dir / self.target
         target.unlink(missing_ok=True)
         try:
@@ -115,14 +122,19 @@ class Archive:
 
     def last_segment(self, lsn: int) -> int | None:
         """Return a position in the last segment from `lsn` on, by binary search. It may stop at a gap or pass one."""
-        if not self.fetch(self.name(lsn)):
+        if not self.has(self.name(lsn)):
             return None
         step = self.segment_bytes
-        while step < 1 << 48 and self.fetch(self.name(lsn + step)):
+        while step < 1 << 48 and self.has(self.name(lsn + step)):
             lsn, step = lsn + step, 2 * step
         while (step := step // 2) >= self.segment_bytes:
-            lsn += step if self.fetch(self.name(lsn + step)) else 0
+            lsn += step if self.has(self.name(lsn + step)) else 0
         return lsn
+
+    def behind_gap(self, lsn: int) -> int | None:
+        """Return a position in an archived segment after that of `lsn`, or None."""
+        later = (lsn + distance * self.segment_bytes for distance in _DISTANCES)
+        return next((each for each in later if self.has(self.name(each))), None)
 
     def last_record_end(self, after_lsn: int, lsn: int) -> int | None:
         """Return the end of the last complete record beyond `after_lsn`, up to the end of the segment of `lsn`."""

@@ -1,6 +1,7 @@
 """A promotion that gives up data first replays the archive (R34)."""
 
 import json
+import re
 import shutil
 import signal
 
@@ -8,6 +9,7 @@ import pytest
 
 from tests.harness import backups
 from tests.harness.backups import LIMIT_S, new_repository, run, stored, switch_wal
+from tests.harness.certificates import write
 from tests.harness.cluster import NAME, Cluster
 from tests.harness.operating import do
 from tests.harness.sites import small_sites
@@ -44,15 +46,18 @@ def await_archived(cluster, repository, segment):
     )
 
 
-def lose_primary(cluster, repository):
+def lose_primary(cluster, repository, statement="SELECT", own_directory=None):
     """The standby has 100 rows and the archive 1,000. Return the last segment."""
     primary, standby = cluster["n1"], cluster["n2"]
     create_table(primary)
     cluster.wait_until(lambda: count(standby) == 100, LIMIT_S, "the standby has the first rows")
     standby.lose_host()
+    primary.order(statement)
     segment = insert(primary, 900)
     await_archived(cluster, repository, segment)
     primary.lose_host()
+    if own_directory is not None:
+        shutil.rmtree(own_directory)
     standby.start()
     cluster.wait_until(lambda: standby.command(*FORCE, "--dry-run").returncode == 0, LIMIT_S, "it can be forced")
     return segment
@@ -137,10 +142,28 @@ def test_r34_an_unreachable_archive_is_named_and_does_not_prevent_the_promotion(
 def test_r34_a_gap_is_named_and_the_rows_before_it_are_kept(pair):
     cluster, repository = pair
     last = lose_primary(cluster, repository)
-    stored(repository, f"{int(last, 16) - 1:024X}")[0].unlink()
-    done = run(cluster["n2"], *FORCE, *CONFIRMED)
-    assert "cannot reach it without" in done or "although the archive has WAL" in done
-    assert count(cluster["n2"]) == 800
+    missing = f"{int(last, 16) - 6:024X}"
+    stored(repository, missing)[0].unlink()
+    planned = run(cluster["n2"], *FORCE, "--dry-run")
+    assert f"cannot reach it without {missing}" in planned
+    assert f"cannot reach it without {missing}" in run(cluster["n2"], *FORCE, *CONFIRMED)
+    assert count(cluster["n2"]) == 300
+    lost_bytes = last_change(cluster["n2"])["lost"]["bytes"]
+    assert lost_bytes >= 7 << 24
+    assert int(re.search(r"then loses (\d+) bytes", planned)[1]) >= lost_bytes
+
+
+def test_r34_a_record_that_fails_is_named_and_the_replay_continues_after_its_correction(pair):
+    cluster, repository = pair
+    standby = cluster["n2"]
+    (cluster.directory / "mount").mkdir()
+    location = new_repository(cluster, "mount/tablespace")
+    lose_primary(cluster, repository, f"CREATE TABLESPACE late LOCATION '{location}'", location)
+    run(standby, *FORCE, *CONFIRMED, "--no-wait", code=5)
+    cluster.wait_until(lambda: str(location) in standby.command("status").stdout, LIMIT_S, "status names the cause")
+    new_repository(cluster, "mount/tablespace")
+    assert cluster.primary() is standby
+    assert count(standby) == 1000
 
 
 def test_r34_the_operators_own_archive_is_replayed_too():
@@ -194,6 +217,28 @@ def test_r34_a_quorum_recovery_follows_the_timeline_of_the_lost_majority():
         cluster.wait_until(lambda: survivor.command(*force, "--dry-run").returncode == 0, LIMIT_S, "it can be forced")
         run(survivor, *force, *CONFIRMED)
         assert (count(survivor), survivor.view()["timeline"]) == (1000, 3)
+
+
+def test_r34_a_quorum_recovery_does_not_follow_a_stray_timeline():
+    with Cluster(3) as cluster:
+        repository = backups.with_backups(cluster)
+        primary, survivor = backups.up(cluster), cluster["n3"]
+        create_table(primary)
+        cluster.wait_until(lambda: count(survivor) == 100, LIMIT_S, "the survivor has the first rows")
+        survivor.lose_host()
+        insert(primary, 100)
+        ((fork_lsn,),) = primary.order("SELECT pg_current_wal_lsn()::text")
+        await_archived(cluster, repository, insert(primary, 300))
+        history = primary.directory / "00000002.history"  # as a promoted test copy would archive it
+        write(history, f"1\t{fork_lsn}\tno recovery target specified\n".encode())
+        stanza = f"--stanza={backups.backups(primary)['stanza']}"
+        backups.pgbackrest(primary, stanza, "archive-push", str(history))
+        for node in (primary, cluster["n2"]):
+            node.lose_host()
+        planned = run(survivor, "raft", "recover", "--dead", "n1", "--dead", "n2", "--allow-data-loss", "--dry-run")
+        (warning,) = (line for line in planned.splitlines() if line.startswith("!"))
+        assert "neither branch is replayed" in warning
+        assert "first replays" not in planned
 
 
 def test_r34_a_promoted_site_replays_the_shared_archive():

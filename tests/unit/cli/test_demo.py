@@ -100,9 +100,9 @@ def backups_line(layout):
     ("pgbackrest", "postgres", "waldump", "reason"),
     [
         (None, "17.2", True, "pgBackRest is not installed; install the package pgbackrest"),
-        ("2.45", "17.2", True, "pgBackRest 2.45 is too old for PostgreSQL 17; install pgBackRest 2.52 or newer"),
-        ("2.52", "17.2", False, "has no pg_waldump; install the package postgresql"),
-        ("2.52", "17.2", True, ""),
+        ("2.45", "17.2", True, "pgBackRest 2.45 is too old for PostgreSQL 17; install pgBackRest 2.53.1 or newer"),
+        ("2.53.1", "17.2", False, "has no pg_waldump; install the package postgresql"),
+        ("2.53.1", "17.2", True, ""),
         ("2.45", "15.8", True, ""),
     ],
 )

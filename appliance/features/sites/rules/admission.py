@@ -182,7 +182,9 @@ def _loss_checks(context: RequestContext, site: Site) -> Iterator[Check]:
     member = _furthest_member(state, context.reports)
     yield from archive_checks(state, context.policy, member, context.archive) if context.dry_run else ()
     archive_end = context.archive.position if context.archive is not None else None
-    yield Check("site.loss", "", True, _loss(context, site, seen.known, archive_end or own))
+    archived = context.archive.furthest if context.archive is not None else None
+    known = max(seen.known, archived) if seen.known is not None and archived is not None else seen.known
+    yield Check("site.loss", "", True, _loss(context, site, known, archive_end or own))
     if state.upgrade is not None and state.upgrade.previous is None:
         old, new = state.upgrade.plan.old_major, state.upgrade.plan.new_major
         yield Check("site.loss", "", True, f"this site stays on PostgreSQL {old}, so all commits on {new} are lost")

@@ -174,7 +174,7 @@ def test_the_cluster_goes_on_from_here(appliance, hosts):
     assert f"✓ n3 is now the only voter, in Raft generation {incarnation}; the old journal is {kept}" in found.out
     assert "on n1, n2 (repaired or replaced), before starting the node: remove" in found.out
     assert (copy["log"]["last_index"], copy["epoch"]) == (10, 1)
-    assert copy["recovery"] == {"number": incarnation, "kept": {"n3": "inc-n3"}}
+    assert copy["recovery"] == {"number": incarnation, "kept": {"n3": "inc-n3"}, "stanzas": []}
     assert copy["directories"] == {"n3": "inc-n3"}, "n1 has none that counts"
     roles = {member["name"]: member["role"] for member in copy["log"]["members"]["all"]}
     assert roles == {"n1": "joining", "n2": "joining", "n3": "voter"}

@@ -144,4 +144,4 @@ def test_a_pgbackrest_with_several_formats_is_asked_for_format_5(tmp_path):
     repository.create()
     repository.write_probe()
     created = [line for line in (tmp_path / "calls").read_text().splitlines() if "--stanza=shop" in line]
-    assert [line.split()[-1] for line in created] == ["--repo1-format=5"] * 2
+    assert ["--repo1-format=5" in line.split() for line in created] == [True, True]

@@ -46,3 +46,8 @@ def test_named_damage_explains_the_summary():
 def test_a_result_that_is_not_understood_does_not_pass(lines):
     with pytest.raises(PostgresError, match="run it by hand"):
         read(*lines)
+
+
+def test_a_duplicate_segment_is_named():
+    with pytest.raises(PostgresError, match=f"two files for WAL segment {SEGMENT}"):
+        read(f"P00   INFO: duplicate WAL '{SEGMENT}' for '15-1' exists, skipping")

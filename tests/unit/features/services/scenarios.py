@@ -460,7 +460,7 @@ class Activity(Scenario):
         self.snapshot = replace(self.snapshot, raft=replace(self.snapshot.raft, role="leader"))
 
     def tick(self):
-        alerts = tuple(dict.fromkeys(self.report.alerts))
+        alerts = tuple(each for each in dict.fromkeys(self.report.alerts) if each.code != "feature.failed")
         report = replace(self.snapshot.report, load=self.report.load, alerts=alerts)
         self.snapshot = replace(self.snapshot, report=report)
 

@@ -17,6 +17,7 @@ from tests.unit.features.services.scenarios import (
     ALL,
     WITH_JOBS,
     Activity,
+    ArchiveReplay,
     Backup,
     Citus,
     Declared,
@@ -27,7 +28,7 @@ from tests.unit.features.services.scenarios import (
 )
 
 SERVICES = {feature.name: feature for feature in FEATURES if feature.service}
-PROPOSING = (Declared, Backup, Slots, Link, Citus, Integrity, Withdrawals, Activity)
+PROPOSING = (Declared, Backup, Slots, Link, Citus, Integrity, Withdrawals, Activity, ArchiveReplay)
 
 
 class Killed(BaseException):

@@ -6,6 +6,7 @@ import pytest
 
 from appliance.cluster.adoption.values import AdoptionPhase
 from appliance.cluster.apply import apply
+from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
 from appliance.cluster.commands import (
     AbandonBootstrap,
     Announce,
@@ -305,6 +306,16 @@ CASES = {
         state(),
         standby(instance=instance(too_small=("max_connections",), replay_waits=False)),
         [StopPostgres(StopMode.FAST)],
+    ),
+    "replay_archive": (
+        replace(
+            vacant(),
+            archive_replay=ArchiveReplay(
+                4, 5, "pg2", Position(2, LSN), found=ArchiveEnd(Position(2, 2 * LSN), timeline=2)
+            ),
+        ),
+        voter(),
+        [Follow("")],
     ),
     "follow": (OPENED, voter("pg3"), [Follow("pg2")]),
     "left_behind": (

@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from appliance.cluster.apply import apply
+from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
 from appliance.cluster.commands import (
     AdvanceOperation,
     Appoint,
@@ -129,6 +130,9 @@ CASES = {
     "advance_upgrade": situation(replace(upgrades.in_stage(Stage.STOP), lease=LeaseStatus.EXPIRED)),
     "lead_standby_cluster": situation(standbys.stopped()),
     "open_election": situation(EXPIRED),
+    "advance_replay": situation(
+        replace(vacant(), format=5, archive_replay=ArchiveReplay(4, 5, "pg2", Position(2, LSN), found=ArchiveEnd()))
+    ),
     "advance_operation": situation(replace(vacant(), operations=(operation(Phase.STOPPING),))),
     "advance_restore": situation(backups.stopping(vacant())),
     "drop_target": situation(targeted(), {}, election_s=TARGET_WAIT_S + 0.1),
