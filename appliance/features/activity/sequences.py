@@ -11,6 +11,8 @@ from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.util.errors import PostgresError
 
 PAUSE_S = 5.0
+_ROUND_S = 20.0
+"""Rounds start at most this often, because each check costs a new backend."""
 _BRIEF_S = 1.0
 _WAIT_FACTOR = 100
 """Beyond a brief check, the pause is this many times as long as the work."""
@@ -24,6 +26,7 @@ class SequenceWatch:
         self._monitor = monitor
         self._turn = deque[str]()
         self._checked_lsn = 0
+        self._round_due_s = 0.0
         self._failures: dict[str, tuple[float, str]] = {}
         """by database, the time of the first failure in a row and the last error"""
         self.problem = ""
@@ -32,11 +35,13 @@ class SequenceWatch:
 
     def step(self, databases: Collection[str], lsn: int, is_current: IsCurrent) -> float:
         """Return the pause. A round starts only after new WAL, because otherwise no sequence has moved."""
-        if not self._turn and databases and lsn != self._checked_lsn:
+        is_due = boottime_s() >= self._round_due_s
+        if not self._turn and databases and is_due and lsn != self._checked_lsn:
             # The fullest ones come first, so that a correction shows soon.
             shares = {each.database: each.share for each in sorted(self.fullest)}
             self._turn.extend(sorted(databases, key=lambda name: (-shares.get(name, 0), name == "postgres", name)))
             self._checked_lsn = lsn
+            self._round_due_s = boottime_s() + _ROUND_S
         if not self._turn:
             return PAUSE_S
         database = self._turn.popleft()

@@ -66,12 +66,18 @@ def sessions_of(dsn):
 
 
 @pytest.fixture(params=["direct", "router"])
-def dsn(cluster, request):
+def route(cluster, request):
+    """A function that returns the current connection string for "writes" or "reads"."""
     if request.param == "direct":
-        yield dsn_of(cluster.primary())
+        yield lambda port: dsn_of(cluster.primary() if port == "writes" else cluster.standbys()[0])
         return
     with Router(cluster, pgbouncer=current_pgbouncer()) as router:
-        yield router.dsn()
+        yield router.dsn
+
+
+@pytest.fixture
+def dsn(route):
+    return route("writes")
 
 
 def activity(node, *words):
@@ -174,12 +180,12 @@ def test_a_statement_that_times_out_in_every_request(cluster, dsn):
     await_no_finding(cluster, "transactions.failing")
 
 
-def test_a_prepared_transaction_blocks_after_a_switchover(cluster):
-    with sessions_of(dsn_of(cluster.primary())) as sessions:
+def test_a_prepared_transaction_blocks_after_a_switchover(cluster, route):
+    with sessions_of(route("writes")) as sessions:
         sessions.open("BEGIN", "INSERT INTO orders (n) VALUES (1)", "PREPARE TRANSACTION 'forgotten'")
     do(cluster.primary(), "switchover")
     primary = cluster.wait_whole()
-    with retrying(dsn_of(primary), "LOCK orders", clients=1):  # no single wait is long
+    with retrying(route("writes"), "LOCK orders", clients=1):  # no single wait is long
         assert "prepared transaction" in await_finding(cluster, primary, "locks.queue")["message"]
         text = activity(primary)
         assert ("name: 'forgotten'" in text, "ROLLBACK PREPARED in database app" in text) == (True, True)
@@ -187,8 +193,9 @@ def test_a_prepared_transaction_blocks_after_a_switchover(cluster):
     await_no_finding(cluster, "locks.queue")
 
 
-def test_a_key_near_its_end_and_a_reader_on_a_standby_and_a_failing_subscription(cluster):
-    primary, standby = cluster.primary(), cluster.standbys()[0]
+def test_a_key_near_its_end_and_a_reader_on_a_standby_and_a_failing_subscription(cluster, route):
+    primary = cluster.primary()
+    primary.sql(f"DROP TABLE orders; {ORDERS}")
     source = f"host={primary.directory / 'run'} port={primary.place.postgres_port} dbname=app user=postgres"
     primary.order("CREATE PUBLICATION orders FOR TABLE orders", "app")
     primary.order("SELECT pg_create_logical_replication_slot('orders', 'pgoutput')", "app")
@@ -196,10 +203,13 @@ def test_a_key_near_its_end_and_a_reader_on_a_standby_and_a_failing_subscription
     options = "create_slot = false, copy_data = false"
     primary.order(f"CREATE SUBSCRIPTION orders CONNECTION '{source}' PUBLICATION orders WITH ({options})")
     thresholds = {"activity.old_transaction": "5s", "activity.failing_subscription": "5s"}
-    with configured(cluster, thresholds), sessions_of(dsn_of(standby)) as sessions:
-        pid = pid_of(sessions.open("BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT count(*) FROM orders"))
-        primary.sql("INSERT INTO orders (n) VALUES (1)")
-        primary.sql("SELECT setval('orders_id_seq', 2146000000)")
+    with configured(cluster, thresholds), sessions_of(route("reads")) as sessions:
+        reader = sessions.open("BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT count(*) FROM orders")
+        pid = pid_of(reader)
+        standby = cluster[reader.execute("SHOW cluster_name").fetchone()[0]]
+        assert standby is not primary
+        with sessions_of(route("writes")) as writers:
+            writers.open("INSERT INTO orders (n) VALUES (1)", "SELECT setval('orders_id_seq', 2146000000)")
         assert await_finding(cluster, primary, "transaction.old")["member"] == standby.name
         assert standby.metrics()["appliance_oldest_snapshot_seconds"] >= 5
         await_finding(cluster, primary, "sequence.near_limit")
@@ -212,6 +222,8 @@ def test_a_key_near_its_end_and_a_reader_on_a_standby_and_a_failing_subscription
         assert await_finding(cluster, primary, "sequence.exhausted")["severity"] == "critical"
         primary.sql("ALTER TABLE orders ALTER id TYPE bigint; ALTER SEQUENCE orders_id_seq AS bigint")
         primary.order("DROP SUBSCRIPTION orders")
+        primary.order("DROP TABLE orders")
+        primary.order("DROP PUBLICATION orders", "app")
         for code in ("transaction.old", "sequence.exhausted", "subscription.failing"):
             await_no_finding(cluster, code)
 
