@@ -9,14 +9,20 @@
   register: node_backups
 
 - name: Warn before an empty cluster is created beside its backups
-  ansible.builtin.pause:
-    seconds: 30
-    prompt: >-
-      WARNING: this run creates an EMPTY database, although
-      {{ 'the repository may have backups of this cluster, and cannot be read: ' ~ node_backups.problem
-         if node_backups.problem else 'the repository has backups of this cluster: ' ~ node_stanza_summaries }}.
-      To restore the data, abort now and run restore.yml. The backups are kept in any case
   when: not _appliance_restores | d(false) and (node_backups.stanzas | length > 0 or node_backups.problem != '')
+  block:
+    # Without a terminal, Ansible would not print the prompt of the pause.
+    - name: Show the warning
+      ansible.builtin.debug:
+        msg: >-
+          WARNING: this run creates an EMPTY database, although
+          {{ 'the repository may have backups of this cluster, and cannot be read: ' ~ node_backups.problem
+             if node_backups.problem else 'the repository has backups of this cluster: ' ~ node_stanza_summaries }}.
+          To restore the data, abort now and run restore.yml. The backups are kept in any case.
+
+    - name: Leave time to abort
+      ansible.builtin.pause:
+        seconds: 30
 
 - name: Choose the backups to restore
   when: _appliance_restores | d(false)
