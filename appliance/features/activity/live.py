@@ -17,6 +17,7 @@ def present_summary(
     """Use and close `monitor`. The load is averaged with the last samples. Raises PostgresError."""
     examples = dict[Group, int]()
     texts = dict[int, str]()
+    by_query = dict[tuple[str, str], str]()
     with closing(monitor):
         sample = sql.read_sample(monitor, major, totals=True)
         recent = (*sampler.recent, (sample, BUSY_PAUSE_S))
@@ -26,6 +27,7 @@ def present_summary(
         summary = period.summary(sample, sampler.transactions.rates)
         trees = blocker_trees(sample)
         if statements:
+            by_query = sql.read_examples(monitor, {int(each.query_id) for each in summary.groups if each.query_id})
             examples = _examples(sample, summary.groups)
             pids = {*examples.values(), *(_key(each) for each in summary.oldest)}
             texts = sql.read_statements(monitor, pids | {each.session.pid for tree in trees for each in tree.branches})
@@ -37,9 +39,14 @@ def present_summary(
     def with_text(process: Process) -> Process:
         return replace(process, statement=texts.get(_key(process), ""))
 
+    def with_example(group: Group) -> Group:
+        if group.query_id:
+            return replace(group, statement=by_query.get((group.database, group.query_id), ""))
+        return replace(group, statement=texts.get(examples.get(group, 0), ""))
+
     return replace(
         summary,
-        groups=tuple(replace(each, statement=texts.get(examples.get(each, 0), "")) for each in summary.groups),
+        groups=tuple(map(with_example, summary.groups)),
         blockers=tuple(replace(each, process=with_text(each.process)) for each in summary.blockers),
         oldest=tuple(map(with_text, summary.oldest)),
     )
@@ -50,13 +57,11 @@ def _key(process: Process) -> int:
 
 
 def _examples(sample: Sample, groups: tuple[Group, ...]) -> dict[Group, int]:
-    """Find a session that runs each group's statement now."""
-    running = [session for session in sample.sessions if session.is_load]
-    by_query = {(each.database, each.query_id): each.pid for each in running if each.query_id}
-    by_group = {group_key(each): each.pid for each in running}
+    """Find a session that belongs to each group without a query ID."""
+    by_group = {group_key(each): each.pid for each in sample.sessions if each.is_load and not each.query_id}
     examples = {}
     for group in groups:
         key = (group.wait, group.database, group.role, group.application, group.query_id)
-        if pid := by_group.get(key) or by_query.get((group.database, group.query_id)):
+        if pid := by_group.get(key):
             examples[group] = pid
     return examples

@@ -102,6 +102,9 @@ SELECT pid, query FROM pg_stat_activity WHERE pid = ANY ($1::int8[])
 UNION ALL
 SELECT -(transaction::text::int8), gid FROM pg_prepared_xacts WHERE -(transaction::text::int8) = ANY ($1::int8[])
 """
+_EXAMPLES = """
+SELECT DISTINCT ON (datname, query_id) datname, query_id, query FROM pg_stat_activity WHERE query_id = ANY ($1::int8[])
+"""
 
 
 def read_sample(monitor: Monitor, major: int, *, totals: bool, locks: bool = False) -> Sample:
@@ -146,6 +149,12 @@ def _totals(
         counters=tuple(map(Counters._make, counters or ())),
         subscriptions=tuple(map(Subscription._make, subscriptions or ())),
     )
+
+
+def read_examples(monitor: Monitor, query_ids: Collection[int]) -> dict[tuple[str, str], str]:
+    """Return a current statement by database and query ID. A sampled session may run another one by now."""
+    rows = monitor.execute(_EXAMPLES, [array(query_ids)], limit_s=LIMIT_S)
+    return {(database or "", query_id or ""): text or "" for database, query_id, text in rows}
 
 
 def read_statements(monitor: Monitor, pids: Collection[int]) -> dict[int, str]:

@@ -108,6 +108,13 @@ def open_routes(node):
 def test_a_migration_behind_an_open_transaction(cluster, dsn, delivered, speed, tmp_path):
     primary, other = cluster.primary(), cluster.standbys()[0]
     primary.sql("ALTER TABLE orders DROP IF EXISTS note")
+
+    def has_no_open_queue():
+        kinds = [each["kind"] for each in other.get("events")["events"] if each["subject"] == "locks.queue"]
+        return kinds[-1:] != ["finding.began"]
+
+    cluster.wait_until(has_no_open_queue, 90, "the end of an earlier lock queue is recorded")
+    delivered[0].clear()
     with sessions_of(dsn) as sessions:
         pid = pid_of(sessions.open("BEGIN", f"SELECT count(*), '{SECRET}' FROM orders"))
         began_s = time.monotonic()
@@ -131,7 +138,11 @@ def test_a_migration_behind_an_open_transaction(cluster, dsn, delivered, speed, 
         assert SECRET in text
         if f":{primary.place.postgres_port}/" in dsn:
             assert "role app holds" in await_finding(cluster, other, "connections.full")["message"]
-        cluster.wait_until(lambda: "locks.queue" in str(delivered[0]), 30, "the webhook has got the finding")
+        cluster.wait_until(
+            lambda: any("finding.began" in each and "locks.queue" in each for each in delivered[0]),
+            30,
+            "the webhook has got the finding",
+        )
         at = f"{time.time():.1f}"
         assert SECRET not in str([open_routes(node) for node in cluster])
 
@@ -176,7 +187,9 @@ def test_a_statement_that_times_out_in_every_request(cluster, dsn):
     primary.sql("INSERT INTO orders (n) VALUES (1)")
     with retrying(dsn, "SELECT pg_sleep(5) FROM orders"):
         assert "in database app fail" in await_finding(cluster, primary, "transactions.failing")["message"]
-        assert re.search(r"Timeout:PgSleep +app +app .* -?\d{8,} +SELECT pg_sleep\(5\)", activity(primary))
+        row = r"Timeout:PgSleep +app +app .* -?\d{8,} +(\w.*)"  # without a statement while all clients are between two
+        shown = cluster.wait_until(lambda: re.search(row, activity(primary)), 30, "the load has a statement")
+        assert shown[1] == "SELECT pg_sleep(5) FROM orders"
     await_no_finding(cluster, "transactions.failing")
 
 
@@ -199,6 +212,15 @@ def test_a_key_near_its_end_and_a_reader_on_a_standby_and_a_failing_subscription
     source = f"host={primary.directory / 'run'} port={primary.place.postgres_port} dbname=app user=postgres"
     primary.order("CREATE PUBLICATION orders FOR TABLE orders", "app")
     primary.order("SELECT pg_create_logical_replication_slot('orders', 'pgoutput')", "app")
+
+    def is_slot_copied():
+        primary.order("SELECT pg_replication_slot_advance('orders', pg_current_wal_lsn())", "app")
+        copied = "SELECT FROM pg_replication_slots WHERE slot_name = 'orders'"
+        return all(node.order(copied) for node in cluster)
+
+    # Before PostgreSQL 16, that restarts the standbys, which would end the reader's session.
+    cluster.wait_until(is_slot_copied, 180, "the standbys have the slot")
+    cluster.wait_whole()
     primary.order("CREATE TABLE orders (id int PRIMARY KEY)")  # it lacks columns
     options = "create_slot = false, copy_data = false"
     primary.order(f"CREATE SUBSCRIPTION orders CONNECTION '{source}' PUBLICATION orders WITH ({options})")
