@@ -36,6 +36,10 @@ def test_one_playbook_restores_every_archived_row_and_the_old_password_works(own
     for host in lab:
         host.replace_disks()
         host.boot()
+    assert (
+        "main-00000000 is not in"
+        in lab.play("restore", "-e", "appliance_restore_stanza=main-00000000", fails=True).said
+    )
     said = lab.play("restore").said
 
     ca = lab.directory / "delivered/main-ca.crt"

@@ -57,6 +57,7 @@ def planted():
         "appliance_config": {"postgresql": {"parameters": {"app.jwt": f"{SECRET}-jwt"}}},
         "appliance_node": {"webhooks": {"urls": [f"https://localhost:9/{SECRET}"]}},
         "appliance_pgbouncer_settings": {"auth_ldap_options": f"ldapbindpasswd={SECRET}-ldap"},
+        "appliance_restore_options": [f"--to-name={SECRET}"],
         "appliance_router_options": [f"--zone={SECRET}"],
         "appliance_upgrade_set": [f"postgresql.parameters.app.jwt={SECRET}-upgrade"],
     }

@@ -47,6 +47,13 @@
       retries: 30
       delay: 1
       changed_when: false
+      failed_when: false
+      no_log: true
+
+    - name: Report why the restore is refused
+      ansible.builtin.fail:
+        msg: "{{ node_restore_plan.stderr_lines + node_restore_plan.stdout_lines }}"
+      when: node_restore_plan.rc != 0
 
     - name: Show the plan
       ansible.builtin.debug:
