@@ -6,7 +6,7 @@ from typer import Context
 from typer.main import get_command
 
 from appliance import __version__
-from appliance.cli.main import app
+from appliance.cli.app import app
 from appliance.cli.term.exits import MEANINGS, Code
 
 

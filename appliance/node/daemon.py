@@ -326,6 +326,7 @@ class _Node:
             lease_limit_s=site_lease.limit_s,
         )
         self._loop.on_renewal = self._route_clients
+        self._loop.on_repeat = self._show_again
         if config.role is not NodeRole.WITNESS:
             observer.health = HealthWatch(Checker(config, monitor, local.log_file), self._loop.defects.record)
         handler.on_defect = self._loop.defects.record
@@ -452,7 +453,19 @@ class _Node:
         for part in (self._passwords, self._callbacks, self._space):
             with contained(type(part).__name__, self._loop.defects.record):
                 part.see(shown)
-        self._api.start(shown.taken_s, renewing=shown.seen.lease is not None and shown.seen.lease.adopted)
+        self._start_api(shown)
+
+    def _show_again(self, snapshot: NodeSnapshot) -> None:
+        """Pass on a snapshot in which only the ages and the members' statistics are new."""
+        self._route_clients(snapshot)
+        if self._server_certificate is not None:
+            self._server_certificate.snapshot = snapshot
+        self._features.repeat(snapshot)
+        self._start_api(snapshot)
+
+    def _start_api(self, snapshot: NodeSnapshot) -> None:
+        lease = snapshot.seen.lease
+        self._api.start(snapshot.taken_s, renewing=lease is not None and lease.adopted)
 
     def _route_clients(self, snapshot: NodeSnapshot) -> None:
         self._router.see(snapshot)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NoReturn, TypeVar, assert_never
 
+from appliance.lazy_packages import defer_psycopg
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.runner import SPEC_FILE, TOLD_FILE
 from appliance.postgres.jobs.specs import Clone, Discard, Initialise, Recover, Rewind, Spec, decode
@@ -72,4 +73,5 @@ def _perform(spec: Spec, progress: Progress) -> None:
 
 
 if __name__ == "__main__":
+    defer_psycopg()
     exit_job(main(Path(sys.argv[1])))

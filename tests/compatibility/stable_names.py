@@ -20,8 +20,8 @@ import raft
 from appliance.api.app import create
 from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.patroni import operations
+from appliance.cli.app import app
 from appliance.cli.commands import patronictl
-from appliance.cli.main import app
 from appliance.cli.term.exits import Code
 from appliance.cluster.config import KNOWN_KEYS
 from appliance.config.errors import known_keys

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from typer.main import get_command
 
-from appliance.cli.main import app
+from appliance.cli.app import app
 from appliance.cli.term.exits import MEANINGS, Code
 from appliance.cli.term.output import Format
 

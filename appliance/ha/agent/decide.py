@@ -352,8 +352,8 @@ _STEPS: dict[Rule, OperationKind] = {
     reload: OperationKind.RELOAD,
 }
 
-_AT_REST = "at_rest"
-IDLE_RULE_NAMES = frozenset({_AT_REST, watch_server.__name__, slots.advance_slots.__name__})
+AT_REST = "at_rest"
+IDLE_RULE_NAMES = frozenset({AT_REST, watch_server.__name__, slots.advance_slots.__name__})
 """Values of `Decision.rule` that need no prompt follow-up. Slots advance with every WAL segment."""
 
 
@@ -397,7 +397,7 @@ def _first(state: ClusterState, seen: Observation, policy: Policy, defects: dict
             named = replace(decision, rule=rule.__name__)
             wanted = named if rule in ACTIVE_IN_PAUSE else pause.held_back(state, seen, named)
             return busy_disk.put_off(connection_gate.kept_clear(wanted, seen), seen)
-    return connection_gate.kept_clear(Decision(_at_rest(state, seen), rule=_AT_REST), seen)
+    return connection_gate.kept_clear(Decision(_at_rest(state, seen), rule=AT_REST), seen)
 
 
 def _at_rest(state: ClusterState, seen: Observation) -> str:

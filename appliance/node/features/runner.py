@@ -39,6 +39,10 @@ class Runner:
         self._workers: dict[str, Worker] = {}
         self._unplanned: dict[str, Worker] = {}
 
+    @property
+    def is_used(self) -> bool:
+        return self._service is not None or bool(self._workers)
+
     def load(self) -> Service:
         if not self._creating.acquire(timeout=_START_LIMIT_S):
             raise TimeoutError(f"the feature {self._feature.name} is still starting")
@@ -119,9 +123,10 @@ class Runner:
         return service is not None and bool(self._tried("stop", lambda: service.delays_stop(state)))
 
     def amend(self, report: Report) -> Report:
-        service, unplanned = self._service, self._unplanned.copy().values()
+        service = self._service
         if service is None and not (self._workers or self._failures.parts()):
             return report
+        unplanned = self._unplanned.copy().values()
         single = {_ANSWER, "stop", *(worker.part for worker in unplanned)}  # nothing may ever repeat these
         for part in single:
             self._failures.expire(part, ALERT_S)

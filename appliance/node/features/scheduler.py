@@ -34,6 +34,15 @@ class Scheduler:
         for runner in self._runners.values():
             runner.step(snapshot, uptime_s)
 
+    def repeat(self, snapshot: NodeSnapshot) -> None:
+        """Pass a snapshot with the state and the observation of the last one, which can activate no feature."""
+        uptime_s = boottime_s() - self._began_s
+        for runner in self._runners.values():
+            if runner.is_used:
+                runner.step(snapshot, uptime_s)
+            else:
+                runner.snapshot = snapshot
+
     def amend(self, report: Report) -> Report:
         for runner in self._runners.values():
             report = runner.amend(report)

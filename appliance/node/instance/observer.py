@@ -13,6 +13,7 @@ from appliance.config.sections import NO_WATCHDOG, WatchdogSection
 from appliance.frozen import replace
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits, standby_admits
+from appliance.ha.agent.idle import same_storage
 from appliance.ha.agent.page_repair import READY_FILE, STAGED_DIRECTORY
 from appliance.ha.agent.stop import KILLED_WAIT_S, with_peers
 from appliance.ha.agent.sync_apply import needs_no_standby
@@ -33,6 +34,7 @@ from appliance.ha.model.observation import (
     NotPromoted,
     Observation,
     PostmasterSeen,
+    StorageSeen,
 )
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen
@@ -155,9 +157,29 @@ class Observer:
         """Set by the node. It may change the programs of `local`."""
         self.linked: Callable[[ClusterState, Observation, Mapping[str, ReportSeen]], Linked] = lambda *_: UNLINKED
         self._pid = 0
+        self._storage: StorageSeen | None = None
+        """The probe's result at the last observation."""
+        self._poll_failed = False
         self.health: HealthWatch | None = None
         self.answer: Answer | None = None
         """The full result of the last status query, for the API; None if there was none."""
+
+    def is_unchanged(self, policy: Policy) -> bool:
+        """Poll the probe and PostgreSQL. Return whether both answer as at the last observation."""
+        if self._probe is None or not same_storage(self._storage, self._probe.look(_patience_s(policy))):
+            return False
+        now_s = boottime_s()
+        answer = self._local.monitor.look(LOOK_LIMIT_S)
+        self._poll_failed = answer is None
+        if answer is None or answer != self.answer:
+            return False
+        self._answered_s = now_s
+        self._seen_s = now_s
+        self._elected_s = now_s
+        self._lag.skip_to(now_s)
+        if answer.streaming:
+            self._silent_since_s = now_s
+        return True
 
     def look(
         self,
@@ -179,7 +201,10 @@ class Observer:
         adopting = self._adoption.is_foreign(state)
         postmaster = self._adoption.aim(found, postmaster, foreign=adopting)
         self._pid = postmaster.pid if postmaster is not None else 0
-        self.answer = self._local.monitor.look(LOOK_LIMIT_S) if postmaster is not None else None
+        # After a poll that has just timed out, a second wait would delay the report.
+        asks = postmaster is not None and not self._poll_failed
+        self._poll_failed = False
+        self.answer = self._local.monitor.look(LOOK_LIMIT_S) if asks else None
         instance = (
             self._compared(self._instance(state, self.answer, found.control)) if self.answer is not None else None
         )
@@ -212,11 +237,11 @@ class Observer:
         self._settle_checkpoint(now_s)
         if instance is not None and not instance.in_recovery:
             self._pending_actions.promote_s = None
-        patience_s = max(policy.failure_timeout_s, ROUND_LIMIT_S)
         foreign = adopting or (directory.stray_pid and not directory.incarnation)  # the probe would write a file
         if self._probe is not None and self.answer is not None:
             self._probe.flushed_lsn = self.answer.flushed_lsn or self.answer.received_lsn or 0
-        storage = self._probe.look(patience_s) if self._probe is not None and not foreign else None
+        storage = self._probe.look(_patience_s(policy)) if self._probe is not None and not foreign else None
+        self._storage = storage
         if storage is not None and not directory.stray_pid:
             # A postmaster is stalled at most as long as it has run. After a crash, the probe still finds its PID file.
             age_s = max(0.0, now_s - postmaster.started_at_s) if postmaster is not None else 0.0
@@ -722,6 +747,10 @@ def _with_whole_end(seen: InstanceSeen, wal_dir: Path, segment_bytes: int) -> In
     if end_lsn is None or timeline_at(wal_dir, end_lsn, segment_bytes) != seen.timeline:
         return seen
     return replace(seen, received_lsn=end_lsn, lsn=end_lsn, received_whole=True)
+
+
+def _patience_s(policy: Policy) -> float:
+    return max(policy.failure_timeout_s, ROUND_LIMIT_S)
 
 
 def _age(since_s: float | None, now_s: float) -> float | None:

@@ -8,7 +8,8 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Self
 
-from psycopg import OperationalError, pq
+from psycopg import pq
+from psycopg.errors import OperationalError
 
 from appliance.cluster.lsn import format_lsn
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords

@@ -3,8 +3,8 @@
 import re
 from pathlib import Path
 
-from psycopg import ProgrammingError
 from psycopg.conninfo import conninfo_to_dict
+from psycopg.errors import ProgrammingError
 
 
 def socket_of(data_dir: Path) -> tuple[Path, int] | None:

@@ -85,6 +85,8 @@ class Monitor:
         self._target = {"host": str(socket_dir), "port": str(port), "user": SUPERUSER, "dbname": "postgres"}
         self._wire: SqlConnection | None = None
         self._known = StatusCache()
+        self._last: tuple[str, ServerStatus] | None = None
+        """The text of the last answer, and its parsed form."""
         self._checkpoint: _Checkpoint | None = None
         self.backend_pid = 0
         """The process that answered the last status query, or 0."""
@@ -115,9 +117,12 @@ class Monitor:
     def _look(self, until_s: float) -> ServerStatus:
         wire = self._connected(until_s)
         rows = wire.ask_prepared(LOOK, [self._known.conf_load_time, self._known.server], until_s)
-        seen, self._known = read_answer(rows[0][0] or "", self._known, wire.server_version)
+        text = rows[0][0] or ""
+        if self._last is None or text != self._last[0]:
+            seen, self._known = read_answer(text, self._known, wire.server_version)
+            self._last = text, seen
         self.backend_pid = wire.backend_pid
-        return seen
+        return self._last[1]
 
     def promote(self) -> None:
         """Signal the promotion without waiting for it. Raise PostgresError if the server is not a standby."""

@@ -8,6 +8,8 @@ READS = 0.5
 KNOWING = 0.85
 """Share of the writes that go where a primary is: health checks lead there."""
 PATIENCE_S = 6.0
+PERIOD_S = 30.0
+WRITING_S = 1.0
 
 
 class Clients:
@@ -23,7 +25,8 @@ class Clients:
         world.schedule.after(random.expovariate(RATE), self._next)
         servers = [host.server for host in world.hosts.values() if host.server is not None]
         writable = [server for server in servers if server.writable]
-        if not servers:
+        is_hurt = world.faults.has_begun and not world.healing
+        if not servers or (world.profile.clients_pause and is_hurt and world.now_s % PERIOD_S > WRITING_S):
             return
         server = random.choice(writable if writable and random.random() < KNOWING else servers)
         self._value += 1

@@ -13,6 +13,7 @@ from appliance.config.sections import NO_WATCHDOG
 from appliance.frozen import replace
 from appliance.ha.agent import busy_disk
 from appliance.ha.agent.connection_gate import admits
+from appliance.ha.agent.idle import aged, same_storage
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
 from appliance.ha.agent.upstream import upstream
 from appliance.ha.leader import failover
@@ -35,7 +36,14 @@ from appliance.node.instance.watches.upkeep import CrashWatch
 from appliance.node.leader import coordinator
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, Coordinator
 from appliance.node.runtime import defect_log
-from appliance.node.runtime.rpc import AskCredentials, AskPromise, CredentialsAnswer, ReportAnswer, SendReport
+from appliance.node.runtime.rpc import (
+    AskCredentials,
+    AskPromise,
+    CredentialsAnswer,
+    RepeatReport,
+    ReportAnswer,
+    SendReport,
+)
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.config.settings import NOBODY
@@ -461,6 +469,16 @@ class Observer:
         self.me, self._wal = member_of(host.name), WalFiles(host)
         self._seen_s = self._checked_s = host.clock()
         self._bad_line = ""
+        self._answered = self._stored = None
+
+    def is_unchanged(self, policy):
+        stored = self._probe.look(max(policy.failure_timeout_s, ROUND_LIMIT_S))
+        server, (state, *before) = self.host.server, self._answered
+        instance = server.look(state) if server is not None else None
+        if instance is None or [instance, server.replication()] != before or not same_storage(self._stored, stored):
+            return False
+        self._answered_s = self._seen_s = self._elected_s = self.host.clock()
+        return True
 
     def look(self, state, policy, guard, notes, lease, contact_s, reports, log_incarnation=0):
         host, pending_actions, now_s = self.host, self._pending_actions, self.host.clock()
@@ -484,6 +502,7 @@ class Observer:
         directory = self._directory(state, stray)
         replication = server.replication() if instance is not None else None
         stored = self._probe.look(max(policy.failure_timeout_s, ROUND_LIMIT_S))
+        self._answered, self._stored = (state, instance, replication), stored
         self._local.room = refusing(instance, self._local.room, stored)
         seen = Observation(
             me=member_of(host.name),
@@ -598,6 +617,12 @@ class Loop(ControlLoop):
     def _published(self, began_s, view, policy, seen, report, decision, coordinating):
         self._round = (began_s, view, policy, seen, report)
 
+    def _renew_snapshot(self, began_s, report, coordinating):
+        taken_s, view, policy, seen, _ = self._round
+        seen = replace(aged(seen, began_s - taken_s), lease=self._keeper.seen(began_s))
+        self._round = (began_s, view, policy, replace(seen, contact_s=began_s - self._reporter.contact_s()), report)
+        self._replica.world.count("idle iterations")
+
     def present(self, now_s):
         """Return what `status` would be computed from on this node; None before its first round."""
         if self._round is None:
@@ -620,6 +645,7 @@ class Node:
         world.clock.host = host
         self._due_s = None
         self._last_s = 0.0
+        self._alarm = SimpleNamespace(ring=self.wake, descriptor=0, has_rung=False)
         machine = ClusterMachine(judge=world.checks.judge)
         machine.objection = ClusterMachine(judge=world.checks.tried).objection
         self.replica = Replica(world, host, machine, self.wake, self._on_request)
@@ -630,10 +656,9 @@ class Node:
         events = SimpleNamespace(emit=self._emit)
         executor = Executor(host.name, self.replica, self.local, self._guard, notes, pending_actions, events, self.wake)
         self._pending_actions, self._probe = pending_actions, Probe(world, host)
-        self.reporter = Reporter(self.replica, self.wake)
+        self.reporter = Reporter(self.replica, self.poll)
         self.failsafe = Failsafe(host.name, self.replica, notes, self.wake)
         self.coordinator = Coordinator(self.replica, self.wake, self._log)
-        alarm = SimpleNamespace(ring=self.wake, descriptor=0)
         self.loop = Loop(
             SimpleNamespace(name=host.name, cluster="simulated", role=NodeRole.DATA, watchdog=NO_WATCHDOG),
             replica=self.replica,
@@ -646,8 +671,8 @@ class Node:
             failsafe=self.failsafe,
             coordinator=self.coordinator,
             policies=Policies(),
-            alarm=alarm,
-            answers=alarm,
+            alarm=self._alarm,
+            answers=self._alarm,
             events=events,
             publish=lambda _: None,
         )
@@ -665,6 +690,10 @@ class Node:
         self.replica.end()
 
     def wake(self):
+        self._alarm.has_rung = True
+        self.poll()
+
+    def poll(self):
         self._at(self.world.now_s + 0.0005)
 
     def _at(self, when_s):
@@ -713,6 +742,9 @@ class Node:
             return
         if isinstance(message, AskCredentials):
             answer(CredentialsAnswer(Local.credentials.to_json()))
+            return
+        if isinstance(message, RepeatReport) and (message := self.coordinator.expand(peer, message)) is None:
+            answer(ReportAnswer(leader=False))
             return
         assert isinstance(message, SendReport)
         view = self.coordinator.take(message.report)

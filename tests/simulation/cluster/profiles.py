@@ -44,6 +44,8 @@ class Profile:
     hurt_s: float = 40.0
     modes: tuple = ()
     """documents that the operator changes to, at times"""
+    clients_pause: bool = False
+    """they write only for a moment in every half minute, so that nodes become idle"""
 
     @property
     def lease_fences(self):
@@ -65,11 +67,14 @@ PROFILES = (
     "failsafe",
     "disks",
     "operators",
+    "idle",
 )
 
 
 def draw(name, random):
     """The profile of one run; `name` fixes what it is about, the seed draws the rest."""
+    if name == "idle":
+        return _idle(random)
     faults = {} if name == "healthy" else _some(random)
     mode = {"asynchronous": "off", "priority": "on"}.get(name, "quorum")
     document = {"synchronous_mode": mode, "maximum_lag_on_failover": "2kB"}
@@ -114,6 +119,13 @@ def draw(name, random):
         Net(losses=losses, spikes=spikes),
         modes=modes,
     )
+
+
+def _idle(random):
+    """Faults are rare, so that most of them meet idle nodes."""
+    document = {"synchronous_mode": random.choice(("off", "on", "quorum")), "maximum_lag_on_failover": "2kB"}
+    faults = dict.fromkeys(random.sample(sorted(FAULTS.keys() - {"mode"}), 4), 0.01)
+    return Profile("idle", document=document, faults=faults, hurt_s=120.0, clients_pause=True)
 
 
 _MODES = (

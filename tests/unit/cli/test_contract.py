@@ -12,7 +12,7 @@ import jsonschema
 import pytest
 from typer.main import get_command
 
-from appliance.cli.main import app
+from appliance.cli.app import app
 from appliance.cli.term import progress
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import SetConfig, StartOperation

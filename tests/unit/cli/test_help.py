@@ -7,7 +7,7 @@ from typer import Context
 from typer.main import get_command
 
 from appliance import cli
-from appliance.cli.main import app
+from appliance.cli.app import app
 from tests.manual.cli import PAGE, render, walk
 
 COMMANDS = dict(walk(get_command(app)))

@@ -9,9 +9,10 @@ import pytest
 from typer import TyperException
 from typer.main import get_command
 
+from appliance.cli.app import app
 from appliance.cli.command_tree import ENTRIES
 from appliance.cli.handlers.config import patch_of
-from appliance.cli.main import app, run
+from appliance.cli.main import run
 from appliance.cli.options import hoisted, split_global
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cluster import config_input
@@ -95,7 +96,7 @@ def test_a_wrong_command_is_found(line):
 
 
 def test_a_hint_selects_the_same_cluster_as_the_command(monkeypatch, capsys):
-    monkeypatch.setattr("appliance.cli.main.app", Mock(side_effect=CommandError(Code.FAILED, "`appliance reinit a`")))
+    monkeypatch.setattr("appliance.cli.app.app", Mock(side_effect=CommandError(Code.FAILED, "`appliance reinit a`")))
     run(["status", "--instance", "crm"])
     run(["status"])
     assert re.findall("`(.*)`", capsys.readouterr().err) == ["appliance --instance crm reinit a", "appliance reinit a"]

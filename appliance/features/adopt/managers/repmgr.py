@@ -6,8 +6,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import psutil
-from psycopg import ProgrammingError
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.errors import ProgrammingError
 
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cluster.addresses import split_address

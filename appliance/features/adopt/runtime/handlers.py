@@ -6,8 +6,8 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
-from psycopg import ProgrammingError
 from psycopg.conninfo import make_conninfo
+from psycopg.errors import ProgrammingError
 
 from appliance.cluster.names import slot_name
 from appliance.features.adopt.server import command_line

@@ -78,6 +78,7 @@ class Node:
             events=self.said,
             publish=self.published.append,
         )
+        self.loop.on_repeat = self.published.append
 
     def look(self, present, policy, guard, notes, lease, contact_s, reports, log_incarnation):
         self.looks, self.reports = self.looks + 1, reports
