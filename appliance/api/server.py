@@ -13,8 +13,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from threading import Thread
 
-from uvicorn.config import Config
-from uvicorn.server import Server
+import uvicorn
 
 from appliance.api.http.audit import Recorder
 from appliance.api.http.auth import Admission
@@ -53,10 +52,10 @@ class _LatePort:
         return []
 
 
-class _Server(Server):
+class _Server(uvicorn.Server):
     """A server that is notified of shutdown. uvicorn's polling at 10 Hz is a sixth of an idle node's CPU use."""
 
-    def __init__(self, config: Config, encryption: Encryption | None, late: "_LatePort | None") -> None:
+    def __init__(self, config: uvicorn.Config, encryption: Encryption | None, late: "_LatePort | None") -> None:
         super().__init__(config)
         self._late = late
         self._encryption = encryption
@@ -170,8 +169,8 @@ class ApiServer:
             undo.callback(self._socket_path.unlink, missing_ok=True)
 
 
-def _configuration(middleware: Middleware) -> Config:
-    return Config(
+def _configuration(middleware: Middleware) -> uvicorn.Config:
+    return uvicorn.Config(
         middleware,
         loop="asyncio",
         http=Connection,
@@ -189,7 +188,7 @@ def _configuration(middleware: Middleware) -> Config:
     )
 
 
-def _serve(server: Server, listeners: list[socket.socket]) -> None:
+def _serve(server: uvicorn.Server, listeners: list[socket.socket]) -> None:
     asyncio.run(server.serve(sockets=listeners))
 
 

@@ -202,6 +202,7 @@ def _urgent_fields(report: Report) -> tuple[object, ...]:
         report.in_recovery,
         report.timeline,
         report.streaming,
+        [sender.member for sender in report.senders if sender.streaming],
         report.status,
         bool(report.gate),
         report.incarnation,

@@ -9,7 +9,7 @@ from pathlib import Path
 from appliance.cluster.causes import Failure
 from appliance.frozen import replace
 from appliance.ha.model.damage import DAMAGED_PAGES, NEEDS_SPACE
-from appliance.postgres.client.connection import ask
+from appliance.postgres.client.connection import ask, reusing_connections
 from appliance.postgres.client.status_query import COPY_NAME
 from appliance.postgres.config.auto_conf import clean_auto_conf
 from appliance.postgres.config.settings import CONTROLLED, write_standby_signal
@@ -44,6 +44,7 @@ from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.source import (
     Source,
     accepts_replication,
+    await_slot,
     check_readable,
     read_replication_source,
     read_source,
@@ -83,9 +84,7 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None
     if (old := host_files.predecessor(data_dir)) is not None:
         host_files.check_readable(old)
     progress.phase("estimating the size")
-    spread = "--checkpoint=spread" in _arguments(spec)
-    by_sql = spec.source_database
-    source = read_source(by_sql) if by_sql else read_replication_source(spec.source, spread=spread)
+    source = _read_source(spec)
     placement, origin = plan(data_dir, old, source, spec.wal_dir), _origin(spec, source)
     kept = resume_copy(data_dir, origin)
     growing = begin_copy(data_dir, placement.written.values()) if kept is None else new_copy(data_dir)
@@ -122,6 +121,15 @@ def clone(spec: Clone, progress: Progress, finish: Callable[[Path], None] | None
         raise
     install_copy(spec.data_dir, keep_present=spec.keep_present)
     host_files.forget(data_dir)
+
+
+def _read_source(spec: Clone) -> Source:
+    if not spec.source_database:
+        return read_replication_source(spec.source, spread="--checkpoint=spread" in _arguments(spec))
+    with reusing_connections():
+        if spec.slot:
+            await_slot(spec.source_database, spec.slot)
+        return read_source(spec.source_database)
 
 
 def _origin(spec: Clone, source: Source) -> str:

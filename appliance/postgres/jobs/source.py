@@ -4,6 +4,7 @@ import os
 import re
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from appliance.frozen import frozen
@@ -13,6 +14,8 @@ from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.stall import Stall
 
 _ASK_LIMIT_S = 10.0
+_START_LIMIT_S = 2.0
+_START_POLL_S = 0.1
 _LAYOUT = """
 SELECT name, setting FROM pg_settings WHERE name IN ('data_directory', 'log_directory', 'log_filename')
 UNION ALL SELECT oid::text, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) <> ''
@@ -60,6 +63,16 @@ def read_source(conninfo: str) -> Source:
     spaces = {oid: Path(place) for oid, place in values.items() if oid.isdecimal() and place != f"pg_tblspc/{oid}"}
     in_place = any(oid.isdecimal() and oid not in spaces for oid in values)
     return Source(data_dir, spaces, in_place, log_patterns(data_dir, values["log_directory"], values["log_filename"]))
+
+
+def await_slot(conninfo: str, slot: str) -> None:
+    """Give a primary that is just starting a moment to create the slot. If it does not, a later step says why."""
+    until_s = time.monotonic() + _START_LIMIT_S
+    while (left_s := until_s - time.monotonic()) > 0:
+        with suppress(PostgresError):
+            if [slot] in ask(conninfo, "SELECT slot_name FROM pg_replication_slots", limit_s=left_s):
+                return
+        time.sleep(_START_POLL_S)
 
 
 def read_replication_source(conninfo: str, *, spread: bool) -> Source:
