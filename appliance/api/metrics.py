@@ -132,6 +132,7 @@ def _node(page: Page, present: CurrentStatus, features: FeatureCalls) -> None:
         "appliance_loop_seconds", "Duration of control loop iterations.", total=meter.rounds_s, count=meter.rounds
     )
     page.gauge("appliance_loop_longest_seconds", "Longest control loop iteration since startup.", meter.longest_s)
+    page.counter("appliance_loop_idle_total", "Control loop iterations that an idle node cut short.", meter.idle_rounds)
     _storage(page, present.published)
     if (health := seen.health) is not None:
         codes = Counter(fault.code for fault in health.faults)

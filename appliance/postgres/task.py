@@ -53,10 +53,12 @@ def _perform(spec: Spec, progress: Progress) -> None:
 
             initialise(spec, progress)
         case Clone():
+            defer_psycopg()
             from appliance.postgres.jobs.basebackup import clone
 
             clone(spec, progress)
         case Rewind():
+            defer_psycopg()
             from appliance.postgres.jobs.rewind import rewind
 
             rewind(spec, progress)
@@ -73,5 +75,4 @@ def _perform(spec: Spec, progress: Progress) -> None:
 
 
 if __name__ == "__main__":
-    defer_psycopg()
     exit_job(main(Path(sys.argv[1])))

@@ -15,6 +15,9 @@ from tests.compatibility.releases import PREVIOUS, install
 from tests.harness.cluster import Cluster
 from tests.harness.installation import Installation
 
+SETTLE_S = 90.0
+"""A new cluster's first autovacuum writes WAL."""
+
 
 def compare(python: Path, names: Sequence[str], runs: int) -> Iterator[Result]:
     """`python` is the interpreter of the other version's installation, and `names` are rows of EVENTS or STARTS."""
@@ -36,7 +39,7 @@ def _compare_idle(python: Path) -> Iterator[Result]:
         for node in theirs:
             node.installation = Installation(python)
         clusters = ours.up(), theirs.up()
-        time.sleep(15.0)
+        time.sleep(SETTLE_S)
         before = [sum(map(cpu_s, each)) for each in clusters]
         time.sleep(2 * IDLE_S)
         cpu = [[sum(map(cpu_s, each)) - used_s] for each, used_s in zip(clusters, before, strict=True)]

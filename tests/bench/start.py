@@ -16,6 +16,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.installation import Installation
 
 LIMIT_S = 60.0
+FIRST_RENEWAL_LIMIT_S = 0.8
 PATIENT = {"ttl": "60s", "failure_timeout": "30s"}
 """A slow start must not end in a failover."""
 
@@ -75,4 +76,7 @@ def compare_starts(python: Path, names: Sequence[str], runs: int) -> Iterator[Re
         clusters = ours.up(), theirs.up()
         for name in names:
             measure, what, limit = STARTS[name]
-            yield ratio(name, what, *alternate([partial(measure, each) for each in clusters], runs), limit=limit)
+            own, other = alternate([partial(measure, each) for each in clusters], runs)
+            yield ratio(name, what, own, other, limit=limit)
+            if name == "first-renewal":
+                yield Result(f"{name}-cpu", "the same in seconds", "s", tuple(own), limit=FIRST_RENEWAL_LIMIT_S)

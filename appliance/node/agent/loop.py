@@ -464,6 +464,7 @@ class ControlLoop:
         last = self._shown
         assert last is not None
         taken_s = boottime_s()
+        self._meter = replace(self._meter, idle_rounds=self._meter.idle_rounds + 1)
         heard = self._heard(last.state, taken_s)
         shown = repeated(last, taken_s, wall_s(), report)
         shown = replace(shown, coordinating=coordinating, leader_says=coordinating or heard.says)

@@ -16,7 +16,8 @@ def counted(meter: Meter, began_s: float, now_s: float, *, writable_s: float | N
         until_s = max(until_s or 0.0, now_s - writable_s)
     elif until_s is not None:
         blocked_s, until_s = blocked_s + now_s - until_s, now_s
-    return Meter(meter.rounds + 1, meter.rounds_s + took_s, max(meter.longest_s, took_s), blocked_s, until_s)
+    longest_s = max(meter.longest_s, took_s)
+    return Meter(meter.rounds + 1, meter.rounds_s + took_s, longest_s, blocked_s, until_s, meter.idle_rounds)
 
 
 def writable_age_s(state: ClusterState, policy: Policy, reports: Mapping[str, ReportSeen]) -> float | None:

@@ -5,6 +5,7 @@ The node and its jobs use no connection class and no type adapter, but the packa
 
 import sys
 import threading
+from importlib import import_module
 from importlib.util import find_spec, module_from_spec
 
 _PACKAGE = "psycopg"
@@ -38,3 +39,4 @@ def defer_psycopg() -> None:
 
     vars(module)["__getattr__"] = find
     sys.modules[_PACKAGE] = module
+    import_module(f"{_PACKAGE}.pq")  # first, as in `__init__.py`: starting with `errors` is a circular import

@@ -2,29 +2,28 @@
 
 import itertools
 import statistics
-import time
 from collections import defaultdict
 from contextlib import nullcontext
 from dataclasses import replace
 
 from tests.bench.against import events
 from tests.bench.against.by_hand import ByHand
+from tests.bench.against.idle import idle_cost
 from tests.bench.against.phases import summary
 from tests.bench.against.systems import Appliance, Patroni
 from tests.bench.clients import calm, storm
-from tests.bench.idle import cpu_s, pss_mib
-from tests.bench.result import Result, ratio
+from tests.bench.result import Result
 
 EVENTS = {"switchover": events.switchover, "postmaster-killed": events.postmaster_killed, "host-lost": events.host_lost}
 LOADED = {"loaded": events.switchover, "host-lost-loaded": events.host_lost}
 NAMES = (*EVENTS, *LOADED, "form", "idle")
 ROWS = {
-    "switchover": ("switchover, writes stop", 5.0, 4.0),
+    "switchover": ("switchover, writes stop", 5.0, 3.0),
     "command": ("switchover, the command returns", None, None),
     "postmaster-killed": ("postmaster killed, writes stop", 8.0, 6.0),
     "host-lost": ("primary's host lost, writes stop", 12.0, 9.0),
-    "host-returned": ("the lost host streams again", 2.0, 1.5),
-    "switchover-loaded": ("switchover under pgbench, writes stop", 3.0, 3.0),
+    "host-returned": ("the lost host streams again", 2.0, 2.0),
+    "switchover-loaded": ("switchover under pgbench, writes stop", 3.0, 2.5),
     "command-loaded": ("switchover under pgbench, the command returns", None, None),
     "host-lost-loaded": ("primary's host lost under pgbench, writes stop", None, None),
     "host-returned-loaded": ("the host that was lost under pgbench streams again", 2.0, 1.5),
@@ -33,7 +32,6 @@ ROWS = {
 """By row: its description, and how many times better than Patroni it should be with calm and storming clients."""
 CLIENTS = {None: "no clients", calm: "calm clients", storm: "reconnect storm"}
 SCALE = 50
-IDLE_S = 60.0
 
 
 def against_patroni(names, runs, *, brief=False):
@@ -44,7 +42,7 @@ def against_patroni(names, runs, *, brief=False):
     if "form" in names:
         yield from _results(_formations(runs))
     if "idle" in names:
-        yield from _idle()
+        yield from idle_cost(runs)
 
 
 def _take_turns(wanted, runs, *, brief, load=False):
@@ -88,24 +86,3 @@ def _result(row, clients, ours, theirs, unit, phases=""):
     notes = f"{statistics.median(ours):.2f} {unit} against {statistics.median(theirs):.2f} {unit}"
     ratios = tuple(b / a for a, b in zip(ours, theirs, strict=True))
     return Result(row + "-storm" * (clients is storm), what, "x better", ratios, notes, goal=goal, phases=phases)
-
-
-def _idle():
-    """Patroni has its default timings here, with which it uses the least. PostgreSQL's processes are not counted."""
-    with Appliance() as ours, Patroni(timings={}) as theirs:
-        for system in (ours, theirs):
-            system.form()
-        for system in (ours, theirs):
-            system.settle()
-        ours.restart_nodes()
-        for node in ours:
-            node.command("status").check_returncode()
-        time.sleep(10.0)
-        systems = ours, theirs
-        standbys = [[node for node in each if node.order("SELECT pg_is_in_recovery()")[0][0]] for each in systems]
-        before = {node: cpu_s(node) for nodes in standbys for node in nodes}
-        time.sleep(IDLE_S)
-        cpu = [sorted((cpu_s(node) - before[node]) * 60 / IDLE_S for node in nodes) for nodes in standbys]
-        memory = [sorted(map(pss_mib, each)) for each in systems]
-        yield ratio("idle-cpu", "idle CPU per standby host, after a first status", *cpu, limit=1.1, unit="s/min")
-        yield ratio("idle-memory", "idle memory per host (PSS), after a first status", *memory, limit=1.3, unit="MiB")

@@ -357,3 +357,17 @@ def test_a_job_that_removes_the_replaced_directory(primary, member):
     assert job.look().ok
     assert not replaced(standby.data_dir).exists()
     assert standby.data_dir.exists()
+
+
+def test_a_clone_waits_for_a_slot_that_the_primary_is_about_to_create(pair, member):
+    primary, _ = pair
+    clone = member("pg3")
+    job = clone.job(clone.clone_of(primary, slot="late"))
+    asking = "SELECT FROM pg_stat_activity WHERE application_name = 'pg3' AND query LIKE '%pg_replication_slots'"
+    while not primary.sql(asking):
+        assert job.look().running, job.look()
+        time.sleep(0.02)
+
+    primary.sql("SELECT pg_create_physical_replication_slot('late', true)")
+
+    assert ended(job).ok

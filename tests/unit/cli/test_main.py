@@ -278,3 +278,17 @@ def test_the_environment_names_the_api(appliance, url, monkeypatch):
 def test_the_version_is_also_an_option(appliance):
     found = appliance("--version")
     assert (found.code, found.out) == (0, appliance("version").out)
+
+
+@pytest.mark.parametrize("words", [["node", "--config", "missing.yml"], ["--config", "missing.yml", "node"]])
+def test_a_node_starts_without_typer_and_reports_errors_as_with_it(words, tmp_path):
+    def attempt(*arguments):
+        code = "import sys; from appliance.cli.main import run; print(run(sys.argv[1:]), 'typer' in sys.modules)"
+        done = subprocess.run([sys.executable, "-c", code, *arguments], capture_output=True, text=True, check=True)
+        return done.stdout.split(), done.stderr
+
+    direct, error = attempt(*(str(tmp_path / word) if word.endswith(".yml") else word for word in words))
+    parsed, expected = attempt("node", f"--config={tmp_path / 'missing.yml'}")
+
+    assert (direct, parsed) == (["2", "False"], ["2", "True"])
+    assert error == expected

@@ -48,6 +48,7 @@ class Node:
         self.notes.write(primary().notes)
         self.seen, self.published, self.alarm, answers = primary(), [], Alarm(), Alarm()
         self.looks = 0
+        self.is_unchanged = True
         self.data_dir = directory / "data"
         self.local = local = SimpleNamespace(
             settle=lambda: None,
@@ -65,7 +66,7 @@ class Node:
             guard=self.guard,
             local=local,
             notes=self.notes,
-            observer=SimpleNamespace(look=self.look, answer=None),
+            observer=SimpleNamespace(look=self.look, answer=None, is_unchanged=lambda _: self.is_unchanged),
             executor=Executor(
                 "pg1", self.consensus, local, self.guard, self.notes, PendingActions(), self.said, self.alarm.ring
             ),

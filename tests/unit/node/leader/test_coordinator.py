@@ -13,9 +13,10 @@ from appliance.cluster.values import LeaseStatus, NodeRole, Position
 from appliance.ha.leader.raft_leadership import KEEP_S, SUITED_S
 from appliance.ha.leader.raft_membership import LEAVE_WAIT_S
 from appliance.ha.model.activity import Activity, Work
+from appliance.ha.model.reports import ClockReading
 from appliance.node.leader import coordinator as module
 from appliance.node.leader.coordinator import CHANGE_PAUSE_S, PROMOTION_LIMIT_S, Coordinator
-from appliance.node.runtime.rpc import SendReport
+from appliance.node.runtime.rpc import RepeatReport, SendReport
 from raft import Applied, Member, Members, Refused, Unknown
 from tests.unit.cluster.building import LSN, member, state, synchronous, vacant, vote, with_members
 from tests.unit.ha.building import APPOINTED, report, senders
@@ -514,3 +515,22 @@ def test_a_voter_that_comes_and_goes_does_not_get_the_leadership(coordinator, le
         leads.have_all = {"pg3"} if n % 2 else set()
         pass_by(coordinator, leads, clock, 0.5)
     assert leads.changes == []
+
+
+def test_r3_a_repeated_report_renews_the_lease_with_a_barrier_of_its_own(coordinator, consensus):
+    assert coordinator.receive(replace(RENEWAL, id=17)).stored_id == 17
+
+    whole = coordinator.expand("pg1", RepeatReport(17, ClockReading(1.0, 1.0, "boot"), {}, 3))
+
+    assert whole.report is RENEWAL.report
+    assert coordinator.receive(whole).confirmed_epoch == 4
+    assert len(consensus.barriers) == 2
+
+
+def test_a_repeat_stands_only_for_the_stored_report_of_its_own_sender(coordinator):
+    repeat = RepeatReport(17, ClockReading(1.0, 1.0, "boot"), {}, 3)
+    coordinator.receive(replace(RENEWAL, id=17))
+    assert coordinator.expand("pg2", repeat) is None
+
+    coordinator.receive(replace(RENEWAL, id=16))  # an earlier request that was delayed
+    assert coordinator.expand("pg1", repeat) is None

@@ -1,0 +1,65 @@
+"""Real nodes become idle, and then still notice what happens to them (decision 0088)."""
+
+import signal
+
+import pytest
+
+from tests.harness.cluster import Cluster
+from tests.harness.processes import send
+
+LIMIT_S = 90.0
+QUIET = {"postgresql": {"parameters": {"autovacuum": "off"}}}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(settings=QUIET) as cluster:
+        yield cluster.up()
+
+
+def wait_idle(cluster):
+    """Return the primary once every node has cut several more iterations short."""
+    primary = cluster.wait_whole(LIMIT_S)
+    before = {node: node.metrics()["appliance_loop_idle_total"] for node in cluster}
+
+    def all_idle():
+        return all(node.metrics()["appliance_loop_idle_total"] >= before[node] + 4 for node in cluster)
+
+    cluster.wait_until(all_idle, LIMIT_S, "all nodes are idle")
+    return primary
+
+
+def test_idle_nodes_serve_their_health_checks(cluster):
+    primary = wait_idle(cluster)
+
+    assert [node for node in cluster if node.health("/primary") == 200] == [primary]
+    assert all(node.health("/replica", lag="1kB") == 200 for node in cluster if node is not primary)
+
+
+def test_a_setting_that_weakens_durability_is_reported(cluster):
+    primary = wait_idle(cluster)
+
+    primary.order("ALTER ROLE app SET synchronous_commit = off")
+
+    def reported():
+        return any("synchronous_commit" in finding["message"] for finding in primary.view()["findings"])
+
+    cluster.wait_until(reported, LIMIT_S, "the setting is reported")
+    primary.order("ALTER ROLE app RESET synchronous_commit")
+
+
+def test_a_frozen_postmaster_is_replaced_although_its_sessions_answer(cluster):
+    old = wait_idle(cluster)
+
+    send(old.postmaster, signal.SIGSTOP)
+
+    cluster.wait_until(lambda: any(n.health("/primary") == 200 for n in cluster if n is not old), LIMIT_S, "a failover")
+
+
+def test_a_lost_host_is_replaced(cluster):
+    old = wait_idle(cluster)
+
+    old.lose_host()
+
+    others = [node for node in cluster if node is not old]
+    cluster.wait_until(lambda: any(node.writable() for node in others), LIMIT_S, "a failover")
