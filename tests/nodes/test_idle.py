@@ -41,10 +41,7 @@ def test_a_setting_that_weakens_durability_is_reported(cluster):
 
     primary.order("ALTER ROLE app SET synchronous_commit = off")
 
-    def reported():
-        return any("synchronous_commit" in finding["message"] for finding in primary.view()["findings"])
-
-    cluster.wait_until(reported, LIMIT_S, "the setting is reported")
+    cluster.wait_until(lambda: primary.view()["sync"]["exceptions"] == ["role app"], LIMIT_S, "it is reported")
     primary.order("ALTER ROLE app RESET synchronous_commit")
 
 

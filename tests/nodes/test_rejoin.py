@@ -4,6 +4,7 @@ import hashlib
 import os
 import shutil
 import subprocess
+from contextlib import suppress
 
 import pytest
 
@@ -40,10 +41,11 @@ def test_a_disk_that_fills_during_a_clone_leaves_the_old_data_intact():
         (node.data_dir / INCARNATION_FILE).unlink()
         before = digest(node.data_dir)
         ballast = disk / "ballast"
-        # The check beforehand asks for what the data need; the WAL beside them then finds no room.
-        fill(ballast, free_bytes=database_bytes(cluster["n1"]) + 4 * 2**20)
+        node.config["postgresql"]["basebackup"] = [{"max-rate": "5M"}]
         node.mark_log()  # its very first clone may have failed too: the primary was still starting
         node.start()
+        cluster.wait_until((disk / "data.new" / "base").exists, 30, "the copy has passed its check of the space")
+        fill(ballast)
         failed = cluster.wait_until(lambda: node.logged("job.ended", job="clone", failed=True), 30, "a clone fails")
         assert "No space left" in failed[0]["error"]
         assert digest(node.data_dir) == before
@@ -59,10 +61,6 @@ def digest(directory):
     }
 
 
-def database_bytes(node):
-    return int(node.sql("SELECT pg_tablespace_size('pg_default')")[0][0])
-
-
-def fill(file, *, free_bytes):
-    usage = shutil.disk_usage(file.parent)
-    file.write_bytes(b"\0" * (usage.free - free_bytes))
+def fill(file):
+    with suppress(OSError):
+        file.write_bytes(bytes(shutil.disk_usage(file.parent).total))

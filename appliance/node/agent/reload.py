@@ -57,6 +57,7 @@ class Reloader:
         """Apply the result of a finished read, either completely or not at all."""
         if self._found.empty():
             return
+        self._wake()  # an idle node would not observe the result
         found, observer = self._found.get(), self._observer
         if isinstance(found, str):
             observer.file_problem = found

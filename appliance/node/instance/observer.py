@@ -159,13 +159,16 @@ class Observer:
         self._pid = 0
         self._storage: StorageSeen | None = None
         """The probe's result at the last observation."""
+        self._background: object = None
         self._poll_failed = False
         self.health: HealthWatch | None = None
         self.answer: Answer | None = None
         """The full result of the last status query, for the API; None if there was none."""
 
     def is_unchanged(self, policy: Policy) -> bool:
-        """Poll the probe and PostgreSQL. Return whether both answer as at the last observation."""
+        """Return whether the background checks, the probe and PostgreSQL answer as at the last observation."""
+        if self._background_results() != self._background:
+            return False
         if self._probe is None or not same_storage(self._storage, self._probe.look(_patience_s(policy))):
             return False
         now_s = boottime_s()
@@ -181,6 +184,10 @@ class Observer:
             self._silent_since_s = now_s
         return True
 
+    def _background_results(self) -> object:
+        health = self.health.result if self.health is not None else None
+        return health, tuple(self._readiness.alerts), self._archive.archived, self._archive.alerts
+
     def look(
         self,
         state: ClusterState,
@@ -194,6 +201,7 @@ class Observer:
     ) -> Observation:
         """Take one observation. Wait at most LOOK_LIMIT_S for PostgreSQL."""
         now_s, upgrade = boottime_s(), self.upgrade(state)
+        self._background = self._background_results()
         self._wal.binaries = self._rebuild.wal.binaries = self._readiness.binaries = self._local.binaries
         found = inspect(self._local.data_dir, self._local.binaries, afresh=self._pending_actions.stop_s is not None)
         directory = self._directory(found, guard, upgrade)

@@ -317,6 +317,7 @@ class Monitor:
         if self._wire is not None:
             self._wire.close()
         self._wire, self._known = None, self._known.for_new_session()
+        self._last = None
 
     def release_reserve(self) -> None:
         """Close the connection if it is a walsender, so that the next call tries an ordinary one."""
@@ -326,6 +327,7 @@ class Monitor:
     def _connected(self, until_s: float) -> SqlConnection:
         if self._wire is None or self._wire.closed:
             self._known = self._known.for_new_session()
+            self._last = None
             self._wire = self._connect(_OPTIONS, until_s)
         return self._wire
 

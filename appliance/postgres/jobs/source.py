@@ -4,8 +4,9 @@ import os
 import re
 import time
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
+
+from psycopg import pq
 
 from appliance.frozen import frozen
 from appliance.postgres.client.connection import SqlConnection, ask
@@ -69,10 +70,18 @@ def await_slot(conninfo: str, slot: str) -> None:
     """Give a primary that is just starting a moment to create the slot. If it does not, a later step says why."""
     until_s = time.monotonic() + _START_LIMIT_S
     while (left_s := until_s - time.monotonic()) > 0:
-        with suppress(PostgresError):
+        try:
             if [slot] in ask(conninfo, "SELECT slot_name FROM pg_replication_slots", limit_s=left_s):
                 return
+        except PostgresError:
+            if time.monotonic() >= until_s or _is_ready(conninfo):  # such as a wrong password
+                return
         time.sleep(_START_POLL_S)
+
+
+def _is_ready(conninfo: str) -> bool:
+    target = f"{conninfo} connect_timeout=2".encode(errors="surrogateescape")
+    return pq.PGconn.ping(target) == pq.Ping.OK
 
 
 def read_replication_source(conninfo: str, *, spread: bool) -> Source:

@@ -7,6 +7,7 @@ import time
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +15,7 @@ from appliance.postgres.datadir.control import ControlState
 from appliance.postgres.datadir.directory import inspect
 from appliance.postgres.datadir.incarnation import forget_incarnation, read_incarnation
 from appliance.postgres.datadir.swap import discard_replaced, new_copy, replaced
+from appliance.postgres.jobs import source
 from appliance.postgres.jobs.runner import Job
 from appliance.postgres.jobs.specs import Discard
 from tests.postgres.instance.conftest import ended
@@ -371,3 +373,13 @@ def test_a_clone_waits_for_a_slot_that_the_primary_is_about_to_create(pair, memb
     primary.sql("SELECT pg_create_physical_replication_slot('late', true)")
 
     assert ended(job).ok
+
+
+def test_a_login_that_is_refused_is_not_repeated_while_waiting_for_the_slot(pair, monkeypatch):
+    primary, standby = pair
+    pauses = []
+    monkeypatch.setattr(source, "time", SimpleNamespace(monotonic=time.monotonic, sleep=pauses.append))
+
+    source.await_slot(f"{standby.clone_of(primary).source_database} password=wrong", "late")
+
+    assert pauses == []

@@ -244,3 +244,12 @@ def test_a_checkpoint_before_a_switchover_leaves_only_a_well_used_segment(primar
         primary.until(lambda _: not primary.monitor.checkpointing)
         assert primary.monitor.checkpoint_error is None
         assert (primary.value("SELECT redo_wal_file FROM pg_control_checkpoint()") > before) == switches
+
+
+def test_a_new_session_with_the_same_answer_reads_pg_settings_only_once(primary):
+    primary.monitor.close()
+    first = primary.seen()
+    primary.monitor.close()
+
+    assert primary.seen().conf_load_time == first.conf_load_time
+    assert primary.monitor._known.conf_load_time == first.conf_load_time
