@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import MISSING, FrozenInstanceError, fields
 from functools import cache
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, TypeVar, cast, dataclass_transform
+from typing import TYPE_CHECKING, Any, TypeVar, dataclass_transform
 
 __all__ = ["frozen", "replace"]
 
@@ -20,12 +20,14 @@ _Values = Callable[[object], tuple[Any, ...]]
 
 @dataclass_transform(frozen_default=True, field_specifiers=(dataclasses.field,))
 def frozen(cls: type[T]) -> type[T]:
-    """Act as `dataclass(frozen=True, slots=True)`, without `__post_init__`, `init=False` and `kw_only`."""
+    """Act as `dataclass(frozen=True)`, without `__post_init__`, `init=False` and `kw_only`."""
     doc, cls.__doc__ = cls.__doc__, "-"  # otherwise `dataclass` derives one from the signature
-    cls = dataclasses.dataclass(init=False, repr=False, eq=False, slots=True)(cls)
+    cls = dataclasses.dataclass(init=False, repr=False, eq=False)(cls)
     if hasattr(cls, "__post_init__") or any(each.kw_only or not each.init for each in _fields(cls)):
         raise TypeError(f"{cls.__name__} needs the decorator `dataclass`")
     cls.__doc__ = doc
+    for name in vars(cls).keys() & {each.name for each in _fields(cls)}:
+        delattr(cls, name)  # a default in the class would slow every read of that field
     for name, method in (("__init__", _Constructor(cls)), *_METHODS.items()):
         if name not in vars(cls):
             setattr(cls, name, method)
@@ -43,8 +45,10 @@ class _Constructor:
         self._cls = cls
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
-        cls, parameters, lines = self._cls, ["self"], ["pass"]
-        scope: dict[str, Any] = {"__name__": cls.__module__, "_from_factory": _FROM_FACTORY}
+        cls = self._cls
+        parameters = ["self"]
+        items = []
+        scope: dict[str, Any] = {"__name__": cls.__module__, "_from_factory": _FROM_FACTORY, "_set": object.__setattr__}
         for each in _fields(cls):
             name = parameter = value = each.name
             if each.default_factory is not MISSING:
@@ -52,10 +56,10 @@ class _Constructor:
                 parameter, value = f"{name}=_from_factory", f"_new_{name}() if {name} is _from_factory else {name}"
             elif each.default is not MISSING:
                 scope[f"_default_{name}"], parameter = each.default, f"{name}=_default_{name}"
-            scope[f"_set_{name}"] = getattr(cls, name).__set__
             parameters.append(parameter)
-            lines.append(f"_set_{name}(self, {value})")
-        exec(f"def __init__({', '.join(parameters)}): {'; '.join(lines)}", scope)  # noqa: S102
+            items.append(f"{name!r}: {value}")
+        body = f"_set(self, '__dict__', {{{', '.join(items)}}})"
+        exec(f"def __init__({', '.join(parameters)}): {body}", scope)  # noqa: S102
         cls.__init__ = function = scope["__init__"]
         function.__qualname__ = f"{cls.__qualname__}.__init__"
         function.__annotations__ = {each.name: each.type for each in _fields(cls)}
@@ -74,15 +78,6 @@ def _compared(cls: type) -> _Values:
 @cache
 def _hashed(cls: type) -> _Values:
     return _getter([each.name for each in _fields(cls) if (each.compare if each.hash is None else each.hash)])
-
-
-@cache
-def _copier(cls: type) -> Callable[[Any], Any]:
-    """Compile a function that copies a value into a mutable class with the same slots, which Python fills fastest."""
-    scope: dict[str, Any] = {"twin": type(cls.__name__, (), {"__slots__": vars(cls)["__slots__"]})}
-    lines = "".join(f"new.{each.name} = old.{each.name}; " for each in _fields(cls))
-    exec(f"def copy(old): new = twin(); {lines}return new", scope)  # noqa: S102
-    return cast("Callable[[Any], Any]", scope["copy"])
 
 
 def _eq(self: Any, other: Any) -> Any:
@@ -119,13 +114,11 @@ else:
     def replace(value, /, **changes):
         """Act as `dataclasses.replace`, but without the constructor."""
         cls = value.__class__
-        if cls.__setattr__ is not _refuse or cls.__base__ is not object:
+        if cls.__setattr__ is not _refuse:
             return dataclasses.replace(value, **changes)
-        copy = _copier(cls)(value)
-        try:
-            for name, new in changes.items():
-                setattr(copy, name, new)
-        except AttributeError:
-            raise TypeError(f"{cls.__name__} has no field {name!r}") from None
-        copy.__class__ = cls
+        values = value.__dict__ | changes
+        if len(values) != len(value.__dict__):
+            raise TypeError(f"{cls.__name__} has no field {min(changes.keys() - value.__dict__.keys())!r}")
+        copy = object.__new__(cls)
+        object.__setattr__(copy, "__dict__", values)
         return copy
