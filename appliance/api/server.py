@@ -13,7 +13,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from threading import Thread
 
-import uvicorn
+from uvicorn.config import Config
+from uvicorn.server import Server
 
 from appliance.api.http.audit import Recorder
 from appliance.api.http.auth import Admission
@@ -52,10 +53,10 @@ class _LatePort:
         return []
 
 
-class _Server(uvicorn.Server):
+class _Server(Server):
     """A server that is notified of shutdown. uvicorn's polling at 10 Hz is a sixth of an idle node's CPU use."""
 
-    def __init__(self, config: uvicorn.Config, encryption: Encryption | None, late: "_LatePort | None") -> None:
+    def __init__(self, config: Config, encryption: Encryption | None, late: "_LatePort | None") -> None:
         super().__init__(config)
         self._late = late
         self._encryption = encryption
@@ -169,8 +170,8 @@ class ApiServer:
             undo.callback(self._socket_path.unlink, missing_ok=True)
 
 
-def _configuration(middleware: Middleware) -> uvicorn.Config:
-    return uvicorn.Config(
+def _configuration(middleware: Middleware) -> Config:
+    return Config(
         middleware,
         loop="asyncio",
         http=Connection,
@@ -188,7 +189,7 @@ def _configuration(middleware: Middleware) -> uvicorn.Config:
     )
 
 
-def _serve(server: uvicorn.Server, listeners: list[socket.socket]) -> None:
+def _serve(server: Server, listeners: list[socket.socket]) -> None:
     asyncio.run(server.serve(sockets=listeners))
 
 

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NoReturn, TypeVar, assert_never
 
+from appliance.lazy_packages import defer_psycopg
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.runner import SPEC_FILE, TOLD_FILE
 from appliance.postgres.jobs.specs import Clone, Discard, Initialise, Recover, Rewind, Spec, decode
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable, RewindError
-from appliance.postgres.util.lazy_psycopg import defer_psycopg
 
 S = TypeVar("S")
 

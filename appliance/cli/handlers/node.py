@@ -8,8 +8,8 @@ from pathlib import Path
 from appliance.cli.client.target import SYSTEM_CONFIG, host_config
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
+from appliance.lazy_packages import defer_psycopg
 from appliance.node.runtime.priority import raise_own
-from appliance.postgres.util.lazy_psycopg import defer_psycopg
 from appliance.words import counted
 
 

@@ -1,4 +1,4 @@
-"""The node and its jobs load only psycopg's wrapper of libpq, and the rest still works for those that need it."""
+"""The node and its jobs load only parts of psycopg and uvicorn, and the rest still works for those that need it."""
 
 import re
 import subprocess
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import appliance
 
-DEFER = "from appliance.postgres.util.lazy_psycopg import defer_psycopg; defer_psycopg()"
+DEFER = "from appliance.lazy_packages import defer_psycopg; defer_psycopg()"
 
 
 def printed(*statements):
@@ -35,3 +35,13 @@ def test_no_code_of_a_node_imports_a_submodule_that_needs_the_initialization():
     sources = (path.read_text() for path in package.rglob("*.py") if not path.is_relative_to(package / "cli"))
     imported = {name for text in sources for name in re.findall(r"(?m)^\s*(?:from|import) psycopg\.(\w+)", text)}
     assert imported == {"conninfo", "errors"}
+
+
+def test_the_server_is_configured_without_the_command_line_of_uvicorn():
+    statements = (
+        "from appliance.lazy_packages import defer_uvicorn; defer_uvicorn()",
+        "from appliance.api import server",
+        "server._configuration(None).load()",
+        "print('uvicorn.lifespan.off' in sys.modules, 'uvicorn.main' in sys.modules)",
+    )
+    assert printed(*statements) == "True False"
