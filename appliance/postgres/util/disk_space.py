@@ -118,12 +118,7 @@ def settle(path: Path) -> None:
 
 
 def file_system(path: Path) -> FileSystem:
-    descriptor = os.open(path, os.O_PATH)
-    try:
-        device = os.fstat(descriptor).st_dev
-        mount = _mount(_mount_id(descriptor), device, int(time.monotonic()) // _MOUNTS_KEPT_S)
-    finally:
-        os.close(descriptor)
+    mount = _mount_of(path, os.stat(path).st_dev, int(time.monotonic()) // _MOUNTS_KEPT_S)
     if mount.kind != "btrfs":
         return mount
     flags = _flags(path)
@@ -138,6 +133,16 @@ def from_mountinfo(line: str, device: int) -> FileSystem:
         return FileSystem(kind, line.split(" ")[2], bool(re.search(r"(^|,)compress(-force)?(=(?!no)|,|$)", options)))
     name = f"zfs:{source.partition('/')[0]}" if kind == "zfs" else str(device)
     return FileSystem(kind, name, kind in _COMPRESSING)
+
+
+@lru_cache(maxsize=32)
+def _mount_of(path: Path, device: int, period: int) -> FileSystem:
+    """The probe asks for the same directories several times a second."""
+    descriptor = os.open(path, os.O_PATH)
+    try:
+        return _mount(_mount_id(descriptor), device, period)
+    finally:
+        os.close(descriptor)
 
 
 def _mount_id(descriptor: int) -> str:
