@@ -6,6 +6,7 @@ import pytest
 
 from tests.harness.cluster import Cluster
 from tests.harness.processes import send
+from tests.harness.router import READ, Router, address
 
 LIMIT_S = 90.0
 QUIET = {"postgresql": {"parameters": {"autovacuum": "off"}}}
@@ -34,6 +35,17 @@ def test_idle_nodes_serve_their_health_checks(cluster):
 
     assert [node for node in cluster if node.health("/primary") == 200] == [primary]
     assert all(node.health("/replica", lag="1kB") == 200 for node in cluster if node is not primary)
+
+
+def test_a_router_keeps_its_routes_while_the_nodes_are_idle(cluster):
+    with Router(cluster) as router:
+        primary = wait_idle(cluster)
+        standbys = {address(node) for node in cluster.standbys()}
+        for _ in range(4):  # for longer than between two full iterations
+            with router.connect("reads") as reader, router.connect() as writer:
+                assert reader.execute(READ).fetchone()[0] in standbys
+                assert writer.execute(READ).fetchone() == (address(primary),)
+            wait_idle(cluster)
 
 
 def test_a_setting_that_weakens_durability_is_reported(cluster):
