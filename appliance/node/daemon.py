@@ -522,7 +522,9 @@ class _Node:
             if self._hung_up:
                 self._hung_up, shown = False, self._gateway.published()
                 self._reread.ask(shown.taken_s, shown.state, shown.policy)
-            self._reread.take()
+            if self._reread.has_result:
+                self._reread.take()
+                self._alarm.ring()  # an idle node would not observe the result
             if self._api.serves and not self._began:
                 self._announce_ready()
             if self._api.problem or self._api.ended:

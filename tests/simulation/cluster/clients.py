@@ -25,8 +25,8 @@ class Clients:
         world.schedule.after(random.expovariate(RATE), self._next)
         servers = [host.server for host in world.hosts.values() if host.server is not None]
         writable = [server for server in servers if server.writable]
-        is_hurt = world.faults.has_begun and not world.healing
-        if not servers or (world.profile.clients_pause and is_hurt and world.now_s % PERIOD_S > WRITING_S):
+        may_pause = world.profile.clients_pause and world.faults.has_begun and not world.healing
+        if not servers or (may_pause and world.now_s % PERIOD_S > WRITING_S):
             return
         server = random.choice(writable if writable and random.random() < KNOWING else servers)
         self._value += 1

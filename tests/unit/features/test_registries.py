@@ -2,7 +2,7 @@
 
 import importlib
 import pkgutil
-from dataclasses import is_dataclass
+from dataclasses import fields, is_dataclass
 
 from appliance import features
 from appliance.cluster.records import OperationKind
@@ -21,7 +21,8 @@ DEFINED = [value for module in MODULES for value in vars(module).values()]
 
 
 def test_every_request_has_exactly_one_spec():
-    core = {value for value in vars(requests).values() if is_dataclass(value) and hasattr(value, "kind")}
+    classes = (value for value in vars(requests).values() if is_dataclass(value))
+    core = {each for each in classes if "kind" in {field.name for field in fields(each)}}
     own = {value.request_type for value in DEFINED if isinstance(value, OperationSpec)}
     assert {spec_of(kind).request_type for kind in KINDS} == {
         c for c in core if c.__module__ == requests.__name__
