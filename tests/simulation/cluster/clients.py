@@ -16,6 +16,7 @@ class Clients:
     def __init__(self, world, random):
         self.world, self._random = world, random
         self._value = 0
+        self.may_pause = False
 
     def begin(self):
         self._next()
@@ -25,8 +26,7 @@ class Clients:
         world.schedule.after(random.expovariate(RATE), self._next)
         servers = [host.server for host in world.hosts.values() if host.server is not None]
         writable = [server for server in servers if server.writable]
-        may_pause = world.profile.clients_pause and world.faults.has_begun and not world.healing
-        if not servers or (may_pause and world.now_s % PERIOD_S > WRITING_S):
+        if not servers or (self.may_pause and world.now_s % PERIOD_S > WRITING_S):
             return
         server = random.choice(writable if writable and random.random() < KNOWING else servers)
         self._value += 1

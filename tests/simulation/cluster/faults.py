@@ -11,7 +11,6 @@ ALONE_S = 8.0
 class Faults:
     def __init__(self, world, random):
         self.world, self._random = world, random
-        self.has_begun = False
         self._ended = False
         self._operations = 0
         self._newcomer_dies = False
@@ -47,7 +46,6 @@ class Faults:
         }
 
     def begin(self):
-        self.has_begun = True
         for kind, rate in sorted(self.world.profile.faults.items()):
             if rate:
                 self._again(kind, rate)

@@ -16,7 +16,7 @@ from tests.simulation.cluster.world import World
 from tests.suite.seeds import portions
 
 SKIPPED = "idle iterations"
-CALM = Profile("directed", document={"synchronous_mode": "quorum"}, clients_pause=True)
+CALM = Profile("directed", document={"synchronous_mode": "quorum"})
 
 
 def with_and_without_shortcut(run):
@@ -53,7 +53,7 @@ def calm_run(begin=lambda _: None):
     world.formed_s = 1e3
     with world.formed():
         world.formed_s = world.now_s
-        world.faults.begin()
+        world.clients.may_pause = True
         begin(world)
         world.schedule.run(world.now_s + 24.0)
     return world

@@ -150,7 +150,9 @@ class World:
         try:
             with self.formed():
                 self.faults.begin()
+                self.clients.may_pause = self.profile.clients_pause
                 self.schedule.run(self.now_s + self.profile.hurt_s)
+                self.clients.may_pause = False
                 self._heal()
                 self.checks.finish(self.primary())
         except Violation as error:
