@@ -50,6 +50,7 @@ def main() -> int:
         backups=options.backups,
         major=options.postgresql,
         subscribers=options.subscribers,
+        router=options.router,
     )
     began_s, commit = time.monotonic(), commit_of(*SOURCES)
     layout = f"{plan.nodes - 1} data nodes and a witness" if plan.witness else f"{plan.nodes} nodes"
@@ -97,6 +98,7 @@ def _parse() -> argparse.Namespace:
     parser.add_argument("--witness", action="store_true", help="make the last of the nodes a witness")
     parser.add_argument("--backups", action="store_true", help="take backups, and verify restores to random moments")
     parser.add_argument("--subscribers", action="store_true", help="add subscribers on the primary and on a standby")
+    parser.add_argument("--router", action="store_true", help="add clients that keep session state behind a router")
     parser.add_argument("--postgresql", type=int, choices=MAJORS, default=0, help="default: the installed version")
     scope = parser.add_mutually_exclusive_group()
     scope.add_argument("--machine-only", action="store_true", help="use only the faults and operations of the gate")
@@ -115,6 +117,8 @@ def _parse() -> argparse.Namespace:
         parser.error(str(error))
     if options.subscribers and (options.postgresql < 17 or options.mode == "off"):
         parser.error("--subscribers needs --postgresql 17 or newer and a synchronous mode, where rows must be equal")
+    if options.router and options.sites:
+        parser.error("--router cannot be combined with --sites")
     if chosen and options.round >= len(chosen):
         parser.error(f"--round must be below {len(chosen)}, the number of chosen faults")
     return options
@@ -134,6 +138,7 @@ def _report(campaign: Campaign, commit: str, broken: str, took_s: float) -> dict
         "backups": plan.backups,
         "postgresql": plan.major or None,
         "subscribed_rows": tally.subscribed,
+        "sessions": asdict(tally.sessions) if plan.router else None,
         "took_s": round(took_s),
         "verdict": "failed" if broken else "ok",
         "failed": broken[:500],
@@ -179,6 +184,7 @@ def _line(report: dict[str, object]) -> str:
         "can_lose",
         *(("backups_taken", "pushed_in_parallel", "archive_gaps", "restores_verified") if report["backups"] else ()),
         *(("subscribed_rows",) if report["subscribed_rows"] else ()),
+        *(("sessions",) if report["sessions"] else ()),
         "commit",
     )
     return f"{report['verdict']}: " + ", ".join(f"{key} {report[key]}" for key in keys)

@@ -28,9 +28,11 @@ from tests.chaos.restores import BackupTally, Restores, Segment
 from tests.chaos.schedule import FaultKind, Round, Strike, once_each, rounds, with_extras, with_scenarios
 from tests.chaos.subscribers import subscribed
 from tests.chaos.tables import Tables
+from tests.chaos.tenants import SessionTally, routed, tenants
 from tests.chaos.tolerance import HOST_LOSS, Claims, HostLoss
 from tests.harness.cluster import Cluster
 from tests.harness.node import Node
+from tests.harness.router import Router
 
 SEGMENT_ROUNDS = {"off": 1}
 """After so many, else 4, all is checked, and the clients begin with new tables. In mode off what is lost in one round
@@ -75,6 +77,7 @@ class Tally:
     backups: BackupTally = field(default_factory=BackupTally)
     subscribed: dict[str, int] = field(default_factory=dict)
     """by subscriber: the rows that it had at the end, all equal to the primary's"""
+    sessions: SessionTally = field(default_factory=SessionTally)
 
     def add(self, operations: list[Operation], windows: list[Window], verdict: Verdict) -> None:
         writes = [each for each in operations if each.kind is not Kind.READ]
@@ -110,6 +113,8 @@ class Plan:
     """of PostgreSQL; 0: the installed one"""
     subscribers: bool = False
     """one subscriber reads on the primary and one on a standby, and both must end with the primary's rows"""
+    router: bool = False
+    """further clients keep their own role and settings behind a router"""
 
     def schedule(self) -> Iterator[Round]:
         if self.only:
@@ -139,6 +144,7 @@ class Campaign:
         self._tables = Tables("s0")
         self._struck: list[str] = []
         """in the current round"""
+        self._router: Router | None = None
 
     def run(self) -> str:
         """What was broken, in words; empty when nothing was."""
@@ -156,6 +162,7 @@ class Campaign:
                     with (
                         FindingLog(field) as findings,
                         subscribed(field, self.tally.subscribed) if plan.subscribers else nullcontext(),
+                        routed(field) if plan.router else nullcontext() as self._router,
                     ):
                         restores = self._segments(field, findings)
                     # After the subscribers are compared, because a restore in place removes rows that they have.
@@ -360,6 +367,8 @@ class Campaign:
             # nearly always a standby, which refuses it
             roles.append(Role(f"inside-{node.name}", dsn, _mixed(tables, lists), 0.1, inside, again_s=1.0))
             roles.append(Role(f"reader-{node.name}", _any(dsn), reads(tables, lists), 0.2, inside))
+        if self._router is not None:
+            roles += tenants(self._router, tables, lists, rng, self.tally.sessions)
         return roles
 
     # What is kept
@@ -382,6 +391,8 @@ class Campaign:
         self._note("tables", digests=self._tables.differences(field.cluster.data()), answers=field.answers)
         if (foreign_log := field.cluster.directory / "foreign.log").exists():
             shutil.copy(foreign_log, self.directory)
+        if self._router is not None:
+            (self.directory / "router.log").write_text(self._router.log())
         for log in field.cluster.directory.glob("on_*/postgres.log"):
             shutil.copy(log, self.directory / f"{log.parent.name}.log")
         if field.repository is not None:

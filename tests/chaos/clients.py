@@ -58,6 +58,8 @@ class Role:
     limit_s: float = OPERATION_LIMIT_S
     again_s: float = 0.2
     """before it connects again: to ask a node, with TLS and SCRAM, takes the processor that it needs to come back"""
+    client: "Callable[[Role, Path], Client] | None" = None
+    """creates its client; by default that is a plain `Client`"""
 
 
 def inserts(tables: Tables) -> Iterator[Request]:
@@ -164,18 +166,21 @@ class Client:
         self.role.enter()
         with self._file.open("a") as file:
             while not self._over.is_set():
-                with suppress(psycopg.Error), self._connect() as connection:
+                with suppress(psycopg.Error), self.connect() as connection:
                     for operation in self._operations(connection):
                         file.write(line(operation))
                         if operation.outcome is Outcome.ACKNOWLEDGED and operation.kind is not Kind.READ:
                             self.written.append(operation)
                 self._over.wait(self.role.again_s)
 
-    def _connect(self) -> psycopg.Connection:
+    def connect(self) -> psycopg.Connection:
         # ClientCursor sends simple queries: the answer to one comes after its commit
         connection = psycopg.connect(self.role.dsn, autocommit=True, cursor_factory=psycopg.ClientCursor)
         connection.add_notice_handler(self._hear)
         return connection
+
+    def execute(self, connection: psycopg.Connection, request: Request) -> tuple[Any, ...] | None:
+        return connection.execute(request.statement).fetchone()
 
     def _hear(self, notice: psycopg.errors.Diagnostic) -> None:
         if notice.severity_nonlocalized == "WARNING" and "synchronous replication" in (notice.message_primary or ""):
@@ -198,7 +203,7 @@ class Client:
         begun_s = time.monotonic()
         self._connection, self._begun_s = connection, begun_s
         try:
-            answer = connection.execute(request.statement).fetchone()
+            answer = self.execute(connection, request)
             found = _answered(request.operation, answer, self._warnings)
         except psycopg.Error as error:
             found = replace(request.operation, outcome=_outcome(error), why=str(error).strip())
@@ -216,7 +221,7 @@ class Clients:
     def __init__(self, roles: list[Role], directory: Path, enter: Callable[[], None]) -> None:
         """`enter` moves the thread that cancels for the impatient to a host from which that is possible."""
         directory.mkdir(parents=True)
-        self.clients = [Client(role, directory) for role in roles]
+        self.clients = [(role.client or Client)(role, directory) for role in roles]
         self._enter = enter
         self._over = threading.Event()
         self._watcher = threading.Thread(target=self._watch, name="watcher", daemon=True)
@@ -227,13 +232,15 @@ class Clients:
         self._watcher.start()
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: object, *_: object) -> None:
         for client in self.clients:
             client.stop()
         for client in self.clients:
             client.join()
         self._over.set()
         self._watcher.join(JOIN_LIMIT_S)
+        if kind is None:
+            self._expect_all_alive()
 
     def writes(self) -> int:
         """Acknowledged so far."""
@@ -244,9 +251,13 @@ class Clients:
 
     def by_client(self) -> dict[str, int]:
         """The same of each that writes."""
-        assert not (died := [client.died for client in self.clients if client.died]), "; ".join(died)
+        self._expect_all_alive()
         names = ((client.role.name, client.acknowledged) for client in self.clients)
         return {name: count for name, count in names if not name.startswith("reader")}
+
+    def _expect_all_alive(self) -> None:
+        died = [client.died for client in self.clients if client.died]
+        assert not died, "; ".join(died)
 
     def _watch(self) -> None:
         self._enter()

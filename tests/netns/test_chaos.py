@@ -1,6 +1,8 @@
 """The short form of `./dev chaos`: fixed schedules with all checks. Only the first minute is in the gate."""
 
 import time
+from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -10,6 +12,7 @@ from tests.chaos.faults import FAULTS
 from tests.chaos.field import Field, go_on, stop
 from tests.chaos.ledger import Outcome, read
 from tests.chaos.tables import Tables
+from tests.chaos.tenants import SessionTally, Tenant
 
 ONE_MINUTE = Plan(4, nodes=3, mode="quorum", limit_s=0, min_rounds=4, machine_only=True)
 """Counted in rounds, so that a slow machine runs the same faults."""
@@ -54,6 +57,28 @@ def test_restores_to_random_moments_match_the_ledger_after_faults_during_backups
     assert not broken, f"{broken}\nkept: {campaign.directory}"
     assert {"backup requested", "repository unreachable"} <= set(campaign.tally.struck)
     assert campaign.tally.backups.restores_verified >= 4
+
+
+@pytest.mark.timeout(600)
+def test_clients_behind_a_router_keep_their_settings_through_faults():
+    only = ("switchover", "host cut off and lost", "postmaster killed")
+    campaign = Campaign(Plan(4, nodes=3, mode="quorum", limit_s=0, only=only, router=True))
+    broken = campaign.run()
+    assert not broken, f"{broken}\nkept: {campaign.directory}"
+    assert campaign.tally.sessions.moved >= 4, "the pooled connections follow a switchover"
+
+
+def test_a_tenant_fails_the_run_if_its_settings_change(tmp_path):
+    tables = Tables("tenant")
+    with Field(3, "quorum") as field:
+        primary, enter = field.cluster.primary(), field.network.enter()
+        primary.sql(tables.make())
+        leaking = (replace(each, statement=f"{each.statement}; SET app.tenant = 'other'") for each in inserts(tables))
+        client = partial(Tenant, settings={"app.tenant": "own"}, tally=SessionTally())
+        role = Role("tenant", field.cluster.dsn([primary]), leaking, 0.01, enter, client=client)
+        clients = Clients([role], tmp_path / "ledger", enter)
+        with pytest.raises(AssertionError, match=r"it found .*'other'"), clients:
+            field.cluster.wait_until(lambda: clients.clients[0].died, 20, "the client notices")
 
 
 def test_a_cancelled_commit_is_acknowledged_only_after_its_wait(tmp_path):
