@@ -30,8 +30,8 @@ class Release:
 RELEASES = (
     Release("0.1.0", "a0c9a1104396d7d344a96579f2f658e2c5792d3b", state_format=1),
     Release("0.2.0", "15bd8672497e4d36b5d710fc08134e49a3d58fad", state_format=2),
-    Release("0.3.0", "062c6a10cb624624a8df59e86d7ee5fce91d88f3", state_format=3),
-    Release("0.4.0", "d7e29a04db173cd8cf26c885a43973a844f4fb34", state_format=4),
+    Release("0.3.0", "15df517bbf5dfd79e7c5151acfe227278a72be2b", state_format=3),
+    Release("0.4.0", "b8e5f70fb5a2429558384ad1ee1fda6ebfbd2929", state_format=4),
 )
 PREVIOUS = next(release for release in reversed(RELEASES) if release.version != __version__)
 PARAMETERS = tuple(pytest.param(each, marks=() if each is PREVIOUS else pytest.mark.slow) for each in RELEASES)
