@@ -183,7 +183,11 @@ def test_a_failover_after_the_plan_a_killed_release_and_a_reboot():
             cluster.wait_until(lambda node=node: node.health("/read-only") == 200, 40, "the node starts the server")
         cluster.wait_until(lambda: len(cluster.streaming()) == 2, 30, "the standbys stream again")
         assert [node.health("/primary") for node in cluster.in_order()] == [200, 503, 503]
-        assert sorted(node.health("/sync") for node in cluster) == [200, 503, 503]
+        cluster.wait_until(
+            lambda: sorted(node.health("/sync") for node in cluster) == [200, 503, 503],
+            20,
+            "the primary's report names one synchronous standby",
+        )
         cluster.adopt()
         assert cluster.wait_whole() is primary
         assert primary.view()["timeline"] == 2

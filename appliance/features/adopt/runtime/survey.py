@@ -22,7 +22,7 @@ from appliance.ha.model.checks import Check
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.postgres.client.foreign_server import synchronous_rule
 from appliance.postgres.config.check_settings import objections
-from appliance.postgres.config.settings import Settings, effective, server_environment
+from appliance.postgres.config.settings import Settings, effective, server_environment, version_defaults
 from appliance.postgres.config.ssl import Certificate, relative_files
 from appliance.postgres.datadir.directory import inspect
 from appliance.postgres.datadir.swap import check_place
@@ -142,6 +142,7 @@ def _settings(
         yield from mapping.compared_rules(name, f"pg_{key}", server.lines(f"{key}_file"), new)
     if variables := sorted(config.postgresql.environment.keys() - environment.DEFAULTED):
         yield Check(f"{SETTING}kept", name, True, f"environment: {', '.join(variables)}")
+    settings = replace(settings, parameters={**version_defaults(binaries.major), **settings.parameters})
     yield from mapping.listed(name, server, effective(settings, server.data_dir), local)
     for slot in sorted(set() if server.standby else server.slots.keys() - {*policy.slots, *question.old_slots}):
         if server.slots[slot] == "physical" and not slot.startswith("appliance_"):
@@ -199,4 +200,5 @@ def _future(config: NodeConfig, policy: Policy, local: Mapping[str, str], *, sta
         ident=policy.ident_of(in_recovery=standby),
         primary_conninfo="host=primary" if standby else "",
         certificate=None if tls is None else Certificate(tls.ca, tls.cert, tls.key, client_ca=section.client_ca),
+        query_ids=policy.activity.enabled,
     )
