@@ -290,7 +290,8 @@ def _succeeded(operation: Document) -> Document:
 
 
 def show_done(operation: Document, output: Format) -> int:
-    text = f"✓ {operation['kind']} done: {operation['message'] or 'no reason was recorded'}"
+    kind = operation["kind"].replace("_", " ")
+    text = f"✓ {kind} done: {operation['message'] or 'no reason was recorded'}"
     emit(operation, operation_table([operation]), output, text=[text])
     return Code.DONE
 

@@ -226,7 +226,11 @@ def _durability(sync: Mapping[str, Any]) -> str:
         return "asynchronous: a failover loses commits that no standby has received"
     if not sync["members"]:
         return "no synchronous standby: automatic failover is not possible"
-    cancelled = {True: ", even if cancelled", False: ", unless cancelled", None: ""}[sync.get("commit_wait")]
+    cancelled = ""
+    if sync.get("commit_wait"):
+        cancelled = ", even if cancelled"
+    elif "commit_wait" in sync and sync["verified"]:  # otherwise the primary has not reported it
+        cancelled = ", unless cancelled"
     return f"commits wait for {sync['k']} of {', '.join(sync['members'])}{cancelled}"
 
 

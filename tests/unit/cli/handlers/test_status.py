@@ -44,6 +44,12 @@ def test_it_says_what_failsafe_mode_is_worth(appliance, node, url, members, word
     assert words in line
 
 
+@pytest.mark.parametrize(("verified", "ending"), [(True, "pg2, unless cancelled"), (False, "pg2")])
+def test_only_a_reporting_primary_is_said_to_lack_commit_wait(verified, ending):
+    sync = {"mode": "quorum", "k": 1, "members": ["pg2"], "verified": verified, "commit_wait": False}
+    assert status._durability(sync) == f"commits wait for 1 of {ending}"
+
+
 @pytest.mark.parametrize(("roles", "vouches"), [("vvv", False), ("vvvvv", True), ("vlv", True)])
 def test_whoever_can_vouch_is_not_needed_for_a_quorum(roles, vouches):
     """pg1 is the primary, pg2 its synchronous standby; a learner has no vote to give."""
