@@ -14,6 +14,7 @@ class Faults:
         self._ended = False
         self._operations = 0
         self._newcomer_dies = False
+        self._has_paused = False
         self._kinds = {
             "agent": self._kill_agent,
             "agent within": self._kill_within,
@@ -53,6 +54,8 @@ class Faults:
     def heal(self):
         """Everything that is broken is mended at once; clocks go right again."""
         self._ended = True
+        if self._has_paused:
+            self.world.schedule.after(1.0, self._resume)
         world = self.world
         world.network.mend_all()
         world.outside.heal()
@@ -240,15 +243,17 @@ class Faults:
         """R17: nothing happens by itself, and the primary has no deadline."""
         leader = self.world.leader()
         if leader is not None:
+            self._has_paused = True
             self.world.propose(leader, SetPause(Rest("me", "", "")))
             self.world.schedule.after(long_s, self._resume)
 
     def _resume(self):
-        """Until the raft leader has heard of it."""
+        """Until the Raft leader has it. After the faults it goes on, because a pause can be committed late."""
         leader = self.world.leader()
-        if leader is None or leader.view().state.pause is not None:
-            if leader is not None:
-                self.world.propose(leader, SetPause(None))
+        is_paused = leader is not None and leader.view().state.pause is not None
+        if is_paused:
+            self.world.propose(leader, SetPause(None))
+        if leader is None or is_paused or self._ended:
             self.world.schedule.after(1.0, self._resume)
 
     def _end_newcomer(self, host, long_s):

@@ -26,11 +26,13 @@ def _ignores_reverted(check):
 
 
 def _only_after_replay(final_position):
-    return lambda seen: final_position(seen) if seen.instance is None or seen.instance.replayed_all else None
+    return lambda state, seen: (
+        final_position(state, seen) if seen.instance is None or seen.instance.replayed_all else None
+    )
 
 
 def _only_with_sql(final_position):
-    return lambda seen: None if seen.instance is None else final_position(seen)
+    return lambda state, seen: None if seen.instance is None else final_position(state, seen)
 
 
 NO_PRIMARY = "no new primary"
