@@ -12,6 +12,7 @@ from itertools import pairwise
 
 import psycopg
 
+from tests.bench.against.pooler import Pooler
 from tests.bench.against.systems import Patroni
 from tests.bench.result import Result
 from tests.harness.network import Network
@@ -21,6 +22,8 @@ from tests.harness.router import TABLE, WRITE, Clients, Router, copy_behind_a_lo
 from tests.harness.routes import connection_strings, routed_cluster
 
 _PAUSE_S = 0.1
+_CHECKS = "inter 500ms fastinter 200ms fall 2 rise 1"
+"""Patroni gets the health checks of `appliance config haproxy`."""
 
 
 def routes(runs):
@@ -63,28 +66,46 @@ def _appliance(figures, runs):
                 cluster.wait_whole()
 
 
-def _patroni(figures, _runs):
-    """It runs on loopback, so frozen processes stand for the power cut. One run, which takes `ttl`."""
-    with Patroni() as system:
-        system.form()
-        system.settle().sql(TABLE)
-        system.start_proxy()
-        dsns = {"Patroni behind HAProxy": f"{system.dsn(())} tcp_user_timeout=0"}
-        time.sleep(4)
-        _statements(figures, dsns, lambda: None)
-        with _measured(figures, "switchover", system, dsns):
-            old = system.primary()
-            system.switch(old, next(node for node in system if node is not old))
+def _patroni(figures, runs):
+    """It runs on loopback, so frozen processes stand for the power cut. Each run has a new cluster."""
+    for run in range(runs):
+        with Patroni() as system:
+            system.form()
+            system.settle().sql(TABLE)
+            system.start_proxy(_CHECKS)
+            time.sleep(4)  # HAProxy counts every server as up until its first checks
+            pooler = Pooler(system)
+            dsns = {
+                "Patroni with HAProxy": f"{system.dsn(())} tcp_user_timeout=0",
+                "Patroni with PgBouncer": pooler.dsn(),
+            }
+            with _measured(figures, "switchover", system, dsns):
+                _switch(system, pooler)
+            system.settle()
+            if run == 0:
+                _statements(figures, dsns, lambda: None)
+                with _measured(figures, "reboots", system, dsns):
+                    _restart_each(system, pooler)
+            with _measured(figures, "power cut", system, dsns):
+                for pid in system.primary().everything():
+                    send(pid, signal.SIGSTOP)
+
+
+def _switch(system, pooler):
+    old = system.primary()
+    with pooler.paused():
+        system.switch(old, next(node for node in system if node is not old))
+
+
+def _restart_each(system, pooler):
+    for node in system:
+        if node is system.primary():
+            _switch(system, pooler)
+            system.settle()
+        system.patroni[node.name].terminate()
+        system.patroni[node.name].wait(60)
+        system.start_patroni(node)
         system.settle()
-        with _measured(figures, "reboots", system, dsns):
-            for node in system:
-                system.patroni[node.name].terminate()
-                system.patroni[node.name].wait(60)
-                system.start_patroni(node)
-                system.settle()
-        with _measured(figures, "power cut", system, dsns):
-            for pid in system.primary().everything():
-                send(pid, signal.SIGSTOP)
 
 
 def _statements(figures, dsns, enter):
@@ -117,7 +138,8 @@ def _measured(figures, event, system, dsns, enter=lambda: None):
             clients.await_progress()
     for route, clients in routed.items():
         wait_s = max(map(longest_gap_s, clients.times)) - _PAUSE_S
-        figures[event, "errors", route].append(len(clients.errors))
+        figures[f"{event}: failed transactions", "errors", route].append(len(clients.errors) - len(clients.refused))
+        figures[f"{event}: failed connection attempts", "errors", route].append(len(clients.refused))
         if event != "reboots":
             figures[f"{event}: longest wait", "s", route].append(wait_s)
             figures[f"{event}: wait beyond the write stop", "s", route].append(wait_s - longest_gap_s(commits))

@@ -41,7 +41,7 @@ listen primary
     bind 127.0.0.1:{port}
     option httpchk OPTIONS /primary
     http-check expect status 200
-    default-server inter 3s fastinter 1s downinter 250ms fall 3 rise 1 on-marked-down shutdown-sessions
+    default-server {checks} on-marked-down shutdown-sessions
 {servers}
 """
 _HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -120,11 +120,12 @@ class OldCluster(Cluster):
         query = "SELECT application_name, sync_state FROM pg_stat_replication WHERE state = 'streaming'"
         return dict(self.primary().order(query))
 
-    def start_proxy(self):
-        """From now on, clients connect through HAProxy, with the health checks of Patroni's documentation."""
+    def start_proxy(self, checks="inter 3s fastinter 1s downinter 250ms fall 3 rise 1"):
+        """From now on, clients connect through HAProxy. The default checks are those of Patroni's documentation."""
         (self.proxy_port,) = free_ports(1)
         lines = (f"    server {n.name} 127.0.0.1:{n.place.postgres_port} check port {n.place.http_port}" for n in self)
-        (self.directory / "haproxy.cfg").write_text(_HAPROXY.format(port=self.proxy_port, servers="\n".join(lines)))
+        text = _HAPROXY.format(port=self.proxy_port, checks=checks, servers="\n".join(lines))
+        (self.directory / "haproxy.cfg").write_text(text)
         self.spawn(["haproxy", "-db", "-f", str(self.directory / "haproxy.cfg")], self.directory, "haproxy.log")
 
     def dsn(self, nodes):

@@ -127,6 +127,8 @@ class Clients:
         self._dsn, self._statement, self._enter, self._pause_s = dsn, statement, enter, pause_s
         self._options = {} if prepares else {"prepare_threshold": None}
         self._over, self.errors, self.broken, self.results = threading.Event(), [], [], []
+        self.refused = []
+        """The errors that were failed attempts to connect."""
         self.times = [[] for _ in range(busy)]
         self._connected = threading.Semaphore(0)
         self._idle = [threading.Thread(target=self._wait, daemon=True) for _ in range(idle)]
@@ -169,11 +171,18 @@ class Clients:
             except psycopg.Error as error:
                 self.broken.append(str(error))
 
+    def _connect(self):
+        try:
+            return psycopg.connect(self._dsn, **self._options)
+        except psycopg.Error as error:
+            self.refused.append(str(error))
+            raise
+
     def _work(self, times):
         self._enter()
         while not self._over.wait(0.02):
             try:
-                with closing(psycopg.connect(self._dsn, **self._options)) as connection:
+                with closing(self._connect()) as connection:
                     while not self._over.wait(self._pause_s):
                         (result,) = connection.execute(self._statement).fetchone()
                         connection.commit()
