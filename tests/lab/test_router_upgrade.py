@@ -1,0 +1,99 @@
+"""Members and a router of 0.4.0 go through the changelog's upgrade steps under load, and restore an old backup.
+
+The tests run in order, and each continues with the hosts of the previous one.
+"""
+
+import subprocess
+
+import psycopg
+import pytest
+
+from appliance import __version__
+from tests.compatibility.releases import RELEASES, source_archive
+from tests.harness.router import TABLE
+from tests.lab.host import SHARED, wait_until
+from tests.lab.test_major_upgrade import starts
+from tests.lab.test_release_upgrade import versions
+from tests.lab.test_routers import UNIT, clients, listed, offer_pgbouncer, poolers
+
+pytestmark = [pytest.mark.long, pytest.mark.ordered]
+OLD = next(release for release in RELEASES if release.version == "0.4.0")
+"""The first release with a router, and the last without the session module."""
+
+
+def router(lab):
+    (found,) = listed(lab)["routers"]
+    return found
+
+
+def connect(lab):
+    uri = lab.hosts["n1"].run("appliance dsn --via router")
+    return lab.network.at("n4", lambda: psycopg.connect(uri, autocommit=True))
+
+
+def tenant_seen_by_another_client(lab):
+    with connect(lab) as first, connect(lab) as second:
+        first.execute("SET app.tenant = 'first'")
+        return second.execute("SELECT nullif(current_setting('app.tenant', true), '')").fetchone()[0]
+
+
+def test_the_old_playbooks_build_the_members_and_a_router(own_lab, tmp_path):
+    lab = own_lab
+    subprocess.run(["tar", "-x", "-C", tmp_path], input=source_archive(OLD), check=True)
+    lab.hosts["n4"].boot()
+    lab.hosts["n4"].run("DEBIAN_FRONTEND=noninteractive apt-get -qq purge 'postgresql*' pgbouncer")
+    offer_pgbouncer(lab)
+    lab.groups = {"routers": {"n4": {}}}
+    lab.variables = {
+        "appliance_postgres_own_repository": True,
+        "appliance_postgres_memory_mb": 512,
+        "appliance_backup_path": f"{SHARED}/backups",
+    }
+    lab.play("site", checkout=tmp_path)
+    lab.play("routers", checkout=tmp_path)
+    primary = lab.healthy()
+    primary.sql(f"SET ROLE app; {TABLE}")
+    primary.sql("CREATE TABLE precious AS SELECT generate_series(1, 1000) AS n")
+    primary.run("appliance backup now")
+    primary.sql("CREATE TABLE moment AS SELECT clock_timestamp()")
+    primary.sql("DROP TABLE precious")
+    assert versions(lab) == {router(lab)["version"]} == {OLD.version}
+    assert tenant_seen_by_another_client(lab) == "first", "the fault that the upgrade must end"
+
+
+def test_applications_see_no_error_in_the_upgrade_of_the_members_and_their_router(own_lab):
+    lab, host = own_lab, own_lab.hosts["n4"]
+    servers, children = starts(lab), poolers(host)
+    with clients(lab) as running:
+        lab.play("upgrade_appliance")
+        running.await_progress()
+        assert (versions(lab), router(lab)["version"]) == ({__version__}, OLD.version)
+        lab.play("routers")
+        wait_until(lambda: router(lab)["version"] == __version__, 30, "the router runs the new release")
+        running.await_progress()
+        assert starts(lab) == servers
+        lab.hosts["n1"].run("appliance restart --pending --rolling --yes")
+        running.await_progress()
+    assert running.errors == []
+    assert set().union(*running.printed("write").values()) <= set(lab.healthy().sql("TABLE written").split())
+    assert poolers(host) == children
+
+
+def test_a_restart_of_the_router_protects_its_sessions(own_lab):
+    lab = own_lab
+    assert router(lab)["unprotected"]
+    lab.hosts["n4"].run(f"systemctl stop {UNIT}; systemctl start {UNIT}")
+    wait_until(lambda: not router(lab)["unprotected"], 60, "the router reports no missing protection")
+    assert tenant_seen_by_another_client(lab) is None
+    lab.healthy().run("appliance config set pooled_sessions=refuse --yes")
+    with connect(lab) as connection, pytest.raises(psycopg.errors.FeatureNotSupported):
+        connection.execute("LISTEN jobs")
+
+
+def test_the_upgraded_cluster_restores_the_old_backup(own_lab):
+    lab, primary = own_lab, own_lab.healthy()
+    moment = primary.sql("TABLE moment")
+    primary.run(f"appliance restore --to '{moment}' --yes")
+    wait_until(lambda: all(h.sql("SELECT count(*) FROM precious") == "1000" for h in lab), 300, "the table is back")
+    with connect(lab) as connection:
+        assert connection.execute("SELECT count(*) FROM written").fetchone() == (0,)
