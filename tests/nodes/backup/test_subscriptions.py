@@ -74,7 +74,8 @@ def test_a_new_cluster_does_not_take_the_slot_of_its_source(subscribed, own_prog
 @pytest.mark.parametrize("from_open", [False, True])
 def test_a_restored_subscriber_waits_for_the_operator(subscribed, from_open):
     cluster, publisher, target = subscribed
-    node, before = cluster["n1"], connections(publisher)
+    node = backups.settled(cluster)  # a backup follows the restore of the previous case
+    before = connections(publisher)
     if from_open:
         run(node, "backup", "open", *target)
         run(node, "backup", "extract", *target, "--database", "postgres", "--into", "copy")

@@ -27,7 +27,6 @@ json_values = st.recursive(
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(texts, inner, max_size=3),
     max_leaves=6,
 )
-documents = st.dictionaries(texts, json_values, max_size=3)
 
 
 def values(kind):
