@@ -123,7 +123,8 @@ def file_copy_streams_in_place_of_the_member(world, slot=""):
     server.replay_blocked = "stuck"
     server.terminate_receiver()
     world.outside.connect(server.application_name, slot=slot)
-    world.until(lambda: "n2" not in state(world).sync_now.wanted.members, 5, "n2 stays in the synchronous set")
+    # After about 5 s it would also leave because the copy's walsender was terminated.
+    world.until(lambda: "n2" not in state(world).sync_now.wanted.members, 4, "n2 stays in the synchronous set")
 
 
 def file_copy_streams_in_place_of_the_only_standby(world):
