@@ -93,8 +93,7 @@ def _patroni(figures, runs):
 
 def _switch(system, pooler):
     old = system.primary()
-    with pooler.paused():
-        system.switch(old, next(node for node in system if node is not old))
+    pooler.switch(old, next(node for node in system if node is not old))
 
 
 def _restart_each(system, pooler):

@@ -1,7 +1,8 @@
 """Patroni's best route: a PgBouncer in front of HAProxy, which a script pauses for a switchover."""
 
 import subprocess
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import psycopg
 from psycopg.conninfo import make_conninfo
@@ -44,18 +45,22 @@ class Pooler:
         (self._directory / "users").write_text(f'"{APPLICATION}" "{PASSWORD}"\n')
         give(self._directory)
         system.spawn([current_pgbouncer(), str(file)], self._directory, "log", **AS_POSTGRES)
-        system.wait_until(lambda: _is_primary(self.dsn()), LIMIT_S, "PgBouncer reaches the primary")
+        system.wait_until(lambda: _primary_port(self.dsn()), LIMIT_S, "PgBouncer reaches the primary")
 
     def dsn(self):
         return make_conninfo(self._system.dsn(()), port=self._port, tcp_user_timeout=0)
 
-    @contextmanager
-    def paused(self):
-        """Resume only when HAProxy reaches the new primary, so that no login of PgBouncer fails."""
+    def switch(self, old, target):
+        """Resume as soon as HAProxy reaches the new primary, which can be before `patronictl` returns."""
+        system = self._system
         self._order("PAUSE")
-        yield
-        self._system.wait_until(lambda: _is_primary(self._system.dsn(())), LIMIT_S, "HAProxy has a primary")
-        self._order("RESUME")
+        with ThreadPoolExecutor(1) as pool:
+            switching = pool.submit(system.switch, old, target)
+            system.wait_until(
+                lambda: _primary_port(system.dsn(())) == target.place.postgres_port, LIMIT_S, "HAProxy has followed"
+            )
+            self._order("RESUME")
+            switching.result()
 
     def _order(self, command):
         console = f"host={self._directory} port={self._port} user=pgbouncer"
@@ -63,10 +68,7 @@ class Pooler:
         subprocess.run(argv, cwd="/", check=True, timeout=LIMIT_S, **AS_POSTGRES)
 
 
-def _is_primary(dsn):
+def _primary_port(dsn):
     """The connection string asks for a server that accepts writes."""
-    try:
-        psycopg.connect(dsn).close()
-    except psycopg.OperationalError:
-        return False
-    return True
+    with suppress(psycopg.OperationalError), psycopg.connect(dsn) as connection:
+        return int(connection.execute("SHOW port").fetchone()[0])
