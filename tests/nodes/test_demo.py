@@ -7,14 +7,16 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import psutil
 import psycopg
 import pytest
 
+from appliance.cli.client.demo_layout import PREFERRED
 from appliance.cli.demo.backups import obstacle
+from appliance.cli.demo.ports import Ports
 from tests.harness.processes import alive
 
 ROOT = Path(__file__).parents[2]
@@ -147,10 +149,22 @@ def test_a_demo_from_up_to_down(directory, somewhere, beside, speed):
 
 
 @pytest.mark.timeout(480)
-def test_interrupted_in_the_foreground_it_keeps_its_data_and_goes_on_with_it(directory, beside):
+@pytest.fixture
+def preferred_ports():
+    """Reserve them, so that a demo takes ports that another test's demo does not take while it is stopped."""
+    with closing(Ports()) as ports:
+        for first in PREFERRED.values():
+            for _ in range(40):
+                ports.reserve_from(first)
+        yield ports
+
+
+def test_interrupted_in_the_foreground_it_keeps_its_data_and_goes_on_with_it(directory, beside, preferred_ports):
     for round_ in range(2):
         up = beside("demo", "up", "--dir", directory)
-        until((directory / "ready").exists, 130)  # `demo up` gives up after 120 s
+        until(lambda up=up: (directory / "ready").exists() or up.poll() is not None, 130)  # it gives up after 120 s
+        assert up.poll() is None, up.communicate()
+        preferred_ports.close()
         dsn = status(directory)["dsn"]
         with psycopg.connect(dsn, autocommit=True) as connection:
             connection.execute("create table if not exists kept (n int)")
