@@ -27,7 +27,11 @@ def _stage(name: str, about: str, *paths: str) -> Stage:
 
 
 SELECTION = (
-    *(replace(each, about=f"the gate's {each.about}") for each in STAGES if each.name in {"nodes", "network"}),
+    *(
+        replace(each, about=f"the gate's {each.about}")
+        for each in STAGES
+        if each.name in {"servers", "nodes", "network"}
+    ),
     _stage(
         "pooler",
         "PgBouncer and HAProxy",

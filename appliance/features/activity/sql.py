@@ -19,7 +19,6 @@ from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.settings import SUPERUSER
 
 LIMIT_S = 10.0
-_STATISTICS_SINCE = 15
 _SAMPLE = f"""
 WITH sessions AS MATERIALIZED (
   SELECT pid, backend_type, datname, usename, application_name, client_addr, state, wait_event_type, wait_event,
@@ -93,9 +92,13 @@ SELECT json_build_object(
       FROM pg_subscription AS s JOIN pg_database AS d ON d.oid = subdbid
       WHERE NOT pg_is_in_recovery() AND subname !~ '^(appliance|citus)_')) END)
 """  # noqa: S608
-_ERRORS = "(SELECT apply_error_count + sync_error_count FROM pg_stat_get_subscription_stats(s.oid)), subdisableonerr"
-_WITH_STATISTICS = _SAMPLE.format(errors=_ERRORS)
-_WITHOUT_STATISTICS = _SAMPLE.format(errors="0, false")
+_ERRORS = "(SELECT apply_error_count + {sync} FROM pg_stat_get_subscription_stats(s.oid)), subdisableonerr"
+_SAMPLE_SINCE = {
+    19: _SAMPLE.format(errors=_ERRORS.format(sync="sync_table_error_count + sync_seq_error_count")),
+    15: _SAMPLE.format(errors=_ERRORS.format(sync="sync_error_count")),
+    0: _SAMPLE.format(errors="0, false"),
+}
+"""By the first major version that has its statistics of subscriptions, newest first."""
 _LOGIN = Session(0, STARTING, "", "", "", "", "starting", "Lock", "relation", "", 0, -1, 0, False, False)
 _STATEMENTS = """
 SELECT pid, query FROM pg_stat_activity WHERE pid = ANY ($1::int8[])
@@ -109,7 +112,7 @@ SELECT DISTINCT ON (datname, query_id) datname, query_id, query FROM pg_stat_act
 
 def read_sample(monitor: Monitor, major: int, *, totals: bool, locks: bool = False) -> Sample:
     """With `totals` or `locks`, read the locks although no listed session waits: a login that waits is not listed."""
-    query = _WITH_STATISTICS if major >= _STATISTICS_SINCE else _WITHOUT_STATISTICS
+    query = next(text for since, text in _SAMPLE_SINCE.items() if major >= since)
     found = json.loads(
         monitor.execute_prepared(query, [str(totals), str(totals or locks)], limit_s=LIMIT_S)[0][0] or ""
     )
