@@ -1,6 +1,8 @@
 """Nothing is skipped silently: CI and root must run every test; anybody else is told what was left out."""
 
 import os
+import signal
+import threading
 
 import pytest
 
@@ -20,6 +22,9 @@ def _raised_defects():
 
 def pytest_configure(config):
     config.stash[LEFT_OUT] = []
+    # A shell starts a background job with SIGINT ignored, and the programs that tests interrupt would inherit that.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN and threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 class Skips:

@@ -76,8 +76,8 @@ class PlainSource(PlainCluster):
 
 
 class StandbyCluster(Cluster):
-    def __init__(self, section, *, password="old", rewind=True, binaries=None, roles=None):
-        super().__init__(settings={"standby_cluster": section}, roles=roles)
+    def __init__(self, section, *, password="old", rewind=True, binaries=None, roles=None, settings=None):
+        super().__init__(settings={"standby_cluster": section, **(settings or {})}, roles=roles)
         for node in self:
             node.config["postgresql"] |= {"bin_dir": str(binaries.directory)} if binaries else {}
             passfile = node.directory / "source.passwords"

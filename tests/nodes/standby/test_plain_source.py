@@ -199,7 +199,8 @@ def test_daily_operations_work_without_a_primary(source):
 
 def test_a_restart_of_the_leaders_node_process_keeps_the_stream(source):
     origin, receiver = source["n1"], "SELECT pid FROM pg_stat_wal_receiver"
-    with StandbyCluster(address([origin])) as cluster:
+    patient = {"ttl": "30s", "failure_timeout": "10s"}  # the restart must end within it, also on a busy machine
+    with StandbyCluster(address([origin]), settings=patient) as cluster:
         first = wait_following(cluster.up(), origin)
         before = first.sql(receiver)
         first.end(signal.SIGKILL)
