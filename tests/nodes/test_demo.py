@@ -148,7 +148,6 @@ def test_a_demo_from_up_to_down(directory, somewhere, beside, speed):
     assert processes_below(directory) == []
 
 
-@pytest.mark.timeout(480)
 @pytest.fixture
 def preferred_ports():
     """Reserve them, so that a demo takes ports that another test's demo does not take while it is stopped."""
@@ -159,6 +158,7 @@ def preferred_ports():
         yield ports
 
 
+@pytest.mark.timeout(480)
 def test_interrupted_in_the_foreground_it_keeps_its_data_and_goes_on_with_it(directory, beside, preferred_ports):
     for round_ in range(2):
         up = beside("demo", "up", "--dir", directory)
