@@ -249,6 +249,7 @@ def test_the_only_copy_recovers_from_a_full_disk_with_its_reserve():
     node.config["postgresql"]["data_dir"] = str(node.data_dir)
     with cluster:
         cluster.up()
+        cluster.wait_until((node.data_dir / "pg_wal" / RESERVE_NAME).exists, 30, "the reserve is set aside")
         node.sql("CREATE TABLE ballast AS SELECT 1")
         with node.superuser() as session:
             disk.fill()
