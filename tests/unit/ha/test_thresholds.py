@@ -248,3 +248,13 @@ def test_replay_that_shows_a_wait_for_wal_is_behind_once_a_whole_record_has_arri
         seen = standby(instance=instance(lsn=LSN + size, received_lsn=LSN + size, replay_waits=True))
         lag = watch.observe(state(), seen, answer, {}, 0.0)
     assert lag.replayed_all is replayed_all
+
+
+@pytest.mark.parametrize(("in_recovery", "waited_s"), [(False, 0.0), (True, 60.0)])
+def test_wal_that_a_restore_has_discarded_is_no_lag(in_recovery, waited_s):
+    """The first report is from before the restore. A leader in crash recovery has not reached its end of WAL yet."""
+    watch = LagWatch(monitor=None)
+    answer = SimpleNamespace(postmaster_start_time=1, apply_delay_s=0.0, replay_paused=False, replay_delayed=False)
+    watch.observe(state(), standby(), answer, heard(report("pg1", lsn=LSN + GB), age_s=0.0), 0.0)
+    lag = watch.observe(state(), standby(), answer, heard(report("pg1", in_recovery=in_recovery), age_s=0.0), 60.0)
+    assert (lag.receive.waited_s, lag.receive_s) == (waited_s, waited_s)

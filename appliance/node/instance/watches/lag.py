@@ -44,6 +44,12 @@ class BacklogMeter:
             widths_s = (2.0 ** (math.frexp(at_s - mark[0] + 1)[1] - 6) for mark in self._marks)
             self._marks = deque({(w, m[0] // w): m for w, m in zip(widths_s, self._marks, strict=True)}.values())
 
+    def truncate(self, end_lsn: int) -> None:
+        """Drop the marks of WAL that no longer exists."""
+        while self._marks and self._marks[-1][1] > end_lsn:
+            self._marks.pop()
+        self._known_lsn = min(self._known_lsn, end_lsn)
+
     def forget(self, lsn: int) -> None:
         while self._marks and self._marks[0][1] <= lsn:
             self._known_lsn = self._marks.popleft()[1]
@@ -102,7 +108,7 @@ class LagWatch:
         if state.leader == seen.me.name:
             self._receive.extend(seen.source.lsn, now_s)
         elif (leader := reports.get(state.leader or "")) is not None:
-            self._receive.extend(leader.report.lsn, now_s - leader.age_s)
+            self._follow(leader, now_s)
         instance = seen.instance
         if instance is None or answer is None or not instance.in_recovery:
             return None
@@ -155,6 +161,12 @@ class LagWatch:
         self._archive.extend(instance.lsn - instance.lsn % segment_bytes, now_s)
         self._archive.forget(seen.archived.lsn)
         return self._archive.advance(seen.archived.lsn, now_s)
+
+    def _follow(self, leader: ReportSeen, now_s: float) -> None:
+        """A running primary knows its end of WAL. An earlier report may precede a restore, and name a later one."""
+        if leader.report.in_recovery is False and leader.report.lsn:
+            self._receive.truncate(leader.report.lsn)
+        self._receive.extend(leader.report.lsn, now_s - leader.age_s)
 
     def _find_blocker(self, now_s: float) -> str:
         if now_s - self._blocker[0] >= _BLOCKER_EVERY_S:
