@@ -22,6 +22,9 @@ PLAYBOOK_PROGRAMS = [
 ]
 PROGRAM = """#!/bin/sh
 case "$*" in
+*" apply - "*) cat >/dev/null ;; # otherwise the module may write to a closed pipe
+esac
+case "$*" in
 *status*) cat "$0.status" ;;
 *refused*apply*) cat "$0.error" >&2; exit 4 ;;
 *) cat "$0.config" ;;
@@ -131,5 +134,6 @@ def test_no_secret_reaches_the_output_or_the_hosts_log(tmp_path, program):
     output = run(tmp_path, tmp_path, f"{program} -i hosts.yml -c local --diff -vvv play.yml", **options)
     log = (tmp_path / "syslog").read_text()
     assert [line for line in (output + log).splitlines() if SECRET in line] == []
-    assert all(text in output for text in ("11MB", "22MB", "invalid value", "misspelled", "ignored=2"))
+    expected = ("11MB", "22MB", "invalid value", "misspelled", "ignored=2")
+    assert [text for text in expected if text not in output] == [], output[-6000:]
     assert "22MB" in log
