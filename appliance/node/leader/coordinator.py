@@ -276,11 +276,12 @@ class Coordinator:
         if answer.no_winner:
             self._no_winner = (view.state.epoch, situation.leader.election_s, answer.no_winner)
         self._said = answer.because if answer.rule or not changing else changing
-        for command in answer.commands:
-            self._propose(view, policy, answer, command)
         idle = not changing and not answer.commands
         with contained("the Raft leadership rules", self.on_defect):
-            self._reconcile_leadership(view, consensus, situation.leader.leading_s, opened_s, idle=idle)
+            if self._reconcile_leadership(view, consensus, situation.leader.leading_s, opened_s, idle=idle):
+                return self._said  # the plan may blame the primary for packets that this node has lost
+        for command in answer.commands:
+            self._propose(view, policy, answer, command)
         return self._said
 
     def _reconcile_members(self, view: View[ClusterState], consensus: ReplicaStatus) -> str:
@@ -312,8 +313,11 @@ class Coordinator:
 
     def _reconcile_leadership(
         self, view: View[ClusterState], consensus: ReplicaStatus, leading_s: float, opened_s: float, *, idle: bool
-    ) -> None:
-        """Transfer Raft leadership to a voter other than the primary, when nothing else is in progress."""
+    ) -> bool:
+        """Start a transfer of Raft leadership if one is due, and return whether it did.
+
+        Only packet loss starts one while something else is in progress.
+        """
         now_s, epoch = boottime_s(), view.state.epoch
         reports = self.reports()
         self._tries = self._tries.of(epoch)
@@ -325,7 +329,7 @@ class Coordinator:
         seen = replace(seen, loses_packets=loses_packets(view.state, replicas))
         urgent = seen.loses_packets and self._changing is None
         if to is None or not (idle or urgent) or not may_hand_over(seen):
-            return
+            return False
         self._tries = self._tries.again(now_s, to)
         why = f"{consensus.name} is the primary" if view.state.primary == consensus.name else "it is alone in its zone"
         why = "it is connected to the last primary" if electing else why
@@ -333,6 +337,7 @@ class Coordinator:
         self._said = self._change_reason = f"transferring Raft leadership to {to} because {why}"
         self._log("coordinator.proposed", "leadership", self._change_reason)
         self._changing = self._begin_change(MembershipChange(self._change_reason, HandOver(to)))
+        return True
 
     def _begin_change(self, change: MembershipChange) -> Future[Outcome] | None:
         """Start a change against the membership at the time it is logged, so that a concurrent join is not undone."""

@@ -43,6 +43,7 @@ class Consensus:
         self.members = Members()
         self.removed_by = ()
         self.commit_index, self.have_all = 1, set()
+        self.retransmitted = 0
         self.during_barrier = lambda: None
         self.barrier_answer = None
 
@@ -66,7 +67,7 @@ class Consensus:
             certificate=None,
             removed_by=self.removed_by,
             peers=[
-                PeerStatus(n, n, True, 1 if n in self.have_all else None, None, None)
+                PeerStatus(n, n, True, 1 if n in self.have_all else None, None, None, retransmitted=self.retransmitted)
                 for n in self.members.names - {"pg1"}
             ],
             members=self.members,

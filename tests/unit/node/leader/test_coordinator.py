@@ -437,6 +437,25 @@ def test_the_raft_leader_that_becomes_the_primary_hands_over_once_it_is_calm(coo
     assert step(coordinator, leads) == "transferring Raft leadership to pg3 because pg1 is the primary"
 
 
+@pytest.mark.parametrize(("lost_packets", "transfers", "proposals"), [(0, [], [Depose]), (5, ["pg3"], [])])
+def test_a_raft_leader_that_loses_packets_transfers_instead_of_replacing_the_silent_primary(
+    coordinator, three, clock, lost_packets, transfers, proposals
+):
+    three.have_all = {"pg2", "pg3"}
+    three.state = state(appointment=replace(state().appointment, node="pg2"))
+    step(coordinator, three)
+    clock.now_s += POLICY.depose_after_s - 0.1
+    step(coordinator, three)
+
+    three.retransmitted = lost_packets
+    coordinator.receive(SendReport(report("pg3")))
+    clock.now_s += 0.2
+    step(coordinator, three)
+
+    assert [to for to, _ in three.changes] == transfers
+    assert [type(command) for command in three.commands] == proposals
+
+
 def test_leadership_that_came_to_the_primary_by_hand_stays_for_a_minute(coordinator, leads, clock):
     leads.leads = False
     step(coordinator, leads)
