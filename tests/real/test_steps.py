@@ -198,6 +198,7 @@ class Steps:
         resolve(production, production.upgrade_refusals)
         production.appliance(*UPGRADE, "--to", str(NEW))
         expected = production.worked()
+        backups.wait_restorable(production)  # the new version's first backup would refuse the next command
         production.appliance(*UPGRADE, "--finish")
         production.expect_everywhere(expected)
         assert {major_of(node) for node in production} == {NEW}
