@@ -2,12 +2,14 @@
 
 import signal
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 
 from tests.harness import backups
 from tests.harness.bank import ACCOUNTS, Bank, connect, create_tables
 from tests.harness.citus import citus_groups, refusal
+from tests.harness.cluster import Cluster
 from tests.harness.operating import do
 from tests.suite.servers import citus_bin_dir
 
@@ -55,7 +57,8 @@ def shards(groups):
 
 
 def test_no_row_is_lost_by_failovers_of_source_target_and_coordinator():
-    with citus_groups(citus_bin_dir(), hosts=True) as groups:
+    make = partial(Cluster, settings={"activity": {"lock_wait": "off"}})  # a stalled move is a lock queue
+    with citus_groups(citus_bin_dir(), hosts=True, make=make) as groups:
         with Bank(create_tables(groups.start().link(1))) as bank:
             groups.link(2)
             assert (shards(groups), bank.errors) == ({0: 0, 1: 12, 2: 0}, [])

@@ -71,7 +71,7 @@ class LockQueues:
         message = (
             f"{words.describe(root)} has blocked {counted(tree.stuck, 'session')} in database"
             f" {first.session.database or root.database} for {span(self.duration_s(tree))};"
-            f" the first waits for {describe_lock(first.lock, first.session.database, names)}"
+            f" the first waits for {describe_lock(first.lock, first.session, names)}"
         )
         if len(lasting) > 1:
             message += f"; there are {len(lasting)} such queues"

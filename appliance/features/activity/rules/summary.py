@@ -222,16 +222,18 @@ def blocker_rows(sample: Sample, trees: Iterable[Tree], names: RelationNames) ->
             process=process_of(sample, branch.session),
             sessions=branch.count,
             blocks=branch.blocks,
-            lock="" if branch.lock is None else describe_lock(branch.lock, branch.session.database, names),
+            lock="" if branch.lock is None else describe_lock(branch.lock, branch.session, names),
             waited_s=0 if branch.lock is None else int(branch.lock.waited_s),
         )
         for branch in shown_branches(trees)
     )
 
 
-def describe_lock(lock: Lock, database: str, names: RelationNames) -> str:
+def describe_lock(lock: Lock, waiter: Session, names: RelationNames) -> str:
     kind = "relation" if lock.relation >= FIRST_USER_OID else "system catalog"
-    relation = names.get((database, lock.relation), f"{kind} {lock.relation}")
+    relation = names.get((waiter.database, lock.relation), f"{kind} {lock.relation}")
+    if lock.kind == "transactionid" and waiter.kind == "walsender":
+        return "the end of its transaction, to create a replication slot"
     if lock.kind in {"tuple", "transactionid"}:
         return f"a row of {relation}" if lock.relation else "a row or a unique key"
     if lock.kind == "relation":

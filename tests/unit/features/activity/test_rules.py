@@ -53,6 +53,19 @@ def test_a_lock_queue_must_last(samples, expected):
     assert queue_alerts(samples, ActivityPolicy(lock_wait_s=None)) == []
 
 
+@pytest.mark.parametrize(
+    ("kind", "expected"), [("client backend", "a row or a unique key"), ("walsender", "to create a replication slot")]
+)
+def test_a_lock_queue_says_why_the_first_session_waits_for_a_transaction(kind, expected):
+    sample = row_queue(1, 10.0)
+    holder, waiter = sample.sessions
+    sample = replace(sample, sessions=(holder, waiter._replace(kind=kind)))
+    queues = findings.LockQueues()
+    queues.observe(trees := blocker_trees(sample), 0.0)
+    (alert,) = queues.alerts("pg1", sample, trees, {}, DEFAULT)
+    assert expected in alert.message
+
+
 def test_a_chain_of_any_length_has_one_root_and_a_deadlock_has_none():
     pids = range(1, 3001)
     held = [Lock(pid, f"x{pid}", "transactionid", "ExclusiveLock", True, 0.0, 0) for pid in pids]
