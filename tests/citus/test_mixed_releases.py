@@ -1,5 +1,7 @@
 """A group of this version works beside one of 0.2.0, which is then upgraded."""
 
+import os
+
 import pytest
 
 from tests.citus.test_restore import new_point, shown, whole_transfers
@@ -9,6 +11,7 @@ from tests.harness.backups import run
 from tests.harness.bank import Bank, create_tables
 from tests.harness.citus import citus_groups
 from tests.harness.installation import THIS
+from tests.real import packages
 from tests.suite.servers import citus_bin_dir
 
 
@@ -22,6 +25,8 @@ def test_joint_operations_are_refused_until_both_groups_are_upgraded(older):
     with citus_groups(citus_bin_dir(), (1, 1)) as groups:
         for cluster in groups.clusters:
             backups.with_backups(cluster)
+        for node in groups.nodes:  # 0.2.0 does not work with the newest pgBackRest
+            node.environment["PATH"] = f"{packages.pgbackrest() / 'path'}:{os.environ['PATH']}"
         last, first = groups.nodes[older], groups.nodes[1 - older]
         last.installation = old
         create_tables(groups.start().link())

@@ -81,6 +81,15 @@ def rows_of(rows: Iterable[NodeRow], group: int, role: str) -> list[NodeRow]:
     return sorted((row for row in rows if (row.group, row.role) == (group, role)), key=lambda row: row.id)
 
 
+def lists_as_worker(rows: Iterable[NodeRow], group: int, state: ClusterState) -> bool:
+    """Return whether the rows name a member of this cluster as that group.
+
+    Newer versions of Citus give a removed worker the coordinator's number, but leave it the rest of its catalog.
+    """
+    own = {parse_address(member.postgres) for member in state.members.values()}
+    return any(row.address in own for row in rows_of(rows, group, "primary"))
+
+
 def _clearing(rows: Sequence[NodeRow], wanted: Mapping[int, Wanted], address: Address) -> tuple[Move, ...] | None:
     """Return the moves that free an address, or None if an unknown group has it."""
     holder = next((row for row in rows if row.address == address), None)

@@ -11,9 +11,7 @@ FROM pg_dist_node ORDER BY nodeid
 _PLACEMENTS = "pg_dist_placement JOIN pg_dist_shard USING (shardid) JOIN pg_dist_partition USING (logicalrelid)"
 _SHARDS = f"SELECT groupid, count(*) FROM {_PLACEMENTS} WHERE repmodel <> 't' GROUP BY 1"  # noqa: S608
 _TABLES = f"SELECT DISTINCT logicalrelid::text FROM {_PLACEMENTS} WHERE groupid = $1 ORDER BY 1"  # noqa: S608
-_OWN_SHARD = f"""
-SELECT FROM {_PLACEMENTS} JOIN pg_dist_local_group USING (groupid) WHERE repmodel <> 't' OR groupid = 0 LIMIT 1
-"""
+_OWN_SHARD = f"SELECT FROM {_PLACEMENTS} WHERE groupid = $1 AND (repmodel <> 't' OR groupid = 0) LIMIT 1"
 _JOB = """
 SELECT job_id, state, count(status), count(*) FILTER (WHERE status = 'done'),
   left(min(message) FILTER (WHERE retry_count > 0 AND status NOT IN ('done', 'cancelled')), 300)
@@ -63,8 +61,9 @@ def moves_shards(session: Session) -> bool:
     return running_job(session) is not None or bool(session.ask("SELECT FROM pg_dist_cleanup WHERE policy_type <> 2"))
 
 
-def has_data(session: Session) -> bool:
-    return bool(session.ask(_OWN_SHARD))
+def has_data(session: Session, group: int) -> bool:
+    """A worker's copies of reference tables do not count."""
+    return bool(session.ask(_OWN_SHARD, group))
 
 
 def local_group(session: Session) -> int:

@@ -9,7 +9,7 @@ from appliance.cluster.addresses import split_address
 from appliance.cluster.citus.commands import NoteGroup
 from appliance.cluster.citus.groups import awaits_cleanup, digest, trusted
 from appliance.cluster.citus.values import COORDINATOR, Facts
-from appliance.features.citus.rules.rows import Address
+from appliance.features.citus.rules.rows import Address, lists_as_worker
 from appliance.features.citus.rules.secondary import choose_secondary, fit_standbys
 from appliance.features.citus.runtime import catalog, rebalance
 from appliance.features.citus.runtime.duty import Duty, Round, Shared
@@ -74,7 +74,7 @@ class Keeper(Duty):
             return _EVERY_S
         if len(ready) == len(now.policy.databases):
             facts = replace(facts, restored_timeline=now.state.backups.restored_timeline)
-        facts = self._examined(facts, now.policy.group, [self.sessions[name] for name in sorted(ready)])
+        facts = self._examined(facts, now, [self.sessions[name] for name in sorted(ready)])
         if (known.epoch, known.trust) != (now.epoch, trust) or boottime_s() - self._logged_in_s > _LOGIN_EVERY_S:
             facts = replace(facts, trust=self._log_in(ready[0]))
         if facts != known:
@@ -135,7 +135,8 @@ class Keeper(Duty):
         if primaries != before:
             self.shared.rows_changed()
 
-    def _examined(self, facts: Facts, group: int, sessions: list[Session]) -> Facts:
+    def _examined(self, facts: Facts, now: Round, sessions: list[Session]) -> Facts:
+        group = now.policy.group
         coordinates = group == COORDINATOR
         local = {catalog.local_group(session) for session in sessions}
         if other := local - {group, COORDINATOR}:
@@ -153,9 +154,15 @@ class Keeper(Duty):
             citus=" and ".join(sorted({version for session in sessions for version in session.column(_VERSION)})),
             databases=tuple(session.database for session in sessions),
             joined=group in local,
-            has_data=not coordinates and any(map(catalog.has_data, sessions)),
+            has_data=not coordinates and any(_has_data(session, now) for session in sessions),
             registered=tuple(sorted({row.group for row in rows})) if coordinates else (),
         )
+
+
+def _has_data(session: Session, now: Round) -> bool:
+    """Return whether a worker's database has shards that Citus would drop when it adds the worker."""
+    is_listed = lists_as_worker(catalog.node_rows(session), now.policy.group, now.state)
+    return catalog.has_data(session, now.policy.group if is_listed else catalog.local_group(session))
 
 
 def _discard_moves(session: Session) -> None:

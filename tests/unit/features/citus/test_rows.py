@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from appliance.cluster.addresses import parse_address
 from appliance.cluster.citus.commands import NoteGroup
 from appliance.cluster.links.card import card_of
 from appliance.features.citus.rules.rows import (
@@ -13,6 +14,7 @@ from appliance.features.citus.rules.rows import (
     Move,
     Wanted,
     cards_of,
+    lists_as_worker,
     other_steps,
     primary_moves,
     registration,
@@ -21,6 +23,7 @@ from appliance.features.citus.rules.rows import (
 from appliance.ha.model.citus import NodeRow
 from appliance.ha.model.links import LinkSeen
 from tests.unit.cluster import citus
+from tests.unit.cluster.building import state
 from tests.unit.cluster.zones import after
 
 UNKNOWN_GROUP = 9
@@ -123,3 +126,10 @@ def test_a_row_is_added_only_when_every_registered_primary_accepts_the_group():
     assert addable(present) == [0, 1, 2]
     assert addable(present, promoted(3)) == addable(present, None, "other") == []
     assert addable(unregistered, promoted(3)) == addable(citus.removing()) == [0, 2]
+
+
+@pytest.mark.parametrize(("own_row", "expected"), [(1, True), (0, False)], ids=["removed worker", "coordinator"])
+def test_a_removed_worker_is_told_from_a_former_coordinator_by_its_own_row(own_row, expected):
+    own = parse_address(state().members["pg2"].postgres)
+    rows = [NodeRow("app", 1, own_row, "primary", *own), NodeRow("app", 2, 1 - own_row, "primary", *A)]
+    assert lists_as_worker(rows, 1, state()) is expected
