@@ -446,7 +446,7 @@ class Observer:
         if self.answer is None:
             return
         if not may_hang(seen.storage):
-            module.check(self._local.binaries, at_once=False)
+            module.check(self._local.binaries, at_once=module.is_absent)
         has_routers = any(not token.revoked for token in state.router_tokens)
         module.observe(self.answer, has_poolers=has_routers or self._local.config.pgbouncer is not None)
 
