@@ -246,6 +246,15 @@ groups:
         annotations:
           summary: "{{ $labels.scope }}: a router reports a problem, so its clients may fail"
           description: "Run `appliance router list` to see the router and its problem."
+      - alert: AppliancePooledSessionsUnprotected
+        expr: >-
+          min by (scope) (appliance_session_module) == 0
+          and max by (scope) (appliance_routers{state="connected"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }}: a member lacks the session module, so pooled clients can share their settings"
+          description: "Run `appliance status`, and follow the hint of sessions.unprotected."
       # The Citus rules use the coordinator's metrics. A group with shards and an unknown state counts as unavailable.
       - alert: ApplianceCitusGroupUnavailable
         expr: max by (scope, group, group_name) (appliance_citus_shards) > 0

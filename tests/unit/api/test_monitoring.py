@@ -17,6 +17,7 @@ from appliance.ha.model.archiving import Archived
 from appliance.ha.model.load import Load
 from appliance.ha.model.observation import Alert, Backlog
 from appliance.ha.model.reports import ReportSeen, RoutersSeen
+from appliance.ha.model.session_module import SessionModuleSeen
 from tests.unit.api.building import LSN, published, report
 from tests.unit.api.citus import sharded
 from tests.unit.api.page.test_standby import following
@@ -75,6 +76,18 @@ def test_the_router_alerts_select_only_lost_or_failing_routers(count, selector):
     assert [families(each)[1].get(sample) for each in clusters] == [None, 0, 1]
 
 
+def without_session_module():
+    seen = with_routers()
+    return replace(seen, report=replace(seen.report, session_module=SessionModuleSeen(False, "", 0, ())))
+
+
+def test_the_alert_on_pooled_sessions_selects_a_member_with_routers_and_without_the_module():
+    (expression,) = (each for each in expressions("alerts.yml") if "appliance_session_module" in each)
+    assert '(appliance_session_module) == 0 and max by (scope) (appliance_routers{state="connected"}) > 0' in expression
+    samples = families(without_session_module())[1]
+    assert (samples["appliance_session_module",], samples["appliance_routers", "connected"]) == (0, 2)
+
+
 @pytest.mark.parametrize("name", ["alerts.yml", "grafana.json"])
 def test_every_metric_that_is_asked_for_exists(name):
     seen = with_backups()
@@ -84,6 +97,7 @@ def test_every_metric_that_is_asked_for_exists(name):
     kinds |= families(replace(seen, seen=replace(seen.seen, health=replace(UNFIT, xid_age=0, multixact_age=0))))[0]
     load = Load(alerts=(Alert("locks.queue", "", ""),), sequence_used=0.5)
     kinds |= families(replace(seen, report=replace(seen.report, load=load)))[0]
+    kinds |= families(without_session_module())[0]
     there = set(kinds) | {
         f"{one}_{part}" for one, kind in kinds.items() if kind == "summary" for part in ("sum", "count")
     }
