@@ -57,6 +57,14 @@ def looked_at(page: Page, name: str | None) -> None:
     assert not (_violations(page) and _violations(page))  # twice: an element may be replaced while it is judged
 
 
+def keep_top(page: Page, name: str, last: str) -> None:
+    """For `./dev pictures`: keep the page down to the section that holds the element `last`."""
+    if directory := os.environ.get("APPLIANCE_TEST_PICTURES"):
+        box = page.locator("section", has=page.locator(last)).bounding_box()
+        clip = {"x": 0, "y": 0, "width": DESK["width"], "height": box["y"] + box["height"] + 10}
+        page.screenshot(path=Path(directory, f"{name}.png"), clip=clip)
+
+
 def _violations(page: Page) -> list[tuple[str, str]]:
     found = Axe().run(page).response
     assert found["passes"]
