@@ -128,19 +128,20 @@ def test_a_former_primary_is_rewound_although_it_grows_by_more_than_its_free_spa
     run(new, "backup", "now")
 
 
-def test_a_drill_does_not_rely_on_compression(cluster):
-    primary = cluster.primary()
-    done = primary.command("backup", "drill", limit_s=LIMIT_S)
-    assert (done.returncode, "before compression" in done.stdout + done.stderr) == (1, True)
-    insert(primary)
-
-
 def test_every_member_returns_after_a_restore(cluster):
     primary = cluster.primary()
     expected, moment = rows(primary), now(primary)
     insert(primary)
     run(primary, "restore", "--to", moment, "--yes")
     expect_sound(cluster, expected)
+
+
+def test_a_drill_does_not_rely_on_compression(cluster):
+    """It is the last test of the shared cluster, which the failed drill leaves degraded."""
+    primary = cluster.primary()
+    done = primary.command("backup", "drill", limit_s=LIMIT_S)
+    assert (done.returncode, "before compression" in done.stdout + done.stderr) == (1, True)
+    insert(primary)
 
 
 def test_a_major_upgrade_needs_no_space_for_the_data():

@@ -96,6 +96,7 @@ function drawOperations() {
 const zoned = () => view.members.some((m) => m.zone);
 const shortened = (words, end) => (words.length > 2 * end + 1 ? `${words.slice(0, end)}…${words.slice(-end)}` : words);
 
+const LABEL_WIDTH = 70;
 const BOX = {
   width: 156,
   across: 240,
@@ -268,9 +269,12 @@ function drawActivity() {
   const column = (wait) => (counts, x) => (counts?.[wait]
     ? `M${x} ${(100 - scale * sum(counts.slice(0, wait))).toFixed(1)}v${(-scale * counts[wait]).toFixed(1)}h1v${(scale * counts[wait]).toFixed(1)}z`
     : "");
-  const mark = ({ index, member }) => {
+  const mark = ({ index, member }, n) => {
     const x = `${100 * index / values.length}%`;
-    return [svg("line", { x1: x, x2: x, y1: 0, y2: "100%" }), svg("text", { x, dx: -4, y: 11 }, `★ ${shortened(member, 5)}`)];
+    const line = svg("line", { x1: x, x2: x, y1: 0, y2: "100%" });
+    const toNext = (((changes[n + 1]?.index ?? Infinity) - index) / values.length) * $("load").clientWidth;
+    if (toNext < LABEL_WIDTH) return [line]; // the next change's label is drawn here
+    return [line, svg("text", { x, dx: -4, y: 11 }, `★ ${shortened(member, 5)}`)];
   };
   fill($("peak"), `${member ? `on ${member} · ` : ""}peak ${peak} · shaded: no data · ★ new primary`);
   fill($("load"), svg("svg", { "aria-hidden": "true" },
