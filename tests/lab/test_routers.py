@@ -18,7 +18,7 @@ UNIT = "appliance-router"
 pytestmark = pytest.mark.long
 
 
-def offer_pgbouncer(lab):
+def offer_pgbouncer(lab, *, members_install=False):
     """Package the newest PgBouncer with its libraries, and give only n4 that repository."""
     source, root = newest_program("pgbouncer").resolve(), lab.directory / "pgbouncer"
     for name in ("usr/sbin", "opt/pgbouncer", "usr/lib/systemd/system"):
@@ -32,7 +32,8 @@ def offer_pgbouncer(lab):
         "[Service]\nExecStart=false\n[Install]\nWantedBy=multi-user.target\n"
     )
     publish(lab.directory / "shared", lab.directory, ["pgbouncer"], call(source, "--version").split()[1])
-    for host in lab.hosts.values():  # without Debian's sources, each `apt-get update` is quick
+    without_debian = [lab.hosts["n4"]] if members_install else lab.hosts.values()
+    for host in without_debian:  # without Debian's sources, each `apt-get update` is quick
         host.run("cd /etc/apt; rm -f sources.list.d/*; echo >sources.list")
     lab.hosts["n4"].run(f"echo 'deb [trusted=yes] file:{SHARED} ./' >/etc/apt/sources.list")
 
