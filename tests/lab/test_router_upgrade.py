@@ -43,6 +43,7 @@ def test_the_old_playbooks_build_the_members_and_a_router(own_lab, tmp_path):
     lab.hosts["n4"].boot()
     lab.hosts["n4"].run("DEBIAN_FRONTEND=noninteractive apt-get -qq purge 'postgresql*' pgbouncer")
     offer_pgbouncer(lab, members_install=True)
+    lab.hosts["n1"].run(f"install -d -o postgres -g postgres {SHARED}/backups")
     lab.groups = {"routers": {"n4": {}}}
     lab.variables = {
         "appliance_postgres_own_repository": True,
