@@ -1,8 +1,11 @@
 """The parser of the session module, under the address and undefined behavior sanitizers."""
 
 import re
+import shutil
 import subprocess
 from pathlib import Path
+
+import pytest
 
 import appliance.features.sessions
 from appliance.node.routing.sessions import PIECES
@@ -10,6 +13,7 @@ from appliance.node.routing.sessions import PIECES
 MODULE = Path(appliance.features.sessions.__file__).with_name("module")
 
 
+@pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler")
 def test_states_survive_the_pieces_and_damage_is_rejected(tmp_path):
     # On newer kernels, older sanitizers can crash at the start of a position-independent program.
     sanitizers = ("-fsanitize=address,undefined", "-fno-sanitize-recover=all", "-no-pie")
