@@ -1,5 +1,6 @@
 """Everything of a node dies at once: failover within failure_timeout and a little, and the way back in."""
 
+import os
 import signal
 import subprocess
 import threading
@@ -9,8 +10,10 @@ from contextlib import suppress
 import psycopg
 import pytest
 
+from appliance.ha.model.activity import STALL_LIMIT_S
 from appliance.node.runtime.privileges import run_user
 from tests.harness.cluster import FAILOVER_LIMIT_S, TTL_S
+from tests.harness.findings import frozen, process
 from tests.harness.ledger import Ledger, expect_early_election, expect_same_everywhere
 
 LOADED_BYTES = 20 << 20
@@ -171,3 +174,20 @@ def test_all_nodes_lost_at_once_come_back_with_everything_twice(cluster):
             audit = ledger.audit(primary)
         audit.expect_no_loss()
         expect_same_everywhere(cluster)
+
+
+@pytest.mark.timeout(240)
+def test_a_hung_process_of_the_successor_does_not_keep_the_cluster_without_a_primary(cluster):
+    """PostgreSQL 19 ends a promotion only when all its processes have taken a signal, and answers SQL meanwhile."""
+    old, standbys = cluster.primary(), cluster.standbys()
+    checkpointers = {standby.name: process(standby, "checkpointer") for standby in standbys}
+    with Ledger(cluster) as ledger:
+        with frozen(*checkpointers.values()):  # either can be elected
+            old.lose_host()
+            cluster.wait_until(lambda: standbys[0].view()["primary"] in checkpointers, 30, "a standby is elected")
+            del checkpointers[standbys[0].view()["primary"]]
+            os.kill(*checkpointers.values(), signal.SIGCONT)
+            ledger.wait_for_writes(2 * STALL_LIMIT_S)
+        old.start()
+        audit = ledger.audit(cluster.wait_whole())
+    audit.expect_no_loss()

@@ -38,6 +38,11 @@ SELECTION = (
         *("postgres/instance/test_pooler.py", "nodes/test_pooled_clients.py", "nodes/test_haproxy.py"),
         *("nodes/test_routing_repair.py", "nodes/test_enable_tls_pgbouncer.py", "nodes/test_pgbouncer_doctor.py"),
     ),
+    _stage(
+        "promotion",
+        "a failover to a standby with a hung process",
+        "nodes/test_host_loss.py::test_a_hung_process_of_the_successor_does_not_keep_the_cluster_without_a_primary",
+    ),
     _stage("router", "`appliance router`", "nodes/router/test_router.py"),
     _stage(
         "backup",

@@ -197,9 +197,10 @@ def test_a_logical_slot_keeps_wal_level_logical_since_postgresql_would_not_start
     node = Node(primary)
     primary.stop()
     assert logical_slots(primary.data_dir) == ("feed",)
-    assert node.local.server.start_standby(STATE, Policy(), "") == ("feed",)
+    needs_logical = primary.binaries.major < 19
+    assert node.local.server.start_standby(STATE, Policy(), "") == (("feed",) if needs_logical else ())
     primary.until(lambda seen: seen.in_recovery)
-    assert primary.value("SHOW wal_level") == "logical"
+    assert primary.value("SHOW wal_level") == ("logical" if needs_logical else "replica")
     primary.sql("SELECT pg_drop_replication_slot('feed')")
     assert "wal_level" not in node.local.desired.settings(STATE, Policy(), "").parameters
 

@@ -131,6 +131,17 @@ def test_the_first_commit_after_a_start_waits(alone):
     Commit(alone).waits()
 
 
+def promote_with_stopped_checkpointer(standby):
+    """PostgreSQL 19 cannot end a promotion without its checkpointer, so there it runs for that moment."""
+    if standby.binaries.major < 19:
+        standby.promote(2)
+        return
+    checkpointer = process_of(standby, "checkpointer")
+    os.kill(checkpointer, signal.SIGCONT)
+    standby.promote(2)
+    os.kill(checkpointer, signal.SIGSTOP)
+
+
 @pytest.mark.parametrize("checkpointer", ["running", "hung"])
 def test_the_first_commit_after_a_promotion_waits_for_the_set_that_was_loaded_just_before(couple, copies, checkpointer):
     """R5. The names changed, not whether there are any: so nothing depends on the checkpointer's having seen them."""
@@ -140,7 +151,10 @@ def test_the_first_commit_after_a_promotion_waits_for_the_set_that_was_loaded_ju
         write(standby, 7, any_of(1, "pg3"))
         standby.reload()
         standby.until(lambda seen: seen.sync_version == 7)
-        standby.promote(2)
+        if checkpointer == "hung":
+            promote_with_stopped_checkpointer(standby)
+        else:
+            standby.promote(2)
         first = Commit(standby).waits()
         other = copies("pg3")
         other.follow(standby)
@@ -153,7 +167,7 @@ def test_the_first_commit_after_a_promotion_waits_for_the_set_that_was_loaded_ju
 def test_a_promoted_standby_that_was_never_appointed_acknowledges_nothing(couple):
     primary, standby = couple
     with stopped(process_of(standby, "checkpointer")):
-        standby.promote(2)
+        promote_with_stopped_checkpointer(standby)
         Commit(standby).waits()
     assert primary.value("SELECT count(*) FROM public.t") == "0"
 
@@ -166,9 +180,12 @@ def test_a_standby_that_ran_without_names_may_acknowledge_after_its_promotion_wh
     primary.stop()
     with stopped(process_of(standby, "checkpointer")):
         load(standby, 7, any_of(1, "pg3"))
-        standby.promote(2)
+        promote_with_stopped_checkpointer(standby)
         assert standby.monitor.shown_sync_version() == 7
-        assert Commit(standby).ends() < 1
+        if standby.binaries.major < 19:
+            assert Commit(standby).ends() < 1
+        else:  # its checkpointer has run, and has loaded the names
+            Commit(standby).waits()
 
 
 def test_a_restartpoint_before_the_promotion_makes_the_first_commit_wait(couple):
@@ -179,7 +196,7 @@ def test_a_restartpoint_before_the_promotion_makes_the_first_commit_wait(couple)
     load(standby, 7, any_of(1, "pg3"))
     checkpointed(standby)
     with stopped(process_of(standby, "checkpointer")):
-        standby.promote(2)
+        promote_with_stopped_checkpointer(standby)
         Commit(standby).waits()
 
 

@@ -110,15 +110,19 @@ def test_a_walsender_that_has_acknowledged_a_mark_counts_by_the_new_set(primary,
 
 
 def test_a_reload_alone_ends_no_wait_a_mark_does(primary, standby_of):
-    """A walsender counts anew only when its standby says something, after 10 s if nothing is written."""
+    """A walsender counts anew only when its standby says something, after 10 s if nothing is written.
+
+    In PostgreSQL 19 it also counts anew at a reload, so the wait ends without a mark.
+    """
     two = standby_of("pg2")
     load(primary, 1, any_of(2, two, "pg3"))
     checkpointed(primary)
     waiting = Commit(primary).waits()
     load(primary, 2, any_of(1, two))
     primary.until(lambda seen: sender(seen, two).sync_priority == 1)
-    waiting.waits()
-    primary.monitor.mark_wal()
+    if primary.binaries.major < 19:
+        waiting.waits()
+        primary.monitor.mark_wal()
     assert waiting.ends() < 1
 
 
