@@ -26,12 +26,14 @@ def test_the_page_lists_a_failover_and_a_switchover_under_load(shared, visit):
         page = visit(cluster.standbys()[0])
         with Ledger(cluster, dsns=[cluster.dsn(cluster.data())] * WRITERS) as ledger:
             ledger.wait_for_writes(30)
+            expect(page.locator("#trends")).to_contain_text(re.compile(r"Commits [1-9]"))
             time.sleep(FILL_S)
 
             first.lose_host()
             ledger.wait_for_writes(60, [node for node in cluster if node is not first])
             first.start()
             second = cluster.wait_whole()
+            says(page, "#load", f"★ {second.name}")  # the chart marks only a primary that one of its samples has seen
             time.sleep(FILL_S)
 
             do(second, "switchover", "--to", first.name, "--reason", "kernel update")
