@@ -80,10 +80,21 @@ def _headers(binaries: Binaries, given: Path | None, download_to: Path | None) -
             f" {package} (on EL, postgresql{binaries.major}-devel), or pass --download-headers on Debian and Ubuntu"
         )
     try:
-        run(["env", "-C", str(download_to), "apt-get", "download", package], limit_s=_LIMIT_S)
+        _download(package, download_to)
     except PostgresError as error:
         raise PostgresError(
             f"cannot download {package}; install it, or run `apt-get update`", None, error.lines
         ) from None
     run(["dpkg-deb", "-x", *map(str, download_to.glob("*.deb")), str(download_to)], limit_s=_LIMIT_S)
     return download_to / f"usr/include/postgresql/{binaries.major}/server"
+
+
+def _download(package: str, directory: Path) -> None:
+    """A host whose packages are all installed can have empty or outdated package lists."""
+    command = ["env", "-C", str(directory), "apt-get", "download", package]
+    try:
+        run(command, limit_s=_LIMIT_S)
+    except PostgresError:
+        with suppress(PostgresError):  # one broken repository fails it, although the others were read
+            run(["apt-get", "-qq", "update"], limit_s=_LIMIT_S)
+        run(command, limit_s=_LIMIT_S)

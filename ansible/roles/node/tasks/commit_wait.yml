@@ -21,14 +21,9 @@
           - "{{ 'libc6-dev' if _appliance_debian else 'postgresql' ~ _appliance_major ~ '-devel' }}"
       when: node_builder == inventory_hostname
 
-    # An image with PostgreSQL already installed can have empty or outdated package lists, and then has no headers.
     - name: Build the modules
-      ansible.builtin.shell: >-
-        {{ node_build }} || ({{ 'apt-get -qq update' if _appliance_debian else 'false' }} && {{ node_build }})
-      vars:
-        node_build: >-
-          {{ node_build_program | quote }} commit-wait build --download-headers
-          --bin-dir {{ _appliance_bin_dir | quote }}
+      ansible.builtin.command: >-
+        {{ node_build_program }} commit-wait build --download-headers --bin-dir {{ _appliance_bin_dir }}
       register: node_built
       ignore_errors: true
       changed_when: node_built.stdout is search('is built')
