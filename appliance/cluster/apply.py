@@ -96,6 +96,7 @@ from appliance.cluster.config import (
     needing_format_3,
     needing_format_4,
     needing_format_5,
+    needing_format_6,
     read_policy,
     stored_policy,
 )
@@ -627,6 +628,8 @@ def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None
         return f"config.invalid: {key}: needs state format 4; upgrade every member first"
     if state.format < 5 and (key := needing_format_5(document)) is not None:
         return f"config.invalid: {key}: needs state format 5; upgrade every member first"
+    if state.format < 6 and (key := needing_format_6(document)) is not None:
+        return f"config.invalid: {key}: this value needs state format 6; upgrade every member first"
     try:
         policy = read_policy(document)
     except ConfigError as error:

@@ -199,7 +199,7 @@ _TOP: Mapping[str, tuple[str, read.Reader]] = {
     "synchronous_mode_strict": ("synchronous_mode_strict", read.flag),
     "synchronous_node_count": ("synchronous_node_count", read.count),
     "commit_wait": ("commit_wait", read.choice("auto", "required", "off")),
-    "pooled_sessions": ("pooled_sessions", read.choice("refuse", "report", "off")),
+    "pooled_sessions": ("pooled_sessions", read.choice("pin", "refuse", "report", "off")),
     "drain_timeout": ("drain_timeout_s", read.drain_timeout_s),
     "api_certificates": ("api_certificates", read.choice("members", "any")),
     "maximum_lag_on_syncnode": ("maximum_lag_on_syncnode_bytes", read.lag),
@@ -347,6 +347,11 @@ def needing_format_5(document: Mapping[str, object]) -> str | None:
     later = {"pooled_sessions", "drain_timeout", "api_certificates"}
     keys = (key for key, _ in _settings(document) if key in later)
     return next(keys, None) or declared_policy.needing_format_5(document)
+
+
+def needing_format_6(document: Mapping[str, object]) -> str | None:
+    """Return the first setting that a replica of format 5 would refuse."""
+    return "pooled_sessions" if document.get("pooled_sessions") == "pin" else None
 
 
 def _slots(document: Mapping[str, object]) -> Mapping[str, object]:

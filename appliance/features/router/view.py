@@ -12,7 +12,7 @@ from appliance.cluster.values import LeaseStatus
 from appliance.cluster.zones.members import zone_of
 from appliance.features.router.messages import Place, Site, View
 from appliance.node.routing import targets
-from appliance.node.routing.sessions import Sessions
+from appliance.node.routing.sessions import Sessions, marker_mode
 from appliance.status.current import CurrentStatus
 
 _HUNG_S = 10.0
@@ -42,6 +42,7 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
     primary = present.report(state.primary or "")
     upgrade = state.upgrade if state.upgrade and (state.frozen or state.catches_up or state.upgrade.gated) else None
     module = present.published.report.session_module
+    mode = marker_mode(present.policy.pooled_sessions)
     return View(
         current=present.writable or present.in_contact() or is_fenced or _follows_without_quorum(present),
         term=state.site.term.number if state.site is not None else 0,
@@ -58,7 +59,7 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
         unreachable=tuple(sorted(state.members.keys() - heard.keys())),
         connections=connections,
         grants=True,
-        sessions=None if module is None else Sessions(present.policy.pooled_sessions, has_module=module.loaded),
+        sessions=None if module is None else Sessions(mode, has_module=module.loaded),
     )
 
 

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from appliance.ha.model.commit_wait import HINT
 from appliance.ha.model.reports import Report
+from appliance.ha.model.session_module import PINS_SINCE_REVISION
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import PooledSessionsView
 from appliance.status.snapshot import Finding
@@ -40,7 +41,8 @@ def _has_poolers(present: CurrentStatus) -> bool:
 def _cluster_gaps(present: CurrentStatus) -> Iterator[tuple[str, str]]:
     """Yield each cause with its fix. A standby counts, because it serves reads and may be promoted."""
     if present.policy.pooled_sessions == "off":
-        yield "pooled_sessions is off", "run `appliance config set pooled_sessions=refuse`"
+        mode = "pin" if present.state.format >= 6 else "refuse"
+        yield "pooled_sessions is off", f"run `appliance config set pooled_sessions={mode}`"
         return
     lacking = [each for each in _running(present) if each.session_module is None or not each.session_module.loaded]
     if lacking:
@@ -71,9 +73,15 @@ def _outdated(present: CurrentStatus) -> str:
     names = [each.node for each in _running(present) if each.session_module and each.session_module.outdated]
     if not names:
         return ""
-    return (
-        f"pooled clients can run each other's unnamed statement: the session module is outdated on {', '.join(names)}"
-    )
+    return f"pooled clients can get each other's state: the session module is outdated on {', '.join(names)}"
+
+
+def _not_pinning(present: CurrentStatus) -> list[str]:
+    """Return the members whose module only warns where the configuration asks it to pin."""
+    if present.policy.pooled_sessions not in {"pin", "report"}:
+        return []
+    modules = {each.node: each.session_module for each in _running(present) if each.session_module}
+    return [name for name, module in modules.items() if module.loaded and module.revision < PINS_SINCE_REVISION]
 
 
 def view(present: CurrentStatus) -> PooledSessionsView:
@@ -95,9 +103,9 @@ def notices(present: CurrentStatus) -> Iterator[Finding]:
     if outdated := _outdated(present):
         yield Finding("sessions.unprotected", "advice", "", outdated, _REBUILD)
     used = {use for each in _running(present) if each.session_module for use in each.session_module.unsafe_uses}
-    if present.policy.pooled_sessions == "report" and (names := [text for use, text in _USES.items() if use in used]):
+    if _not_pinning(present) and (names := [text for use, text in _USES.items() if use in used]):
         message = f"pooled clients have used what does not work there: {', '.join(names)}"
-        hint = "move them to the session port, then run `appliance config set pooled_sessions=refuse`"
+        hint = f"move them to the session port, or update the session module: {_REBUILD}"
         yield Finding("sessions.unsafe_use", "advice", "", message, hint)
 
 
@@ -109,9 +117,9 @@ def checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
         yield "sessions.protected", False, f"{_RISK}: {gaps[0][0]}", gaps[0][1]
     elif outdated := _outdated(present):
         yield "sessions.protected", False, outdated, _REBUILD
-    elif present.policy.pooled_sessions == "report":
-        detail = "LISTEN, session advisory locks and similar state fail silently on pooled connections"
-        yield "sessions.protected", False, detail, "run `appliance config set pooled_sessions=refuse`"
+    elif names := ", ".join(_not_pinning(present)):
+        detail = f"LISTEN, session advisory locks and similar state fail silently: the module on {names} cannot pin"
+        yield "sessions.protected", False, detail, f"upgrade the appliance on {names}, {_REBUILD}"
     else:
         yield "sessions.protected", True, "each pooled client keeps its own settings", ""
 

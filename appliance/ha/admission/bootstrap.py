@@ -96,7 +96,7 @@ def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> B
     if context.state.format >= 4:
         document.setdefault("commit_wait", "auto")
     if context.state.format >= 5:
-        document.setdefault("pooled_sessions", "refuse")
+        document.setdefault("pooled_sessions", "pin" if context.state.format >= 6 else "refuse")
     begin = BeginBootstrap(request.cluster, request.node, document, context.id, order=context.order)
     if request.plan is None:
         return begin

@@ -89,10 +89,16 @@ def _losses(before: Policy, policy: Policy) -> Iterator[Check]:
         detail = "STOPS commit_wait at the next restart; a failover can then lose a cancelled commit"
         yield Check("config.gives_up", "", True, detail)
     if before.pooled_sessions != policy.pooled_sessions == "off":
-        detail = "STOPS pooled_sessions: pooled clients can be disconnected once, and then share their settings"
+        detail = (
+            "STOPS pooled_sessions: pooled clients can be disconnected once, and then share their settings, role"
+            " and unnamed statement"
+        )
         yield Check("config.gives_up", "", True, detail)
-    elif before.pooled_sessions == "refuse" and policy.pooled_sessions == "report":
-        detail = "STOPS refusing LISTEN, session advisory locks and similar state on pooled connections"
+    elif before.pooled_sessions == "refuse" and policy.pooled_sessions in {"pin", "report"}:
+        detail = (
+            "STOPS refusing LISTEN, session advisory locks and similar state: such a client keeps its server"
+            " connection, but a session module of 0.5.0 only warns"
+        )
         yield Check("config.gives_up", "", True, detail)
     if (before.api_certificates, policy.api_certificates) == ("members", "any"):
         detail = "GRANTS the scope admin to every certificate that a CA in tls.ca has signed"

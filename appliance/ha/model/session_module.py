@@ -2,6 +2,8 @@
 
 from appliance.frozen import frozen
 
+PINS_SINCE_REVISION = 3
+
 
 @frozen
 class SessionModuleSeen:
@@ -15,3 +17,5 @@ class SessionModuleSeen:
     """the kinds of session state that pooled clients were allowed since PostgreSQL started, such as listen"""
     outdated: bool = False
     """the loaded module is from an earlier release, and lacks a fix"""
+    revision: int = 0
+    """of the loaded module; 0 if there is none, or if the member runs 0.5.0"""

@@ -26,7 +26,14 @@ class SessionModule(PreloadedModule):
         revision = int(answer.session_module_revision) if answer.session_module_revision.isdecimal() else 1
         # An outdated module is still used, because it protects more than none.
         outdated = loaded and revision < modules.SESSIONS_REVISION
-        self.seen = SessionModuleSeen(loaded, self.problem, int(count) if loaded else 0, tuple(uses), outdated)
+        self.seen = SessionModuleSeen(
+            loaded=loaded,
+            problem=self.problem,
+            schema_changes=int(count) if loaded else 0,
+            unsafe_uses=tuple(uses),
+            outdated=outdated,
+            revision=revision if loaded else 0,
+        )
         self.pending = {}
         if not has_poolers or not self.wanted or self.problem:
             return

@@ -43,7 +43,7 @@ class Sessions:
     """What the server behind a PgBouncer offers."""
 
     mode: str = "off"
-    """the setting pooled_sessions"""
+    """the setting pooled_sessions, as `marker_mode` spells it"""
     has_module: bool = False
 
     @property
@@ -51,6 +51,11 @@ class Sessions:
         if self.mode == "off":
             return "pooled_sessions is off, or the member is older than 0.5.0"
         return "" if self.has_module else "PostgreSQL runs without the session module"
+
+
+def marker_mode(setting: str) -> str:
+    """Spell a value of pooled_sessions for routers and modules. Those of 0.5.0 do not know `pin`."""
+    return "report" if setting == "pin" else setting
 
 
 def parameter_names(text: str) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ from appliance.frozen import frozen
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.lag import LAG_LIMIT_S
 from appliance.ha.model.reports import Report
-from appliance.node.routing.sessions import Sessions
+from appliance.node.routing.sessions import Sessions, marker_mode
 from appliance.status.current import CurrentStatus
 
 
@@ -93,7 +93,7 @@ def destination(present: CurrentStatus) -> Destination | None:
     if seen.report.gate:
         return None
     module = seen.report.session_module
-    sessions = Sessions(present.policy.pooled_sessions, has_module=module is not None and module.loaded)
+    sessions = Sessions(marker_mode(present.policy.pooled_sessions), has_module=module is not None and module.loaded)
     return Destination(
         held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions, schema_changes(seen.report)
     )

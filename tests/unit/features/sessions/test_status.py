@@ -1,6 +1,9 @@
 """An unknown protection is not shown as given."""
 
-from appliance.features.sessions.status import notices, view
+import pytest
+
+from appliance.cluster.config import Policy
+from appliance.features.sessions.status import checks, notices, view
 from appliance.frozen import replace
 from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.status.current import CurrentStatus
@@ -23,3 +26,14 @@ def test_an_outdated_module_is_reported_with_its_remedy():
     assert hints(outdated=False) == []
     [hint] = hints(outdated=True)
     assert "commit-wait build" in hint
+
+
+@pytest.mark.parametrize(
+    ("mode", "revision", "passes"),
+    [("pin", 3, True), ("report", 3, True), ("report", 2, False), ("pin", 0, False), ("refuse", 2, True)],
+)
+def test_doctor_passes_with_report_once_the_module_pins(mode, revision, passes):
+    base = published("pg1")
+    own = replace(base.report, has_pooler=True, session_module=SessionModuleSeen(loaded=True, revision=revision))
+    present = CurrentStatus(replace(base, reports={}, report=own, policy=Policy(pooled_sessions=mode)), 0)
+    assert [check[:2] for check in checks(present)] == [("sessions.protected", passes)]
