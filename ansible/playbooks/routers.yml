@@ -28,3 +28,18 @@
   become: true
   gather_subset: ["!all"]
   roles: [pg_appliance.cluster.router]
+  post_tasks:
+    - name: Show how applications connect
+      ansible.builtin.debug:
+        msg:
+          - "connection string: on a node, run sudo {{ command }} --role session"
+          - "for more clients than connections, use the pooled port: sudo {{ command }}"
+      vars:
+        suffix: "{{ hostvars[router_member.item] | pg_appliance.cluster.unit_suffix }}"
+        command: >-
+          appliance{{ ' --instance ' ~ suffix[1:] if suffix else '' }} dsn --via router{{
+          '' if listen == '127.0.0.1:6543' else ' --router ' ~ listen | quote }}
+        listen: >-
+          {{ appliance_router_listen
+             | regex_replace('^(0[.]0[.]0[.]0|[*]|[[]::[]]):', _appliance_router_addresses[inventory_hostname] ~ ':') }}
+      when: router_present

@@ -85,8 +85,11 @@
             msg:
               - "{{ found.view.name }}: {{ found.view.summary }}; the {{ leader }}"
               - "status page: {{ found.view.members[0].api_url }}/ui/"
-              - "connection string: on a node, run sudo {{ program }} dsn{{ ' --via vip' if appliance_vip else '' }}"
+              - "connection string: on a node, run sudo {{ program }} dsn{{ route }}"
           vars:
+            route: >-
+              {{ ' --via router --role session, after routers.yml' if _appliance_router_addresses | length > 0
+                 else ' --via vip' if appliance_vip else '' }}
             program: >-
               appliance{{ ' --instance ' ~ (_appliance_suffix[1:] or 'default')
                           if common_host.neighbors or _appliance_throttle | int else '' }}

@@ -544,7 +544,9 @@ def dsn(  # noqa: C901
     ca: Annotated[
         str,
         typer.Option(
-            metavar="FILE", help="Use this path to the cluster's ca.crt on the client. Default: tls.ca in node.yml."
+            metavar="FILE",
+            help="Use this path to the cluster's ca.crt on the client. Default: tls.ca in node.yml. With --via router, "
+            "name the CA of the router's own certificate.",
         ),
     ] = "",
     user: Annotated[
@@ -585,10 +587,10 @@ def dsn(  # noqa: C901
     syntax = None if form is None else one_of("--format", dsn.Form, form)
     if write_ca is not None and not write_ca.strip():
         raise CommandError(Code.USAGE, f"--write-ca: {write_ca!r} is blank; name a file")
-    if way is dsn.Via.ROUTER and not (ca or all_sites or write_ca or member is not None):
-        return dsn.router("rw" if role is None else role, syntax or dsn.Form.URI, output, router, login)
+    if way is dsn.Via.ROUTER and not (all_sites or write_ca or member is not None):
+        return dsn.router("rw" if role is None else role, syntax or dsn.Form.URI, output, router, login, ca)
     if way is dsn.Via.ROUTER or router is not None or role == "session":
-        message = "--router and --role session need --via router, which excludes --ca, --all-sites and --member"
+        message = "--router and --role session need --via router, which excludes --all-sites and --member"
         raise CommandError(Code.USAGE, message)
     if write_ca and not all_sites:
         raise CommandError(Code.USAGE, "--write-ca needs --all-sites; for one site, copy its tls.ca")

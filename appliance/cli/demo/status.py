@@ -9,6 +9,7 @@ from appliance.cli.client.api import Client, Document
 from appliance.cli.client.demo_layout import HOST, DemoNode, Layout, chosen
 from appliance.cli.client.target import Endpoint
 from appliance.cli.demo.processes import noted, postmaster
+from appliance.cli.handlers import dsn_router
 from appliance.cli.handlers.dsn import Role, node_certificate, read_application, write_uri
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit
@@ -35,9 +36,25 @@ def demo_uri(layout: Layout) -> str:
     return write_uri(hosts, replace(application, ca=str(layout.bundle)) if layout.other_site else application, Role.RW)
 
 
-def router_uri(layout: Layout) -> str:
-    login, hosts = read_application([node.config for node in layout.entry_nodes]), [(HOST, layout.router.port())]
-    return dsn(hosts, dbname=login.database, user=login.user, password=login.password, target_session_attrs="")
+def router_uris(layout: Layout) -> tuple[str, str]:
+    """Build the URIs of the router's session port and of its pooled port for writes."""
+    login = read_application([node.config for node in layout.entry_nodes])
+    port = layout.router.port()
+    # A stopped demo reports nothing, and its router has the default unless the user has changed it.
+    listed = dsn_router.read_routers(demo_client(layout.entry_nodes)) or {"tokens": [], "routers": []}
+    sslmode, _ = dsn_router.sslmode(listed, HOST, port, login.user)
+
+    def uri(number: int) -> str:
+        return dsn(
+            [(HOST, number)],
+            dbname=login.database,
+            user=login.user,
+            password=login.password,
+            target_session_attrs="",
+            parameters={"sslmode": sslmode} if sslmode else {},
+        )
+
+    return uri(port + 2), uri(port)
 
 
 def status(directory: str, output: Format) -> int:
@@ -60,8 +77,14 @@ def status(directory: str, output: Format) -> int:
     notes = [f"DSN  {document['dsn']}"]
     if layout.router.port():
         process = noted(layout.router.pid_file)
-        document["router"] = {"dsn": router_uri(layout), "pid": process and process.pid, "log": str(layout.router.log)}
-        notes.append(f"router  {router_uri(layout)}{'' if process else '  (not running)'}")
+        session, pooled = router_uris(layout)
+        document["router"] = {
+            "session_dsn": session,
+            "dsn": pooled,
+            "pid": process and process.pid,
+            "log": str(layout.router.log),
+        }
+        notes += [f"router  {session}{'' if process else '  (not running)'}", f"pooled  {pooled}"]
     if layout.other_site:
         document["primary_site"] = _primary_site(views)
         rows = [[row[0], node.site, *row[1:]] for node, row in zip(layout.all_nodes, rows, strict=True)]

@@ -29,7 +29,7 @@ from appliance.cli.demo.place import become_run_user, prepare
 from appliance.cli.demo.ports import Ports
 from appliance.cli.demo.processes import noted, own_command
 from appliance.cli.demo.router import RouterProcess, expect_pgbouncer, stop_router
-from appliance.cli.demo.status import demo_client, demo_uri, router_uri
+from appliance.cli.demo.status import demo_client, demo_uri, router_uris
 from appliance.cli.demo.supervisor import Supervisor, last_line
 from appliance.cli.handlers.operation import expect_bootstrap
 from appliance.cli.term.exits import Code, CommandError
@@ -330,12 +330,17 @@ def _missing(view: Document, nodes: int) -> tuple[str, str]:
     return message or "up", message
 
 
+def _router_lines(layout: Layout) -> list[str]:
+    session, pooled = router_uris(layout)
+    return [f"router  {session}", f"pooled  {pooled}"]
+
+
 def banner(layout: Layout, *, default: bool) -> list[str]:
     command, where = _command(), "" if default else f" --dir {layout.directory}"
     return [
         "",
         f"DSN     {demo_uri(layout)}",
-        *([f"router  {router_uri(layout)}"] if layout.router.port() else ()),
+        *(_router_lines(layout) if layout.router.port() else ()),
         *(f"{node.name:7} {node.api_url}/   (data {node.data_dir})" for node in layout.all_nodes),
         f"backups {_backups(layout)}",
         "",

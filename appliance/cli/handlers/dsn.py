@@ -12,6 +12,7 @@ from appliance.cli.client.api import Client, Document
 from appliance.cli.client.demo_layout import HOST, ROUTER_PORT, Layout
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import Target, find_target, own_file
+from appliance.cli.handlers import dsn_router
 from appliance.cli.handlers.declared import database_of, read_declarations
 from appliance.cli.handlers.dsn_drivers import SPELLINGS
 from appliance.cli.handlers.dsn_sites import check_bundle, peer_hosts, site_link, write_bundle
@@ -116,8 +117,11 @@ def dsn(role: Role, form: Form, output: Format, ca: str, via: Via, login: Login)
     return _print(hosts, _printable(target, view, form, via, login), role, form, output, ca)
 
 
-def router(role: str, form: Form, output: Format, listen: str | None, login: Login) -> int:
-    """Print a string without options: the router finds the primary, verifies it, and ends lost connections."""
+def router(role: str, form: Form, output: Format, listen: str | None, login: Login, ca: str) -> int:
+    """Print a string with only TLS options: the router finds the primary, verifies it, and ends lost connections.
+
+    `ca` is the path on the client of the CA that has signed the router's own certificate.
+    """
     if role not in _ROUTER_PORTS:
         raise CommandError(Code.USAGE, f"--role: a router has rw, ro and session, not {role!r}")
     try:
@@ -132,8 +136,24 @@ def router(role: str, form: Form, output: Format, listen: str | None, login: Log
     application = _printable(target, view, form, Via.ROUTER, login)
     if role != "session":
         _warn_if_unprotected(view, "routers_unprotected")
-    plain = replace(application, ca="", options=dict.fromkeys(("target_session_attrs", *CLIENT_PATIENCE), ""))
-    return _print([(host, port + _ROUTER_PORTS[role])], plain, Role.RW, form, output, "")
+    listed = dsn_router.read_routers(Client(target.endpoints))
+    options = dict.fromkeys(("target_session_attrs", *CLIENT_PATIENCE), "")
+    notes = [dsn_router.why_not_admitted(listed, host, port, application.user)]
+    if not ca:
+        options["sslmode"], tls_note = dsn_router.sslmode(listed, host, port, application.user)
+        notes.append(tls_note)
+    if sys.stdout.isatty():
+        notes.append(_other_port(role, port))
+    say(sys.stderr, *(f"appliance: {note}" for note in notes if note))
+    plain = replace(application, ca="", options=options)
+    return _print([(host, port + _ROUTER_PORTS[role])], plain, Role.RW, form, output, ca)
+
+
+def _other_port(role: str, port: int) -> str:
+    if role == "session":
+        return f"this is the session port; for more clients than connections, --role rw gives the pooled port {port}"
+    session_port = port + _ROUTER_PORTS["session"]
+    return f"this is a pooled port; start with the session port {session_port}, which --role session gives"
 
 
 def _warn_if_unprotected(view: Document, field: str) -> None:

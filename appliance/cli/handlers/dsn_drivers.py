@@ -8,6 +8,7 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cluster.addresses import is_host, join_address
 
 Pairs = Mapping[str, str]
+_NPGSQL_SSL_MODES = {"disable": "Disable", "require": "Require", "verify-full": "VerifyFull"}
 
 
 def service(pairs: Pairs) -> list[str]:
@@ -41,7 +42,7 @@ def npgsql(pairs: Pairs) -> list[str]:
         "Username": pairs.get("user"),
         "Password": pairs.get("password"),
         "Target Session Attributes": pairs["target_session_attrs"] if "," in pairs["host"] else None,
-        "SSL Mode": "VerifyFull" if "sslmode" in pairs else None,
+        "SSL Mode": _NPGSQL_SSL_MODES[pairs["sslmode"]] if "sslmode" in pairs else None,
         "Root Certificate": pairs.get("sslrootcert"),
         "SSL Certificate": pairs.get("sslcert"),
         "SSL Key": pairs.get("sslkey"),

@@ -137,6 +137,8 @@ class Status:
     """why its pooled ports pass session state between clients; empty if they do not"""
     usage: Mapping[str, Usage] = field(default_factory=dict)
     """by endpoint, without the reads that go to another standby"""
+    client_sslmode: str = ""
+    """its PgBouncers' client_tls_sslmode; empty: unknown"""
 
 
 @frozen
@@ -162,6 +164,8 @@ class RouterView:
     problem: str
     unprotected: str = "the member is older than 0.5.0"
     """why its pooled ports pass session state between clients; empty if they do not"""
+    client_sslmode: str = ""
+    """its PgBouncers' client_tls_sslmode; empty: unknown"""
 
 
 _KINDS: Mapping[str, type] = {kind.__name__: kind for kind in (Directory, View, Grant, Refusal, Hello, Status)}

@@ -301,4 +301,5 @@ def _describe(peer: Peer) -> RouterView:
         pgbouncer=text(status.pgbouncer),
         problem=text(status.problem, 300),
         unprotected=text(status.unprotected, 300),
+        client_sslmode=text(status.client_sslmode),
     )

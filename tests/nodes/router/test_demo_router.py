@@ -27,7 +27,10 @@ def test_the_demo_keeps_its_router_until_it_is_removed(directory):
             taken.enter_context(socket.create_server(("127.0.0.1", 6544)))
         banner = run("demo", "up", "--router", "--nodes", "1", "--detach")
     uri, first = run("dsn", "--via", "router"), status(directory)["router"]
-    assert f"router  {uri}\n" in banner
+    session_uri = run("dsn", "--via", "router", "--role", "session")
+    assert f"router  {session_uri}\npooled  {uri}\n" in banner
+    assert (first["session_dsn"], first["dsn"]) == (session_uri, uri)
+    assert urlsplit(uri).query == "sslmode=disable"
     assert urlsplit(uri).port > 6544
     with psycopg.connect(uri, autocommit=True) as connection:
         os.kill(first["pid"], signal.SIGKILL)
@@ -36,7 +39,7 @@ def test_the_demo_keeps_its_router_until_it_is_removed(directory):
 
     run("demo", "down", "--keep")
     assert processes_below(directory) == []
-    assert f"router  {uri}\n" in run("demo", "up", "--detach")
+    assert f"router  {session_uri}\npooled  {uri}\n" in run("demo", "up", "--detach")
     assert len(run("router", "list").splitlines()) == 2, "it uses the same token"
     with psycopg.connect(run("dsn", "--via", "router", "--role", "ro")) as connection:
         assert connection.execute("TABLE kept").fetchall() == [(7,)]

@@ -134,7 +134,12 @@ def test_a_missing_key_for_clients_is_reported_and_loaded_once_it_exists(own):
         with router.connect() as connection:
             return connection.pgconn.ssl_in_use
 
+    def printed(*words):
+        return own.primary().command("dsn", "--via", "router", "--router", f"127.0.0.1:{router.port}", *words).stdout
+
     with Router(own) as router:
+        own.wait_until(lambda: listed(own, router)["state"] == "routing", 20, "it has reported")
+        assert printed() == f"{router.dsn()}?sslmode=disable\n"
         tls, key = own["n1"].config["tls"], router.directory / "key"
         settings = f"client_tls_sslmode = require\nclient_tls_cert_file = {tls['cert']}\nclient_tls_key_file = {key}\n"
         key.write_text("")
@@ -142,6 +147,9 @@ def test_a_missing_key_for_clients_is_reported_and_loaded_once_it_exists(own):
         own.wait_until(lambda: "is unusable" in router.log(), 20, "it is reported")
         shutil.copyfile(tls["key"], key)
         own.wait_until(is_encrypted, 20, "clients get TLS")
+        own.wait_until(lambda: printed().endswith("?sslmode=require\n"), 20, "the string follows")
+        with psycopg.connect(printed("--ca", tls["ca"]).strip()) as connection:
+            assert connection.info.get_parameters()["sslmode"] == "verify-full"
 
 
 def test_a_read_outlasts_a_frozen_node_process(own):

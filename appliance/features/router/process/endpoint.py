@@ -12,7 +12,7 @@ from appliance.features.router.messages import Usage
 from appliance.features.router.process import child, config
 from appliance.features.router.process.config import LOG, MARKER, USERS, Pools, Process, Route, files_of
 from appliance.features.router.process.demand import Demand
-from appliance.features.router.process.local_settings import LocalSettings
+from appliance.features.router.process.local_settings import LocalSettings, setting_in
 from appliance.features.router.process.refusals import Refusals
 from appliance.features.router.process.store import Options
 from appliance.features.router.rules.routing import ENDPOINTS, READS, SESSIONS, WRITES
@@ -70,6 +70,13 @@ class Endpoint:
     @property
     def version(self) -> Version:
         return self._process.version
+
+    @property
+    def client_sslmode(self) -> str:
+        """Empty until PgBouncer has accepted its settings."""
+        if self._local.accepted is None:
+            return ""
+        return (setting_in(self._local.accepted, "client_tls_sslmode") or "disable").lower()
 
     @property
     def refusal(self) -> str:

@@ -163,6 +163,7 @@ class Follower:
             pgbouncer=".".join(map(str, endpoints[0].version)),
             problem=next(filter(None, self._problems(routes[WRITES])), ""),
             unprotected=next(filter(None, (each.unprotected for each in endpoints)), ""),
+            client_sslmode=endpoints[0].client_sslmode,
         )
         drained = routes[WRITES].draining if all(each.has_applied(routes[each.name]) for each in endpoints) else ()
         for each in heard:

@@ -126,7 +126,9 @@ class _Router:
         if all(endpoint.version for endpoint in self._endpoints):
             self._is_ready = True
             self._save()
-            log(f"ready on {self._options.host}: writes on port {port}, reads on {port + 1}, sessions on {port + 2}")
+            pooled = f"pooled writes on {port}, pooled reads on {port + 1}"
+            log(f"ready on {self._options.host}: sessions on port {port + 2}, {pooled}")
+            log("for a connection string, run `appliance dsn --via router --role session` on a member")
             notify("READY=1")
         elif problem := next((each.problem for each in self._endpoints if each.problem and not each.adopted), ""):
             self._stop(keep=any(each.adopted for each in self._endpoints))
