@@ -11,6 +11,7 @@ from appliance.cluster.upgrade.values import Stage
 from appliance.frozen import frozen
 from appliance.ha.model.citus import GroupView, RebalanceJob
 from appliance.ha.model.declared import Failure
+from appliance.ha.model.pooled_clients import ClientCount
 
 
 @frozen
@@ -267,6 +268,10 @@ class PooledSessionsView:
     """why clients of the routers' pooled ports share their session state; empty if each keeps its own"""
     poolers_unprotected: tuple[str, ...]
     """the same for the members' PgBouncers"""
+    pinned: tuple[ClientCount, ...] = ()
+    """the pooled clients that keep their server connection, on all members; the largest group is first"""
+    refused: tuple[ClientCount, ...] = ()
+    """the statements that the members have refused since their PostgreSQL started"""
 
 
 UNUSED: Mapping[str, object] = {

@@ -4,8 +4,15 @@ from appliance.features.declaration import Feature
 
 FEATURE = Feature(
     "sessions",
-    notices=(".status:notices",),
+    service=".service:SessionsService",
+    active=lambda config, snapshot, _: (
+        snapshot.state.router_tokens
+        or config.pgbouncer is not None
+        or any(seen.report.has_pooler for seen in snapshot.reports.values())
+    ),
+    notices=(".status:notices", ".clients:notices"),
     checks=(".status:checks",),
     views={"pooled_sessions": ".status:view"},
-    metrics=(".status:metrics",),
+    metrics=(".status:metrics", ".clients:metrics"),
+    status_lines=(("Pooled", "pooled_sessions", ".text:status_lines"),),
 )

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from appliance.features.sessions.clients import of_cluster
 from appliance.ha.model.commit_wait import HINT
 from appliance.ha.model.reports import Report
 from appliance.ha.model.session_module import PINS_SINCE_REVISION
@@ -88,10 +89,13 @@ def view(present: CurrentStatus) -> PooledSessionsView:
     in_cluster = [cause for cause, _ in _cluster_gaps(present)]
     if not _running(present):
         in_cluster.append("no running member has confirmed the session module")
+    clients = of_cluster(present)
     return PooledSessionsView(
         mode=present.policy.pooled_sessions,
         routers_unprotected=tuple(in_cluster or (cause for cause, _ in _router_gaps(present))),
         poolers_unprotected=(*in_cluster, *(cause for cause, _ in _pooler_gaps(present))),
+        pinned=clients.pinned,
+        refused=clients.refused,
     )
 
 

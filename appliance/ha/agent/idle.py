@@ -79,6 +79,8 @@ def same_report(before: Report, report: Report) -> bool:
         lag=before.lag,
         load=before.load,
         routers=before.routers,
+        pooled_clients=before.pooled_clients,
+        full_pools=before.full_pools,
         vitals=before.vitals,
     )
     return as_before == before

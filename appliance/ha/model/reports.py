@@ -38,6 +38,7 @@ from appliance.ha.model.observation import (
     StorageSeen,
     WatchdogSeen,
 )
+from appliance.ha.model.pooled_clients import FullPool, PooledClients
 from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.ha.model.source import SourceReport
 from appliance.ha.model.stalls import Stalls
@@ -72,6 +73,8 @@ _MOVING = {
     "logical",
     "citus",
     "routers",
+    "pooled_clients",
+    "full_pools",
     "load",
     "stalls",
     "source_lag_bytes",
@@ -307,6 +310,10 @@ class Report:
     """None: its PostgreSQL has not answered yet, or its release is older than 0.5.0"""
     file_reload: FileReload | None = None
     """None: its release is older than 0.6.0"""
+    pooled_clients: PooledClients | None = None
+    """None: its session module does not pin, or was not read"""
+    full_pools: tuple[FullPool, ...] = ()
+    """the first few of its own PgBouncer"""
     has_pooler: bool = False
     pooler_limit: str = ""
     """why its own PgBouncer cannot keep sessions apart even with the module; never set before 0.5.0"""

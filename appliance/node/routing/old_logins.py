@@ -4,9 +4,10 @@ PgBouncer logs in to PostgreSQL with the key of a role's last client. After a ch
 cannot open a connection for that role until one client has logged in with the new password.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
-from appliance.node.routing.console import Console, Row, quoted
+from appliance.ha.model.session_module import ALL_DATABASES
+from appliance.node.routing.console import ADMIN, Console, Row, quoted
 
 KEEP_SERVERS = ("SET server_idle_timeout = 0", "SET server_lifetime = 31536000")
 """These last until the next RELOAD."""
@@ -44,13 +45,17 @@ class OldLogins:
             self._databases = {server["database"] for server in servers if server["user"] in self._clients}
         self._verifiers = verifiers
 
-    def reconnect_commands(self) -> list[str]:
-        """Return the commands that replace all server connections, except those that could not be opened again."""
-        self._postponed = set(self._databases)
-        if not self._databases:
-            return ["RECONNECT"]
-        others = {pool["database"] for pool in self._console.pools()} - self._databases
-        return [f"RECONNECT {quoted(name)}" for name in sorted(others)]
+    def reconnect_commands(self, databases: Collection[str] = (ALL_DATABASES,)) -> list[str]:
+        """Return the commands that replace the server connections, except those that could not be opened again."""
+        if ALL_DATABASES in databases:
+            self._postponed = set(self._databases)
+            if not self._databases:
+                return ["RECONNECT"]
+            names = {pool["database"] for pool in self._console.pools()}
+        else:  # an operator's own entry can give a database another name
+            names = {row["name"] for row in self._console.run("SHOW DATABASES") if row["database"] in databases}
+            self._postponed |= names & self._databases
+        return [f"RECONNECT {quoted(name)}" for name in sorted(names - self._databases - {ADMIN})]
 
     @property
     def reconnect_is_due(self) -> bool:

@@ -1,0 +1,57 @@
+"""Pinned clients and refusals in `status` and `/metrics`. Pinning is normal; only a pool that it fills is reported."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
+
+from appliance.features.sessions.counts import bounded, by_group
+from appliance.ha.model.pooled_clients import ClientCount, PooledClients
+from appliance.status.current import CurrentStatus
+from appliance.status.snapshot import Finding
+from appliance.words import counted
+
+if TYPE_CHECKING:
+    from appliance.api.http.prometheus import Page
+
+
+def of_cluster(present: CurrentStatus) -> PooledClients:
+    """Add up all members, because the routers' read ports lead to the standbys."""
+    members = [seen.report.pooled_clients or PooledClients() for seen in present.heard().values()]
+    return PooledClients(
+        pinned=bounded(by_group(count for member in members for count in member.pinned)),
+        refused=bounded(by_group(count for member in members for count in member.refused)),
+    )
+
+
+def notices(present: CurrentStatus) -> Iterator[Finding]:
+    """Report the members' pools that pinned clients may have filled. A router reports and corrects its own."""
+    heard = present.heard()
+    leader = heard.get(present.state.leader or "")
+    if leader is None or leader.report.pooled_clients is None:
+        return
+    pinned = Counter[tuple[str, str]]()
+    for count in leader.report.pooled_clients.pinned:
+        pinned[count.role, count.database] += count.count
+    for name, seen in sorted(heard.items()):
+        for pool in seen.report.full_pools:
+            # The module does not know through which pooler a client has come.
+            if (clients := pinned[pool.role, pool.database]) >= pool.connections:
+                message = (
+                    f"clients of {pool.role} in {pool.database} wait in the PgBouncer of {name}: its pool has"
+                    f" {counted(pool.connections, 'connection')}, and {counted(clients, 'client')} pinned"
+                )
+                hint = f"raise default_pool_size in the pgbouncer.ini of {name}, or connect the pinned clients directly"
+                yield Finding("sessions.pool_pinned", "advice", name, message, hint)
+
+
+def metrics(page: "Page", present: CurrentStatus) -> None:
+    if (clients := present.published.report.pooled_clients) is None:
+        return
+    pinned = "The pooled clients that keep their connection to this member."
+    page.rows("appliance_pooled_clients_pinned", "gauge", pinned, _rows(clients.pinned))
+    refused = "The pooled clients' statements that this member has refused since PostgreSQL started."
+    page.rows("appliance_pooled_refusals_total", "counter", refused, _rows(clients.refused))
+
+
+def _rows(counts: Iterable[ClientCount]) -> list[dict[str, object]]:
+    return [{"role": c.role, "database": c.database, "reason": c.reason, "value": c.count} for c in counts]
