@@ -14,7 +14,7 @@ from appliance.postgres.util.binaries import Binaries
 
 class CommitWaitModule(PreloadedModule):
     def __init__(self, state_dir: Path) -> None:
-        super().__init__(modules.COMMIT_WAIT, state_dir, skipped_after={3})
+        super().__init__(modules.COMMIT_WAIT, state_dir)
         self.seen: CommitWait | None = None
         self.pending: Mapping[str, Pending] = {}
 

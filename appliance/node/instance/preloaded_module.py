@@ -1,6 +1,7 @@
 """Choose the installed file of a C module for a start of PostgreSQL, after it has passed its trial."""
 
 import math
+import subprocess
 import threading
 from contextlib import suppress
 from pathlib import Path
@@ -14,17 +15,16 @@ from appliance.postgres.util.errors import PostgresError
 
 _COPIES_NAME = "loaded"
 _CHECK_S, _RETRY_S = 5.0, 300.0
-_SKIP_EVERY = 5
-"""Failed starts. The cycle of fallback settings is shorter, so each of them is also tried without the module."""
+_TRIAL_STEP_LIMIT_S = 60.0
+_SLOW_TRIALS = 3
+"""A trial that fails this many times in a row by running out of time has failed. Once, it may be the host's load."""
 
 
 class PreloadedModule:
     """Used by the control loop only. No method raises, so the module cannot keep PostgreSQL down."""
 
-    def __init__(self, name: str, state_dir: Path, skipped_after: set[int]) -> None:
-        """`skipped_after` has the numbers of failed starts, within each cycle, after which it is left out."""
-        self._name = name
-        self._skipped_after = skipped_after
+    def __init__(self, name: str, state_dir: Path) -> None:
+        self.name = name
         self._copies_dir = state_dir / _COPIES_NAME
         self.wanted = False
         self._problems: dict[str, str | None] = {"": ""}
@@ -39,10 +39,13 @@ class PreloadedModule:
     def configure(self, *, wanted: bool) -> None:
         self.wanted = wanted
 
-    def environment(self, base: dict[str, str], binaries: Binaries, failed: FailedStart | None) -> dict[str, str]:
-        """Return the environment for a start. It cannot wait for a running trial, so a load check stands in."""
+    def environment(self, base: dict[str, str], binaries: Binaries, blamed_for: FailedStart | None) -> dict[str, str]:
+        """Return the environment for a start, without the module if it is blamed for the last one.
+
+        A start cannot wait for a running trial, so a load check stands in.
+        """
         self._loaded = ""
-        if not self.wanted or (failed is not None and failed.in_a_row % _SKIP_EVERY in self._skipped_after):
+        if not self.wanted or blamed_for is not None:
             return base
         self._inspect(binaries)
         if self._path is None or self._problems[self._installed]:
@@ -53,9 +56,9 @@ class PreloadedModule:
         try:
             if modules.fingerprint(binaries, path) != self._installed:
                 return base  # the installed file is being overwritten
-            if self._problems[self._installed] is None:
-                modules.check_loads(binaries, path)
-        except (OSError, PostgresError):
+        except OSError:
+            return base
+        if self._problems[self._installed] is None and _fails_to_load(binaries, path):
             return base  # the trial reports the cause
         self._loaded = self._installed
         return modules.preloaded(base, path)
@@ -88,7 +91,7 @@ class PreloadedModule:
         self._path = None
         self._installed = ""
         self._missing = NOT_INSTALLED
-        path = modules.find_module(self._name, binaries.major)
+        path = modules.find_module(self.name, binaries.major)
         self._absent = path is None
         if path is None:
             return
@@ -97,7 +100,7 @@ class PreloadedModule:
             if key in modules.build_record(path):
                 self._problems[key] = ""
             elif key not in self._problems or (self._problems[key] and self._checked_s - self._tried_s > _RETRY_S):
-                threading.Thread(target=self._try, args=(binaries, path, key), name=self._name, daemon=True).start()
+                threading.Thread(target=self._try, args=(binaries, path, key), name=self.name, daemon=True).start()
                 self._problems.setdefault(key, None)
                 self._tried_s = self._checked_s
         except (OSError, RuntimeError) as error:
@@ -108,8 +111,29 @@ class PreloadedModule:
             self._missing = ""
 
     def _try(self, binaries: Binaries, path: Path, key: str) -> None:
-        try:
-            modules.check_works(binaries, path)
-            self._problems[key] = ""
-        except PostgresError as error:
-            self._problems[key] = f"{path} has failed its trial: {error}"
+        problem = ""
+        for _ in range(_SLOW_TRIALS):
+            began_s = boottime_s()
+            problem = _trial_problem(binaries, path)
+            if not problem or boottime_s() - began_s < _TRIAL_STEP_LIMIT_S:
+                break
+        self._problems[key] = problem
+
+
+def _trial_problem(binaries: Binaries, path: Path) -> str:
+    try:
+        modules.check_works(binaries, path)
+    except PostgresError as error:
+        return f"{path} has failed its trial: {error}"
+    return ""
+
+
+def _fails_to_load(binaries: Binaries, path: Path) -> bool:
+    """A check that is slow or cannot run says nothing about the module. The start itself then decides."""
+    try:
+        modules.check_loads(binaries, path)
+    except OSError:
+        return False
+    except PostgresError as error:
+        return not isinstance(error.__cause__, subprocess.TimeoutExpired)
+    return False

@@ -18,6 +18,7 @@ from appliance.guard.linux import look_at
 from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.desired_settings import DesiredSettings
 from appliance.node.instance.installation import Installation
+from appliance.node.instance.module_blame import ModuleBlame
 from appliance.node.instance.session_module import SessionModule
 from appliance.node.instance.sessions import end_clients
 from appliance.node.instance.settings_files import SettingsFiles
@@ -77,6 +78,7 @@ class Server:
         self._files = files
         self._commit_wait = commit_wait
         self._session_module = session_module
+        self._blame = ModuleBlame()
         self._reserve = reserve
         self._guard = guard
         self._monitor = monitor
@@ -150,10 +152,14 @@ class Server:
         remove_shadows(self._data_dir / "pg_wal")
         self.mark_log()
         env = {**server_environment(), "PGDATA": str(self._data_dir)}  # as pg_ctl does, for archive scripts
+        binaries, failed = self._installation.binaries, self._desired.conditions.failed_start
+        argv = server_argv(binaries, self._data_dir, settings, floor)
+        inputs = (argv, settings.parameters, settings.hba, self._installation.configuration.last_good.start_digest)
+        omitted = self._blame.before_start(inputs, failed)
         for module in (self._session_module, self._commit_wait):  # the commit wait must end up first in LD_PRELOAD
-            env = module.environment(env, self._installation.binaries, self._desired.conditions.failed_start)
+            env = module.environment(env, binaries, failed if module.name in omitted else None)
         self._guard.start_postgres(
-            server_argv(self._installation.binaries, self._data_dir, settings, floor),
+            argv,
             env=env,
             data_dir=self._data_dir,
             log_file=self._log_file,

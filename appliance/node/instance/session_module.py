@@ -13,8 +13,7 @@ from appliance.postgres.util.binaries import Binaries
 
 class SessionModule(PreloadedModule):
     def __init__(self, state_dir: Path) -> None:
-        # It is left out one start earlier than the commit wait module, so that its failure cannot cost that one.
-        super().__init__(modules.SESSIONS, state_dir, skipped_after={2, 3})
+        super().__init__(modules.SESSIONS, state_dir)
         self.seen: SessionModuleSeen | None = None
         self.pending: Mapping[str, Pending] = {}
         self._installed_revision = 0

@@ -83,6 +83,8 @@ class LastGood:
         self._current_error = ""
         self.parameters: Mapping[str, str] | None = None
         """Parameters to render instead of the current ones until the start has finished; None for no fallback."""
+        self.start_digest = ""
+        """Identifies the settings that were chosen for the last start."""
         self.fallback_error = ""
         """Why the running server did not start with the current settings; empty if it did, or they have changed."""
 
@@ -102,6 +104,7 @@ class LastGood:
         """Choose the settings for a start that follows `failures` failed ones, the last with `error`."""
         self.put_back()
         self._starting = current = _Inputs.read(self._data_dir, parameters)
+        self.start_digest = current.digest
         good = self._record.good
         if good is None or failures < _FAILURES_BEFORE_FALLBACK:
             self._errors = ()
@@ -117,6 +120,7 @@ class LastGood:
         if (chosen := cycle[position]) is current or (rounds and len(self._errors) == 1):
             return
         self._starting, self.parameters = None, chosen.parameters
+        self.start_digest = chosen.digest
         displaced = {name: text for name, text in current.files.items() if text != chosen.files[name]}
         self._store(replace(self._record, rejected=current.digest, error=self._current_error, displaced=displaced))
         for name, text in displaced.items():
