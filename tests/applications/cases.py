@@ -65,10 +65,10 @@ class Program:
 class Case:
     program: Program
     work: str
-    refused: str | None = None
-    """The subject of the pooled port's error, with the framework's defaults."""
+    state: str | None = None
+    """What pins the client with the framework's defaults, as the error of `pooled_sessions: refuse` names it."""
     option: str | None = None
-    """The framework's option that avoids the error."""
+    """The framework's option that avoids that state."""
 
     def __str__(self):
         return f"{self.program.framework.strip('`').split()[0]}-{self.work}"
@@ -77,8 +77,8 @@ class Case:
     def advice(self):
         """The cell of the manual's table."""
         if self.option:
-            return f"Session, or pooled with `{self.option}`"
-        return "Session" if self.refused else "Pooled"
+            return f"Pinned, except with `{self.option}`"
+        return "Pinned" if self.state else "Works"
 
 
 def _postgresql(name):
@@ -98,25 +98,25 @@ PSQL = _postgresql("psql")
 READERS = (RAILS, DJANGO, SQLALCHEMY, ASYNCPG, KNEX, SEQUELIZE, PSQL)
 CASES = (
     Case(RAILS, "requests"),
-    Case(RAILS, "migrations", refused=ADVISORY_LOCK, option="advisory_locks: false"),
-    Case(DJANGO, "requests", refused="a cursor WITH HOLD", option="DISABLE_SERVER_SIDE_CURSORS"),
+    Case(RAILS, "migrations", state=ADVISORY_LOCK, option="advisory_locks: false"),
+    Case(DJANGO, "requests", state="a cursor WITH HOLD", option="DISABLE_SERVER_SIDE_CURSORS"),
     Case(DJANGO, "migrations"),
     Case(SQLALCHEMY, "requests"),
     Case(SQLALCHEMY, "migrations"),
     Case(ASYNCPG, "requests"),
-    Case(ASYNCPG, "workers", refused="LISTEN"),
+    Case(ASYNCPG, "workers", state="LISTEN"),
     Case(KNEX, "requests"),
     Case(KNEX, "migrations"),
     Case(SEQUELIZE, "requests"),
     Case(SEQUELIZE, "migrations"),
-    Case(NODE_PG_MIGRATE, "migrations", refused=ADVISORY_LOCK, option="--no-lock"),
+    Case(NODE_PG_MIGRATE, "migrations", state=ADVISORY_LOCK, option="--no-lock"),
     Case(GRAPHILE_WORKER, "requests"),
     Case(GRAPHILE_WORKER, "migrations"),
-    Case(GRAPHILE_WORKER, "workers", refused="LISTEN"),
+    Case(GRAPHILE_WORKER, "workers", state="LISTEN"),
     Case(PSQL, "requests"),
-    Case(PSQL, "migrations", refused="a temporary object that outlives its transaction"),
+    Case(PSQL, "migrations", state="a temporary object that outlives its transaction"),
     Case(_postgresql("pgbench"), "requests"),
-    Case(_postgresql("pg_dump"), "migrations", refused="the SQL command PREPARE"),
+    Case(_postgresql("pg_dump"), "migrations", state="the SQL command PREPARE"),
     Case(_postgresql("pg_restore"), "migrations"),
     Case(_postgresql("vacuumdb"), "migrations"),
     Case(_postgresql("reindexdb"), "migrations"),

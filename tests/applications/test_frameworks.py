@@ -94,19 +94,42 @@ def site():
 
 
 @pytest.mark.parametrize("case", CASES, ids=str)
-def test_a_port_gives_the_direct_result_or_a_clear_error(site, case):
+def test_both_ports_give_the_direct_result(site, case):
     direct = site.result(case.program, "direct", case.work)
     with site.neighbors():
-        if case.refused:
+        assert site.result(case.program, "writes", case.work) == direct
+        assert site.result(case.program, "sessions", case.work) == direct
+
+
+class TestRefusal:
+    @pytest.fixture(scope="class", autouse=True)
+    def refusing(self, site):
+        def await_marker(word):
+            def markers():
+                with ExitStack() as stack:
+                    connections = [stack.enter_context(site.router.connect()) for _ in range(POOL_SIZE)]
+                    for connection in connections:
+                        stack.enter_context(connection.transaction())
+                    return {each.execute("SHOW appliance.pooler").fetchone()[0].split()[0] for each in connections}
+
+            site.cluster.wait_until(lambda: markers() == {word}, 60, f"the whole pool is marked with {word}")
+
+        do(site.cluster.primary(), "config", "set", "pooled_sessions=refuse")
+        await_marker("refuse")
+        yield
+        do(site.cluster.primary(), "config", "set", "pooled_sessions=pin")
+        await_marker("report")
+
+    @pytest.mark.parametrize("case", [case for case in CASES if case.state], ids=str)
+    def test_state_that_would_pin_gets_a_clear_error(self, site, case):
+        with site.neighbors():
             site.sql(EMPTY)
             done = site.run(case.program, "writes", case.work)
             assert done.returncode != 0
-            assert f"{case.refused} does not work on a pooled connection; it needs the session port" in done.stderr
-        else:
-            assert site.result(case.program, "writes", case.work) == direct
-        if case.option:
-            assert site.result(case.program, "writes", case.work, case.option) == direct
-        assert site.result(case.program, "sessions", case.work) == direct
+            assert f"{case.state} does not work on a pooled connection; it needs the session port" in done.stderr
+            if case.option:
+                direct = site.result(case.program, "direct", case.work)
+                assert site.result(case.program, "writes", case.work, case.option) == direct
 
 
 @pytest.mark.parametrize("program", READERS, ids=lambda program: program.file.split("/")[0])

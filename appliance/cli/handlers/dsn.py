@@ -308,7 +308,7 @@ def _by_way_of(via: Via, role: Role, hosts: list[tuple[str, int]], config: NodeC
     missing = f"vip.{key}" if via is Via.VIP else via
     raise CommandError(
         Code.REFUSED,
-        f"--via {via}: the node.yml of {config.name} has no {missing}; see docs/how-to/connect-applications.md",
+        f"--via {via}: the node.yml of {config.name} has no {missing}; see docs/how-to/connect-without-a-router.md",
     )
 
 

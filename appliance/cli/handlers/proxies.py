@@ -1,4 +1,4 @@
-"""Generate complete configuration files for HAProxy and PgBouncer (docs/how-to/connect-applications.md)."""
+"""Generate complete configuration files for HAProxy and PgBouncer (docs/how-to/connect-without-a-router.md)."""
 
 import os
 import re
