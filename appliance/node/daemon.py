@@ -20,6 +20,7 @@ import appliance
 from appliance import __version__
 from appliance.cluster.addresses import split_address
 from appliance.cluster.adoption.values import AdoptionPhase
+from appliance.cluster.joint.roles import drains
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, NodeRole
 from appliance.cluster.zones.members import zone_of
@@ -62,6 +63,7 @@ from appliance.node.leader.coordinator import Coordinator
 from appliance.node.leader.event_notifier import EventNotifier
 from appliance.node.leader.request_handler import RequestHandler
 from appliance.node.membership.join_server import JoinServer
+from appliance.node.routing.drain import SessionDrain
 from appliance.node.routing.router import Router
 from appliance.node.routing.vip import VirtualIp
 from appliance.node.runtime.checked_replica import CheckedReplica
@@ -260,6 +262,7 @@ class _Node:
         self._upgrade = UpgradeSteps(config, self._features.call, self._events, wake)
         self._validator = validator = ConfigValidator(config, self._binaries, lambda: local.desired.parameters)
         self._router = Router(config, vips, self._binaries, self._replica, self._events)
+        self._session_drain = SessionDrain(config, self._events, wake)
         self._server_certificate: ServerCertificate | None = None
         if config.tls is not None and config.tls.server_ca is not None:
             self._server_certificate = ServerCertificate(
@@ -280,6 +283,7 @@ class _Node:
             self._features,
             self._metrics_role.answer,
             self._audit.read,
+            self._session_drain.close,
         )
         self._gateway = NodeGateway(config, self._replica, self._join_server, self._binaries)
         self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, self._events)
@@ -353,8 +357,9 @@ class _Node:
         return seen and replace(seen, subscribes=subscribes, drained=state.catches_up and self._drained(state))
 
     def _drained(self, state: ClusterState) -> bool:
-        """Pause the members' poolers and the routers at the same time."""
-        return all((self._router.drained(state), not self._features.delays_stop(state)))
+        """Pause the members' poolers and the routers at the same time, and close the clients that no pause holds."""
+        paused = all((self._router.drained(state), not self._features.delays_stop(state)))
+        return self._session_drain.drained(state, paused=paused) and paused
 
     def _on_answer(self, sent: Report, answer: ReportAnswer, asked_s: float) -> None:
         state = self._replica.view().state
@@ -486,6 +491,10 @@ class _Node:
 
     def _route_clients(self, snapshot: NodeSnapshot) -> None:
         self._router.see(snapshot)
+        self._session_drain.see(snapshot)
+        state = snapshot.state
+        if state.primary == snapshot.node and (drains(state) or state.catches_up):  # clients leave without a stop
+            self._drained(state)
         self._gateway.publish(snapshot)
 
     def _make_api(self) -> "ApiServer":
@@ -568,7 +577,7 @@ class _Node:
         notify("STOPPING=1")
         if self._stop_signal == signal.SIGINT and not self._loop.leaves_server():
             stop_everything(self._ending())
-            self._router.leave()
+            self._router.leave(lambda: self._interrupts > 1)
         else:
             announce_restart(self._ending())
         self._events.emit("node.stopped", signal=signal.Signals(self._stop_signal).name)
@@ -584,8 +593,9 @@ class _Node:
             events=self._events,
             ask=self._gateway.submit,
             go_on=self._round,
-            pooler_paused=lambda: self._features.delays_stop(self._replica.view().state) or self._router.paused,
+            pooler_paused=lambda: self._router.paused and self._replica.view().state.primary != self._config.name,
             hurried=lambda: self._interrupts > 1 or bool(self._failure),
+            draining=lambda: not self._drained(self._replica.view().state),
         )
 
     def _on_signal(self, number: int, _frame: object) -> None:

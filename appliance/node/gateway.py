@@ -31,6 +31,7 @@ from appliance.node.runtime.rpc import (
     AskLog,
     AskPromise,
     Certify,
+    CloseBackends,
     CredentialsAnswer,
     Examine,
     IndexAnswer,
@@ -115,7 +116,9 @@ class PeerHandler:
         features: Scheduler,
         prepare_metrics: Callable[[str], bytes] | None = None,
         read_audit: Callable[[AskAudit], Audit] = lambda _: Audit(),
+        close_backends: Callable[[tuple[int, ...]], bytes] | None = None,
     ) -> None:
+        self._close_backends = close_backends
         self._read_audit = read_audit
         self._prepare_metrics = prepare_metrics
         self._features = features
@@ -149,6 +152,8 @@ class PeerHandler:
                 return lambda: encode(self._read_audit(wanted))
             case PausePooler() | PauseForRestart() as pause:
                 return lambda: self._pause_pooler(pause)
+            case CloseBackends(pids) if (close := self._close_backends) is not None:
+                return lambda: close(pids)
             case AskCredentials():
                 known = self._credentials()
                 return encode(CredentialsAnswer(known.to_json() if known is not None else {}))

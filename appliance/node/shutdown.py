@@ -65,7 +65,10 @@ class Shutdown:
     go_on: Callable[[], None]
     """runs one normal iteration of the control loop"""
     pooler_paused: Callable[[], bool]
+    """its clients wait for another member to take over"""
     hurried: Callable[[], bool]
+    draining: Callable[[], bool] = lambda: False
+    """starts the drain of this server's clients, and returns whether it still runs; it ends after drain_timeout"""
 
     @property
     def state(self) -> ClusterState:
@@ -97,7 +100,7 @@ def stop_everything(node: Shutdown) -> None:
     _switch_over(node)
     _checkpoint(node)
     node.loop.prepares_end = False
-    node.wait(LEAVE_LIMIT_S, lambda: not _is_synchronous_standby(node) and not node.pooler_paused())
+    node.wait(LEAVE_LIMIT_S, lambda: _may_leave(node), node.draining)
     if _is_synchronous_standby(node):
         _await_primary(node)  # its shutdown cannot finish with unconfirmed commits (R5b)
     _transfer_raft_leadership(node)
@@ -188,6 +191,10 @@ def _ended(node: Shutdown, name: str, *, sure: bool) -> bool:
     """Return whether the operation has ended. `sure` means that it was accepted and will appear in the local state."""
     operation = _operation(node, name)
     return not sure if operation is None else operation.phase.ended
+
+
+def _may_leave(node: Shutdown) -> bool:
+    return not (node.draining() or _is_synchronous_standby(node) or node.pooler_paused())
 
 
 def _is_synchronous_standby(node: Shutdown) -> bool:

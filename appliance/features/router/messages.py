@@ -69,6 +69,8 @@ class View:
     """None: it serves no reads as a standby"""
     drain: int = 0
     """it is about to stop, and waits for this number in a Status"""
+    drain_timeout_s: float = 3.0
+    """the cluster's, which also applies to a router's own stop"""
     progresses: bool = False
     """the shutdown, start or promotion of the primary advances"""
     longer_s: float = 0.0
@@ -137,6 +139,8 @@ class Status:
     """why its pooled ports pass session state between clients; empty if they do not"""
     usage: Mapping[str, Usage] = field(default_factory=dict)
     """by endpoint, without the reads that go to another standby"""
+    abandoned: tuple[int, ...] = ()
+    """backends of the member that gets this, which it is to close between two transactions"""
     client_sslmode: str = ""
     """its PgBouncers' client_tls_sslmode; empty: unknown"""
 

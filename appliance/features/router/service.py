@@ -23,13 +23,15 @@ from appliance.features.router.messages import HEARTBEAT_S, AskRouters, Director
 from appliance.features.router.migrations import Migrations
 from appliance.features.router.rules.routing import ENDPOINTS
 from appliance.features.router.rules.shares import floor_of
-from appliance.features.router.view import planned_stop, sites_of, view_of
+from appliance.features.router.view import sites_of, view_of
 from appliance.frozen import replace
 from appliance.ha.model.reports import Report, RoutersSeen
 from appliance.node.features.majority_clock import MajorityClock
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
+from appliance.node.routing.control import PAUSE_TAKES_S
+from appliance.node.routing.drain import close_backends
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
-from appliance.node.routing.targets import drain_timeout_s
+from appliance.node.routing.targets import drain_timeout_s, planned_stop, stop_reason
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.util.errors import PostgresError
@@ -53,6 +55,11 @@ SELECT count(*) FILTER (WHERE usename IN (SELECT json_array_elements_text($1::js
   current_setting('max_connections')
 FROM pg_stat_activity WHERE backend_type = 'client backend'
 """
+_BACKENDS_OF_ROLES = """
+SELECT pid FROM pg_stat_activity
+WHERE pid::text IN (SELECT json_array_elements_text($1::json))
+  AND usename IN (SELECT json_array_elements_text($2::json))
+"""
 
 
 class RouterService(Service):
@@ -75,6 +82,7 @@ class RouterService(Service):
         """the number of the running drain, and of the last one that all routers have confirmed"""
         self._drain_reason: object = None
         self._drain_began_s = self._stop_asked_s = 0.0
+        self._abandoned: frozenset[int] = frozenset()
 
     def observe(self, snapshot: NodeSnapshot) -> None:
         state = snapshot.state
@@ -92,6 +100,7 @@ class RouterService(Service):
             yield Job("hub", self._serve, math.inf, autonomous=True)
             if snapshot.report.running:
                 yield Job("roles", self._read_roles, 30.0)
+                yield Job("abandoned", self._close_abandoned, 30.0)
             if any(terms.expires_unix_s is not None for terms in snapshot.state.router_token_terms.values()):
                 yield Job("expiry", self._revoke_expired, 30.0)
 
@@ -99,16 +108,15 @@ class RouterService(Service):
         """Delay only planned work. The stop of a standby may be needed for an election."""
         snapshot, now_s, is_primary = self.runtime.snapshot, boottime_s(), state.primary == self.node.config.name
         reason = planned_stop(state) if is_primary else None
-        if snapshot is None or state.election is not None or not _valid(state):
+        if snapshot is None or not _valid(state):
             return False
-        is_planned = reason is not None if is_primary else state.frozen or snapshot.node in state.about_to_stop
-        if not (is_planned or snapshot.report.ending):
+        if stop_reason(state, snapshot.node, ending=snapshot.report.ending) is None:
             return False
         if not self._drain or (reason is not None and reason != self._drain_reason):
             self._drain, self._drain_reason, self._drain_began_s = int(now_s * 1000) + 1, reason, now_s
             self._hub.wake()
         self._stop_asked_s = now_s
-        limit_s = drain_timeout_s(state, self.node.config.pgbouncer)
+        limit_s = PAUSE_TAKES_S + drain_timeout_s(state, self.node.config.pgbouncer)
         return self._drained != self._drain and now_s - self._drain_began_s < limit_s
 
     def amend(self, report: Report) -> Report:
@@ -173,6 +181,27 @@ class RouterService(Service):
         is_standby = snapshot is not None and snapshot.state.leader != snapshot.node
         self._budget.measure(peers, SessionCount(of_roles, of_all, most), is_standby=is_standby)
 
+    def _close_abandoned(self, _: IsCurrent) -> float | None:
+        """Close the backends that routers have named. A router is not trusted, so they must be of its own roles."""
+        tokens, section = _valid(self.node.cluster.view().state), self.node.config.postgresql
+        peers = [peer for peer in self._hub.peers.values() if peer.socket is not None and peer.status.abandoned]
+        if not peers:
+            return None
+        with suppress(PostgresError), closing(Monitor(section.socket_dir, section.port)) as monitor:
+            for peer in peers:
+                roles = tokens[peer.hello.token].roles if peer.hello.token in tokens else ()
+                found = monitor.execute(
+                    _BACKENDS_OF_ROLES, [json.dumps(peer.status.abandoned), json.dumps(list(roles))]
+                )
+                close_backends(monitor, (int(pid or 0) for (pid,) in found))
+        return _ROLES_S
+
+    def _notice_abandoned(self, connected: list[Peer]) -> None:
+        before = self._abandoned
+        self._abandoned = frozenset(pid for peer in connected for pid in peer.status.abandoned)
+        if not self._abandoned <= before:
+            self.runtime.run_soon("abandoned")
+
     def _revoke_expired(self, _: IsCurrent) -> float:
         """A revocation stops the routers, and also reaches a linked site that does not know the expiry."""
         view, snapshot = self.node.cluster.view(), self.runtime.snapshot
@@ -205,6 +234,7 @@ class RouterService(Service):
                     self._hub.send(peer, directory * (peer.directory != directory) + view)
                     peer.view, peer.directory = view, directory
             self._grant(peers, now_s, always=beats)
+            self._notice_abandoned(peers)
             is_due = drain not in {0, self._drained} and now_s - self._began_s > _RECONNECT_S
             # A router that has just disconnected may be restarting.
             awaited = (peer for peer in self._hub.peers.values() if now_s - peer.heard_s < messages.SILENCE_S)

@@ -3,9 +3,7 @@
 import math
 
 from appliance.cluster.links.values import LinkKind
-from appliance.cluster.records import OperationKind
-from appliance.cluster.sites.roles import link_of, yields
-from appliance.cluster.standby.values import StandbyStage
+from appliance.cluster.sites.roles import link_of
 from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.values import OPEN_LIMIT_S
 from appliance.cluster.values import LeaseStatus
@@ -24,15 +22,6 @@ def sites_of(state: ClusterState, cluster: str, ca: str) -> dict[str, Site]:
         members = {name: Place(m.raft, m.postgres, m.zone) for name, m in card.members.items()}
         sites[card.cluster] = Site(card.authorities.pem, members)
     return sites
-
-
-def planned_stop(state: ClusterState) -> object:
-    """Identify the planned work that stops the primary. Return None if there is none, or if it is a failover."""
-    operation = state.running_operation()
-    if operation is not None and operation.kind is OperationKind.FAILOVER:
-        return None
-    demotes = state.standby is not None and state.standby.stage is StandbyStage.DEMOTING and not yields(state)
-    return targets.hands_over(state) or targets.restarting(state) or ("demotion" if demotes else None)
 
 
 def view_of(present: CurrentStatus, drain: int, connections: int, before: View = View()) -> View:
@@ -59,6 +48,7 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
         unreachable=tuple(sorted(state.members.keys() - heard.keys())),
         connections=connections,
         grants=True,
+        drain_timeout_s=present.policy.drain_timeout_s,
         sessions=None if module is None else Sessions(mode, has_module=module.loaded),
     )
 
@@ -105,7 +95,7 @@ def _primary(present: CurrentStatus) -> str:
         is_open = state.pause is not None or (seen is not None and seen.report.restarting)
     else:
         is_open = targets.destination(present) is not None
-    is_open = is_open and (state.primary == present.me or planned_stop(state) is None)
+    is_open = is_open and (state.primary == present.me or targets.planned_stop(state) is None)
     return state.members[state.primary].postgres if is_open else ""
 
 

@@ -15,6 +15,13 @@ from appliance.postgres.util.errors import PostgresError
 
 POLL_S = 0.005
 LOGIN_LIMIT_S = 1.0
+PAUSE_TAKES_S = 0.08
+"""The time that the PgBouncers get to pause. `drain_timeout` counts from its end."""
+CLOSE_IDLE_SESSIONS = ("SET server_fast_close = 1", "RECONNECT")
+"""Until the next RELOAD, PgBouncer checks three times a second for sessions that are between two transactions, and
+closes them. It needs no session module, but it can miss a busy session, and it never closes a pinned client."""
+MOST_BACKENDS = 1000
+"""in one request to close them"""
 _PIDFD_OPEN, _PIDFD_GETFD = 434, 438
 _SIGNAL = 'read name </proc/$0/comm && [ "$name" = "$1" ] && kill -USR2 $0'
 
@@ -120,6 +127,11 @@ class Control(Console):
 
 def address_of(server: Row) -> Target:
     return server["addr"], int(server["port"] or 0)
+
+
+def backends(servers: Iterable[Row]) -> tuple[int, ...]:
+    """Return the process IDs, in PostgreSQL, of the server connections that a client has."""
+    return tuple(sorted(int(server["remote_pid"]) for server in servers if server["state"] == "active"))[:MOST_BACKENDS]
 
 
 def resolve(target: Target) -> frozenset[Target]:

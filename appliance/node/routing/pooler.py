@@ -5,6 +5,7 @@ Each check compares with what PgBouncer reports, because it can be restarted, re
 """
 
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from threading import Event, Lock, Thread
@@ -14,7 +15,7 @@ from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Target, quoted
-from appliance.node.routing.control import Control, address_of, resolve
+from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, Control, address_of, backends, resolve
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pooler_sessions import PoolerSessions
@@ -30,6 +31,7 @@ DATABASES, USERS, LISTEN = "databases.ini", "users.txt", "listen.ini"
 LOOK_S = 2.0
 SETTLE_S = 0.5
 """Time for PgBouncer to open its server connections after a command that closed them."""
+_LEAVE_POLL_S = 0.05
 _UNLIMITED = "SET query_wait_timeout = 0"
 _DEFAULT_WAIT_S = 120
 _OTHER_TLS_FILES = "its PgBouncer needs the new output of `appliance config pgbouncer`, and a restart"
@@ -60,6 +62,7 @@ class Pooler:
         self._blocked_since_s: float | None = None
         self._resumed_epoch = 0
         self._paused_epoch = 0
+        self._resumes_without_primary = False
         self._unlimited = False
         """`query_wait_timeout` is off until the waiting clients have been served."""
         self._progress_s = 0.0
@@ -100,16 +103,59 @@ class Pooler:
             if epoch < self._resumed_epoch or epoch <= self._paused_epoch:
                 return ""
             self._paused_epoch = epoch
+            self._resumes_without_primary = False
             try:
                 self._set_deadline(self._pause_timeout_s + longer_s)
                 if longer_s:
                     self._unlimited = True
                     self._console.run(_UNLIMITED)
                 self._console.await_logins()
-                self._console.run("PAUSE", limit_s=self.drain_timeout_s)
+                self._console.run(*self._session_commands(), "PAUSE", limit_s=self.drain_timeout_s)
             except (PostgresError, OSError) as error:
                 return str(error)
             return ""
+
+    def _session_commands(self) -> tuple[str, ...]:
+        """Return the commands without which an idle client in session mode would hold up a pause."""
+        if not any(pool["pool_mode"] == "session" and pool["sv_active"] != "0" for pool in self._console.pools()):
+            return ()
+        self._loaded = None  # the next reload restores the setting
+        return CLOSE_IDLE_SESSIONS
+
+    def leave(self, close_backends: Callable[[str, tuple[int, ...]], None], hurried: Callable[[], bool]) -> None:
+        """Close the port, once the transactions have ended or `drain_timeout` has passed.
+
+        `close_backends` asks the server at an address to close sessions and pinned clients between two transactions.
+        """
+        with self._lock:
+            wanted = self._wanted[0]
+            self._wanted = (NOWHERE, "")
+            with suppress(PostgresError, OSError):
+                if wanted is not None and wanted is not NOWHERE:
+                    self._finish_transactions(wanted.address, close_backends, hurried)
+        self.look()
+        if not self.problem:  # otherwise PgBouncer may still be paused
+            self._console.drop_timer()
+
+    def _finish_transactions(
+        self, address: str, close_backends: Callable[[str, tuple[int, ...]], None], hurried: Callable[[], bool]
+    ) -> None:
+        self._set_deadline(self._pause_timeout_s)
+        self._console.await_logins()
+        self._console.run(*self._session_commands(), "SHOW VERSION")
+        self._console.start("PAUSE")
+        until_s = time.monotonic() + self.drain_timeout_s
+        places = resolve(split_address(address))
+        asked: tuple[int, ...] = ()
+        while time.monotonic() < until_s and not hurried():
+            servers = self._console.servers()
+            if not backends(servers):
+                return
+            pids = backends(server for server in servers if address_of(server) in places)
+            if not set(pids) <= set(asked):
+                close_backends(address, pids)
+                asked = pids
+            time.sleep(_LEAVE_POLL_S)
 
     @property
     def _pause_timeout_s(self) -> float:
@@ -130,8 +176,9 @@ class Pooler:
             self._unlimited = True
             self._console.run(_UNLIMITED)
 
-    def allow_resume(self) -> None:
-        """End the pause as soon as there is a destination, even in the same epoch."""
+    def allow_resume(self, *, needs_primary: bool = True) -> None:
+        """End the pause even in the same epoch. With `needs_primary`, wait until there is a destination."""
+        self._resumes_without_primary = not needs_primary
         self._paused_epoch = 0
         self._news.set()
 
@@ -159,6 +206,8 @@ class Pooler:
                 if wanted is NOWHERE:
                     self._loaded = None
                     self._listen("")
+                elif wanted is None and self._resumes_without_primary and self.paused:
+                    self._resume()
                 elif wanted is None:
                     with suppress(PostgresError):
                         self._end_abandoned_pause(self._console.databases())

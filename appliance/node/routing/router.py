@@ -1,6 +1,6 @@
 """Apply the routing decisions of targets.py whenever the control loop publishes a new status snapshot."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from threading import Condition
 
@@ -11,11 +11,12 @@ from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.ha.model.reports import Report
 from appliance.node.routing import targets
+from appliance.node.routing.control import PAUSE_TAKES_S
 from appliance.node.routing.pooler import Pooler
 from appliance.node.routing.vip import VirtualIp
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.runtime.event_log import EventLog
-from appliance.node.runtime.rpc import PauseForRestart, PausePooler, encode
+from appliance.node.runtime.rpc import CloseBackends, PauseForRestart, PausePooler, encode
 from appliance.postgres.util.binaries import Binaries
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
@@ -45,6 +46,8 @@ class Router:
         self._addresses: tuple[str, ...] = ()
         self._problem = ""
         self._frozen = False
+        self._demotes = False
+        self._ending = False
         self._began_s = self._well_s = boottime_s()
 
     def use(self, binaries: Binaries) -> None:
@@ -58,31 +61,42 @@ class Router:
             vip.hold(now_s, targets.primary_address_s(present))
         if vip := self._vips.get("replica"):
             vip.hold(now_s, targets.replica_address_s(present, vip.address))
+        self._ending = shown.report.ending
+        self._follow_stops(shown.state)
+        # A member of an earlier release does not report its PgBouncer.
+        heard = present.heard().items()
+        self._heard = tuple(name for name, seen in heard if seen.report.has_pooler or self._pooler is not None)
         if self._pooler is not None:
             self._pooler.system_identifier = shown.state.system_identifier or None
-            if draining := drains(shown.state) or shown.state.catches_up:
-                self.drained(shown.state)
-            if self._frozen and not (
-                shown.state.frozen or draining
-            ):  # an upgrade may be given up within the same epoch
-                self._draining = (None, [])
-                self._pooler.allow_resume()
-            self._frozen = shown.state.frozen or draining
-            if (restarting := targets.restarting(shown.state)) != self._restarting:
-                with self._restart_changed:
-                    if self._restarting and targets.hands_over(shown.state) is None:
-                        self._draining = (None, [])
-                        self._pooler.allow_resume()
-                    self._restarting = restarting
-                    self._restart_changed.notify_all()
             if self._pooler.paused and targets.primary_progresses(present):
                 self._pooler.note_progress()
             cut_off = targets.is_cut_off(present, now_s - self._began_s)
             self._pooler.follow(
                 targets.NOWHERE if cut_off else targets.destination(present), targets.settings_version(present)
             )
-            self._heard = tuple(present.heard())
         self._log_changes(now_s)
+
+    def _follow_stops(self, state: ClusterState) -> None:
+        """End the pause for a stop that is over within the same epoch, or was given up."""
+        frozen = state.frozen or drains(state) or state.catches_up
+        if self._frozen and not frozen:
+            self._allow_resume()
+        self._frozen = frozen
+        demotes = targets.demotes(state)
+        if self._demotes and not demotes:
+            self._allow_resume(needs_primary=False)  # a standby cluster has none
+        self._demotes = demotes
+        if (restarting := targets.restarting(state)) != self._restarting:
+            with self._restart_changed:
+                if self._restarting and targets.hands_over(state) is None:
+                    self._allow_resume()
+                self._restarting = restarting
+                self._restart_changed.notify_all()
+
+    def _allow_resume(self, *, needs_primary: bool = True) -> None:
+        self._draining = (None, [])
+        if self._pooler is not None:
+            self._pooler.allow_resume(needs_primary=needs_primary)
 
     def _log_changes(self, now_s: float) -> None:
         addresses = tuple(vip.address for vip in self._vips.values() if vip.held)
@@ -108,15 +122,17 @@ class Router:
     def drained(self, state: ClusterState) -> bool:
         """Return whether PostgreSQL may stop. A primary first waits, with a timeout, for all PgBouncers to pause."""
         section, held = self._config.pgbouncer, state.appointment
-        if section is None or held is None or state.primary != self._config.name:
+        if held is None or state.primary != self._config.name:
             return True
         epoch, restarting = targets.hands_over(state), targets.restarting(state)
         if epoch is None and not restarting:
-            return True
+            if targets.fails_over(state) or not (self._ending or targets.demotes(state)):
+                return True
+            epoch = held.epoch
         message = PauseForRestart(held.epoch, restarting) if epoch is None else PausePooler(epoch)
         if message != self._draining[0]:
             order = encode(message)
-            limit_s = targets.drain_timeout_s(state, section)
+            limit_s = PAUSE_TAKES_S + targets.drain_timeout_s(state, section)
             self._draining = (
                 message,
                 [self._replica.request(name, order, limit_s) for name in self._heard],
@@ -142,13 +158,20 @@ class Router:
         self._events.emit("pgbouncer.paused", "warning" if problem else "info", epoch=message.epoch, problem=problem)
         return b""
 
-    def leave(self) -> None:
+    def leave(self, hurried: Callable[[], bool]) -> None:
         """Release the addresses and close PgBouncer's port, because the node is shutting down."""
         for vip in self._vips.values():
             vip.hold(boottime_s(), 0)
         if self._pooler is not None:
-            self._pooler.follow(targets.NOWHERE)
-            self._pooler.look()
+            state = self._replica.view().state
+            self._pooler.drain_timeout_s = targets.drain_timeout_s(state, self._config.pgbouncer)
+            self._pooler.leave(self._close_backends, hurried)
+
+    def _close_backends(self, address: str, pids: tuple[int, ...]) -> None:
+        """Ask the member at this PostgreSQL address, without waiting. The caller watches the connections."""
+        for member in self._replica.view().state.members.values():
+            if member.postgres == address:
+                self._replica.request(member.name, encode(CloseBackends(pids)), PATIENCE_S)
 
     @property
     def paused(self) -> bool:

@@ -3,6 +3,8 @@
 from appliance.cluster.config import policy_in_force
 from appliance.cluster.joint.roles import drains
 from appliance.cluster.records import OperationKind, Phase
+from appliance.cluster.sites.roles import yields
+from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
 from appliance.config.sections import PgbouncerSection
@@ -80,6 +82,38 @@ def restarting(state: ClusterState) -> str:
     """Return the start time of the primary's postmaster while an operation restarts it in place."""
     found = state.turn(state.primary or "", OperationKind.RESTART)
     return "" if found is None or found[1].by_switchover else found[1].replaces
+
+
+def demotes(state: ClusterState) -> bool:
+    """Return whether the primary is being stopped for a planned demotion of the cluster."""
+    return state.standby is not None and state.standby.stage is StandbyStage.DEMOTING and not yields(state)
+
+
+def fails_over(state: ClusterState) -> bool:
+    operation = state.running_operation()
+    return state.election is not None or (operation is not None and operation.kind is OperationKind.FAILOVER)
+
+
+def planned_stop(state: ClusterState) -> object:
+    """Identify the planned work that stops the primary. Return None if there is none, or if it is a failover."""
+    operation = state.running_operation()
+    if operation is not None and operation.kind is OperationKind.FAILOVER:
+        return None
+    return hands_over(state) or restarting(state) or ("demotion" if demotes(state) else None)
+
+
+def stop_reason(state: ClusterState, member: str, *, ending: bool) -> object:
+    """Identify the planned work for which a stop of this member may wait. `ending`: its node is shutting down.
+
+    Return None in an election, which may need the stop.
+    """
+    if state.election is not None:
+        return None
+    if state.primary == member:
+        reason = planned_stop(state)
+    else:
+        reason = "standby" if state.frozen or member in state.about_to_stop else None
+    return reason or ("shutdown" if ending else None)
 
 
 def destination(present: CurrentStatus) -> Destination | None:

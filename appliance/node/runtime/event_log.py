@@ -66,6 +66,7 @@ CATALOGUE = frozenset(
         "postgres.exited",
         "postgres.killed",
         "prewarm.failed",
+        "sessions.drained",
         "sessions.terminated",
         "prewarm.loaded",
         "primary.fenced",

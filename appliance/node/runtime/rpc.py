@@ -125,6 +125,13 @@ class PauseForRestart:
 
 
 @frozen
+class CloseBackends:
+    """Names the backends of a PgBouncer that is about to stop. Releases before 0.6.0 reject it."""
+
+    pids: tuple[int, ...]
+
+
+@frozen
 class AskCredentials:
     """Asks for the role passwords, before a base backup or after another member has reported newer ones."""
 
@@ -277,6 +284,7 @@ KINDS: Mapping[str, type] = {
         CredentialsAnswer,
         PausePooler,
         PauseForRestart,
+        CloseBackends,
         PrepareMetrics,
         AskPromise,
         Promise,

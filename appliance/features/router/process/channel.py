@@ -44,10 +44,12 @@ class Channel:
         return Heard(self.cluster, self.member, self.place, self.view, now_s - self._heard_s, self._host_answers)
 
     def report(self, status: Status) -> None:
-        """Send a confirmation or another usage at once, and the rest with the next heartbeat."""
+        """Send a confirmation, a request or another usage at once, and the rest with the next heartbeat."""
         before, self._status = self._status, status
         usage_is_due = status.usage != self._sent.usage and time.monotonic() - self._sent_s > _USAGE_S
-        if status.drained not in {0, before.drained} or status.state == "stopped" or usage_is_due:
+        confirms = status.drained not in {0, before.drained}
+        abandons = not set(status.abandoned) <= set(before.abandoned)
+        if confirms or abandons or status.state == "stopped" or usage_is_due:
             os.eventfd_write(self._alarm.fileno(), 1)
 
     def close(self) -> None:

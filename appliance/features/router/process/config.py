@@ -82,6 +82,8 @@ class Route:
     paused_until_s: float = 0.0
     draining: frozenset[str] = frozenset()
     lost: frozenset[str] = frozenset()
+    abandons: frozenset[str] = frozenset()
+    """the servers that are asked to close this PgBouncer's sessions and pinned clients"""
 
 
 @frozen

@@ -18,7 +18,7 @@ from appliance.features.router.process.store import Options
 from appliance.features.router.rules.routing import ENDPOINTS, READS, SESSIONS, WRITES
 from appliance.frozen import replace
 from appliance.node.routing.console import RELOAD_LIMIT_S, Row, Target
-from appliance.node.routing.control import POLL_S, Control, address_of, resolve
+from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, POLL_S, Control, address_of, backends, resolve
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pgbouncer_version import Version, parse_version, version_of
 from appliance.node.routing.sessions import drops_startup_parameters, parameter_names
@@ -29,7 +29,8 @@ _CHECK_S = 1.0
 _SHRINKING_S = 0.25
 _HUNG_CHECKS = 15
 """About 30 s. Checks are counted, because a frozen host or a slow name lookup says nothing about PgBouncer."""
-_STOP_S = 3.0
+_MODULE_CLOSES_S = 0.25
+"""The session module has closed the idle sessions within this time of a pause, unless it is of an earlier release."""
 _STARVED_S = 10
 
 
@@ -59,6 +60,10 @@ class Endpoint:
         self._inputs: object = None
         self._files: Mapping[str, str] = {}
         self._refusals = Refusals(self._control, self._directory / LOG)
+        self._drain_began_s: float | None = None
+        self._closes_idle_sessions = False
+        self.abandoned: Mapping[str, tuple[int, ...]] = {}
+        """by server in the route's `abandons`: the backends that its clients still have"""
         self.usage = Usage()
         self.unprotected = ""
         self.problem, self.warning, self.clients, self.waiting = "", "", 0, 0
@@ -106,10 +111,8 @@ class Endpoint:
             self._changed.set()
 
     def stop(self, *, keep: bool) -> None:
-        """With `keep`, leave PgBouncer to the next router. Otherwise give its transactions a moment to end."""
-        if self._lock.acquire(timeout=RELOAD_LIMIT_S) and not keep and self.name != SESSIONS:
-            with suppress(PostgresError):
-                self._control.run("PAUSE", limit_s=_STOP_S)
+        """With `keep`, leave PgBouncer to the next router. Otherwise kill it, so drain it first."""
+        self._lock.acquire(timeout=RELOAD_LIMIT_S)
         if not keep:
             self._control.drop_timer()
             child.kill(self._control.file)
@@ -122,7 +125,7 @@ class Endpoint:
             self._changed.clear()
             if (route := self._route) is None:
                 continue
-            before = self.applied, self.problem, self.usage
+            before = self.applied, self.problem, self.usage, self.abandoned
             try:
                 with self._lock:
                     self._try(route)
@@ -132,7 +135,7 @@ class Endpoint:
                     pause_s = min(pause_s, _SHRINKING_S)
             except (PostgresError, OSError, ValueError) as error:
                 self.applied, self.problem, pause_s = None, f"PgBouncer for {self.name}: {error}", _CHECK_S
-            if (self.applied, self.problem, self.usage) != before:
+            if (self.applied, self.problem, self.usage, self.abandoned) != before:
                 self._on_change()
 
     def _try(self, route: Route) -> None:
@@ -165,7 +168,12 @@ class Endpoint:
                 self._stop_logins()
             self._pause(route, left_s)
         self._refusals.observe(time.monotonic(), is_changing_server=moves or left_s > 0)
+        drains_sessions = self.name == SESSIONS and left_s > 0 and route.server in route.draining
+        if not drains_sessions:
+            self._keep_idle_sessions()
         self._configure(route, own, moves=moves, is_orderly=is_orderly, is_paused=left_s > 0)
+        if drains_sessions:
+            self._close_idle_sessions(route)
         if left_s <= 0 and (last is None or control.timer is not None):
             if control.paused:
                 control.run("RECONNECT")  # discards the cached server_version and settings
@@ -177,6 +185,33 @@ class Endpoint:
             control.follow_read_only(route.refuses_writes, (each.name for each in control.databases()))
         if left_s <= 0 or self.name == READS:
             control.close_servers(lambda server: self._is_lost(route, server))
+        self.abandoned = self._find_abandoned(route)
+
+    def _close_idle_sessions(self, route: Route) -> None:
+        """Let PgBouncer close the sessions that the module does not. New clients then wait in their login."""
+        now_s = time.monotonic()
+        if self._drain_began_s is None:
+            self._drain_began_s = now_s
+        patience_s = 0.0 if config.why_unprotected(route, self._process) else _MODULE_CLOSES_S
+        is_due = now_s - self._drain_began_s >= patience_s
+        if is_due and not self._closes_idle_sessions and backends(self._control.servers()):
+            self._closes_idle_sessions = True
+            self._control.run(*CLOSE_IDLE_SESSIONS)
+
+    def _keep_idle_sessions(self) -> None:
+        self._drain_began_s = None
+        if self._closes_idle_sessions:
+            self._loaded = {}  # forces the reload that ends it
+
+    def _find_abandoned(self, route: Route) -> Mapping[str, tuple[int, ...]]:
+        servers = self._control.servers() if route.abandons else []
+        if not all(self._is_at(self._addresses, server) for server in servers):  # an earlier router has opened it
+            self._resolve(route.abandons - self._addresses.keys())
+        found = {
+            address: backends(server for server in servers if self._is_at([address], server))
+            for address in route.abandons
+        }
+        return {address: pids for address, pids in found.items() if pids}
 
     def _configure(self, route: Route, own: str, *, moves: bool, is_orderly: bool, is_paused: bool) -> None:
         last = self._last
@@ -271,6 +306,7 @@ class Endpoint:
     def _reload(self, files: Mapping[str, str], commands: Iterable[str], *, is_new: bool) -> None:
         """Verify the result: before 1.25, PgBouncer reports no errors of a reload."""
         self._loaded = {}
+        self._closes_idle_sessions = False
         self._write(files)
         try:
             self._control.run(f"SET {MARKER[0]} = 60", "RELOAD", *commands, limit_s=RELOAD_LIMIT_S)
@@ -292,8 +328,7 @@ class Endpoint:
         return route.server in self._addresses and not self._is_at([route.server], server)
 
     def _is_drained(self, route: Route) -> bool:
-        """A session has no end that could be awaited."""
-        if not route.draining or self.name == SESSIONS:
+        if not route.draining:
             return True
         return not any(self._is_at(route.draining, server) for server in self._control.servers())
 

@@ -17,10 +17,13 @@ from appliance.features.router.rules.pause import Pause
 from appliance.features.router.rules.routing import READS, SESSIONS, WRITES, Heard
 from appliance.features.router.token import why_outdated
 from appliance.frozen import replace
+from appliance.node.routing.control import MOST_BACKENDS
 from appliance.node.routing.sessions import Sessions
 from appliance.postgres.util.files import read_text
 
 _SETTLE_S = 10.0
+_UNFIT_S = 5.0
+"""A pinned reader stays on an unfit standby for this long. Every standby is unfit for a moment in an election."""
 
 
 class Follower:
@@ -42,6 +45,11 @@ class Follower:
         """by server: what it offered when that was last known"""
         self._schema_changes: dict[str, int] = {}
         self._began_s = self._elected_s = self._small_share_s = time.monotonic()
+        self._unfit_since_s: dict[str, float] = {}
+        self._stops_until_s = 0.0
+        """the end of the pause for the router's own stop; 0 while it runs"""
+        self._followed: Mapping[str, Route] = {}
+        self.drain_timeout_s = View().drain_timeout_s
         self._logged: dict[str, str] = {}
         self.problem = ""
 
@@ -49,21 +57,32 @@ class Follower:
         self._connect()
         now_s = time.monotonic()
         heard = [channel.heard(now_s) for channel in self.channels.values()]
-        if now_s - self._began_s < routing.FRESH_S and any(channel.problem for channel in self.channels.values()):
+        is_starting = now_s - self._began_s < routing.FRESH_S and not self._stops_until_s
+        if is_starting and any(channel.problem for channel in self.channels.values()):
             return  # running PgBouncers keep their routes until the members have had time to answer
         if (home := routing.primary_site(heard, self.stored.home)) in self.stored.directory.sites:
             self.stored = replace(self.stored, home=home)
         if (best := routing.best_informed(heard, self.stored.home)) is not None:
             self._learn(best, heard, now_s)
+            self.drain_timeout_s = best.view.drain_timeout_s
         self._learn_sessions()
         draining = frozenset(each.place.postgres for each in heard if each.view.drain and each.age_s <= routing.FRESH_S)
         view = best.view if best is not None else None
         self._pause.observe(replace(view or View(), primary="") if self.stored.primary in draining else view, now_s)
         if self.stored.directory.verifiers is not None and self.stored.primary:
-            routes = self._routes(heard, draining, now_s)
+            self._followed = routes = self._routes(heard, draining, now_s)
             for endpoint in self._endpoints:
                 endpoint.follow(routes[endpoint.name])
             self._report(heard, routes)
+
+    def prepare_stop(self) -> None:
+        """From the next step on, hold new transactions, and have the members close sessions and pinned clients."""
+        self._stops_until_s = time.monotonic() + self.drain_timeout_s + _SETTLE_S
+
+    def may_stop(self, endpoint: Endpoint) -> bool:
+        """Return whether its PgBouncer has no transaction left, or cannot be drained."""
+        route = self._followed.get(endpoint.name)
+        return route is None or bool(endpoint.problem) or endpoint.has_applied(route)
 
     def _connect(self) -> None:
         before, self.channels = self.channels, {}
@@ -127,8 +146,20 @@ class Follower:
             heard, stored.home, self._reader, options.max_lag_s, options.zone, stored.instance
         )
         reads = replace(route, server=self._reader, on_standby=True, paused_until_s=0.0) if self._reader else route
+        reads = replace(reads, abandons=self._unfit_for_reads(heard, now_s))
         routes = {WRITES: route, READS: reads, SESSIONS: route}
+        if self._stops_until_s:
+            servers = frozenset(filter(None, (stored.primary, *(each.place.postgres for each in heard))))
+            routes = {
+                name: replace(each, paused_until_s=self._stops_until_s, draining=servers, abandons=servers)
+                for name, each in routes.items()
+            }
         return {name: self._with_offer(name, each) for name, each in routes.items()}
+
+    def _unfit_for_reads(self, heard: Sequence[Heard], now_s: float) -> frozenset[str]:
+        unfit = routing.unfit_for_reads(heard, self.stored.home, self.stored.primary, self._options.max_lag_s)
+        self._unfit_since_s = {address: self._unfit_since_s.get(address, now_s) for address in unfit}
+        return frozenset(address for address, since_s in self._unfit_since_s.items() if now_s - since_s > _UNFIT_S)
 
     def _with_offer(self, name: str, route: Route) -> Route:
         """Add what the route's own server offers. Without its grant, the endpoint keeps the last one."""
@@ -170,7 +201,9 @@ class Follower:
             address = each.place.postgres
             channel = self.channels[each.cluster, each.member]
             number = each.view.drain if address in drained else 0
-            channel.report(replace(status, drained=number, usage=self._usage_for(address, routes)))
+            abandoned = [pid for endpoint in endpoints for pid in endpoint.abandoned.get(address, ())]
+            usage = self._usage_for(address, routes)
+            channel.report(replace(status, drained=number, usage=usage, abandoned=tuple(abandoned[:MOST_BACKENDS])))
             self._log(f"{each.member} of {each.cluster}", channel.problem or "connected")
         for name in (WRITES, READS):
             self._log(name, "holding" if routes[name].paused_until_s else f"to {routes[name].server}")

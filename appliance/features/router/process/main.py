@@ -19,6 +19,7 @@ from appliance.features.router.process.endpoint import Endpoint
 from appliance.features.router.process.follower import Follower
 from appliance.features.router.process.store import Options, RouterError, log
 from appliance.features.router.rules.routing import ENDPOINTS
+from appliance.node.routing.control import PAUSE_TAKES_S
 from appliance.node.routing.pgbouncer_version import PREPARED_STATEMENTS, version_of, why_untested
 from appliance.node.runtime.systemd import notify
 
@@ -94,13 +95,16 @@ class _Router:
             if self._is_ready and self._saved != self._follower.stored and not self._saver.is_alive():
                 self._saver = Thread(target=self._save)  # a slow disk must not delay the clients
                 self._saver.start()
-            notify("WATCHDOG=1")
-            if select.select([self._alarm], [], [], _STEP_S)[0]:
-                os.eventfd_read(self._alarm)
+            self._sleep()
         self._stop(keep=self._signal == signal.SIGHUP)
         if self._signal == signal.SIGHUP:
             signal.signal(signal.SIGHUP, signal.SIG_IGN)
             store.restart(self._options)
+
+    def _sleep(self) -> None:
+        notify("WATCHDOG=1")
+        if select.select([self._alarm], [], [], _STEP_S)[0]:
+            os.eventfd_read(self._alarm)
 
     def _save(self) -> None:
         try:
@@ -142,10 +146,28 @@ class _Router:
             hint = "if the CA or all members were replaced, run `appliance router invite --role ROLE`"
             raise RouterError(f"no member has sent the configuration: {'; '.join(found)}; {hint}", _UNREACHABLE)
 
+    def _drain(self) -> list[Endpoint]:
+        """Stop each PgBouncer after its last transaction, so that its clients can go to another router.
+
+        Return the endpoints that still have a transaction after `drain_timeout`.
+        """
+        self._follower.prepare_stop()
+        until_s = time.monotonic() + PAUSE_TAKES_S + self._follower.drain_timeout_s
+        remaining = list(self._endpoints)
+        while True:
+            self._follower.step()
+            for endpoint in list(filter(self._follower.may_stop, remaining)):
+                endpoint.stop(keep=False)
+                remaining.remove(endpoint)
+            if not remaining or time.monotonic() > until_s:
+                return remaining
+            self._sleep()
+
     def _stop(self, *, keep: bool) -> None:
-        channels = () if keep else self._follower.channels.values()
-        for endpoint in self._endpoints:
+        remaining = self._endpoints if keep or not self._is_ready else self._drain()
+        for endpoint in remaining:
             endpoint.stop(keep=keep)
+        channels = () if keep else self._follower.channels.values()
         for channel in channels:
             channel.close()
         for thread in (self._saver, *(channel.thread for channel in channels if not channel.problem)):

@@ -71,6 +71,16 @@ def reader(heard: Sequence[Heard], home: str, present: str, max_lag_s: float, zo
     return min(addresses, key=lambda address: zlib.crc32(f"{instance}{address}".encode()) % 251, default="")
 
 
+def unfit_for_reads(heard: Sequence[Heard], home: str, primary: str, max_lag_s: float) -> frozenset[str]:
+    """Return the addresses of the standbys on which even a pinned client may not stay."""
+    return frozenset(
+        each.place.postgres
+        for each in heard
+        if each.age_s <= FRESH_S and each.place.postgres not in {"", primary}
+        if each.cluster != home or each.view.stale_s is None or each.view.stale_s > max_lag_s
+    )
+
+
 def lost(heard: Sequence[Heard]) -> frozenset[str]:
     """Return the addresses whose queries will get no answer. A router that hears no member concludes nothing."""
     current = [each for each in heard if each.current]

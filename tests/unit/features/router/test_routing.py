@@ -16,8 +16,9 @@ from appliance.features.router.process.local_settings import parse
 from appliance.features.router.process.store import Options, Stored
 from appliance.features.router.rules import routing
 from appliance.features.router.rules.pause import Pause
-from appliance.features.router.view import planned_stop, view_of
+from appliance.features.router.view import view_of
 from appliance.frozen import replace
+from appliance.node.routing.targets import planned_stop
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import published, state
 
