@@ -1,0 +1,103 @@
+"""The module's counts stay small in a report, wake no member, and are shown by role, database and reason."""
+
+from random import Random
+from types import SimpleNamespace
+
+from appliance.api.http.prometheus import Page
+from appliance.cluster.json_values import to_json
+from appliance.features.sessions import clients, counts
+from appliance.features.sessions.text import client_lines
+from appliance.frozen import replace
+from appliance.ha.agent.idle import same_report
+from appliance.ha.model.pooled_clients import ClientCount, FullPool, PooledClients
+from appliance.ha.model.reports import alike
+from appliance.ha.model.session_module import ALL_DATABASES, SessionModuleSeen, migrated
+from appliance.node.agent.reporter import _news
+from appliance.node.instance import session_module
+from appliance.status.current import CurrentStatus
+from tests.unit.api.building import published
+
+LISTENERS = PooledClients(pinned=(ClientCount("app", "shop", "listen", 20),))
+
+
+def cluster(**own):
+    base = published("pg1")
+    report = replace(base.report, **own)
+    standby = base.reports["pg2"]
+    reports = {
+        "pg1": replace(base.reports["pg1"], report=report),
+        "pg2": replace(standby, report=replace(standby.report, pooled_clients=LISTENERS)),
+    }
+    return CurrentStatus(replace(base, report=report, reports=reports), 0)
+
+
+def test_growing_counters_stay_few_keep_their_sum_and_never_fall():
+    dice, groups, before = Random(1), {}, {}
+    for _ in range(200):
+        for _ in range(dice.randrange(20)):
+            group = (f"role{dice.randrange(300)}", "shop", dice.choice(("listen", "prepare")))
+            groups[group] = groups.get(group, 0) + dice.randrange(1, 100)
+        now = counts.by_group(counts.bounded(groups, keep=before))
+        assert len(now) <= counts.MOST_GROUPS + 2
+        assert now.total() == sum(groups.values())
+        assert all(now[group] >= count for group, count in before.items())
+        before = now
+
+
+def test_a_changing_count_is_no_news():
+    quiet = published().report
+    busy = replace(quiet, pooled_clients=LISTENERS, full_pools=(FullPool("app", "shop", 20),))
+    assert (alike(quiet, busy), same_report(quiet, busy), _news(quiet, busy)) == (True, True, False)
+
+
+def test_status_adds_up_the_members_and_a_metric_has_only_its_own():
+    own = PooledClients(LISTENERS.pinned, refused=(ClientCount('a"b', "shop", "currval", 1),))
+    present = cluster(pooled_clients=own)
+    assert list(client_lines(to_json(clients.of_cluster(present)), 3)) == [
+        "40 clients pinned:",
+        "  40 for listen: app in shop",
+        "1 statement refused since PostgreSQL started:",
+        '  1 for currval: a"b in shop',
+    ]
+    clients.metrics(page := Page(node="pg1"), present)
+    assert 'appliance_pooled_clients_pinned{node="pg1",role="app",database="shop",reason="listen"} 20' in page.text()
+    assert 'appliance_pooled_refusals_total{node="pg1",role="a\\"b",database="shop",reason="currval"} 1' in page.text()
+    assert list(client_lines({"mode": "refuse"}, 3)) == [], "a member of 0.5.0"
+
+
+def test_only_a_pool_that_pinned_clients_can_have_filled_is_reported():
+    def codes(*pools):
+        return [each.code for each in clients.notices(cluster(pooled_clients=LISTENERS, full_pools=pools))]
+
+    assert codes() == codes(FullPool("app", "shop", 21), FullPool("app", "mail", 2)) == []
+    assert codes(FullPool("app", "shop", 20)) == ["sessions.pool_pinned"]
+
+
+def test_each_migration_reconnects_its_database_however_many_there_are():
+    dice, by_database, recent = Random(2), {}, {}
+    for total in range(1, 500):
+        names = {f"tenant{dice.randrange(100)}" for _ in range(dice.choice((1, 1, 5, 40)))}
+        changed = {name: by_database.get(name, 0) + 1 for name in names}
+        by_database |= changed
+        before, recent = recent, counts.recent_migrations(recent, changed, total)
+        assert len(recent) <= counts.MOST_DATABASES
+        assert migrated(before, recent) == (names if len(names) <= counts.MOST_DATABASES else {ALL_DATABASES})
+
+
+def test_an_older_module_reconnects_all_databases():
+    before, after = (SessionModuleSeen(loaded=True, schema_changes=count, revision=2) for count in (0, 1))
+    assert migrated(before.changes_by_database, after.changes_by_database) == {ALL_DATABASES}
+
+
+def test_only_a_module_that_pins_has_its_schema_changes_delayed(tmp_path, monkeypatch):
+    def passed_on(revision):
+        module, seen = session_module.SessionModule(tmp_path), []
+        for second, count in enumerate((0, 1, 2, 3, 4, 5, 5, 5)):
+            monkeypatch.setattr(session_module, "boottime_s", lambda second=second: second)
+            answer = SimpleNamespace(session_module=str(count), session_module_revision=revision)
+            module.observe(answer, has_poolers=False)
+            seen.append(module.seen.schema_changes)
+        return seen
+
+    assert passed_on("3") == [0, 1, 1, 1, 4, 4, 4, 5]
+    assert passed_on("2") == [0, 1, 2, 3, 4, 5, 5, 5]
