@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from appliance.features.router.hub import Peer
 from appliance.features.router.messages import Grant, Usage
 from appliance.features.router.rules import shares
-from appliance.features.router.rules.routing import ENDPOINTS
+from appliance.features.router.rules.routing import ENDPOINTS, SESSIONS
 from appliance.features.router.rules.shares import Claim
 from appliance.frozen import frozen
 
@@ -69,17 +69,26 @@ class Budget:
         available = max(0, self._available(peers) - self._fixed_shares(peers))
         usage = {(*peer.key, name): each for peer in connected for name, each in _usage(peer).items()}
         granted: dict[Claim, int] = {}
+        full: set[Claim] = set()
         for on_standby in (False, True):
             one_server = {claim: each for claim, each in usage.items() if each.on_standby == on_standby}
             granted |= shares.grants(available, one_server, self._granted)
+            if shares.sessions_are_full(available, one_server):
+                full.update(one_server)
         self._granted = granted
-        return shares.messages(usage, granted)
+        return shares.messages(usage, granted, full)
 
 
 def _usage(peer: Peer) -> dict[str, Usage]:
     """A router is not trusted, so limit what it has sent."""
     return {
-        name: Usage(_count(each.open), _count(each.wanted), _count(each.limit), each.on_standby)
+        name: Usage(
+            open=_count(each.open),
+            wanted=_count(each.wanted),
+            limit=_count(each.limit),
+            on_standby=each.on_standby,
+            pinned=0 if name == SESSIONS else _count(min(each.pinned, each.open, each.wanted)),
+        )
         for name, each in peer.status.usage.items()
         if name in ENDPOINTS
     }

@@ -8,8 +8,10 @@ from appliance.cli.handlers.operation import ChangeRequest, request
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code
 from appliance.cli.term.output import Format, Table, emit, say
+from appliance.features.sessions.text import client_lines
 
 _COLUMNS = ("name", "address", "state", "primary", "clients", "waiting", "pgbouncer", "problem")
+_GROUPS_SHOWN = 20
 
 
 def invite(name: str, roles: list[str], valid_for: str, output: Format) -> int:
@@ -34,17 +36,16 @@ def list_routers(output: Format) -> int:
             ",".join(token["roles"]),
             *(str(router.get(key, "")) or "-" for key in _COLUMNS),
             *(token.get(key) or "-" for key in ("requester", "expires_at")),
+            "-" if router.get("pinned") is None else str(router["pinned"]),
         ]
         for token in found["tokens"]
         for router in [each for each in found["routers"] if each["token"] == token["id"]] or [{}]
     ]
-    table = Table(["TOKEN", "ROLES", "ROUTER", *map(str.upper, _COLUMNS[1:]), "BY", "EXPIRES"], rows)
-    emit(
-        found,
-        table,
-        output,
-        text=table.lines() if rows else ["no router token exists; see `appliance router invite --role ROLE`"],
-    )
+    table = Table(["TOKEN", "ROLES", "ROUTER", *map(str.upper, _COLUMNS[1:]), "BY", "EXPIRES", "PINNED"], rows)
+    lines = [*table.lines()] if rows else ["no router token exists; see `appliance router invite --role ROLE`"]
+    if clients := list(client_lines(found.get("pooled_clients", {}), _GROUPS_SHOWN)):
+        lines += ["", *clients]
+    emit(found, table, output, text=lines)
     for router in found["routers"]:
         if output is Format.TABLE and router.get("unprotected") and router["state"] not in {"starting", "lost"}:
             say(sys.stderr, f"appliance: pooled clients of {router['name']} share settings: {router['unprotected']}")

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from appliance.features.router.messages import SILENCE_S, Grant, Hello, Reader, Status
+from appliance.features.router.messages import SILENCE_S, Grant, Hello, Pinned, Reader, Status
 from appliance.node.runtime.clock import boottime_s
 
 MOST_ROUTERS = 500
@@ -29,6 +29,7 @@ class Peer:
     reader: Reader = field(default_factory=lambda: Reader(RECORD_BYTES))
     directory: bytes = b""
     view: bytes = b""
+    pinned: Pinned | None = None
     grant: Grant | None = None
     """the last ones sent"""
     unsent: bytes = b""

@@ -86,6 +86,8 @@ class View:
     """what its own PostgreSQL offers; None: not known yet"""
     schema_changes: int | None = None
     """changes when its own PostgreSQL has applied a migration that outdates prepared statements"""
+    migrations: Mapping[str, int] | None = None
+    """the same by database, as `SessionModuleSeen.changes_by_database`; None from a member of 0.5.0"""
 
 
 @frozen
@@ -98,6 +100,8 @@ class Usage:
     """the grant that is in force"""
     on_standby: bool = False
     """they lead to the member that gets this; otherwise to the primary"""
+    pinned: int = 0
+    """those of `open` and `wanted` that pinned clients keep"""
 
 
 @frozen
@@ -107,6 +111,15 @@ class Grant:
     connections: Mapping[str, int]
     return_idle: tuple[str, ...] = ()
     """the endpoints whose unused connections another router waits for"""
+    sessions_full: tuple[str, ...] = ()
+    """the endpoints on whose server the sessions and pinned clients have used up their share"""
+
+
+@frozen
+class Pinned:
+    """The pinned backends of the token's roles on this member. It is sent on each change."""
+
+    pids: frozenset[int] = frozenset()
 
 
 @frozen
@@ -143,6 +156,7 @@ class Status:
     """backends of the member that gets this, which it is to close between two transactions"""
     client_sslmode: str = ""
     """its PgBouncers' client_tls_sslmode; empty: unknown"""
+    pinned: int | None = None
 
 
 @frozen
@@ -170,9 +184,11 @@ class RouterView:
     """why its pooled ports pass session state between clients; empty if they do not"""
     client_sslmode: str = ""
     """its PgBouncers' client_tls_sslmode; empty: unknown"""
+    pinned: int | None = None
+    """its clients that have been pinned for a few seconds; null if the router or the member is older than 0.6.0"""
 
 
-_KINDS: Mapping[str, type] = {kind.__name__: kind for kind in (Directory, View, Grant, Refusal, Hello, Status)}
+_KINDS: Mapping[str, type] = {kind.__name__: kind for kind in (Directory, View, Grant, Pinned, Refusal, Hello, Status)}
 
 
 def encode(message: object) -> bytes:

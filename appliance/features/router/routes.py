@@ -24,7 +24,11 @@ from appliance.cluster.records import RouterToken, RouterTokenTerms
 from appliance.features.router.messages import AskRouters, Directory, RouterView
 from appliance.features.router.rules.admission import InviteRouter, RevokeRouter
 from appliance.features.router.token import Token
+from appliance.features.sessions.clients import of_cluster
 from appliance.frozen import frozen, replace
+from appliance.ha.model.pooled_clients import PooledClients
+from appliance.node.runtime.clock import boottime_s
+from appliance.status.current import CurrentStatus
 from raft.errors import ReplicaError
 
 _ASK_LIMIT_S = 3.0
@@ -64,6 +68,8 @@ class RouterInvited(RouterTokenView):
 class Routers:
     tokens: tuple[RouterTokenView, ...]
     routers: tuple[RouterView, ...]
+    pooled_clients: PooledClients
+    """of all routers and members' PgBouncers together"""
 
 
 _INVITED = responses(
@@ -102,12 +108,14 @@ def _expiry_unix_s(valid_for: str) -> float | None:
 @router.get("", response_model=Routers)
 async def list_routers(dispatcher: AtDesk) -> JSONResponse:
     """List the router tokens without their secrets, and the routers that the primary knows."""
-    state = dispatcher.gateway.published().state
+    published = dispatcher.gateway.published()
+    state = published.state
     tokens = tuple(
         _view(each, state.router_token_terms.get(each.id)) for each in state.router_tokens if not each.revoked
     )
     found = json.loads(await _ask(dispatcher, AskRouters())) if tokens else []
-    return answer(Routers(tokens, from_json(tuple[RouterView, ...], found)))
+    clients = of_cluster(CurrentStatus.at(published, boottime_s()))
+    return answer(Routers(tokens, from_json(tuple[RouterView, ...], found), clients))
 
 
 @router.post("/invitations", status_code=201, response_model=None, responses=_INVITED)

@@ -19,7 +19,16 @@ from appliance.features.link.token import digest
 from appliance.features.router import messages
 from appliance.features.router.budget import Budget, SessionCount
 from appliance.features.router.hub import MOST_ROUTERS, RECORD_BYTES, Hub, Peer
-from appliance.features.router.messages import HEARTBEAT_S, AskRouters, Directory, Hello, Refusal, RouterView, encode
+from appliance.features.router.messages import (
+    HEARTBEAT_S,
+    AskRouters,
+    Directory,
+    Hello,
+    Pinned,
+    Refusal,
+    RouterView,
+    encode,
+)
 from appliance.features.router.migrations import Migrations
 from appliance.features.router.rules.routing import ENDPOINTS
 from appliance.features.router.rules.shares import floor_of
@@ -34,6 +43,7 @@ from appliance.node.routing.logins import read_settings_digest, read_verifiers
 from appliance.node.routing.targets import drain_timeout_s, planned_stop, stop_reason
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.client.session_clients import read_pinned_pids
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
 from appliance.status.current import CurrentStatus
@@ -72,6 +82,8 @@ class RouterService(Service):
         self._server_ca = self._read_server_ca()
         self._budget = Budget()
         self._migrations = Migrations()
+        self._pinned: Mapping[str, Pinned] = {}
+        """by token; empty until PostgreSQL has answered"""
         self._clock = MajorityClock()
         self._share = 0
         self._granted_s = 0.0
@@ -169,7 +181,19 @@ class RouterService(Service):
             verifiers = read_verifiers(self._monitor, self.node.cluster.view().state.system_identifier)
             self._settings, self._verifiers = read_settings_digest(self._monitor), verifiers
             self._count_sessions()
+            self._read_pinned()
         return _ROLES_S / 2 if self._summary.lost else _ROLES_S
+
+    def _read_pinned(self) -> None:
+        snapshot = self.runtime.snapshot
+        module = None if snapshot is None else snapshot.report.session_module
+        if module is None or not self._hub.peers:
+            return
+        by_role = read_pinned_pids(self._monitor) if module.pins else {}
+        self._pinned = {
+            key: Pinned(frozenset(pid for role in token.roles for pid in by_role.get(role, ())))
+            for key, token in _valid(self.node.cluster.view().state).items()
+        }
 
     def _count_sessions(self) -> None:
         if not (peers := list(self._hub.peers.values())):
@@ -226,13 +250,16 @@ class RouterService(Service):
                 self._review(_valid(self.node.cluster.view().state))
             peers = [peer for peer in self._hub.peers.values() if peer.socket is not None]
             own = view_of(present, drain, self._share, own)
-            own = replace(own, schema_changes=self._migrations.applied(present))
+            if (module := self._migrations.applied(present)) is not None:
+                own = replace(own, schema_changes=module.schema_changes, migrations=module.changes_by_database)
             view, directories = encode(own), self._encoded_directories(present.state)
             for peer in peers:
                 directory = directories.get(peer.hello.token, b"")
                 if beats or peer.view != view or peer.directory != directory:
                     self._hub.send(peer, directory * (peer.directory != directory) + view)
                     peer.view, peer.directory = view, directory
+            if beats:
+                self._send_pinned(peers)
             self._grant(peers, now_s, always=beats)
             self._notice_abandoned(peers)
             is_due = drain not in {0, self._drained} and now_s - self._began_s > _RECONNECT_S
@@ -242,6 +269,12 @@ class RouterService(Service):
                 self._drained = drain
                 self.node.wake()
         return HEARTBEAT_S
+
+    def _send_pinned(self, connected: list[Peer]) -> None:
+        for peer in connected:
+            if (pinned := self._pinned.get(peer.hello.token)) is not None and pinned != peer.pinned:
+                peer.pinned = pinned
+                self._hub.send(peer, encode(pinned))
 
     def _grant(self, connected: list[Peer], now_s: float, *, always: bool) -> None:
         knows_all_routers = now_s - self._began_s > 2 * _RECONNECT_S
@@ -332,4 +365,5 @@ def _describe(peer: Peer) -> RouterView:
         problem=text(status.problem, 300),
         unprotected=text(status.unprotected, 300),
         client_sslmode=text(status.client_sslmode),
+        pinned=None if status.pinned is None else _count(status.pinned),
     )

@@ -5,7 +5,7 @@ Each check compares with what PgBouncer reports, because it can be restarted, re
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from threading import Event, Lock, Thread
@@ -13,8 +13,10 @@ from threading import Event, Lock, Thread
 from appliance.cluster.addresses import is_host, join_address, split_address
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
+from appliance.ha.model.pooled_clients import FullPool
+from appliance.ha.model.session_module import ALL_DATABASES, migrated
 from appliance.node.routing.auth_file import auth_file
-from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Target, quoted
+from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Row, Target, quoted
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, Control, address_of, backends, resolve
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
@@ -26,6 +28,7 @@ from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.ssl import Certificate
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.files import read_text, write_if_changed
+from appliance.words import escaped
 
 DATABASES, USERS, LISTEN = "databases.ini", "users.txt", "listen.ini"
 LOOK_S = 2.0
@@ -34,6 +37,8 @@ SETTLE_S = 0.5
 _LEAVE_POLL_S = 0.05
 _UNLIMITED = "SET query_wait_timeout = 0"
 _DEFAULT_WAIT_S = 120
+_FULL_S = 5
+_MOST_FULL_POOLS = 5
 _OTHER_TLS_FILES = "its PgBouncer needs the new output of `appliance config pgbouncer`, and a restart"
 
 
@@ -57,6 +62,9 @@ class Pooler:
         """Databases that pointed elsewhere even after a reload: the operator's own entries."""
         self._cached_for: object = None
         """The state of the primary when PgBouncer's cached startup parameters were last discarded."""
+        self._migrations: Mapping[str, int] = {}
+        """The last ones for which the server connections were replaced."""
+        self.full_pools: tuple[FullPool, ...] = ()
         self._cache_is_stale = False
         self._settled_s = 0.0
         self._blocked_since_s: float | None = None
@@ -214,8 +222,11 @@ class Pooler:
                 elif wanted.epoch > self._paused_epoch or not self.paused:
                     self._point_at(wanted, settings_version)
                 self._extend_pause()
+                is_serving = wanted is not None and wanted is not NOWHERE and not self.paused
+                self.full_pools = _full_pools(self._console.pools()) if is_serving else ()
             self.problem = ""
         except (PostgresError, OSError) as error:
+            self.full_pools = ()
             self.problem = f"cannot configure PgBouncer: {' '.join(str(error).split())}"
 
     def _listen(self, where: str) -> bool:
@@ -264,7 +275,9 @@ class Pooler:
             if self._sessions.is_overruled():
                 self._point_at(wanted, settings_version)
                 return
-        self._discard_cache((self._for_reconnects(wanted), settings_version, self._role_settings))
+        # Clients that the module does not protect may depend on their connections.
+        migrations = wanted.migrations if self._sessions.connect_option else {}
+        self._discard_cache((replace(wanted, migrations={}), settings_version, self._role_settings), migrations)
         if wanted.epoch > self._resumed_epoch or self._console.timer is not None:  # also an earlier process's pause
             self._resume()
             self._resumed_epoch = wanted.epoch
@@ -286,10 +299,6 @@ class Pooler:
             in_force = [self._console.setting(name) for name in ("client_tls_cert_file", "server_tls_ca_file")]
             if in_force == [str(self._tls.cert), str(self._tls.ca)]:
                 self.tls_problem = ""
-
-    def _for_reconnects(self, wanted: Destination) -> Destination:
-        """Ignore migrations if the module does not protect the clients, which may then depend on their connections."""
-        return wanted if self._sessions.connect_option else replace(wanted, schema_changes=0)
 
     def _write_entry(self, target: Target, offered: Sessions) -> None:
         with suppress(PostgresUnreachable):  # PgBouncer needs the files even while it is down
@@ -315,20 +324,26 @@ class Pooler:
         self._elsewhere = _pointing_elsewhere(databases, target)
         return databases
 
-    def _discard_cache(self, primary: object) -> None:
+    def _discard_cache(self, primary: object, migrations: Mapping[str, int]) -> None:
         """Make PgBouncer read the primary's startup parameters again if they may have changed.
 
         It gives every client those of a pool's first server connection, including `in_hot_standby` and
         `default_transaction_read_only`, by which libpq rejects a host. RECONNECT discards them. It also aborts server
         logins in progress, and PgBouncer then rejects clients for `server_login_retry`, so it waits for those to end.
+
+        After a migration, RECONNECT also discards that database's prepared statements.
         """
-        if primary == self._cached_for and not self._old_logins.reconnect_is_due:
+        all_outdated = primary != self._cached_for or self._old_logins.reconnect_is_due
+        databases = {ALL_DATABASES} if all_outdated else migrated(self._migrations, migrations)
+        if not databases:
+            self._migrations = migrations
             return
         if time.monotonic() < self._settled_s or "new" in self._console.server_states():
             self._cache_is_stale = True
             return
-        for command in self._old_logins.reconnect_commands():
+        for command in self._old_logins.reconnect_commands(databases):
             self._console.run(command)
+        self._migrations = migrations
         self._cached_for, self._settled_s = primary, time.monotonic() + SETTLE_S
 
     def _end_abandoned_pause(self, databases: list[Database]) -> None:
@@ -351,6 +366,12 @@ class Pooler:
         self._console.resume()
         self._blocked_since_s = None
         self._settled_s = time.monotonic() + SETTLE_S
+
+
+def _full_pools(pools: list[Row]) -> tuple[FullPool, ...]:
+    full = (pool for pool in pools if int(pool["maxwait"]) >= _FULL_S and pool["sv_active"] != "0")
+    named = (FullPool(escaped(pool["user"]), escaped(pool["database"]), int(pool["sv_active"])) for pool in full)
+    return tuple(named)[:_MOST_FULL_POOLS]
 
 
 def _pointing_elsewhere(databases: list[Database], target: Target) -> set[tuple[str, Target]]:

@@ -116,7 +116,8 @@ class Router:
 
     def amend(self, report: Report) -> Report:
         if self._pooler is not None:
-            report = replace(report, has_pooler=True, pooler_limit=self._pooler.session_limit)
+            pooler = self._pooler
+            report = replace(report, has_pooler=True, pooler_limit=pooler.session_limit, full_pools=pooler.full_pools)
         return replace(report, addresses=self._addresses, routing_problem=self._problem)
 
     def drained(self, state: ClusterState) -> bool:

@@ -1,5 +1,8 @@
 """Decide where clients are routed, as pure functions of this node's status (docs/decisions/0027)."""
 
+from collections.abc import Mapping
+from dataclasses import field
+
 from appliance.cluster.config import policy_in_force
 from appliance.cluster.joint.roles import drains
 from appliance.cluster.records import OperationKind, Phase
@@ -11,7 +14,6 @@ from appliance.config.sections import PgbouncerSection
 from appliance.frozen import frozen
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.lag import LAG_LIMIT_S
-from appliance.ha.model.reports import Report
 from appliance.node.routing.sessions import Sessions, marker_mode
 from appliance.status.current import CurrentStatus
 
@@ -23,7 +25,8 @@ class Destination:
     """host:port of PostgreSQL"""
     refuses_writes: bool = False
     sessions: Sessions = Sessions()
-    schema_changes: int = 0
+    migrations: Mapping[str, int] = field(default_factory=dict, hash=False)
+    """see `SessionModuleSeen.changes_by_database`"""
 
 
 NOWHERE = Destination(0, "")
@@ -128,9 +131,8 @@ def destination(present: CurrentStatus) -> Destination | None:
         return None
     module = seen.report.session_module
     sessions = Sessions(marker_mode(present.policy.pooled_sessions), has_module=module is not None and module.loaded)
-    return Destination(
-        held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions, schema_changes(seen.report)
-    )
+    migrations = {} if module is None else module.changes_by_database
+    return Destination(held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions, migrations)
 
 
 def primary_progresses(present: CurrentStatus) -> bool:
@@ -144,10 +146,6 @@ def settings_version(present: CurrentStatus) -> str:
     """Return a value that changes whenever the primary restarts or reloads; empty if that is unknown."""
     seen = present.heard().get(present.state.primary or "")
     return "" if seen is None else f"{seen.report.postmaster_start} {seen.report.conf_load_time}"
-
-
-def schema_changes(report: Report) -> int:
-    return report.session_module.schema_changes if report.session_module is not None else 0
 
 
 def drain_timeout_s(state: ClusterState, section: PgbouncerSection | None) -> float:

@@ -11,7 +11,18 @@ from typing import Any
 
 from appliance.cluster.addresses import split_address
 from appliance.features.router import messages
-from appliance.features.router.messages import Directory, Grant, Hello, Place, Reader, Refusal, Status, View, encode
+from appliance.features.router.messages import (
+    Directory,
+    Grant,
+    Hello,
+    Pinned,
+    Place,
+    Reader,
+    Refusal,
+    Status,
+    View,
+    encode,
+)
 from appliance.features.router.rules.routing import Heard
 
 _OPEN_LIMIT_S = 2.0
@@ -33,6 +44,7 @@ class Channel:
         self._sent = Status()
         self._sent_s = 0.0
         self.grant: Grant | None = None
+        self.pinned = Pinned()
         self.refusal: Refusal | None = None
         self.problem = "no answer yet"
         self._host_answers, self._closed = False, False
@@ -111,7 +123,7 @@ class Channel:
         raise TimeoutError("it sends no heartbeat")
 
     def _receive(self, received: list[object]) -> None:
-        before = self.view, self.directory, self.grant, self.problem
+        before = self.view, self.directory, self.grant, self.pinned, self.problem
         for message in received:
             if isinstance(message, Refusal):
                 self.refusal = message
@@ -120,8 +132,10 @@ class Channel:
                 self.directory = message
             elif isinstance(message, Grant):
                 self.grant = message
+            elif isinstance(message, Pinned):
+                self.pinned = message
             elif isinstance(message, View):
                 self.view, self._heard_s = message, time.monotonic()
                 self.problem, self.refusal, self._host_answers = "", None, False
-        if (self.view, self.directory, self.grant, self.problem) != before:
+        if (self.view, self.directory, self.grant, self.pinned, self.problem) != before:
             self._on_change()

@@ -10,7 +10,7 @@ from appliance.features.router.process.local_settings import setting_in
 from appliance.features.router.process.store import Options
 from appliance.features.router.rules.routing import ENDPOINTS, SESSIONS
 from appliance.features.router.rules.shares import Limits
-from appliance.frozen import frozen
+from appliance.frozen import frozen, replace
 from appliance.node.routing import sessions
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.pgbouncer_version import Version, driver_settings
@@ -72,9 +72,14 @@ class Route:
     """the server's grant; None: unknown"""
     returns_idle: bool = False
     """another router waits for its unused connections"""
+    sessions_full: bool = False
+    """the sessions and pinned clients have used up their share of the server"""
+    pinned: frozenset[int] = frozenset()
+    """the server's pinned backends, also those of other routers"""
     on_standby: bool = False
     sessions: Sessions = Sessions()
-    schema_changes: int = 0
+    migrations: Mapping[str, int] = field(default_factory=dict)
+    """see `SessionModuleSeen.changes_by_database`"""
     settings: str = ""
     refuses_writes: bool = False
     wait_s: float = 120.0
@@ -102,6 +107,7 @@ class Pools:
     closes_idle: bool = False
     closes_busy: bool = False
     """PgBouncer shrinks a pool only by its idle connections, and a saturated pool has none."""
+    refuses_pins: bool = False
 
 
 def tracked_at_start(version: Version, route: Route, own: str) -> tuple[str, ...]:
@@ -119,6 +125,9 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
     host, server_port = split_address(route.server)
     if not is_host(host):
         raise ValueError(f"{route.server!r} has an invalid host; correct postgresql.advertise in node.yml")
+    offered = route.sessions
+    if pools.refuses_pins and offered.mode == "report":
+        offered = replace(offered, mode="refuse")
     if process.version < RELOAD_KEEPS_SERVERS:
         pools = Pools(Limits({}, 1))  # see limit_commands
     by_role = pools.limits.by_role
@@ -129,9 +138,7 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
         limits=pools.limits,
         host=host,
         server_port=server_port,
-        connect_option=sessions.connect_option(
-            process.version, process.tracked, route.sessions, dedicated=name == SESSIONS
-        ),
+        connect_option=sessions.connect_option(process.version, process.tracked, offered, dedicated=name == SESSIONS),
         users="".join(f"{role} = {_role_limit(by_role[role], own)}\n" for role in named),
         other_roles=max((count for role, count in by_role.items() if role not in named), default=1),
         port=options.port + ENDPOINTS.index(name),
@@ -152,7 +159,7 @@ def limit_commands(name: str, process: Process, pools: Pools, own: str) -> list[
     by_role = pools.limits.by_role
     wanted = {
         "default_pool_size": pools.limits.pool_size,
-        "max_user_connections": max(1, sum(by_role.values()) // max(1, len(by_role))),
+        "max_user_connections": max(1, pools.limits.for_pinned, sum(by_role.values()) // max(1, len(by_role))),
         "server_idle_timeout": 1 if pools.closes_idle and _sizes_pools(own) else 60,
     }
     if name != SESSIONS:

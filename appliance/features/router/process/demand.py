@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from appliance.features.router.messages import Usage
 from appliance.features.router.process.config import Pools, Route
+from appliance.features.router.process.pins import Pins
 from appliance.features.router.rules import shares
 from appliance.features.router.rules.shares import Pool
 from appliance.node.routing.console import Row
@@ -20,6 +21,7 @@ class Demand:
         self._open = Counter[Pool]()
         self._has_waiting = False
         self._limit: int | None = None
+        self.pins = Pins()
 
     def observe(self, pools: Sequence[Row], now_s: float) -> None:
         """Take the rows of SHOW POOLS."""
@@ -37,11 +39,15 @@ class Demand:
             self._samples.popleft()
 
     def _wants(self) -> dict[Pool, int]:
-        return {pool: shares.with_headroom(max(busy[pool] for _, busy in self._samples)) for pool in self._open}
+        """Leave out the pinned clients that have connections beside their pools."""
+        pinned = self.pins.beside_pools
+        peaks = {pool: max(busy[pool] for _, busy in self._samples) for pool in self._open}
+        return {pool: shares.with_headroom(max(0, peak - pinned[pool])) for pool, peak in peaks.items()}
 
     @property
     def usage(self) -> Usage:
-        return Usage(self._open.total(), sum(self._wants().values()), self._limit or 0)
+        wanted = sum(self._wants().values()) + self.pins.beside_pools.total()
+        return Usage(self._open.total(), wanted, self._limit or 0, pinned=self.pins.pinned.total())
 
     def pools(self, route: Route) -> Pools:
         """Before its first grant, a PgBouncer that an earlier router has left keeps what it has open."""
@@ -49,11 +55,17 @@ class Demand:
             self._limit = route.connections
         elif self._limit is None:
             self._limit = self._open.total()
-        limits = shares.limits(self._limit, self._floor, tuple(route.verifiers), self._wants())
+        roles = tuple(route.verifiers)
+        limits = shares.limits_with_pinned(self._limit, self._floor, roles, self._wants(), self.pins.beside_pools)
         by_role = Counter[str]()
         for (role, _), count in self._open.items():
             by_role[role] += count
         role_is_over = any(by_role[role] > limit for role, limit in limits.by_role.items())
         pool_is_over = any(count > limits.pool_size for count in self._open.values())
         must_shrink = (role_is_over or pool_is_over) and (route.returns_idle or self._has_waiting)
-        return Pools(limits, closes_idle=must_shrink or route.returns_idle, closes_busy=must_shrink)
+        return Pools(
+            limits,
+            closes_idle=must_shrink or route.returns_idle,
+            closes_busy=must_shrink,
+            refuses_pins=self.pins.are_refused,
+        )

@@ -2,7 +2,7 @@
 
 import os
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from threading import Event, Lock, Thread
@@ -17,6 +17,7 @@ from appliance.features.router.process.refusals import Refusals
 from appliance.features.router.process.store import Options
 from appliance.features.router.rules.routing import ENDPOINTS, READS, SESSIONS, WRITES
 from appliance.frozen import replace
+from appliance.ha.model.session_module import ALL_DATABASES, migrated
 from appliance.node.routing.console import RELOAD_LIMIT_S, Row, Target
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, POLL_S, Control, address_of, backends, resolve
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
@@ -89,10 +90,14 @@ class Endpoint:
         return f"PostgreSQL refuses the logins for {self.name}: {reason}" if reason else ""
 
     def has_applied(self, route: Route) -> bool:
-        """Ignore the grant, which can change all the time."""
+        """Ignore the grant and the pinned backends, which can change all the time."""
         applied = self.applied
         return applied is not None and route == replace(
-            applied, connections=route.connections, returns_idle=route.returns_idle
+            applied,
+            connections=route.connections,
+            returns_idle=route.returns_idle,
+            sessions_full=route.sessions_full,
+            pinned=route.pinned,
         )
 
     def _adopt(self) -> None:
@@ -153,6 +158,11 @@ class Endpoint:
     def _pool_warning(self) -> str:
         if roles := ", ".join(self._old_logins.roles):
             return f"all clients of {roles} logged in with an earlier password; connect one with the new password"
+        if self._demand.pins.are_refused:
+            return (
+                f"pinned clients have filled a pool for {self.name}, and the sessions' share is used up, so LISTEN and"
+                " other session state is refused there; close sessions or pinned clients, or raise max_connections"
+            )
         if self._waited_s >= _STARVED_S:
             return f"clients for {self.name} wait for a connection: the pool is full, or a server is unreachable"
         return ""
@@ -218,6 +228,7 @@ class Endpoint:
         old_logins = self._old_logins
         if self.name != SESSIONS:  # a session keeps its server connection anyway
             old_logins.observe(route.verifiers)
+        refused_pins = self._pools is not None and self._pools.refuses_pins
         if self._pools is None or not is_paused:
             self._pools = self._demand.pools(route)
         inputs = (route, own, self._process, self._pools)
@@ -226,16 +237,16 @@ class Endpoint:
             self._inputs = inputs
         files = self._files
         outdated = last is not None and (last.settings, last.refuses_writes) != (route.settings, route.refuses_writes)
-        is_migrated = last is not None and last.schema_changes != route.schema_changes
-        shares_statements = self.name != SESSIONS and not config.why_unprotected(route, self._process)
-        outdated = outdated or (is_migrated and shares_statements) or old_logins.reconnect_is_due
+        databases = {ALL_DATABASES} if outdated or old_logins.reconnect_is_due else self._migrated(route)
+        outdated = bool(databases)
         limits = config.limit_commands(self.name, self._process, self._pools, own)
         if files != self._loaded or outdated or old_logins.keeps_servers != self._keeps_servers:
             marks_differently = last is not None and last.sessions != route.sessions
+            marks_differently = marks_differently or refused_pins != self._pools.refuses_pins
             closes_servers = moves or outdated or marks_differently or self.version < config.RELOAD_KEEPS_SERVERS
             if is_orderly:
                 self._stop_logins() if closes_servers else self._control.await_logins()
-            reconnects = old_logins.reconnect_commands() if outdated and not moves else []
+            reconnects = old_logins.reconnect_commands(databases) if outdated and not moves else []
             kept = KEEP_SERVERS if old_logins.keeps_servers else ()
             self._reload(files, (*limits, *kept, *reconnects), is_new=own != self._local.accepted)
             self._keeps_servers = old_logins.keeps_servers
@@ -244,6 +255,15 @@ class Endpoint:
         self._limits = limits
         self.usage = self._demand.usage
         self.unprotected = "" if self.name == SESSIONS else config.why_unprotected(route, self._process)
+
+    def _migrated(self, route: Route) -> set[str]:
+        """Return the databases of this PgBouncer whose shared statements are outdated."""
+        shares_statements = self.name != SESSIONS and not config.why_unprotected(route, self._process)
+        if self._last is None or not shares_statements:
+            return set()
+        if databases := migrated(self._last.migrations, route.migrations):
+            databases &= {ALL_DATABASES, *(each.name for each in self._control.databases())}
+        return databases
 
     def _stop_logins(self) -> None:
         self._loaded = {}  # forces the reload that allows them again
@@ -285,6 +305,15 @@ class Endpoint:
         self._waited_s = 0 if control.paused else max((int(pool["maxwait"]) for pool in pools), default=0)
         self.clients = self.waiting + sum(int(pool["cl_active"]) for pool in pools)
         self._demand.observe(pools, time.monotonic())
+        if self.name != SESSIONS:
+            self._observe_pins(route, pools)
+
+    def _observe_pins(self, route: Route, pools: Sequence[Row]) -> None:
+        pins = self._demand.pins
+        pins.observe(self._control.servers() if route.pinned else (), route.pinned, time.monotonic())
+        # In a pause, clients wait for another reason. Without a grant, the share is unknown.
+        if not self._control.paused and route.connections is not None:
+            pins.limit(pools, share_is_used_up=route.sessions_full)
 
     def _must_restart(self, route: Route, own: str) -> bool:
         """Return whether PgBouncer would ignore start-up parameters that a new one refuses."""

@@ -17,6 +17,7 @@ from appliance.features.router.rules.pause import Pause
 from appliance.features.router.rules.routing import READS, SESSIONS, WRITES, Heard
 from appliance.features.router.token import why_outdated
 from appliance.frozen import replace
+from appliance.ha.model.session_module import ALL_DATABASES
 from appliance.node.routing.control import MOST_BACKENDS
 from appliance.node.routing.sessions import Sessions
 from appliance.postgres.util.files import read_text
@@ -43,7 +44,8 @@ class Follower:
         self._outdated: tuple[object, str] = (None, "")
         self._sessions = {stored.primary: stored.sessions}
         """by server: what it offered when that was last known"""
-        self._schema_changes: dict[str, int] = {}
+        self._migrations: dict[str, Mapping[str, int]] = {}
+        self._pinned: dict[str, frozenset[int]] = {}
         self._began_s = self._elected_s = self._small_share_s = time.monotonic()
         self._unfit_since_s: dict[str, float] = {}
         self._stops_until_s = 0.0
@@ -124,8 +126,11 @@ class Follower:
         for channel in self.channels.values():
             if not channel.problem and channel.view.sessions is not None:
                 self._sessions[channel.place.postgres] = channel.view.sessions
-            if channel.view.schema_changes is not None:
-                self._schema_changes[channel.place.postgres] = channel.view.schema_changes
+            if channel.view.migrations is not None:
+                self._migrations[channel.place.postgres] = channel.view.migrations
+            elif channel.view.schema_changes is not None:
+                self._migrations[channel.place.postgres] = {ALL_DATABASES: channel.view.schema_changes}
+            self._pinned[channel.place.postgres] = channel.pinned.pids
         if (offered := self._sessions.get(self.stored.primary, Sessions())) != self.stored.sessions:
             self.stored = replace(self.stored, sessions=offered)
 
@@ -166,7 +171,8 @@ class Follower:
         route = replace(
             route,
             sessions=self._sessions.get(route.server, Sessions()),
-            schema_changes=self._schema_changes.get(route.server, 0),
+            migrations=self._migrations.get(route.server, {}),
+            pinned=self._pinned.get(route.server, frozenset()),
         )
         # Every member computes the grants for the primary, so another stands in while its node process restarts.
         usable = (
@@ -181,7 +187,12 @@ class Follower:
         grant = source.grant if source is not None else None
         if grant is None:
             return route
-        return replace(route, connections=grant.connections.get(name), returns_idle=name in grant.return_idle)
+        return replace(
+            route,
+            connections=grant.connections.get(name),
+            returns_idle=name in grant.return_idle,
+            sessions_full=name in grant.sessions_full,
+        )
 
     def _report(self, heard: Sequence[Heard], routes: Mapping[str, Route]) -> None:
         endpoints = self._endpoints
@@ -195,6 +206,7 @@ class Follower:
             problem=next(filter(None, self._problems(routes[WRITES])), ""),
             unprotected=next(filter(None, (each.unprotected for each in endpoints)), ""),
             client_sslmode=endpoints[0].client_sslmode,
+            pinned=sum(each.usage.pinned for each in endpoints),
         )
         drained = routes[WRITES].draining if all(each.has_applied(routes[each.name]) for each in endpoints) else ()
         for each in heard:

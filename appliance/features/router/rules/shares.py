@@ -1,6 +1,7 @@
 """Share max_connections by demand: a member among the routers' endpoints, and a router among its pools."""
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Collection, Mapping
 from typing import TypeVar
 
 from appliance.features.router.messages import Grant, Usage
@@ -13,7 +14,7 @@ Claim = tuple[str, str, str]
 Pool = tuple[str, str]
 """a role and a database"""
 _SESSIONS_AT_MOST = 0.75
-"""A session cannot be taken back, so the sessions must leave something for the transactions."""
+"""Sessions and pinned clients cannot be taken back, so they must leave something for the transactions."""
 
 
 @frozen
@@ -22,6 +23,8 @@ class Limits:
 
     by_role: Mapping[str, int]
     pool_size: int
+    for_pinned: int = 0
+    """the least limit that leaves each role a connection beside its pinned clients"""
 
 
 def floor_of(endpoint: str) -> int:
@@ -54,11 +57,13 @@ def divide(total: int, wants: Mapping[_Key, int]) -> dict[_Key, int]:
 
 def grants(budget: int, usage: Mapping[Claim, Usage], before: Mapping[Claim, int]) -> dict[Claim, int]:
     """Divide one server's connections. A claim grows only by what the others have confirmed to have given up."""
-    wants = {claim: each.wanted for claim, each in usage.items()}
+    share = int(budget * _SESSIONS_AT_MOST)
+    pinned = _within(share, {claim: each.pinned for claim, each in usage.items()})
+    # Pinned clients beyond the share compete with the transactions.
+    wants = {claim: each.wanted - pinned[claim] for claim, each in usage.items()}
     sessions = {claim: want for claim, want in wants.items() if claim[2] == SESSIONS}
-    if sum(sessions.values()) > (most := int(budget * _SESSIONS_AT_MOST)):
-        wants |= divide(most, sessions)
-    fair = divide(budget, wants)
+    wants |= _within(share - sum(pinned.values()), sessions)
+    fair = {claim: pinned[claim] + part for claim, part in divide(budget - sum(pinned.values()), wants).items()}
     held = {claim: max(each.open, each.limit, before.get(claim, 0)) for claim, each in usage.items()}
     free = max(0, budget - sum(held.values()))
     granted = {}
@@ -68,7 +73,19 @@ def grants(budget: int, usage: Mapping[Claim, Usage], before: Mapping[Claim, int
     return granted
 
 
-def messages(usage: Mapping[Claim, Usage], granted: Mapping[Claim, int]) -> dict[tuple[str, str], Grant]:
+def _within(total: int, wants: Mapping[Claim, int]) -> Mapping[Claim, int]:
+    return wants if sum(wants.values()) <= total else divide(total, wants)
+
+
+def sessions_are_full(budget: int, usage: Mapping[Claim, Usage]) -> bool:
+    """Return whether one server's sessions and pinned clients have used up their share."""
+    kept = sum(each.open if claim[2] == SESSIONS else each.pinned for claim, each in usage.items())
+    return kept >= int(budget * _SESSIONS_AT_MOST)
+
+
+def messages(
+    usage: Mapping[Claim, Usage], granted: Mapping[Claim, int], sessions_full: Collection[Claim] = ()
+) -> dict[tuple[str, str], Grant]:
     """Return each router's Grant for one server."""
     is_scarce = any(granted[claim] < each.wanted for claim, each in usage.items())
     found: dict[tuple[str, str], Grant] = {}
@@ -76,7 +93,9 @@ def messages(usage: Mapping[Claim, Usage], granted: Mapping[Claim, int]) -> dict
         so_far = found.get((token, instance), Grant({}))
         has_too_many = is_scarce and usage[token, instance, endpoint].open > count
         return_idle = (*so_far.return_idle, endpoint) if has_too_many else so_far.return_idle
-        found[token, instance] = Grant({**so_far.connections, endpoint: count}, return_idle)
+        is_full = (token, instance, endpoint) in sessions_full
+        full = (*so_far.sessions_full, endpoint) if is_full else so_far.sessions_full
+        found[token, instance] = Grant({**so_far.connections, endpoint: count}, return_idle, full)
     return found
 
 
@@ -86,3 +105,20 @@ def limits(connections: int, floor: int, roles: tuple[str, ...], wants: Mapping[
     parts = divide(connections, {**wants, **{(role, ""): 0 for role in roles if role not in in_use}})
     by_role = {role: max(floor, sum(part for (own, _), part in parts.items() if own == role)) for role in roles}
     return Limits(by_role, max([floor, *parts.values()]))
+
+
+def limits_with_pinned(
+    connections: int, floor: int, roles: tuple[str, ...], wants: Mapping[Pool, int], pinned: Counter[Pool]
+) -> Limits:
+    """Divide what the pinned clients leave, and add their connections. `wants` is without them."""
+    rest = limits(max(0, connections - pinned.total()), floor, roles, wants)
+    if not pinned:
+        return rest
+    of_role = Counter[str]()
+    for (role, _), count in pinned.items():
+        of_role[role] += count
+    return Limits(
+        by_role={role: limit + of_role[role] for role, limit in rest.by_role.items()},
+        pool_size=rest.pool_size + max(pinned.values()),
+        for_pinned=floor + max(of_role.values()),
+    )

@@ -18,10 +18,10 @@ def standby(changes, primary_lsn, replayed_lsn):
 def test_a_migration_counts_after_its_replay():
     migrations = Migrations()
     steps = ((0, 100, 100), (1, 200, 150), (1, 300, 199), (1, 400, 200))
-    assert [migrations.applied(standby(*step)) for step in steps] == [0, 0, 0, 1]
+    assert [migrations.applied(standby(*step)).schema_changes for step in steps] == [0, 0, 0, 1]
 
 
 def test_a_position_that_a_restore_has_given_up_is_not_awaited():
     migrations = Migrations()
     steps = ((0, 100, 100), (1, 900, 150), (0, 120, 120), (1, 130, 130))
-    assert [migrations.applied(standby(*step)) for step in steps] == [0, 0, 0, 1]
+    assert [migrations.applied(standby(*step)).schema_changes for step in steps] == [0, 0, 0, 1]
