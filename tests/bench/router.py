@@ -7,7 +7,7 @@ import ssl
 import subprocess
 import sys
 import time
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 
 import psutil
@@ -19,10 +19,12 @@ from tests.bench.result import Result, alternate
 from tests.bench.routes import longest_gap_s
 from tests.harness.cluster import Cluster
 from tests.harness.operating import do
+from tests.harness.outcomes import PIN
 from tests.harness.places import free_ports
 from tests.harness.router import Router, current_pgbouncer
 
 SIMULATED = 200
+PINNED = 10
 _IDLE_S = 15
 _PLAIN = """[databases]
 * = host=127.0.0.1 port={server}
@@ -39,14 +41,17 @@ server_tls_sslmode = require
 
 def router(runs):
     settings = {"postgresql": {"parameters": {"max_connections": 2100}}}  # four for each router's writes
+    settings["pooled_sessions"] = "pin"
     with Cluster(settings=settings) as cluster, Router(cluster.up(), pgbouncer=current_pgbouncer()) as own:
         yield from _idle(own)
         yield _throughput(cluster, own, runs)
-        sides = (partial(_simulated, cluster, own.token), nullcontext)
-        many, one = alternate([partial(_switchover, cluster, own, side) for side in sides], runs)
+        sides = (partial(_simulated, cluster, own.token), partial(_pinned, own), nullcontext)
+        many, pinned, one = alternate([partial(_switchover, cluster, own, side) for side in sides], runs)
         yield Result("router-switchover", "a switchover through one router: longest wait", "s", tuple(one))
         added = tuple(a - b for a, b in zip(many, one, strict=True))
         yield Result("router-many", f"  added by {SIMULATED} simulated routers", "s", added, limit=0.2)
+        added = tuple(a - b for a, b in zip(pinned, one, strict=True))
+        yield Result("router-pinned", f"  added by {PINNED} idle pinned clients", "s", added, limit=0.2)
 
 
 def _idle(own):
@@ -99,6 +104,15 @@ def _switchover(cluster, own, others):
         do(primary, "switchover")
     clients.expect_no_error()
     return max(map(longest_gap_s, clients.times))
+
+
+@contextmanager
+def _pinned(own):
+    with ExitStack() as stack:
+        for _ in range(PINNED):
+            stack.enter_context(own.connect()).execute(PIN)
+        assert sum("|active|" in server for server in own.show("SERVERS")) == PINNED
+        yield
 
 
 @contextmanager

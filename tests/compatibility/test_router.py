@@ -1,4 +1,4 @@
-"""A router of 0.4.0 serves an upgraded cluster, and its successor takes over its PgBouncers."""
+"""Routers of earlier releases serve an upgraded cluster, and their successor takes over their PgBouncers."""
 
 import signal
 
@@ -9,6 +9,7 @@ from tests.compatibility.releases import RELEASES, NoHistoryError, install
 from tests.harness.cluster import Cluster
 from tests.harness.node import UNDER_TEST
 from tests.harness.operating import do
+from tests.harness.outcomes import PIN, Outcomes
 from tests.harness.router import Router, current_pgbouncer
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]
@@ -43,3 +44,28 @@ def test_an_old_router_keeps_working_and_is_protected_after_its_restart():
         router.end()
         router.start()
         cluster.wait_until(lambda: not listed(cluster)["unprotected"], 30, "its clients are protected")
+
+
+def test_the_sessions_and_pinned_clients_of_a_router_of_0_5_0_are_drained():
+    try:
+        old = install(next(release for release in RELEASES if release.version == "0.5.0"))
+    except NoHistoryError as error:
+        pytest.skip(str(error))
+    with (
+        Cluster(settings={"pooled_sessions": "pin", "drain_timeout": "20s"}) as cluster,
+        Router(cluster.up(), pgbouncer=current_pgbouncer(), installation=old) as router,
+        router.connect() as idle,
+    ):
+        idle.execute(PIN)
+        primary = cluster.wait_whole()
+        with (
+            Outcomes(router.dsn("sessions"), longest_s=2.0) as sessions,
+            Outcomes(router.dsn(), PIN) as pinned,
+            Outcomes(router.dsn()) as pooled,
+        ):
+            do(primary, "switchover")
+        for clients in (sessions, pinned, pooled):
+            clients.expect_safe_retries(cluster.primary())
+        assert pooled.closed == []
+        (drained,) = primary.logged("sessions.drained")
+        assert drained["problem"] == ""
