@@ -15,13 +15,14 @@ from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.ha.model.pooled_clients import FullPool
 from appliance.ha.model.session_module import ALL_DATABASES, migrated
+from appliance.node.routing import upkeep
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Row, Target, quoted
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, Control, address_of, backends, resolve
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pooler_sessions import PoolerSessions
-from appliance.node.routing.sessions import Sessions
+from appliance.node.routing.sessions import Sessions, marks
 from appliance.node.routing.targets import NOWHERE, Destination
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.client.monitor import Monitor
@@ -82,6 +83,7 @@ class Pooler:
             (self._directory / name).touch()
         self.drain_timeout_s = self._section.drain_timeout
         self._old_logins = OldLogins(self._console)
+        self._upkeep = upkeep.Upkeep(self._console)
         written = (read_text(self._directory / name) or "" for name in (LISTEN, DATABASES))
         self._sessions = PoolerSessions(self._console, *written)
         self.thread = Thread(target=self._work, name="pooler", daemon=True)
@@ -198,12 +200,24 @@ class Pooler:
 
     def _work(self) -> None:
         while True:
-            if (
-                not self._news.wait(SETTLE_S if self._cache_is_stale else LOOK_S) or self._users is None
-            ):  # after a change of destination, skip this: clients are waiting
+            has_news = self._await_news(SETTLE_S if self._cache_is_stale else LOOK_S)
+            if not has_news or self._users is None:  # after a change of destination, skip this: clients are waiting
                 self._read_users()
             self._news.clear()
             self.look()
+
+    def _await_news(self, limit_s: float) -> bool:
+        """Return whether there is a new destination within this time. The pools are kept up meanwhile."""
+        until_s = time.monotonic() + limit_s
+        while (left_s := until_s - time.monotonic()) > 0:
+            if self._news.wait(min(left_s, upkeep.POLL_S)):
+                return True
+            self.keep_up()
+        return False
+
+    def keep_up(self) -> None:
+        with self._lock, suppress(PostgresError):  # the next check reports a PgBouncer that does not answer
+            self._upkeep.step(time.monotonic(), self._console.pools(), paused=self.paused)
 
     def look(self) -> None:
         """Check PgBouncer and correct what differs; return when that is done."""
@@ -276,7 +290,7 @@ class Pooler:
                 self._point_at(wanted, settings_version)
                 return
         # Clients that the module does not protect may depend on their connections.
-        migrations = wanted.migrations if self._sessions.connect_option else {}
+        migrations = wanted.migrations if marks(self._sessions.connect_option) else {}
         self._discard_cache((replace(wanted, migrations={}), settings_version, self._role_settings), migrations)
         if wanted.epoch > self._resumed_epoch or self._console.timer is not None:  # also an earlier process's pause
             self._resume()

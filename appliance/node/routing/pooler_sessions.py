@@ -3,7 +3,7 @@
 from appliance.node.routing import sessions
 from appliance.node.routing.console import Console
 from appliance.node.routing.pgbouncer_version import parse_version
-from appliance.node.routing.sessions import RESET_QUERY, RESET_SETTINGS, Sessions
+from appliance.node.routing.sessions import RESET_QUERY, RESET_SETTINGS, SESSION_RESET_QUERY, Sessions
 
 _WEAKENS = "so a pooled client can even weaken another's commits"
 
@@ -44,6 +44,12 @@ class PoolerSessions:
             self.limit = f"a PgBouncer user has pool_mode session, {_WEAKENS}"
         elif is_shared and (self.limit or offered.why_unprotected):
             self._protect_commits()
+
+        has_module = offered.has_module and sessions.marks(self.connect_option)
+        if not has_module and RESET_SETTINGS not in self.settings:
+            has_sessions = has_session_users or not is_shared or self._has_session_mode("DATABASES")
+            if has_sessions and running.get("server_reset_query") in {"DISCARD ALL", SESSION_RESET_QUERY}:
+                self.settings += f"server_reset_query = {SESSION_RESET_QUERY}\n"
 
     def _protect_commits(self) -> None:
         if self._has_own_reset_query:

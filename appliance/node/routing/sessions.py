@@ -36,6 +36,20 @@ _REQUIRE_MODULE = (
     f" WHERE pg_catalog.current_setting('{_MARKER}', true) IS NOT NULL"
 )
 """The module takes the marker without storing it. A server that has lost the module thus serves no client."""
+_CHECK_CLIENT = (
+    "SELECT pg_catalog.set_config(name, '1s', false) FROM pg_catalog.pg_settings"
+    " WHERE name = 'client_connection_check_interval' AND source = 'default'"
+)
+"""Makes PostgreSQL end a query whose client has left, unless the operator has set the interval anywhere.
+
+The module does the same for marked connections."""
+SESSION_RESET_QUERY = (
+    "BEGIN; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; DEALLOCATE ALL; UNLISTEN *;"
+    " SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD PLANS; DISCARD TEMP; DISCARD SEQUENCES; COMMIT;"
+    f" {_CHECK_CLIENT}"
+)
+"""DISCARD ALL also resets the interval, and no statement can follow it. This is its documented equivalent:
+https://www.postgresql.org/docs/current/sql-discard.html"""
 
 
 @frozen
@@ -99,15 +113,23 @@ def why_not_carried(version: tuple[int, ...], tracked: Collection[str]) -> str:
 def connect_option(
     version: tuple[int, ...], tracked: Collection[str], sessions: Sessions, *, dedicated: bool = False
 ) -> str:
-    """Return the end of the `*` entry, which marks each server connection for the module."""
+    """Return the end of the `*` entry, which marks connections for the module, and ends abandoned queries."""
     if sessions.mode not in {"refuse", "report"} or why_not_carried(version, tracked):
-        return ""
+        return _as_option(_CHECK_CLIENT)
     names = [name for name in tracked if name not in _CARRIER]
     if version >= _APPLIES_UNREPORTED_SINCE:  # it tracks these without being asked
         names += ["search_path", "default_transaction_read_only"]
     mode = "dedicated" if dedicated else sessions.mode
     query = f"SET {_MARKER} = '{mode} {' '.join(dict.fromkeys(names))}'"
-    if sessions.has_module:
-        query += f"; {_REQUIRE_MODULE}"
+    return _as_option(f"{query}; {_REQUIRE_MODULE if sessions.has_module else _CHECK_CLIENT}")
+
+
+def marks(option: str) -> bool:
+    """Return whether a result of `connect_option` marks the connections for the module."""
+    return _MARKER in option
+
+
+def _as_option(query: str) -> str:
+    """PgBouncer cannot send a query of more than 506 bytes, and then completes no server login."""
     escaped = query.replace("'", "''")
     return f" connect_query='{escaped}'"

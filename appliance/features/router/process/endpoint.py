@@ -23,6 +23,7 @@ from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, POLL_S, Control,
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pgbouncer_version import Version, parse_version, version_of
 from appliance.node.routing.sessions import drops_startup_parameters, parameter_names
+from appliance.node.routing.upkeep import Upkeep
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.files import differs
 
@@ -56,6 +57,7 @@ class Endpoint:
         self._demand = Demand(name)
         self._pools: Pools | None = None
         self._old_logins = OldLogins(self._control)
+        self._upkeep = Upkeep(self._control)
         self._keeps_servers = False
         self._limits: list[str] = []
         self._inputs: object = None
@@ -305,6 +307,7 @@ class Endpoint:
         self._waited_s = 0 if control.paused else max((int(pool["maxwait"]) for pool in pools), default=0)
         self.clients = self.waiting + sum(int(pool["cl_active"]) for pool in pools)
         self._demand.observe(pools, time.monotonic())
+        self._upkeep.step(time.monotonic(), pools, paused=control.paused or route.paused_until_s > time.monotonic())
         if self.name != SESSIONS:
             self._observe_pins(route, pools)
 

@@ -34,5 +34,5 @@ class Answers:
 def test_a_pgbouncer_that_would_ignore_them_is_restarted(pool_mode, user_mode, has_module, marks, restarts, resets):
     chosen = PoolerSessions(Answers(pool_mode, user_mode), f"listen_addr = *\n{sessions.tracking_line(ALL)}", "")
     chosen.choose(Sessions("refuse", has_module))
-    assert (bool(chosen.connect_option), chosen.needs_restart) == (marks, restarts)
+    assert (sessions.marks(chosen.connect_option), chosen.needs_restart) == (marks, restarts)
     assert ("search_path" in chosen.settings, sessions.RESET_QUERY in chosen.settings) == (not restarts, resets)
