@@ -593,7 +593,7 @@ class _Node:
             events=self._events,
             ask=self._gateway.submit,
             go_on=self._round,
-            pooler_paused=lambda: self._router.paused and self._replica.view().state.primary != self._config.name,
+            pooler_paused=lambda: self._router.awaits_primary,
             hurried=lambda: self._interrupts > 1 or bool(self._failure),
             draining=lambda: not self._drained(self._replica.view().state),
         )

@@ -48,6 +48,7 @@ class Router:
         self._frozen = False
         self._demotes = False
         self._ending = False
+        self._expects_primary = False
         self._began_s = self._well_s = boottime_s()
 
     def use(self, binaries: Binaries) -> None:
@@ -78,6 +79,8 @@ class Router:
 
     def _follow_stops(self, state: ClusterState) -> None:
         """End the pause for a stop that is over within the same epoch, or was given up."""
+        has_successor = targets.hands_over(state) is not None or bool(targets.restarting(state))
+        self._expects_primary = has_successor or self.awaits_primary
         frozen = state.frozen or drains(state) or state.catches_up
         if self._frozen and not frozen:
             self._allow_resume()
@@ -175,8 +178,9 @@ class Router:
                 self._replica.request(member.name, encode(CloseBackends(pids)), PATIENCE_S)
 
     @property
-    def paused(self) -> bool:
-        return self._pooler is not None and self._pooler.paused
+    def awaits_primary(self) -> bool:
+        """Whether the local PgBouncer holds clients for a stop that a primary will follow."""
+        return self._expects_primary and self._pooler is not None and self._pooler.paused
 
     @property
     def failure(self) -> str:

@@ -7,7 +7,7 @@ from appliance.cluster.records import Operation, OperationKind, Phase, Step
 from appliance.config.sections import PgbouncerSection
 from appliance.frozen import replace
 from appliance.node.routing import router
-from appliance.node.runtime.rpc import PauseForRestart, decode
+from appliance.node.runtime.rpc import PauseForRestart, PausePooler, decode
 from tests.unit.api.building import TAKEN_S, published
 
 
@@ -33,3 +33,23 @@ def test_the_pause_comes_before_the_stop_and_ends_with_the_step(monkeypatch):
         routing.see(idle)
         routing.pause(message)  # too late: nothing would end it
         assert pooler.pause.call_count == pooler.allow_resume.call_count == count + 1
+
+
+def test_a_primary_that_shuts_down_alone_pauses_the_poolers_but_no_node_waits_for_its_successor(monkeypatch):
+    pooler, replica, config, idle = Mock(problem="", paused=True), Mock(), Mock(), published("pg1")
+    monkeypatch.setattr(router, "Pooler", lambda *_: pooler)
+    monkeypatch.setattr(router, "boottime_s", lambda: TAKEN_S)
+    config.name, config.pgbouncer = "pg1", PgbouncerSection()
+    replica.request.return_value = Future()
+    routing = router.Router(config, {}, MagicMock(), replica, Mock())
+    routing.see(replace(idle, report=replace(idle.report, ending=True)))
+    assert not routing.drained(idle.state)
+    assert decode(replica.request.call_args.args[1]) == PausePooler(idle.state.epoch)
+    assert not routing.awaits_primary
+
+    operation = Operation("a", OperationKind.SWITCHOVER, "", "", "pg1", "", idle.state.epoch, Phase.STOPPING)
+    routing.see(replace(idle, state=replace(idle.state, operations=(operation,))))
+    routing.see(idle)
+    assert routing.awaits_primary
+    pooler.paused = False
+    assert not routing.awaits_primary
