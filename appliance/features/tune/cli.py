@@ -4,7 +4,7 @@ import sys
 from http import HTTPStatus
 from urllib.parse import urlencode
 
-from appliance.cli.client.api import connect
+from appliance.cli.client.api import Document, connect
 from appliance.cli.handlers.check_table import refused
 from appliance.cli.handlers.operation import ChangeRequest, request
 from appliance.cli.options import RunOptions
@@ -12,6 +12,14 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 
 _WHAT = "config tune"
+
+
+def _suggestions(tuning: Document) -> list[str]:
+    """A member of an earlier release sends none."""
+    return [
+        f"not applied: `appliance config set postgresql.parameters.{each['name']}={each['tuned']}` {each['reason']}"
+        for each in tuning.get("optional", ())
+    ]
 
 
 def tune(reason: str, manner: RunOptions) -> int:
@@ -44,5 +52,5 @@ def tune(reason: str, manner: RunOptions) -> int:
     elif tuning["patch"]:
         request(client, change, manner)
         result = [f"✓ version {version + 1} is in effect; `appliance restart --pending` applies what needs a restart"]
-    emit(tuning, table, manner.output, text=result)
+    emit(tuning, table, manner.output, text=[*result, *_suggestions(tuning)])
     return Code.DONE

@@ -115,3 +115,13 @@ def test_a_malformed_compressed_record_keeps_its_header():
     for _ in range(1000):
         head = bytes(24) + bytes([0, 0x10, 0, 0, draw.randrange(60), 0, 0, 0, 8])
         assert expanded(head + draw.randbytes(draw.randrange(99))).startswith(head)
+
+
+def test_ending_the_queries_of_direct_clients_is_only_proposed():
+    name = "client_connection_check_interval"
+    tuning = propose(STATE, {}, {"pg1": Survey(LARGE)})
+    assert [each.name for each in tuning.optional] == [name]
+    assert name not in tuning.patch["postgresql"]["parameters_tuned"]
+    assert not propose(STATE, {"postgresql": {"parameters": {name: 0}}}, {"pg1": Survey(LARGE)}).optional
+    in_file = Survey(LARGE, settings={name: Setting("0", file="postgresql.conf")})
+    assert not propose(STATE, {}, {"pg1": in_file}).optional

@@ -15,7 +15,12 @@ from appliance.frozen import frozen
 
 ASK_LIMIT_S = 3.0
 _COST_LIMIT = "vacuum_cost_limit"
-NAMES = (*derive([Host(1, 1, 1, 1)]), _COST_LIMIT)
+_CHECK_INTERVAL = "client_connection_check_interval"
+_WHY_OPTIONAL = (
+    "ends the queries of direct clients that have disconnected; it is not the default, because an index build would"
+    " then end with its terminal"
+)
+NAMES = (*derive([Host(1, 1, 1, 1)]), _COST_LIMIT, _CHECK_INTERVAL)
 _SECTION = "parameters_tuned"
 _STANDBY_LIMITS = ("max_locks_per_transaction", "max_worker_processes")
 """A standby cannot replay with less than its primary has, so tuning never lowers them."""
@@ -79,6 +84,8 @@ class Tuning:
     patch: Mapping[str, object] = field(default_factory=dict)
     """empty if there is nothing to change"""
     advice: tuple[TuningAdvice, ...] = ()
+    optional: tuple[TunedSetting, ...] = ()
+    """proposals that change what clients see, and are therefore not in `patch`"""
 
 
 def data_members(state: ClusterState, raft_peers: Iterable[str]) -> list[str]:
@@ -129,7 +136,10 @@ def propose(state: ClusterState, document: Mapping[str, object], surveys: Mappin
             wanted[name] = value.text
     stored = read_policy(document).parameters_tuned
     changed = {name: text for name, text in wanted.items() if stored.get(name) != text}
-    return Tuning(version, hosts, "", tuple(settings), {"postgresql": {_SECTION: changed}} if changed else {}, advice)
+    patch = {"postgresql": {_SECTION: changed}} if changed else {}
+    is_chosen = _CHECK_INTERVAL in {*configured, *by_role, *in_files}
+    optional = () if is_chosen else (TunedSetting(_CHECK_INTERVAL, "0", "1s", _WHY_OPTIONAL, ""),)
+    return Tuning(version, hosts, "", tuple(settings), patch, advice, optional)
 
 
 def _far_off(values: Mapping[str, Value], surveys: Mapping[str, Survey], connections: int) -> Iterator[TuningAdvice]:
