@@ -1,5 +1,7 @@
 """Carry out the `appliance activity` commands."""
 
+import sys
+from collections.abc import Sequence
 from urllib.parse import urlencode
 
 from appliance.cli.client.api import Client, Document, connect
@@ -7,7 +9,7 @@ from appliance.cli.handlers.check_table import refused
 from appliance.cli.handlers.operation import confirm, expect_terminal
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import Format, Table, emit
+from appliance.cli.term.output import Format, Table, emit, say
 from appliance.features.activity import text
 from appliance.words import escaped
 
@@ -47,6 +49,43 @@ def signal(verb: str, body: Document, manner: RunOptions) -> int:
     return Code.DONE
 
 
+def selectors(user: str | None, database: str | None, query_id: int | None) -> dict[str, str]:
+    """Refuse a blank name: an unset variable in a script must not widen the selection."""
+    for option, name in (("--user", user), ("--dbname", database)):
+        if name is not None and not (name.strip() and name.isprintable()):
+            raise CommandError(Code.USAGE, f"{option}: {name!r} is not a name")
+    if query_id == 0:
+        raise CommandError(Code.USAGE, "--query-id: 0 is not a query ID; see `appliance activity`")
+    given = {"user": user, "database": database, "query_id": query_id}
+    return {key: str(value) for key, value in given.items() if value is not None}
+
+
+def terminate_selected(body: Document, manner: RunOptions) -> int:
+    what = "activity terminate"
+    client = connect()
+    if not (manner.yes or manner.dry_run):
+        expect_terminal(what)
+        found = _send(client, "terminate", body, dry_run=True)
+        say(sys.stderr, *_table_of(found["processes"], found["member"]).lines())
+        confirm(what, escaped(f"Terminate {found['message']}?"))
+        body = {**body, "member": found["member"], "sessions": found["sessions"]}  # exactly what was confirmed
+    result = _send(client, "terminate", body, dry_run=manner.dry_run)
+    table = _table_of(result["processes"], result["member"])
+    is_incomplete = bool(result["spared"]) and not manner.dry_run
+    if manner.dry_run:
+        lines = [*table.lines(), escaped(f"would terminate {result['message']}; nothing was changed")]
+    else:
+        lines = [escaped(result["message"] if is_incomplete else f"✓ {result['message']}")]
+    emit(result, table, manner.output, text=lines)
+    return Code.FAILED if is_incomplete else Code.DONE
+
+
+def _table_of(processes: Sequence[Document], member: str) -> Table:
+    keys = ("role", "database", "application", "address", "wait", "query_id")
+    rows = [[str(each["pid"]), member, *(each[key] or "-" for key in keys)] for each in processes]
+    return Table(["PID", "MEMBER", "ROLE", "DATABASE", "APPLICATION", "CLIENT", "WAIT", "QUERY ID"], rows)
+
+
 def _send(client: Client, verb: str, body: Document, *, dry_run: bool) -> Document:
     try:
         answer = client.change(f"{_PATH}/{verb}", body, dry_run=dry_run)
@@ -54,7 +93,8 @@ def _send(client: Client, verb: str, body: Document, *, dry_run: bool) -> Docume
         if error.code != Code.UNKNOWN:
             raise
         # The client's message refers to an operation, and a signal is none.
-        message = f"outcome unknown: process {body['pid']} may have been signalled, but was not seen to react"
+        subject = f"process {body['pid']}" if "pid" in body else "a session"
+        message = f"outcome unknown: {subject} may have been signalled, but was not seen to react"
         raise CommandError(Code.UNKNOWN, f"{message}; check `appliance activity`") from None
     if not answer.ok:
         raise refused(f"activity {verb}", answer)

@@ -5,6 +5,7 @@ from typing import Annotated
 import typer
 
 from appliance.cli.options import Output, Reason, RunOptions, named, run_options, time_of
+from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 
 app = typer.Typer()
@@ -53,9 +54,38 @@ def cancel(manner: RunOptions, pid: _Pid, member: _Member = None, began: _Began 
 
 @app.command()
 @run_options()
-def terminate(manner: RunOptions, pid: _Pid, member: _Member = None, began: _Began = None, reason: Reason = "") -> int:
-    """Terminate a session, and roll back its transaction."""
+def terminate(
+    manner: RunOptions,
+    pid: Annotated[
+        int | None, typer.Argument(metavar="[PID]", min=1, max=2**31 - 1, help="Process ID of the session.")
+    ] = None,
+    user: Annotated[
+        str | None, typer.Option("--user", "--role", metavar="ROLE", help="Select the sessions of this database user.")
+    ] = None,
+    database: Annotated[
+        str | None, typer.Option("--dbname", "--database", metavar="NAME", help="Select the sessions in this database.")
+    ] = None,
+    query_id: Annotated[
+        int | None,
+        typer.Option(metavar="ID", min=-(2**63), max=2**63 - 1, help="Select the sessions that now run this query."),
+    ] = None,
+    member: _Member = None,
+    began: _Began = None,
+    reason: Reason = "",
+) -> int:
+    """Terminate sessions, and roll back their transactions.
+
+    Name one session by its PID, or select the client sessions that match all of --user, --dbname and --query-id.
+    A selection never includes replication or the appliance's own sessions, nor one that began after the confirmation.
+    """
     from appliance.features.activity import cli
 
-    body = {"pid": pid, "member": named("--member", member), "began": began, "reason": reason}
-    return cli.signal("terminate", body, manner)
+    body = {"member": named("--member", member), "reason": reason}
+    selectors = cli.selectors(user, database, query_id)
+    if (pid is None) == (not selectors):
+        raise CommandError(Code.USAGE, "give either a PID, or at least one of --user, --dbname and --query-id")
+    if pid is not None:
+        return cli.signal("terminate", {**body, "pid": pid, "began": began}, manner)
+    if began is not None:
+        raise CommandError(Code.USAGE, "--began needs a PID")
+    return cli.terminate_selected({**body, **selectors}, manner)

@@ -13,7 +13,13 @@ FEATURE = Feature(
         and snapshot.state.initialised
         and (snapshot.raft.role == "leader" or (snapshot.policy.activity.enabled and config.role != "witness"))
     ),
-    questions=(".messages:AskActivity", ".messages:AskPastActivity", ".messages:KeepSummary", ".messages:Signal"),
+    questions=(
+        ".messages:AskActivity",
+        ".messages:AskPastActivity",
+        ".messages:KeepSummary",
+        ".messages:Signal",
+        ".messages:TerminateSelected",
+    ),
     routes=".routes:router",
     commands={"activity": ".commands:app"},
     help_group="Diagnosis",

@@ -67,8 +67,27 @@ class Signal:
 
 
 @frozen
+class TerminateSelected:
+    """Is answered with a `Signalled`. A session must match every selector that is not empty."""
+
+    user: str
+    database: str
+    query_id: str
+    sessions: tuple[str, ...] | None
+    """limits it to these, from the answer to a dry run"""
+    dry_run: bool
+    order: Order
+    request_id: str = ""
+
+
+@frozen
 class Signalled:
     code: str
     """of a refusal, or `outcome.unknown`; empty after success"""
     message: str
     process: Process | None = None
+    processes: tuple[Process, ...] = ()
+    sessions: tuple[str, ...] = ()
+    """identifies each of `processes`"""
+    spared: tuple[Process, ...] = ()
+    """the selected sessions whose commit waits for a synchronous standby"""

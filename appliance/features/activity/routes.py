@@ -25,7 +25,16 @@ from appliance.cluster.records import Event, Order
 from appliance.cluster.redaction import hidden_event
 from appliance.cluster.values import NodeRole
 from appliance.features.activity.history import KEPT_S
-from appliance.features.activity.messages import AskActivity, AskPastActivity, Past, Point, Present, Signal, Signalled
+from appliance.features.activity.messages import (
+    AskActivity,
+    AskPastActivity,
+    Past,
+    Point,
+    Present,
+    Signal,
+    Signalled,
+    TerminateSelected,
+)
 from appliance.features.activity.rules.summary import Process, Summary
 from appliance.features.activity.store import AROUND_S
 from appliance.frozen import frozen
@@ -41,6 +50,8 @@ _FALLBACK_LIMIT_S = 2.0
 _SIGNAL_LIMIT_S = 8.0
 _UNSUMMARIZED_S = 12.0
 _LARGEST_PID = 2**31 - 1
+_MOST_SESSIONS = 2000
+"""More would exceed the size of a request."""
 router = Router(prefix="/api/v1/activity", dependencies=[TOKEN])
 
 
@@ -72,13 +83,42 @@ class SignalResult:
     message: str
     member: str
     process: Process | None
+    """null for a selection, which has the following fields instead"""
+    processes: tuple[Process, ...] = ()
+    sessions: tuple[str, ...] = ()
+    """identifies each of `processes`; send it back after a dry run"""
+    spared: tuple[Process, ...] = ()
+    """the selected sessions whose commit waits for a synchronous standby"""
 
 
-class SignalBody(ReasonBody):
-    pid: Annotated[int, Field(ge=1, le=_LARGEST_PID, strict=True)]
+_Pid = Annotated[int, Field(ge=1, le=_LARGEST_PID, strict=True)]
+_Selector = Annotated[str, Field(max_length=NAME_LIMIT, pattern=r"^[^\x00]+$")]
+_SessionKey = Annotated[str, Field(pattern=r"^[0-9]{1,10}:[0-9]{1,20}$")]
+
+
+class _SignalOptions(ReasonBody):
     member: Annotated[Name, Field(description="Default: the primary.")] = ""
     began: Annotated[
         int | None, Field(ge=0, le=2**40, description="Refuse unless the session's transaction has this `began`.")
+    ] = None
+
+
+class SignalBody(_SignalOptions):
+    pid: _Pid
+
+
+class TerminateBody(_SignalOptions):
+    """Give `pid`, or at least one of `user`, `database` and `query_id`. A session must match all that are given."""
+
+    pid: _Pid | None = None
+    user: _Selector | None = None
+    database: _Selector | None = None
+    query_id: Annotated[
+        str | None, Field(pattern=r"^-?[1-9][0-9]{0,18}$", description="Matches only while that statement runs.")
+    ] = None
+    sessions: Annotated[
+        tuple[_SessionKey, ...] | None,
+        Field(max_length=_MOST_SESSIONS, description="Limit the selection to the `sessions` of a dry run."),
     ] = None
 
 
@@ -223,32 +263,51 @@ def _findings_at(events: Iterable[Event], at_s: float) -> Iterator[Finding]:
 @router.post("/cancel", response_model=None, responses=_SIGNALLED)
 async def cancel(asked: Submitted, body: SignalBody) -> JSONResponse:
     """Cancel the running statement of a session."""
-    return await _signal(asked, body, terminate=False)
+    order = Order(asked.requester.name, body.reason, wall_time())
+    return await _signal(asked, body.member, Signal(body.pid, False, body.began, asked.dry_run, order, asked.id))
 
 
 @router.post("/terminate", response_model=None, responses=_SIGNALLED)
-async def terminate(asked: Submitted, body: SignalBody) -> JSONResponse:
-    """Terminate a session. Its transaction is rolled back."""
-    return await _signal(asked, body, terminate=True)
+async def terminate(asked: Submitted, body: TerminateBody) -> JSONResponse:
+    """Terminate a session, or those of a role, a database or a query ID. Their transactions are rolled back."""
+    order = Order(asked.requester.name, body.reason, wall_time())
+    selects = bool(body.user or body.database or body.query_id)
+    if body.pid is not None and not selects and body.sessions is None:
+        return await _signal(asked, body.member, Signal(body.pid, True, body.began, asked.dry_run, order, asked.id))
+    if body.pid is not None or body.began is not None or not selects:
+        detail = "give either pid (and began), or at least one of user, database and query_id (and sessions)"
+        raise ProblemError(problem(422, "request.invalid", detail))
+    question = TerminateSelected(
+        user=body.user or "",
+        database=body.database or "",
+        query_id=body.query_id or "",
+        sessions=body.sessions,
+        dry_run=asked.dry_run,
+        order=order,
+        request_id=asked.id,
+    )
+    return await _signal(asked, body.member, question)
 
 
-async def _signal(asked: Submission, body: SignalBody, *, terminate: bool) -> JSONResponse:
+async def _signal(asked: Submission, named: str, question: Signal | TerminateSelected) -> JSONResponse:
     dispatcher = asked.dispatcher
-    member = body.member or dispatcher.gateway.published().state.leader
+    member = named or dispatcher.gateway.published().state.leader
     if not member:
         raise ProblemError(problem(409, "cluster.no_primary", "there is no primary", hint="name a member"))
     _data_member(dispatcher, member)
-    order = Order(asked.requester.name, body.reason, wall_time())
-    question = Signal(body.pid, terminate, body.began, asked.dry_run, order, asked.id)
     sent = asyncio.wrap_future(dispatcher.gateway.fetch(member, question, _SIGNAL_LIMIT_S))
     await asyncio.wait([sent])
     try:
         result: Signalled = from_json(Signalled, json.loads(sent.result()))
     except (ReplicaError, ValueError) as error:
         if asked.dry_run or isinstance(error, PeerUnreachable | ValueError):
-            result = Signalled("activity.unavailable", f"{member} does not answer, or is older than 0.5.0")
+            result = Signalled(
+                "activity.unavailable", f"{member} does not answer, or runs a release without this request"
+            )
         else:
             result = Signalled("outcome.unknown", f"{member} has not answered: {error}")
     if result.code:
         raise ProblemError(problem(503 if result.code == "outcome.unknown" else 409, result.code, result.message))
-    return answer(SignalResult(result.message, member, result.process))
+    return answer(
+        SignalResult(result.message, member, result.process, result.processes, result.sessions, result.spared)
+    )

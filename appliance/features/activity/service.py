@@ -10,9 +10,17 @@ from typing import assert_never
 from appliance.cluster.activity.commands import SINCE_FORMAT, NoteSignal
 from appliance.cluster.json_values import to_json
 from appliance.cluster.zones.members import zone_of
-from appliance.features.activity import finding_events, live, signals
+from appliance.features.activity import finding_events, live, selection, signals
 from appliance.features.activity.history import HOUR_S
-from appliance.features.activity.messages import AskActivity, AskPastActivity, KeepSummary, Present, Signal, Signalled
+from appliance.features.activity.messages import (
+    AskActivity,
+    AskPastActivity,
+    KeepSummary,
+    Present,
+    Signal,
+    Signalled,
+    TerminateSelected,
+)
 from appliance.features.activity.rules.findings import sequence_alerts
 from appliance.features.activity.rules.summary import Summary
 from appliance.features.activity.sampler import BUSY_PAUSE_S, Sampler
@@ -58,7 +66,7 @@ class ActivityService(Service):
         self._expected_since_s = math.inf
         """since when a sample has been possible, as far as the control loop sees"""
         self._sample_error = ""
-        self._signalled: dict[tuple[str, int, bool], Signalled] = {}
+        self._signalled: dict[tuple[object, ...], Signalled] = {}
 
     def _new_monitor(self) -> Monitor:
         return Monitor(self.node.config.postgresql.socket_dir, self.node.config.postgresql.port)
@@ -183,7 +191,9 @@ class ActivityService(Service):
         assert snapshot is not None
         return self._sequences.step(self._sampler.databases, snapshot.report.lsn, is_current)
 
-    def answer(self, peer: str, question: AskActivity | AskPastActivity | KeepSummary | Signal) -> bytes:
+    def answer(
+        self, peer: str, question: AskActivity | AskPastActivity | KeepSummary | Signal | TerminateSelected
+    ) -> bytes:
         match question:
             case AskActivity():
                 return _encoded(self._present(statements=question.statements))
@@ -193,7 +203,7 @@ class ActivityService(Service):
                 self._store.add(replace(question.summary, member=peer))
                 self.runtime.run_soon("history")
                 return b""
-            case Signal():
+            case Signal() | TerminateSelected():
                 return _encoded(self._signal_once(question))
             case _:
                 assert_never(question)
@@ -213,12 +223,16 @@ class ActivityService(Service):
             return Present(last, f"PostgreSQL does not answer: {error}", self._store.problem)
         return Present(summary, history_problem=self._store.problem)
 
-    def _signal_once(self, asked: Signal) -> Signalled:
+    def _signal_once(self, asked: Signal | TerminateSelected) -> Signalled:
         """Answer a repeated request with its first result, because the session may run another statement by now."""
         if asked.dry_run or not asked.request_id:
             return self._signal(asked)
-        key = (asked.request_id, asked.pid, asked.terminate)
-        running = Signalled("outcome.unknown", f"process {asked.pid} is being signalled for this request")
+        if isinstance(asked, Signal):
+            key: tuple[object, ...] = (asked.request_id, asked.pid, asked.terminate)
+            running = Signalled("outcome.unknown", f"process {asked.pid} is being signalled for this request")
+        else:
+            key = (asked.request_id, asked.user, asked.database, asked.query_id, asked.sessions)
+            running = Signalled("outcome.unknown", "the sessions are being terminated for this request")
         if (earlier := self._signalled.setdefault(key, running)) is not running:
             return earlier
         result = self._signal(asked)
@@ -230,20 +244,32 @@ class ActivityService(Service):
             self._signalled.pop(old, None)
         return result
 
-    def _signal(self, asked: Signal) -> Signalled:
+    def _signal(self, asked: Signal | TerminateSelected) -> Signalled:
         """Send the signal first: it must work without a quorum too. The audit log has it in any case."""
         snapshot = self.runtime.snapshot
         is_protected = snapshot is not None and has_commit_wait(CurrentStatus.at(snapshot, boottime_s()))
-        result = signals.signal(self._new_monitor(), self._name, asked, has_commit_wait=is_protected)
+        if isinstance(asked, Signal):
+            result = signals.signal(self._new_monitor(), self._name, asked, has_commit_wait=is_protected)
+        else:
+            result = selection.terminate_selected(self._new_monitor(), self._name, asked)
         if asked.dry_run or result.code not in {"", "outcome.unknown"}:
             return result
         self.runtime.run_soon("sample")
-        event = NoteSignal(self._name, asked.pid, asked.terminate, asked.order)
-        if self.node.cluster.view().state.format >= SINCE_FORMAT and isinstance(
-            self.node.cluster.propose(event, _EVENT_LIMIT_S), Applied
-        ):
+        event = _event_of(self._name, asked, result)
+        can_record = self.node.cluster.view().state.format >= SINCE_FORMAT
+        if event is not None and can_record and isinstance(self.node.cluster.propose(event, _EVENT_LIMIT_S), Applied):
             return result
         return replace(result, message=f"{result.message}; no event was recorded, but `appliance audit` has it")
+
+
+def _event_of(member: str, asked: Signal | TerminateSelected, result: Signalled) -> NoteSignal | None:
+    """One event stands for a whole selection, so that it cannot push the others out of the history."""
+    if isinstance(asked, Signal):
+        return NoteSignal(member, asked.pid, asked.terminate, asked.order)
+    if not result.processes:
+        return None
+    reason = "; ".join(filter(None, (asked.order.reason, result.message)))
+    return NoteSignal(member, result.processes[0].pid, terminated=True, order=replace(asked.order, reason=reason))
 
 
 def _waiters(snapshot: NodeSnapshot) -> int:

@@ -19,9 +19,10 @@ _MAY_COMMIT = """(
   backend_xid IS NOT NULL AND wait_event_type IS DISTINCT FROM 'Lock'
   AND current_setting('synchronous_standby_names') <> '')"""
 """A cancel that arrives while a commit is written stays pending, and then ends its wait for a standby."""
+PROCESS_COLUMNS = f"""backend_type, datname, usename, application_name, host(client_addr), state, wait_event_type,
+  wait_event, query_id, {_BEGAN}, date_part('epoch', now() - xact_start)::int"""
 _FIND = f"""
-SELECT backend_type, datname, usename, application_name, host(client_addr), state, wait_event_type, wait_event,
-  query_id, {_BEGAN}, date_part('epoch', now() - xact_start)::int,
+SELECT {PROCESS_COLUMNS},
   client_addr IS NULL AND usename = '{SUPERUSER}' AND starts_with(application_name, 'appliance'),
   {_MAY_COMMIT}, backend_start::text
 FROM pg_stat_activity WHERE pid = $1::int
@@ -45,7 +46,7 @@ def signal(monitor: Monitor, member: str, asked: Signal, *, has_commit_wait: boo
         if not rows:
             return Signalled("session.unknown", f"{member} has no process {asked.pid}; see `appliance activity`")
         *columns, is_own, may_commit, started = (value or "" for value in rows[0])
-        process = _process(asked.pid, columns)
+        process = process_of(asked.pid, columns)
         if refusal := _refusal(member, asked, process, is_own=is_own == "t"):
             return Signalled(*refusal, process)
         if may_commit == "t" and not (asked.terminate or has_commit_wait):
@@ -63,7 +64,8 @@ def signal(monitor: Monitor, member: str, asked: Signal, *, has_commit_wait: boo
             return Signalled("outcome.unknown", f"{subject} may have been signalled: {error}", process)
 
 
-def _process(pid: int, columns: list[str]) -> Process:
+def process_of(pid: int, columns: list[str]) -> Process:
+    """Take the values of PROCESS_COLUMNS."""
     kind, database, role, application, address, state, wait_type, wait_event, query_id, began, age_s = columns
     wait = f"{wait_type}:{wait_event}" if wait_type else "CPU"
     wait = state if state.startswith("idle") else wait

@@ -250,11 +250,33 @@ def test_a_key_near_its_end_and_a_reader_on_a_standby_and_a_failing_subscription
             await_no_finding(cluster, code)
 
 
+def test_the_sessions_of_a_role_are_terminated_from_another_member(cluster):
+    primary, other = cluster.primary(), cluster.standbys()[0]
+    words = ("activity", "terminate", "--user", "app", "--dbname", "app")
+    with sessions_of(dsn_of(primary)) as sessions:
+        running = [sessions.send("SELECT pg_sleep(300)") for _ in range(3)]
+        shown = other.command(*words, "--dry-run").stdout
+        assert all(str(each.info.backend_pid) in shown for each in running), shown
+        assert "would terminate" in shown
+        assert primary.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == [(3,)]
+        do(other, *words, "--reason", "stuck")
+        assert primary.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == [(0,)]
+    events = [each for each in primary.get("events")["events"] if each["kind"] == "session.terminated"]
+    assert len([each for each in events if "sessions of role app in database app" in each["reason"]]) == 1
+
+
 def test_bad_input_gets_a_clear_error(cluster):
     node = cluster.primary()
     for words, code, text in (
         (["terminate", "2147483647", "--yes"], 4, "has no process 2147483647"),
         (["cancel", "0", "--yes"], 2, "PID"),
+        (["terminate", "--yes"], 2, "give either a PID"),
+        (["terminate", "1", "--user", "app", "--yes"], 2, "give either a PID"),
+        (["terminate", "--user", "", "--dbname", "app", "--yes"], 2, "is not a name"),
+        (["terminate", "--user", "app", "--began", "1", "--yes"], 2, "needs a PID"),
+        (["terminate", "--query-id", "-7", "--yes"], 4, "no client session with query ID -7"),
+        (["terminate", "--user", "postgres", "--yes"], 4, "no client session of role postgres"),
+        (["terminate", "--role", "appliance_replication", "--yes"], 4, "no client session"),
         (["terminate", "1"], 4, "needs confirmation"),
         (["--member", "n9"], 1, "is not a member"),
         (["--member", "n2", "terminate", "1", "--yes"], 2, "put --member after"),

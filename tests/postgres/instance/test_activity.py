@@ -1,20 +1,23 @@
 """The queries of the activity feature on real PostgreSQL, with pg_blocking_pids() as the reference."""
 
 import time
+from contextlib import ExitStack
+from dataclasses import replace
 
 import psycopg
 import pytest
 
 from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.cluster.records import Order
-from appliance.features.activity import catalogs, live, signals, sql
-from appliance.features.activity.messages import Signal
+from appliance.features.activity import catalogs, live, selection, signals, sql
+from appliance.features.activity.messages import Signal, TerminateSelected
 from appliance.features.activity.rules import findings
 from appliance.features.activity.rules.locks import CONFLICTS, blocker_trees
 from appliance.features.activity.sampler import Sampler
 from appliance.node.health.server_log import ServerLog
 from appliance.postgres.client.monitor import Monitor
 from tests.harness.incidents import ORDERS, Sessions, error_of, pid_of
+from tests.lab.host import wait_until
 
 AT_ONCE = ActivityPolicy(lock_wait_s=0.0, old_transaction_s=0.0, prepared_transaction_s=0.0)
 SECRET = "hunter2-planted"
@@ -266,6 +269,86 @@ def test_a_commit_that_waits_for_a_standby_is_not_signalled(pg, sessions):
     while not pg.monitor.execute("SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'"):
         assert time.monotonic() < until_s
     assert {signalled(pg, pid, terminate=each).code for each in (False, True)} == {"session.committing"}
+
+
+def selected(pg, *, user="", database="", query_id="", confirmed=None, dry_run=False):
+    asked = TerminateSelected(user, database, query_id, confirmed, dry_run, Order())
+    return selection.terminate_selected(monitor(pg), "pg1", asked)
+
+
+def pids(processes):
+    return {each.pid for each in processes}
+
+
+@pytest.fixture
+def connect(copies):
+    pg = copies("roles", parameters={"compute_query_id": "on"})
+    pg.settings = replace(
+        pg.settings, hba=("host all all 127.0.0.1/32 trust", "host replication all 127.0.0.1/32 trust")
+    )
+    pg.start()
+    for statement in ("CREATE DATABASE shop", """CREATE ROLE "a'b" LOGIN REPLICATION""", "CREATE ROLE other LOGIN"):
+        pg.sql(statement)
+    with ExitStack() as stack:
+
+        def opened(user, query="", dbname="shop", host="127.0.0.1", **options):
+            connection = psycopg.connect(host=host, port=pg.port, user=user, dbname=dbname, autocommit=True, **options)
+            stack.callback(connection.close)
+            if query:
+                connection.pgconn.send_query(query.encode())
+            return connection.info.backend_pid
+
+        opened.pg = pg
+        yield opened
+
+
+def await_wait(pg, event):
+    query = f"SELECT pid, query_id FROM pg_stat_activity WHERE wait_event = '{event}'"
+    wait_until(lambda: pg.monitor.execute(query), 20, f"a session waits for {event}")
+    return pg.monitor.execute(query)
+
+
+def test_a_selection_ends_only_the_confirmed_client_sessions(connect):
+    pg = connect.pg
+    meant = {connect("a'b"), connect("a'b", "BEGIN")}
+    others = {connect("other"), connect("a'b", dbname="postgres")}
+    own = {
+        connect("postgres", host=str(pg.root), application_name="pgBackRest"),
+        connect("a'b", replication="database"),
+    }
+    assert not pids(selected(pg, database="shop", dry_run=True).processes) & own
+    assert selected(pg, user="postgres").code == selected(pg, user="a%").code == selected(pg).code == "session.unknown"
+
+    found = selected(pg, user="a'b", database="shop", dry_run=True)
+    assert pids(found.processes) == meant
+    others.add(later := connect("a'b"))
+    assert selected(pg, user="a'b", confirmed=(f"{later}:1",)).code == "session.changed", "its PID was reused"
+    assert selected(pg, user="a'b", confirmed=()).code == "session.changed"
+    done = selected(pg, user="a'b", database="shop", confirmed=found.sessions)
+    assert (done.code, pids(done.processes)) == ("", meant)
+    left = {int(pid) for (pid,) in pg.monitor.execute("SELECT pid FROM pg_stat_activity")}
+    assert left & (meant | others | own) == others | own
+
+
+def test_a_query_id_selects_only_the_sessions_that_run_it(connect):
+    connect("other", "SELECT pg_sleep(0.0)")
+    running = connect("other", "SELECT pg_sleep(60.0)")
+    time.sleep(0.2)
+    ((_, query_id),) = await_wait(connect.pg, "PgSleep")
+    assert len(connect.pg.monitor.execute(f"SELECT FROM pg_stat_activity WHERE query_id = {query_id}")) == 2
+    assert pids(selected(connect.pg, query_id=query_id).processes) == {running}
+
+
+def test_a_selection_spares_a_commit_that_waits_for_a_standby(connect):
+    pg = connect.pg
+    pg.sql("ALTER SYSTEM SET synchronous_standby_names = 'missing'")
+    pg.sql("SELECT pg_reload_conf()")
+    time.sleep(0.5)
+    idle, committing = connect("other"), connect("other", "SELECT lo_create(0)")
+    await_wait(pg, "SyncRep")
+    done = selected(pg, user="other")
+    assert (pids(done.processes), pids(done.spared)) == ({idle}, {committing})
+    assert selected(pg, user="other").code == "session.committing"
 
 
 def test_text_of_another_encoding_does_not_stop_the_sampling(pg, sessions):
