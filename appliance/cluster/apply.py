@@ -80,6 +80,7 @@ from appliance.cluster.commands import (
     ReleaseWithCause,
     RemoveMember,
     Requested,
+    RequireSessionModule,
     RevokeToken,
     SetConfig,
     SetGuarded,
@@ -269,6 +270,8 @@ def _step(state: ClusterState, command: Command) -> ClusterState | str:  # noqa:
             return api_tokens.add(state, command)
         case SetRouterToken():
             return router_tokens.store(state, command)
+        case RequireSessionModule():
+            return replace(state, requires_session_module=command.required)
         case DropApiToken():
             return api_tokens.drop(state, command)
         case IssueToken():

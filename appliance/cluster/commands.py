@@ -424,6 +424,12 @@ class AddRouterToken(SetRouterToken):
 
 
 @frozen
+class RequireSessionModule:
+    since_format: ClassVar[int] = 6
+    required: bool
+
+
+@frozen
 class DropApiToken:
     id: str
     order: Order = BY_ITSELF
@@ -564,6 +570,7 @@ Command = (
     | AccessCommand
     | ActivityCommand
     | ReplayCommand
+    | RequireSessionModule
 )
 
 

@@ -149,6 +149,8 @@ class ClusterState:
     """those whose beginning is an event, and whose end is not yet; empty before format 5"""
     archive_replay: ArchiveReplay | None = None
     """None before format 5"""
+    requires_session_module: bool = False
+    """pooled clients have been protected since pooled_sessions was last off; never set before format 6"""
 
     @property
     def primary(self) -> str | None:

@@ -156,6 +156,8 @@ class RoutersSeen:
     """even their smallest pools could use up the reserve in max_connections"""
     unprotected: int = 0
     """connected routers whose pooled ports pass session state between clients"""
+    protected: int = 0
+    """connected routers whose pooled ports use the session module; never set before 0.6.0"""
 
 
 @frozen
@@ -317,6 +319,10 @@ class Report:
     has_pooler: bool = False
     pooler_limit: str = ""
     """why its own PgBouncer cannot keep sessions apart even with the module; never set before 0.5.0"""
+    pooler_protects: bool = False
+    """its own PgBouncer uses the session module; never set before 0.6.0"""
+    pooler_closed: str = ""
+    """why its own PgBouncer refuses all clients instead of serving them unprotected; never set before 0.6.0"""
     server_certificate: ServerCertificateSeen | None = None
     roles_record: tuple[int, ...] = ()
     """the version of the record of roles that it has stored; empty: none"""

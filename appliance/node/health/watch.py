@@ -15,6 +15,7 @@ from appliance.ha.model.commit_wait import with_requirement
 from appliance.ha.model.health import Health, fault_subjects
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.reports import ReportSeen
+from appliance.ha.model.session_protection import members_need_module, with_missing_module
 from appliance.node.health.checker import ROUND_S, Checker, Result, Server
 from appliance.node.health.damage import with_known_damage
 from appliance.node.runtime.clock import boottime_s
@@ -60,6 +61,8 @@ class HealthWatch:
         current, stuck = result.pid == pid, now_s - self._began_s > _STEP_LIMIT_S
         health = result.health if current and not stuck else replace(result.health, checked=False)
         health = with_requirement(with_known_damage(health, state, seen.me.name), seen.commit_wait, policy.commit_wait)
+        needs_module = members_need_module(state, policy, reports)
+        health = with_missing_module(health, seen.me.name, seen.session_module, is_needed=needs_module)
         runs = pid and major and state.initialised and not state.frozen and seen.stopping_s is None
         # Clients wait for an election, and a restarted node needs its CPU time for the first lease renewal.
         if runs and seen.contact_s is not None and not (current and state.election is not None):

@@ -1,9 +1,10 @@
 """The commands of state format 6, and states in which they apply."""
 
 from appliance.cluster.backup.commands import BeginUnarchivedRestore
+from appliance.cluster.commands import RequireSessionModule
 from tests.unit.cluster import backups
 
-COMMANDS = {BeginUnarchivedRestore}
+COMMANDS = {RequireSessionModule, BeginUnarchivedRestore}
 
 
 def unarchived_restore(*, allow_damage=False):
@@ -16,4 +17,6 @@ def phases():
 
 
 def next_step(present, tape):
+    if tape.pick(False, False, True):
+        return RequireSessionModule(required=tape.pick(True, False))
     return unarchived_restore(allow_damage=tape.pick(True, False))

@@ -151,9 +151,10 @@ def _sessions(spec: UpgradeSpec) -> _Found:
     is_wanted = read_policy(spec.plan.document).pooled_sessions != "off"
     was_installed = modules.find_module(modules.SESSIONS, spec.old.major) is not None
     if is_wanted and was_installed and not modules.find_module(modules.SESSIONS, spec.new.major):
-        risk = f"PostgreSQL {spec.new.major} has no session module, so pooled clients would share their settings"
+        effect = "be refused" if spec.needs_session_module else "share their settings"
+        risk = f"PostgreSQL {spec.new.major} has no session module, so pooled clients would {effect}"
         remedy = f"run `appliance commit-wait build --bin-dir {spec.new.directory}` as root"
-        yield "upgrade.programs", True, f"{risk}; {remedy}"
+        yield "upgrade.programs", not spec.needs_session_module, f"{risk}; {remedy}"
 
 
 def _replication(spec: UpgradeSpec, server: Server) -> _Found:

@@ -39,6 +39,8 @@ class UpgradeSpec:
     late: bool = False
     """the new version already runs on the primary"""
     keep_current: bool = False
+    needs_session_module: bool = False
+    """without it, the new version would get no pooled clients"""
 
     @property
     def old(self) -> Binaries:

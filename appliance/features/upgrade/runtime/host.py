@@ -86,7 +86,7 @@ class Host:
             raise
         return json.loads((directory / RESULT_FILE).read_bytes())
 
-    def check(self, question: CheckUpgrade) -> UpgradeChecked:
+    def check(self, question: CheckUpgrade, *, needs_session_module: bool = False) -> UpgradeChecked:
         code, plan = "upgrade.programs", question.plan
         if not self._checking.acquire(blocking=False):
             return self._failed("upgrade.running", "the checks of another request are still running; try again later")
@@ -97,6 +97,7 @@ class Host:
                 Repository(site_of(self.config, new, policy)).check_version(new.major)
             code, step = ("upgrade.rehearsal", REHEARSE) if question.rehearse else ("upgrade.check", CHECK)
             spec = replace(self.spec(step, plan), keep_current=question.keep_current)
+            spec = replace(spec, needs_session_module=needs_session_module)
             result = self.run(spec, lambda _: True)
         except (PostgresError, OSError) as error:
             remove = ["rm", "-rf", "--", str(scratch_directory(self.config.postgresql.data_dir))]

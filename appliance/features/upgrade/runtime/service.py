@@ -25,6 +25,7 @@ from appliance.frozen import replace
 from appliance.ha.model.checks import Check
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report
+from appliance.ha.model.session_protection import members_need_module
 from appliance.ha.model.upgrade import UpgradeStep as Step
 from appliance.node.features.service import Job, Node, Runtime, Service
 from appliance.node.features.transfer import read_piece
@@ -99,7 +100,9 @@ class UpgradeService(Service):
                 (False, f"--keep-current needs state format {DIGESTS_FORMAT}; upgrade pg-appliance on every member")
             ]
         else:
-            return self._host.check(question)
+            shown = self.runtime.snapshot
+            is_needed = shown is not None and members_need_module(shown.state, shown.policy, shown.reports)
+            return self._host.check(question, needs_session_module=is_needed)
         return UpgradeChecked(tuple(Check("upgrade.keep_current", self.node.config.name, *each) for each in found))
 
     def _run_job(self, asked: PerformStep) -> Built | None:
