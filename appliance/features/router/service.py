@@ -39,7 +39,7 @@ from appliance.node.features.majority_clock import MajorityClock
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.node.routing.control import PAUSE_TAKES_S
 from appliance.node.routing.drain import close_backends
-from appliance.node.routing.logins import read_settings_digest, read_verifiers
+from appliance.node.routing.logins import read_needs_check_interval, read_settings_digest, read_verifiers
 from appliance.node.routing.targets import drain_timeout_s, planned_stop, stop_reason
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import Monitor
@@ -82,6 +82,7 @@ class RouterService(Service):
         self._server_ca = self._read_server_ca()
         self._budget = Budget()
         self._migrations = Migrations()
+        self._needs_check_interval = False
         self._pinned: Mapping[str, Pinned] = {}
         """by token; empty until PostgreSQL has answered"""
         self._clock = MajorityClock()
@@ -182,6 +183,7 @@ class RouterService(Service):
             self._settings, self._verifiers = read_settings_digest(self._monitor), verifiers
             self._count_sessions()
             self._read_pinned()
+            self._needs_check_interval = read_needs_check_interval(self._monitor)
         return _ROLES_S / 2 if self._summary.lost else _ROLES_S
 
     def _read_pinned(self) -> None:
@@ -252,6 +254,8 @@ class RouterService(Service):
             own = view_of(present, drain, self._share, own)
             if (module := self._migrations.applied(present)) is not None:
                 own = replace(own, schema_changes=module.schema_changes, migrations=module.changes_by_database)
+            if own.sessions is not None and self._needs_check_interval:
+                own = replace(own, sessions=replace(own.sessions, needs_check_interval=True))
             view, directories = encode(own), self._encoded_directories(present.state)
             for peer in peers:
                 directory = directories.get(peer.hello.token, b"")

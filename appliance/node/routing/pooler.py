@@ -19,7 +19,7 @@ from appliance.node.routing import upkeep
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Row, Target, quoted
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, Control, address_of, backends, resolve
-from appliance.node.routing.logins import read_settings_digest, read_verifiers
+from appliance.node.routing.logins import read_needs_check_interval, read_settings_digest, read_verifiers
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pooler_sessions import PoolerSessions
 from appliance.node.routing.sessions import Sessions, marks
@@ -58,6 +58,7 @@ class Pooler:
         self.system_identifier: str | None = None
         """the cluster's; None until the control loop has passed it on"""
         self._role_settings = ""
+        self._needs_check_interval = False
         self._loaded: object = None
         self._elsewhere: set[tuple[str, Target]] = set()
         """Databases that pointed elsewhere even after a reload: the operator's own entries."""
@@ -263,12 +264,13 @@ class Pooler:
         with suppress(PostgresError):
             self._users = read_verifiers(self._monitor, self.system_identifier)
             self._role_settings = read_settings_digest(self._monitor)
+            self._needs_check_interval = read_needs_check_interval(self._monitor)
 
     def _point_at(self, wanted: Destination, settings_version: str) -> None:
         target = split_address(wanted.address)
         if not is_host(target[0]):  # releases before 0.3.0 announce any text
             raise OSError(f"the primary's host {target[0]!r} is invalid; correct postgresql.advertise in its node.yml")
-        self._write_entry(target, wanted.sessions)
+        self._write_entry(target, replace(wanted.sessions, needs_check_interval=self._needs_check_interval))
         if self._unlimited and self._console.timer is None and time.monotonic() > self._settled_s:
             self._unlimited, self._loaded = False, None
         if self._users is not None:

@@ -43,6 +43,10 @@ _CHECK_CLIENT = (
 """Makes PostgreSQL end a query whose client has left, unless the operator has set the interval anywhere.
 
 The module does the same for marked connections."""
+_SET_CHECK_INTERVAL = "BEGIN;SET client_connection_check_interval=1000;END;"
+"""A module before revision 3 resets what is set after the marker. Only a statement that cannot fail may precede it."""
+LONGEST_QUERY = 506
+"""PgBouncer cannot send a longer connect_query, and then completes no server login."""
 SESSION_RESET_QUERY = (
     "BEGIN; SET SESSION AUTHORIZATION DEFAULT; RESET ALL; CLOSE ALL; DEALLOCATE ALL; UNLISTEN *;"
     " SELECT pg_catalog.pg_advisory_unlock_all(); DISCARD PLANS; DISCARD TEMP; DISCARD SEQUENCES; COMMIT;"
@@ -59,6 +63,8 @@ class Sessions:
     mode: str = "off"
     """the setting pooled_sessions, as `marker_mode` spells it"""
     has_module: bool = False
+    needs_check_interval: bool = False
+    """the module is too old to set client_connection_check_interval, and the operator has set it nowhere"""
 
     @property
     def why_unprotected(self) -> str:
@@ -121,7 +127,12 @@ def connect_option(
         names += ["search_path", "default_transaction_read_only"]
     mode = "dedicated" if dedicated else sessions.mode
     query = f"SET {_MARKER} = '{mode} {' '.join(dict.fromkeys(names))}'"
-    return _as_option(f"{query}; {_REQUIRE_MODULE if sessions.has_module else _CHECK_CLIENT}")
+    if sessions.has_module:
+        query += f"; {_REQUIRE_MODULE}"
+        extended = _SET_CHECK_INTERVAL + query if sessions.needs_check_interval else query
+    else:
+        extended = f"{query}; {_CHECK_CLIENT}"
+    return _as_option(extended if len(extended) <= LONGEST_QUERY else query)
 
 
 def marks(option: str) -> bool:
@@ -130,6 +141,5 @@ def marks(option: str) -> bool:
 
 
 def _as_option(query: str) -> str:
-    """PgBouncer cannot send a query of more than 506 bytes, and then completes no server login."""
     escaped = query.replace("'", "''")
     return f" connect_query='{escaped}'"

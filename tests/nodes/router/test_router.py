@@ -152,6 +152,16 @@ def test_a_missing_key_for_clients_is_reported_and_loaded_once_it_exists(own):
             assert connection.info.get_parameters()["sslmode"] == "verify-full"
 
 
+def test_only_the_routers_clients_are_checked_during_their_queries(own):
+    def interval(name):
+        with router.connect(name) as connection:
+            return connection.execute("SHOW client_connection_check_interval").fetchone()[0]
+
+    with Router(own, pgbouncer=current_pgbouncer()) as router:
+        own.wait_until(lambda: {interval(name) for name in ("writes", "reads", "sessions")} == {"1s"}, 20, "it is set")
+    assert own.primary().sql("SHOW client_connection_check_interval") == [("0",)]
+
+
 def test_a_read_outlasts_a_frozen_node_process(own):
     own.wait_whole()
     with Router(own) as router, router.connect("reads") as reader, reader.transaction():

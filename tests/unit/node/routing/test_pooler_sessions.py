@@ -36,3 +36,15 @@ def test_a_pgbouncer_that_would_ignore_them_is_restarted(pool_mode, user_mode, h
     chosen.choose(Sessions("refuse", has_module))
     assert (sessions.marks(chosen.connect_option), chosen.needs_restart) == (marks, restarts)
     assert ("search_path" in chosen.settings, sessions.RESET_QUERY in chosen.settings) == (not restarts, resets)
+
+
+@pytest.mark.parametrize("version", [VERSION, (1, 26, 1)])
+@pytest.mark.parametrize("has_module", [False, True])
+def test_the_check_for_abandoned_queries_never_makes_the_query_too_long(version, has_module):
+    tracked = sessions.tracked_parameters(version, has_module=True)
+    for own, checks in (((), True), (("a" * 60,), False)):
+        offered = Sessions("report", has_module, needs_check_interval=True)
+        option = sessions.connect_option(version, (*tracked, *own), offered, dedicated=True)
+        query = option.removeprefix(" connect_query=")[1:-1].replace("''", "'")
+        assert len(query) <= sessions.LONGEST_QUERY
+        assert "client_connection_check_interval" in query or not checks
