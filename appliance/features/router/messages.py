@@ -84,6 +84,8 @@ class View:
     """it answers a Status with a Grant"""
     sessions: Sessions | None = Sessions()
     """what its own PostgreSQL offers; None: not known yet"""
+    lacks_module: bool = False
+    """it lacks a required module, although `sessions` claims one for the routers of 0.5.0"""
     schema_changes: int | None = None
     """changes when its own PostgreSQL has applied a migration that outdates prepared statements"""
     migrations: Mapping[str, int] | None = None

@@ -40,6 +40,8 @@ from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Servi
 from appliance.node.routing.control import PAUSE_TAKES_S
 from appliance.node.routing.drain import close_backends
 from appliance.node.routing.logins import read_needs_check_interval, read_settings_digest, read_verifiers
+from appliance.node.routing.pgbouncer_version import parse_version
+from appliance.node.routing.sessions import CARRIES_SINCE
 from appliance.node.routing.targets import drain_timeout_s, planned_stop, stop_reason
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import Monitor
@@ -308,6 +310,7 @@ class RouterService(Service):
             waiting=sum(_count(status.waiting) for status in connected),
             over_budget=0 < self._budget.total < roles * sum(map(floor_of, ENDPOINTS)),
             unprotected=sum(bool(status.unprotected) for status in connected if status.state != "starting"),
+            protected=sum(map(_protects, connected)),
         )
 
     def _encoded_directories(self, state: ClusterState) -> Mapping[str, bytes]:
@@ -343,6 +346,12 @@ class RouterService(Service):
 
 def _valid(state: ClusterState) -> dict[str, RouterToken]:
     return {token.id: token for token in state.router_tokens if not token.revoked}
+
+
+def _protects(status: messages.Status) -> bool:
+    """A router names its version before it has checked anything else."""
+    can_carry = parse_version(f"PgBouncer {status.pgbouncer[:20]}") >= CARRIES_SINCE
+    return can_carry and status.state == "routing" and not status.unprotected
 
 
 def _count(number: int) -> int:

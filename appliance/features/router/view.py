@@ -9,8 +9,8 @@ from appliance.cluster.upgrade.values import OPEN_LIMIT_S
 from appliance.cluster.values import LeaseStatus
 from appliance.cluster.zones.members import zone_of
 from appliance.features.router.messages import Place, Site, View
+from appliance.frozen import replace
 from appliance.node.routing import targets
-from appliance.node.routing.sessions import Sessions, marker_mode
 from appliance.status.current import CurrentStatus
 
 _HUNG_S = 10.0
@@ -31,7 +31,9 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
     primary = present.report(state.primary or "")
     upgrade = state.upgrade if state.upgrade and (state.frozen or state.catches_up or state.upgrade.gated) else None
     module = present.published.report.session_module
-    mode = marker_mode(present.policy.pooled_sessions)
+    offered = targets.sessions_offered(present, module)
+    # A router of 0.5.0 would serve its clients unprotected. Told of a module, it admits no connection without one.
+    pretended = replace(offered, has_module=offered.has_module or offered.required)
     return View(
         current=present.writable or present.in_contact() or is_fenced or _follows_without_quorum(present),
         term=state.site.term.number if state.site is not None else 0,
@@ -40,7 +42,7 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
         elected=elected,
         primary="" if drain and elected else _primary(present),
         refuses_writes=primary is not None and primary.report.refuses_writes,
-        stale_s=None if drain else _stale_s(present, before.stale_s),
+        stale_s=None if drain or offered.refuses_pooled else _stale_s(present, before.stale_s),
         hung=present.published.report.silent_s > _HUNG_S,
         drain=drain,
         progresses=targets.primary_progresses(present),
@@ -49,7 +51,8 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
         connections=connections,
         grants=True,
         drain_timeout_s=present.policy.drain_timeout_s,
-        sessions=None if module is None else Sessions(mode, has_module=module.loaded),
+        sessions=None if module is None and not offered.required else pretended,
+        lacks_module=offered.refuses_pooled,
     )
 
 

@@ -10,6 +10,7 @@ FEATURE = Feature(
         or config.pgbouncer is not None
         or any(seen.report.has_pooler for seen in snapshot.reports.values())
     ),
+    findings=(".status:findings",),
     notices=(".status:notices", ".clients:notices"),
     checks=(".status:checks",),
     views={"pooled_sessions": ".status:view"},

@@ -7,6 +7,8 @@ from appliance.features.sessions.clients import of_cluster
 from appliance.ha.model.commit_wait import HINT
 from appliance.ha.model.reports import Report
 from appliance.ha.model.session_module import PINS_SINCE_REVISION
+from appliance.ha.model.session_protection import requires_module
+from appliance.node.routing.sessions import GIVE_UP
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import PooledSessionsView
 from appliance.status.snapshot import Finding
@@ -15,7 +17,7 @@ from appliance.words import counted
 if TYPE_CHECKING:
     from appliance.api.http.prometheus import Page
 
-_RISK = "pooled clients share their settings, role and locks"
+_RISK = "pooled clients share their settings, role, locks and unnamed statement"
 _NEW_PGBOUNCER = "run PgBouncer 1.21 or later with the settings that `appliance config pgbouncer` prints"
 _REBUILD = "run `appliance commit-wait build` there as root, then `appliance restart --pending --rolling`"
 _USES = {
@@ -39,6 +41,10 @@ def _has_poolers(present: CurrentStatus) -> bool:
     return has_routers or any(report.has_pooler for report in _running(present))
 
 
+def _is_required(present: CurrentStatus) -> bool:
+    return requires_module(present.state, present.policy, present.published.reports)
+
+
 def _cluster_gaps(present: CurrentStatus) -> Iterator[tuple[str, str]]:
     """Yield each cause with its fix. A standby counts, because it serves reads and may be promoted."""
     if present.policy.pooled_sessions == "off":
@@ -46,7 +52,7 @@ def _cluster_gaps(present: CurrentStatus) -> Iterator[tuple[str, str]]:
         yield "pooled_sessions is off", f"run `appliance config set pooled_sessions={mode}`"
         return
     lacking = [each for each in _running(present) if each.session_module is None or not each.session_module.loaded]
-    if lacking:
+    if lacking and not _is_required(present):  # otherwise they get no pooled clients, and report a fault
         problems = (each.session_module.problem for each in lacking if each.session_module is not None)
         why = next((f" ({problem})" for problem in problems if problem), "")
         yield f"the session module is not loaded on {', '.join(each.node for each in lacking)}{why}", HINT
@@ -99,9 +105,30 @@ def view(present: CurrentStatus) -> PooledSessionsView:
     )
 
 
+def findings(present: CurrentStatus) -> Iterator[Finding]:
+    """Report the closed PgBouncers of members. The primary's own fault explains them if it lacks the module."""
+    primary = present.heard().get(present.state.primary or "")
+    module = None if primary is None else primary.report.session_module
+    if module is None or not module.loaded:
+        return
+    for name, seen in sorted(present.heard().items()):
+        if reason := seen.report.pooler_closed:
+            message = f"the PgBouncer of {name} refuses its clients, because {reason}"
+            yield Finding("sessions.pooler_closed", "degraded", name, message, f"{_NEW_PGBOUNCER}; {GIVE_UP}")
+
+
+def _next_start_notices(present: CurrentStatus) -> Iterator[Finding]:
+    for report in _running(present) if _is_required(present) else ():
+        if (module := report.session_module) is not None and module.loaded and module.problem:
+            message = f"{report.node} will refuse pooled clients after its next restart: {module.problem}"
+            hint = f"run `appliance commit-wait build` on {report.node} as root"
+            yield Finding("sessions.module_unusable", "advice", report.node, message, hint)
+
+
 def notices(present: CurrentStatus) -> Iterator[Finding]:
     if not _has_poolers(present):
         return
+    yield from _next_start_notices(present)
     for cause, hint in _gaps(present):
         yield Finding("sessions.unprotected", "advice", "", f"{_RISK}: {cause}", hint)
     if outdated := _outdated(present):

@@ -16,7 +16,7 @@ from appliance.ha.model.session_module import SessionModuleSeen
 
 _BUILD = "run `appliance commit-wait build` on {name} as root, then `appliance restart {name}`"
 _RESTART = "run `appliance restart {name}`"
-GIVE_UP = "to pool without protection, run `appliance config set pooled_sessions=off`"
+_GIVE_UP = "to pool without protection, run `appliance config set pooled_sessions=off`"
 
 
 def requires_module(state: ClusterState, policy: Policy, reports: Mapping[str, ReportSeen]) -> bool:
@@ -56,6 +56,6 @@ def with_missing_module(health: Health, name: str, module: SessionModuleSeen | N
     cause = module.problem or "PostgreSQL was started without it"
     message = f"pooled clients are refused, because the session module is not loaded: {cause}"
     repair = (_BUILD if module.problem else _RESTART).format(name=name)
-    hint = f"{repair}; meanwhile use the session port or another member; {GIVE_UP}"
+    hint = f"{repair}; meanwhile use the session port or another member; {_GIVE_UP}"
     fault = Fault("sessions.module_missing", "session module", message, hint)
     return replace(health, faults=(*health.faults, fault))

@@ -105,6 +105,14 @@ class Pooler:
     def session_limit(self) -> str:
         return self._sessions.limit
 
+    @property
+    def protects_sessions(self) -> bool:
+        return self._sessions.protects
+
+    @property
+    def why_closed(self) -> str:
+        return self._sessions.closed
+
     def pause(self, epoch: int, longer_s: float = 0.0) -> str:
         """Pause until the next epoch, waiting `drain_timeout` for transactions. Return the error; empty on success.
 
@@ -280,7 +288,7 @@ class Pooler:
         files = (target, self._users, certificate, self._sessions.settings, self._old_logins.keeps_servers)
         self._console.run("SHOW VERSION")
         self._check_tls_files()
-        if not self._listen("*"):
+        if not self._listen("*" if self._sessions.may_listen else ""):
             return
         databases = self._console.databases()
         if files != self._loaded or not _pointing_elsewhere(databases, target) <= self._elsewhere:

@@ -1,11 +1,16 @@
 """Choose the session settings of a member's PgBouncer, whose main file belongs to the operator."""
 
+import re
+from pathlib import Path
+
+from appliance.frozen import replace
 from appliance.node.routing import sessions
 from appliance.node.routing.console import Console
 from appliance.node.routing.pgbouncer_version import parse_version
 from appliance.node.routing.sessions import RESET_QUERY, RESET_SETTINGS, SESSION_RESET_QUERY, Sessions
 
 _WEAKENS = "so a pooled client can even weaken another's commits"
+_OWN_DEFAULT_ENTRY = re.compile(rb"(?m)^\s*\*\s*=")
 
 
 class PoolerSessions:
@@ -19,16 +24,39 @@ class PoolerSessions:
         self.needs_restart = False
         self.limit = ""
         """why this PgBouncer cannot keep sessions apart even with the module"""
+        self.closed = ""
+        """why it refuses its clients"""
+        self.may_listen = True
+        """False if only a closed port can refuse them"""
         self._has_own_reset_query = False
+
+    @property
+    def protects(self) -> bool:
+        return sessions.has_protected(self.connect_option) and sessions.marks(self.connect_option)
 
     def choose(self, offered: Sessions) -> None:
         """Raises PostgresError."""
         version = parse_version(self._console.run("SHOW VERSION")[0]["version"])
         running = self._console.settings()
         tracked = sessions.parameter_names(running.get("track_extra_parameters", ""))
-        is_shared = running["pool_mode"] != "session"
-        has_session_users = is_shared and self._has_session_mode("USERS")
-        if has_session_users or not is_shared:  # the module would refuse what their sessions may do
+        modes = {running["pool_mode"], *(row["pool_mode"] for row in self._console.run("SHOW USERS"))}
+        is_shared = bool(modes & {"transaction", "statement"})
+        has_session_users = is_shared and "session" in modes
+        has_own_entry = _has_own_default_entry(Path(running.get("conffile", "")))
+
+        offered = replace(offered, was_protected=offered.mode != "off" and sessions.has_protected(self.connect_option))
+        self.closed = sessions.why_closed(version, tracked, offered) if is_shared else ""
+        if is_shared and offered.was_protected and has_session_users:
+            self.closed = "PgBouncer has mixed pool modes"
+        if is_shared and has_own_entry and (self.closed or offered.was_protected):
+            self.closed = "pgbouncer.ini has its own * entry"
+        self.may_listen = not (self.closed and has_own_entry)
+        if self.closed:  # the settings stay, so that it needs no restart to serve clients again
+            self.connect_option = sessions.closing_option(self.closed, offered)
+            self.limit = ""
+            return
+
+        if has_session_users or has_own_entry or not is_shared:  # the module would refuse what their sessions may do
             offered = Sessions()
         self.connect_option = sessions.connect_option(version, tracked, offered)
         self.limit = sessions.why_not_carried(version, tracked) if is_shared else ""
@@ -43,6 +71,7 @@ class PoolerSessions:
         if has_session_users:
             self.limit = f"a PgBouncer user has pool_mode session, {_WEAKENS}"
         elif is_shared and (self.limit or offered.why_unprotected):
+            self.limit = "pgbouncer.ini has its own * entry" if has_own_entry else self.limit
             self._protect_commits()
 
         has_module = offered.has_module and sessions.marks(self.connect_option)
@@ -70,3 +99,11 @@ class PoolerSessions:
         in_force = running["server_reset_query"] == RESET_QUERY and running["server_reset_query_always"] == "1"
         self._has_own_reset_query = not in_force
         return not in_force
+
+
+def _has_own_default_entry(conffile: Path) -> bool:
+    """Return whether the main file replaces the node's `*` entry. No command of PgBouncer shows its connect_query."""
+    try:
+        return bool(_OWN_DEFAULT_ENTRY.search(conffile.read_bytes()))
+    except OSError:  # PgBouncer may run in another mount namespace
+        return False

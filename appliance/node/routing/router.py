@@ -121,6 +121,7 @@ class Router:
         if self._pooler is not None:
             pooler = self._pooler
             report = replace(report, has_pooler=True, pooler_limit=pooler.session_limit, full_pools=pooler.full_pools)
+            report = replace(report, pooler_protects=pooler.protects_sessions, pooler_closed=pooler.why_closed)
         return replace(report, addresses=self._addresses, routing_problem=self._problem)
 
     def drained(self, state: ClusterState) -> bool:

@@ -30,6 +30,7 @@ STARTUP_PARAMETERS = (
 RESET_QUERY = "RESET synchronous_commit"
 RESET_SETTINGS = f"server_reset_query = {RESET_QUERY}\nserver_reset_query_always = 1\n"
 """Without the module, these keep one client from weakening another's commits."""
+GIVE_UP = "to pool without protection, run `appliance config set pooled_sessions=off`"
 _MARKER = "appliance.pooler"
 _REQUIRE_MODULE = (
     "SELECT pg_catalog.pg_terminate_backend(pg_catalog.pg_backend_pid())"
@@ -65,6 +66,19 @@ class Sessions:
     has_module: bool = False
     needs_check_interval: bool = False
     """the module is too old to set client_connection_check_interval, and the operator has set it nowhere"""
+    required: bool = False
+    """the cluster has protected pooled clients, so a server without the module gets none"""
+    was_protected: bool = False
+    """this PgBouncer has done so; its router or node sets this, never the server's member"""
+
+    @property
+    def refuses_pooled(self) -> bool:
+        return self.mode != "off" and not self.has_module and (self.required or self.was_protected)
+
+    @property
+    def ignores_startup_parameters(self) -> bool:
+        """Return whether clients are served without a module that reports these parameters."""
+        return bool(self.why_unprotected) and not self.refuses_pooled
 
     @property
     def why_unprotected(self) -> str:
@@ -104,7 +118,7 @@ def tracking_line(names: Collection[str]) -> str:
 def drops_startup_parameters(version: tuple[int, ...], tracked: Collection[str], sessions: Sessions) -> bool:
     """Return whether PgBouncer must be restarted: before 1.26, it accepts and ignores what no module reports."""
     accepts = set(STARTUP_PARAMETERS) <= set(tracked)
-    return accepts and version < _APPLIES_UNREPORTED_SINCE and bool(sessions.why_unprotected)
+    return accepts and version < _APPLIES_UNREPORTED_SINCE and sessions.ignores_startup_parameters
 
 
 def why_not_carried(version: tuple[int, ...], tracked: Collection[str]) -> str:
@@ -116,10 +130,36 @@ def why_not_carried(version: tuple[int, ...], tracked: Collection[str]) -> str:
     return ""
 
 
+def why_closed(version: tuple[int, ...], tracked: Collection[str], sessions: Sessions) -> str:
+    """Return why a pooled port refuses its clients; empty if it serves them. A reason has at most 35 characters."""
+    if sessions.refuses_pooled:
+        return "PostgreSQL lacks the session module"
+    if sessions.mode == "off" or not sessions.was_protected or not why_not_carried(version, tracked):
+        return ""
+    return "PgBouncer is older than 1.21" if version < CARRIES_SINCE else "PgBouncer lacks tracked parameters"
+
+
+def closing_option(reason: str, sessions: Sessions) -> str:
+    """Return the end of a `*` entry with which each server login fails, and gives the waiting clients the reason.
+
+    PgBouncer passes on only the errors of a login, and keeps 99 characters of them. The query never runs. Its change
+    closes the existing connections, and `has_protected` reads it after a restart of the node.
+    """
+    query = _REQUIRE_MODULE if sessions.was_protected else "SELECT 1"
+    return f"{_as_option(query)} datestyle='{reason}; use the session port'"
+
+
+def has_protected(option: str) -> bool:
+    """Return whether a result of `connect_option` protects the clients, or closes a port that has."""
+    return _REQUIRE_MODULE.replace("'", "''") in option
+
+
 def connect_option(
     version: tuple[int, ...], tracked: Collection[str], sessions: Sessions, *, dedicated: bool = False
 ) -> str:
     """Return the end of the `*` entry, which marks connections for the module, and ends abandoned queries."""
+    if not dedicated and (reason := why_closed(version, tracked, sessions)):
+        return closing_option(reason, sessions)
     if sessions.mode not in {"refuse", "report"} or why_not_carried(version, tracked):
         return _as_option(_CHECK_CLIENT)
     names = [name for name in tracked if name not in _CARRIER]
@@ -137,7 +177,7 @@ def connect_option(
 
 def marks(option: str) -> bool:
     """Return whether a result of `connect_option` marks the connections for the module."""
-    return _MARKER in option
+    return f"SET {_MARKER}" in option
 
 
 def _as_option(query: str) -> str:

@@ -14,6 +14,8 @@ from appliance.config.sections import PgbouncerSection
 from appliance.frozen import frozen
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.lag import LAG_LIMIT_S
+from appliance.ha.model.session_module import SessionModuleSeen
+from appliance.ha.model.session_protection import requires_module
 from appliance.node.routing.sessions import Sessions, marker_mode
 from appliance.status.current import CurrentStatus
 
@@ -130,9 +132,16 @@ def destination(present: CurrentStatus) -> Destination | None:
     if seen.report.gate:
         return None
     module = seen.report.session_module
-    sessions = Sessions(marker_mode(present.policy.pooled_sessions), has_module=module is not None and module.loaded)
+    sessions = sessions_offered(present, module)
     migrations = {} if module is None else module.changes_by_database
     return Destination(held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions, migrations)
+
+
+def sessions_offered(present: CurrentStatus, module: SessionModuleSeen | None) -> Sessions:
+    """Describe a server to a pooler. If a required module is unknown, the server connections check for it."""
+    required = requires_module(present.state, present.policy, present.published.reports)
+    has_module = required if module is None else module.loaded
+    return Sessions(marker_mode(present.policy.pooled_sessions), has_module, required=required)
 
 
 def primary_progresses(present: CurrentStatus) -> bool:

@@ -112,7 +112,7 @@ class Pools:
 
 def tracked_at_start(version: Version, route: Route, own: str) -> tuple[str, ...]:
     """The operator's list extends that of the router."""
-    names = sessions.tracked_parameters(version, has_module=not route.sessions.why_unprotected)
+    names = sessions.tracked_parameters(version, has_module=not route.sessions.ignores_startup_parameters)
     return (*names, *sessions.parameter_names(setting_in(own, "track_extra_parameters") or ""))
 
 

@@ -22,7 +22,7 @@ from appliance.node.routing.console import RELOAD_LIMIT_S, Row, Target
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, POLL_S, Control, address_of, backends, resolve
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pgbouncer_version import Version, parse_version, version_of
-from appliance.node.routing.sessions import drops_startup_parameters, parameter_names
+from appliance.node.routing.sessions import drops_startup_parameters, parameter_names, why_closed
 from appliance.node.routing.upkeep import Upkeep
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.files import differs
@@ -69,6 +69,8 @@ class Endpoint:
         """by server in the route's `abandons`: the backends that its clients still have"""
         self.usage = Usage()
         self.unprotected = ""
+        self.closed = ""
+        """why it refuses its clients instead of serving them unprotected"""
         self.problem, self.warning, self.clients, self.waiting = "", "", 0, 0
         self._changed, self._lock = Event(), Lock()
         self._adopt()
@@ -256,7 +258,9 @@ class Endpoint:
             self._control.run(*limits)
         self._limits = limits
         self.usage = self._demand.usage
-        self.unprotected = "" if self.name == SESSIONS else config.why_unprotected(route, self._process)
+        if self.name != SESSIONS:
+            self.closed = why_closed(self.version, self._process.tracked, route.sessions)
+            self.unprotected = "" if self.closed else config.why_unprotected(route, self._process)
 
     def _migrated(self, route: Route) -> set[str]:
         """Return the databases of this PgBouncer whose shared statements are outdated."""
@@ -320,7 +324,7 @@ class Endpoint:
 
     def _must_restart(self, route: Route, own: str) -> bool:
         """Return whether PgBouncer would ignore start-up parameters that a new one refuses."""
-        if not route.sessions.why_unprotected:
+        if not route.sessions.ignores_startup_parameters:
             return False
         lists = (self._process.tracked, config.tracked_at_start(self.version, route, own))
         running, new = (drops_startup_parameters(self.version, names, route.sessions) for names in lists)

@@ -12,14 +12,14 @@ from appliance.features.router.process.channel import Channel
 from appliance.features.router.process.config import Route
 from appliance.features.router.process.endpoint import Endpoint
 from appliance.features.router.process.store import Options, Stored, log
-from appliance.features.router.rules import routing
+from appliance.features.router.rules import offers, routing
 from appliance.features.router.rules.pause import Pause
 from appliance.features.router.rules.routing import READS, SESSIONS, WRITES, Heard
 from appliance.features.router.token import why_outdated
 from appliance.frozen import replace
 from appliance.ha.model.session_module import ALL_DATABASES
 from appliance.node.routing.control import MOST_BACKENDS
-from appliance.node.routing.sessions import Sessions
+from appliance.node.routing.sessions import GIVE_UP, Sessions
 from appliance.postgres.util.files import read_text
 
 _SETTLE_S = 10.0
@@ -44,6 +44,7 @@ class Follower:
         self._outdated: tuple[object, str] = (None, "")
         self._sessions = {stored.primary: stored.sessions}
         """by server: what it offered when that was last known"""
+        self._cluster_offer: Sessions | None = None
         self._migrations: dict[str, Mapping[str, int]] = {}
         self._pinned: dict[str, frozenset[int]] = {}
         self._began_s = self._elected_s = self._small_share_s = time.monotonic()
@@ -67,7 +68,7 @@ class Follower:
         if (best := routing.best_informed(heard, self.stored.home)) is not None:
             self._learn(best, heard, now_s)
             self.drain_timeout_s = best.view.drain_timeout_s
-        self._learn_sessions()
+        self._learn_sessions(best)
         draining = frozenset(each.place.postgres for each in heard if each.view.drain and each.age_s <= routing.FRESH_S)
         view = best.view if best is not None else None
         self._pause.observe(replace(view or View(), primary="") if self.stored.primary in draining else view, now_s)
@@ -122,17 +123,25 @@ class Follower:
         offered = None if source is None else self.channels[source.cluster, source.member].directory
         return known if offered is None or offered.verifiers is None else offered
 
-    def _learn_sessions(self) -> None:
+    def _learn_sessions(self, best: Heard | None) -> None:
+        self._cluster_offer = None if best is None else offers.offer_in(best.view)
         for channel in self.channels.values():
-            if not channel.problem and channel.view.sessions is not None:
-                self._sessions[channel.place.postgres] = channel.view.sessions
+            if not channel.problem and (offer := offers.offer_in(channel.view)) is not None:
+                self._sessions[channel.place.postgres] = offer
             if channel.view.migrations is not None:
                 self._migrations[channel.place.postgres] = channel.view.migrations
             elif channel.view.schema_changes is not None:
                 self._migrations[channel.place.postgres] = {ALL_DATABASES: channel.view.schema_changes}
             self._pinned[channel.place.postgres] = channel.pinned.pids
-        if (offered := self._sessions.get(self.stored.primary, Sessions())) != self.stored.sessions:
+        offered, writes = self._offer_of(self.stored.primary), self._endpoints[0]
+        protects = writes.applied is not None and not writes.unprotected and not writes.closed
+        if protects and not offered.why_unprotected:
+            offered = replace(offered, was_protected=True)
+        if offered != self.stored.sessions:
             self.stored = replace(self.stored, sessions=offered)
+
+    def _offer_of(self, server: str) -> Sessions:
+        return offers.for_server(self._sessions.get(server), self._cluster_offer, self.stored.sessions)
 
     def _routes(self, heard: Sequence[Heard], draining: frozenset[str], now_s: float) -> dict[str, Route]:
         stored, options = self.stored, self._options
@@ -168,9 +177,12 @@ class Follower:
 
     def _with_offer(self, name: str, route: Route) -> Route:
         """Add what the route's own server offers. Without its grant, the endpoint keeps the last one."""
+        offered = self._offer_of(route.server)
+        if name == SESSIONS:  # it shares nothing, so it stays open
+            offered = replace(offered, required=False, was_protected=False)
         route = replace(
             route,
-            sessions=self._sessions.get(route.server, Sessions()),
+            sessions=offered,
             migrations=self._migrations.get(route.server, {}),
             pinned=self._pinned.get(route.server, frozenset()),
         )
@@ -221,7 +233,10 @@ class Follower:
             self._log(name, "holding" if routes[name].paused_until_s else f"to {routes[name].server}")
         if all(each.version for each in endpoints):
             shared = f"clients share their settings, role and locks, because {status.unprotected}; use the session port"
-            self._log("pooled ports", shared if status.unprotected else "each client keeps its own settings")
+            if any(each.closed for each in endpoints):
+                self._log("pooled ports", "clients are refused")
+            else:
+                self._log("pooled ports", shared if status.unprotected else "each client keeps its own settings")
         if status.problem or "problem" in self._logged:
             self._log("problem", status.problem or "none")
 
@@ -234,6 +249,9 @@ class Follower:
 
     def _problems(self, writes: Route) -> Iterator[str]:
         """Yield them with the most serious first. An empty text is none."""
+        for each in self._endpoints:
+            if each.closed:
+                yield f"the port for {each.name} is closed, because {each.closed}; {GIVE_UP}"
         for each in self._endpoints:
             yield each.problem or each.refusal or each.warning
         yield self.problem

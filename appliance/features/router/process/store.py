@@ -77,7 +77,10 @@ def load(directory: Path, token: Token | None) -> Stored:
             return new
         problem = "does not exist" if isinstance(error, OSError) else "is damaged"
         raise RouterError(f"{directory / FILE} {problem}; pass a token", 2) from None
-    return stored if new is None or token == stored.token else replace(new, instance=stored.instance)
+    if new is None or token == stored.token:
+        return stored
+    is_same_cluster = new.home in stored.directory.sites
+    return replace(new, instance=stored.instance, sessions=stored.sessions if is_same_cluster else Sessions())
 
 
 def save(directory: Path, stored: Stored) -> None:
