@@ -18,6 +18,12 @@ from appliance.postgres.util.errors import PostgresError
 
 _VALUE = "Tenant " * 40
 _FEATURE_NOT_SUPPORTED = "0A000"
+_NOT_DEFINED = "55000"
+_SCHEMA = """
+CREATE SEQUENCE counter CACHE 10;
+CREATE TABLE places AS SELECT 1 AS zip;
+CREATE FUNCTION as_zip(text) RETURNS text LANGUAGE plpgsql AS 'DECLARE zip places.zip%TYPE = $1; BEGIN RETURN zip; END'
+"""
 
 
 def _hand_over(conninfo: str) -> None:
@@ -51,6 +57,52 @@ def _expire_unnamed_statement(conninfo: str) -> None:
     connection.finish()
 
 
+def _check_private_structures(conninfo: str) -> None:
+    """Try each part that relies on more than PostgreSQL's interfaces. A second client is simulated by a handover."""
+    connection = pq.PGconn.connect(conninfo.encode())
+    connection.exec_(b"SET appliance.pooler = 'report'")
+    new_client = "".join(f"SET {name}='{_parameter(connection, name)}';" for name in PIECES)
+
+    def expect(statement: str, expected: str) -> None:
+        if (found := _outcome(connection.exec_(statement.encode()))) != expected:
+            raise PostgresError(f"{statement[-60:]} gives {found!r} instead of {expected!r}")
+
+    expect(_SCHEMA, "")
+    expect("SELECT nextval('counter')", "1")
+    expect("SELECT nextval('counter')", "2")
+    expect("SELECT currval('counter') || ' ' || lastval()", "2 2")
+    expect("SELECT nextval('counter')", "11")
+    expect(new_client, "")
+    expect("SELECT currval('counter')", _NOT_DEFINED)
+
+    connection.prepare(b"PGBOUNCER_1", b"SELECT zip FROM places WHERE zip = $1")
+    connection.describe_prepared(b"PGBOUNCER_1")
+    expect("SELECT as_zip('007')", "7")
+    expect("ALTER TABLE places ALTER zip TYPE text", "")
+    expect("SELECT as_zip('007')", "007")
+    outcomes = [_outcome(connection.exec_prepared(b"PGBOUNCER_1", [b"1"])) for _ in range(2)]
+    connection.describe_prepared(b"PGBOUNCER_1")
+    outcomes.append(_outcome(connection.exec_prepared(b"PGBOUNCER_1", [b"1"])))
+    if outcomes != [_FEATURE_NOT_SUPPORTED, _FEATURE_NOT_SUPPORTED, "1"]:
+        raise PostgresError("a shared statement does not follow a change of its columns")
+
+    for statement, pins in (("LISTEN news", True), ("UNLISTEN news", False), ("SELECT pg_advisory_lock(1)", True)):
+        connection.exec_(statement.encode())
+        if (",p" in _parameter(connection, PIECES[-1])) != pins:
+            raise PostgresError(f"the client's pin is wrong after {statement}")
+    connection.finish()
+
+
+def _parameter(connection: pq.abc.PGconn, name: str) -> str:
+    return (connection.parameter_status(name.encode()) or b"").decode()
+
+
+def _outcome(result: pq.abc.PGresult) -> str:
+    """Return the SQLSTATE of an error, or else the first value."""
+    value = result.get_value(0, 0) if result.ntuples else None
+    return (result.error_field(pq.DiagnosticField.SQLSTATE) or value or b"").decode()
+
+
 def _expect_refusal(connection: SqlConnection, statement: str, until_s: float) -> None:
     try:
         connection.ask(statement, (), until_s)
@@ -70,7 +122,10 @@ if __name__ == "__main__":
             scratch_server(find(Path(sys.argv[1])), Path(sys.argv[2]), Path(directory)) as superuser,
         ):
             _hand_over(superuser)
-            if revision_of(Path(sys.argv[2])) > 1:  # an older module must pass, or the server would run without any
+            revision = revision_of(Path(sys.argv[2]))  # an older module must pass, or the server would run without any
+            if revision > 1:
                 _expire_unnamed_statement(superuser)
+            if revision > 2:
+                _check_private_structures(superuser)
     except (OSError, PostgresError) as error:
         sys.stdout.write(str(error))

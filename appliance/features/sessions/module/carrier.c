@@ -6,8 +6,7 @@
  */
 #include "sessions.h"
 
-#include "libpq/libpq.h"
-#include "libpq/pqformat.h"
+#include "access/transam.h"
 #include "pgstat.h"
 #include "utils/builtins.h"
 #include "utils/guc_tables.h"
@@ -18,19 +17,19 @@
 
 /*
  * One more piece stands for the defaults. If only these differ, PgBouncer's query is thus still known as a handover.
- * That piece also holds the ticket for the unnamed statement.
+ * That piece also holds the client's stamp and its pin, each after a mark.
  */
 #define ALL_PIECES (PIECES + 1)	/* the same number as in node/routing/sessions.py */
 #define NEW_CLIENT 'x'			/* not in ALPHABET */
+#define STAMP_MARK ",s"
+#define PIN_MARK ",p"
 
 /*
  * A client whose state needs this module gets the value "false" here. On a server without the module, PgBouncer then tries
- * to SET it, fails, and disconnects the client.
+ * to SET it, fails, and disconnects the client. A client that logged in before the module was loaded has no pieces, and
+ * gets its handover only by this value.
  */
 #define GUARD "is_superuser"
-
-/* Before 1.26, PgBouncer fails or stalls if a report is split between two TCP segments, or between two of its reads. */
-#define FLUSH_BYTES 1000
 
 /* PgBouncer always hears the default of these. It therefore sends a client's start-up value once, and nothing later. */
 typedef struct StartupParameter
@@ -42,12 +41,16 @@ typedef struct StartupParameter
 
 static List *startup_parameters;
 
-static State committed;
-static State pending;
+Stamp		client_stamp;
+
+static Session at_login;
+static Session committed;
+static Session pending;
 static bool has_pending;
 
 static char defaults_checksum[11];
-static uint64 current_ticket;
+static Stamp reported_stamp;
+static bool is_pinned;
 
 static Piece reported[ALL_PIECES];
 static Piece received[ALL_PIECES];
@@ -58,28 +61,33 @@ static bool had_handover;
 static bool needs_report;
 static bool is_announced;
 static bool is_unused;			/* no client has run anything on this connection */
-static int	unflushed_bytes;
 
-const State *
-carrier_state(void)
+const Session *
+carrier_session(void)
 {
 	return &committed;
 }
 
-static void
-stop_reports_of(const char *name)
+/* Change an entry that is no setting, whatever becomes of the transaction. Return false if it does not fit. */
+bool
+carrier_put(char kind, const char *name, const char *value)
 {
-	int			count;
-#if PG_VERSION_NUM >= 160000
-	struct config_generic **all = get_guc_variables(&count);
-#else
-	struct config_generic **all = get_guc_variables();
+	const char *old = state_get(&committed.carried, kind, name);
 
-	count = GetNumConfigOptions();
-#endif
-	for (int i = 0; i < count; i++)
-		if (pg_strcasecmp(all[i]->name, name) == 0)
-			all[i]->flags &= ~GUC_REPORT;
+	if (old == NULL ? value == NULL : value != NULL && strcmp(old, value) == 0)
+		return true;
+	needs_report = true;
+	return state_put(&committed.carried, kind, name, value);
+}
+
+void
+carrier_remove_all(char kind)
+{
+	State		before = committed.carried;
+
+	foreach_entry(entry, &before)
+		if (entry.kind == kind)
+			carrier_put(kind, entry.name, NULL);
 }
 
 /* The names are separated by spaces. */
@@ -105,10 +113,12 @@ carrier_start(const char *names)
 		startup_parameters = lappend(startup_parameters, parameter);
 		MemoryContextSwitchTo(outer);
 		if (mode != DEDICATED && GetConfigOptionFlags(name, true) & GUC_REPORT)
-			stop_reports_of(name);
+			settings_stop_reports(name);
 	}
 	if (mode != DEDICATED)
-		stop_reports_of(GUARD);
+		settings_stop_reports(GUARD);
+	settings_record(settings_from_login(), &at_login, false);
+	committed = at_login;
 }
 
 static StartupParameter *
@@ -165,11 +175,46 @@ carrier_note_statement(void)
 	is_unused = false;
 }
 
+/* PgBouncer logs this error, and disconnects the client with "invalid server parameter". */
+static void
+end_for_lost_pin(const char *detail)
+{
+	ereport(FATAL, errcode(ERRCODE_PROTOCOL_VIOLATION), errmsg("the pooler has separated a pinned client from its server connection"),
+			errdetail("%s", detail), errhint(SESSION_PORT_HINT));
+}
+
+/*
+ * PgBouncer writes a start-up search_path into its query without quotes, where "default" or a comment means something else.
+ * Take the text as it is. Return false if the statement is not known to be PgBouncer's.
+ */
+static bool
+receive_search_path(PlannedStmt *plan, const char *text)
+{
+	static const char start[] = "SET search_path=";
+	const char *statement = text + plan->stmt_location;
+	bool		is_handover = strstr(text, "SET " PIECE_PREFIX) != NULL;
+	bool		is_reset = ((VariableSetStmt *) plan->utilityStmt)->kind == VAR_SET_DEFAULT;
+	char	   *value;
+
+	if (pg_strncasecmp(statement, start, strlen(start)) != 0 || !(is_handover || is_unused))
+		return false;
+	if (is_handover ? plan->stmt_len == 0 : is_reset && plan->stmt_len > 0)
+		ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("the pooler cannot pass on this start-up search_path"),
+				errhint("Put each schema's name in double quotes."));
+	if (!is_handover)
+		return false;
+	value = pnstrdup(statement + strlen(start), plan->stmt_len - strlen(start));
+	SetConfigOption("search_path", strcmp(value, "''") == 0 ? "\"\"" : value, PGC_USERSET, PGC_S_SESSION);
+	return true;
+}
+
 static void
 begin_handover(const char *text)
 {
 	if (in_handover)
 		return;
+	if (is_pinned)
+		end_for_lost_pin("It has given this server connection to another client.");
 	memcpy(received, reported, sizeof(received));
 	client_is_unguarded = false;
 	in_handover = true;
@@ -194,6 +239,8 @@ carrier_receive(PlannedStmt *plan, const char *text)
 		is_unused = false;
 		return false;
 	}
+	if (strcmp(statement->name, "search_path") == 0 && receive_search_path(plan, text))
+		return true;
 	number = piece_number(statement->name, &rest);
 	if ((number < 0 || *rest) && strcmp(statement->name, GUARD) != 0)
 	{
@@ -206,6 +253,8 @@ carrier_receive(PlannedStmt *plan, const char *text)
 	{
 		snprintf(received[number], sizeof(Piece), "%s", value ? value : UNUSED_PIECE);
 		piece_needs_report[number] = true;
+		if (number == PIECES && strstr(received[number], PIN_MARK) != NULL)
+			end_for_lost_pin("It has given this server connection to a client that is pinned to another.");
 	}
 	else
 		client_is_unguarded = value == NULL || strcmp(value, "off") == 0;
@@ -253,7 +302,32 @@ read_startup(List *changed)
 		memcpy(encoded, received + 1, (PIECES - 1) * sizeof(Piece));
 	if (!state_decode(encoded, &defaults))
 		defaults.length = 0;
-	settings_read_startup(changed, &defaults, &pending);
+	pending = at_login;
+	settings_read_startup(changed, &defaults, &pending.carried);
+}
+
+static void
+read_stamp(void)
+{
+	const char *text = in_handover ? strstr(received[PIECES], STAMP_MARK) : NULL;
+	unsigned long long since = 0;
+	int			includes_parameters = 0;
+
+	if (text != NULL)
+		sscanf(text, STAMP_MARK "%llu.%d", &since, &includes_parameters);
+
+	/* A stamp from another history says nothing about this one, so every statement may have changed since. */
+	if (since != 0 && since != shared->stamp && since > U64FromFullTransactionId(ReadNextFullTransactionId()))
+		since = 1;
+	client_stamp = (Stamp) {since, includes_parameters != 0};
+}
+
+static bool
+have_equal_settings(const State *one, const State *other)
+{
+	int			length = state_settings_length(one);
+
+	return length == state_settings_length(other) && memcmp(one->bytes, other->bytes, length) == 0;
 }
 
 static void
@@ -262,16 +336,21 @@ take_over(List *changed)
 	bool		is_new = !in_handover || received[0][0] == NEW_CLIENT || strcmp(received[0], UNUSED_PIECE) == 0;
 	ListCell   *cell;
 
-	if (!is_new && !state_decode(received, &pending))
+	pending.kept = at_login.kept;
+	if (!is_new && !state_decode(received, &pending.carried))
 		ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("the pooler has sent damaged session settings"));
 
 	/* A client that logged in before the module was loaded has no pieces, so these are still the last client's. */
-	if (is_new || (client_is_unguarded && needs_module(&pending)))
+	if (is_new || (client_is_unguarded && needs_module(&pending.carried)))
 		read_startup(changed);
 	if (mode == DEDICATED)
-		settings_make_default(&pending);
-	else
-		settings_apply(&committed, &pending, changed);
+		settings_make_default(&pending.carried);
+	else if (changed != NIL || !have_equal_settings(&committed.carried, &pending.carried))
+	{
+		settings_apply(&committed.carried, &pending.carried, changed);
+		caches_outdate();
+	}
+	read_stamp();
 	foreach(cell, changed)
 	{
 		StartupParameter *parameter = startup_parameter(((struct config_generic *) lfirst(cell))->name);
@@ -292,7 +371,7 @@ carrier_before_commit(void)
 	else if (changed != NIL && mode != DEDICATED)
 	{
 		pending = committed;
-		settings_record(changed, &pending);
+		settings_record(changed, &pending, mode == REFUSING);
 	}
 	else
 		return;
@@ -311,27 +390,12 @@ carrier_after_transaction(bool is_commit)
 	in_handover = false;
 }
 
-static void
-send_parameter(const char *name, const char *value)
-{
-	StringInfoData message;
-
-	if (unflushed_bytes > FLUSH_BYTES)
-	{
-		pq_flush();
-		unflushed_bytes = 0;
-	}
-	pq_beginmessage(&message, 'S');
-	pq_sendstring(&message, name);
-	pq_sendstring(&message, value);
-	unflushed_bytes += message.len + 5;
-	pq_endmessage(&message);
-}
-
 /* Return the number of leading pieces that must all be sent. A client may lack a piece that the server already has. */
 static int
 current_pieces(Piece *pieces)
 {
+	const char *stamp = "";
+	const char *pin = "";
 	int			used;
 
 	if (!is_announced)
@@ -339,12 +403,12 @@ current_pieces(Piece *pieces)
 		write_new_client(pieces);
 		return ALL_PIECES;
 	}
-	used = state_encode(&committed, pieces);
-	if (current_ticket == 0)
-		strcpy(pieces[PIECES], defaults_checksum);
-	else
-		snprintf(pieces[PIECES], sizeof(Piece), "%s.%d.%lld.%llu", defaults_checksum,
-				 MyProcPid, (long long) MyStartTimestamp, (unsigned long long) current_ticket);
+	used = state_encode(&committed.carried, pieces);
+	if (client_stamp.since != 0)
+		stamp = psprintf(STAMP_MARK "%llu.%d", (unsigned long long) client_stamp.since, client_stamp.includes_parameters);
+	if (is_pinned)
+		pin = psprintf(PIN_MARK "%d.%lld", MyProcPid, (long long) MyStartTimestamp);
+	snprintf(pieces[PIECES], sizeof(Piece), "%s%s%s", defaults_checksum, stamp, pin);
 	return strcmp(pieces[0], had_handover ? received[0] : reported[0]) != 0 ? used : 0;
 }
 
@@ -354,14 +418,13 @@ send_reports(void)
 	Piece		pieces[ALL_PIECES];
 	int			leading = current_pieces(pieces);
 	const char *is_superuser = settings_value(GUARD);
+	bool		is_guarded = is_pinned || (is_announced && needs_module(&committed.carried));
 	ListCell   *cell;
 
-	/* The result of a client's query may precede the reports, and can have any length. */
-	unflushed_bytes = had_handover || !is_announced ? 0 : FLUSH_BYTES + 1;
 	for (int i = 0; i < ALL_PIECES; i++)
 	{
 		if (i < leading || piece_needs_report[i] || strcmp(pieces[i], reported[i]) != 0)
-			send_parameter(psprintf(PIECE_PREFIX "%d", i), strcpy(reported[i], pieces[i]));
+			wire_send_parameter(psprintf(PIECE_PREFIX "%d", i), strcpy(reported[i], pieces[i]));
 		piece_needs_report[i] = false;
 	}
 	foreach(cell, startup_parameters)
@@ -369,22 +432,30 @@ send_reports(void)
 		StartupParameter *parameter = lfirst(cell);
 
 		if (parameter->needs_report)
-			send_parameter(parameter->name, parameter->initial);
+			wire_send_parameter(parameter->name, parameter->initial);
 		parameter->needs_report = false;
 	}
-	unflushed_bytes = Min(unflushed_bytes, FLUSH_BYTES);	/* this report is short enough to be split */
-	send_parameter(GUARD, needs_module(&committed) && strcmp(is_superuser, "off") == 0 ? "false" : is_superuser);
+	wire_send_parameter(GUARD, is_guarded && strcmp(is_superuser, "off") == 0 ? "false" : is_superuser);
+}
+
+/* Return whether the last query was PgBouncer's own: its connect_query, or a handover. */
+bool
+carrier_answers_pooler(void)
+{
+	return !is_announced || had_handover;
 }
 
 /* Call this when the connection becomes idle, before PgBouncer can give it to another client. */
 void
-carrier_report(uint64 ticket)
+carrier_report(bool pins)
 {
-	needs_report |= ticket != current_ticket;
-	current_ticket = ticket;
-	if (mode == DEDICATED && is_announced)
-		mode = DIRECT;
-	else if (needs_report || !is_announced)
+	bool		has_new_stamp = client_stamp.since != reported_stamp.since ||
+		client_stamp.includes_parameters != reported_stamp.includes_parameters;
+
+	needs_report |= pins != is_pinned || has_new_stamp;
+	is_pinned = pins;
+	reported_stamp = client_stamp;
+	if (needs_report || !is_announced)
 		send_reports();
 	had_handover = false;
 	is_unused = !is_announced;

@@ -4,61 +4,28 @@
 #include <dlfcn.h>
 #include <sys/mman.h>
 
+#include "catalog/pg_proc.h"
+#include "commands/prepare.h"
 #include "executor/executor.h"
 #include "libpq/auth.h"
-#include "libpq/libpq.h"
+#include "replication/walsender.h"
 #include "storage/ipc.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
 
 #define MARKER "appliance.pooler"
-
-/* Raise this and SESSIONS_REVISION in postgres/config/modules.py for a fix that must reach running servers. */
-#define REVISION "2"
+#define DRAINABLE "appliance.drainable"
+#define DRAIN "appliance.drain"
+#define DRAIN_BACKENDS "appliance.drain_backends"
 
 PoolMode	mode = DIRECT;
 Shared	   *shared;
 
 static ProcessUtility_hook_type next_utility_hook;
-static ExecutorStart_hook_type next_executor_hook;
+static ExecutorRun_hook_type next_executor_hook;
 static object_access_hook_type next_object_hook;
 static emit_log_hook_type next_log_hook;
-static const PQcommMethods *socket_methods;
-static PQcommMethods pooled_methods;
-
-static bool
-is_pooled(void)
-{
-	return mode == REPORTING || mode == REFUSING;
-}
-
-/* Return the number of schema changes, followed by the uses that were only reported. */
-static const char *
-show_status(void)
-{
-	char	   *text = psprintf("%u", shared->schema_changes);
-
-	for (Use use = 0; use < USES; use++)
-		if (shared->used[use])
-			text = psprintf("%s %s", text, use_name(use));
-	return text;
-}
-
-static void
-define_status(void)
-{
-	static char *unused;
-	static char *revision;
-
-	if (unused != NULL)
-		return;
-	DefineCustomStringVariable(STATUS_PARAMETER, "Shows the state of pg-appliance's session module.", NULL, &unused,
-							   "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL, show_status);
-
-	/* The node finds the revision of an installed file by this description. */
-	DefineCustomStringVariable(STATUS_PARAMETER "_revision", "Shows that this is session module revision " REVISION ".",
-							   NULL, &revision, REVISION, PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
-}
+static Oid	last_created_function;
 
 static void
 on_object(ObjectAccessType access, Oid class, Oid object, int column, void *argument)
@@ -66,9 +33,11 @@ on_object(ObjectAccessType access, Oid class, Oid object, int column, void *argu
 	if (next_object_hook)
 		next_object_hook(access, class, object, column, argument);
 	if (access == OAT_FUNCTION_EXECUTE && is_pooled())
-		refusals_check_function(object);
+		functions_check_builtin(object);
+	else if (access == OAT_POST_CREATE && class == ProcedureRelationId)
+		last_created_function = object;
 	else
-		statements_note_object(access, class, object, column);
+		migrations_note_object(access, class, object, column, argument);
 }
 
 /* This hook slows down the search path's cache, so a direct connection gets it only with its first schema change. */
@@ -85,44 +54,46 @@ watch_objects(void)
 }
 
 static void
-on_execution(QueryDesc *query, int flags)
+before_execution(QueryDesc *query)
 {
 	carrier_note_statement();
+	wire_note_statement();
 	if (is_pooled())
-	{
 		statements_before_execution(query->sourceText);
-		if (query->operation != CMD_SELECT || query->plannedstmt->hasModifyingCTE)
-			refusals_note_write();
-	}
-	next_executor_hook(query, flags);
 }
+
+#if PG_VERSION_NUM >= 180000
+static void
+on_execution(QueryDesc *query, ScanDirection direction, uint64 count)
+{
+	before_execution(query);
+	next_executor_hook(query, direction, count);
+}
+#else
+static void
+on_execution(QueryDesc *query, ScanDirection direction, uint64 count, bool once)
+{
+	before_execution(query);
+	next_executor_hook(query, direction, count, once);
+}
+#endif
 
 static void
 on_log(ErrorData *message)
 {
-	if (is_pooled())
+	if (is_pooled() && message->elevel == ERROR)
+	{
 		unnamed_explain(message);
+		statements_explain(message);
+		sequences_explain(message);
+	}
+	drain_explain(message);
 	if (message->message)
 		carrier_mask(message->message);
 	if (debug_query_string && strncmp(debug_query_string, "SET ", 4) == 0)
 		carrier_mask(debug_query_string);
 	if (next_log_hook)
 		next_log_hook(message);
-}
-
-static int
-on_message(char type, const char *body, size_t length)
-{
-	bool		is_ready_for_query = type == 'Z';
-	bool		is_parse_complete = type == '1';
-
-	if (is_parse_complete && is_pooled())
-		unnamed_after_parse();
-	if (is_ready_for_query && is_pooled())
-		statements_check_settings();
-	if (is_ready_for_query && mode != DIRECT && body[0] == 'I')
-		carrier_report(unnamed_before_release());
-	return socket_methods->putmessage(type, body, length);
 }
 
 static void
@@ -133,18 +104,15 @@ on_transaction(XactEvent event, void *unused)
 		if (mode == DIRECT || proc_exit_inprogress)
 			return;
 		if (is_pooled() && event == XACT_EVENT_PRE_COMMIT)
-			refusals_before_commit();
-		if (is_pooled() && GetSessionUserId() != GetAuthenticatedUserId())
-			ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					errmsg("SET SESSION AUTHORIZATION does not work on a pooled connection"), errhint(SESSION_PORT_HINT));
+			pins_before_commit();
 		carrier_before_commit();
 		return;
 	}
-	statements_after_transaction(event != XACT_EVENT_ABORT);
+	migrations_after_transaction(event != XACT_EVENT_ABORT);
 	if (mode == DIRECT)
 		return;
 	carrier_after_transaction(event != XACT_EVENT_ABORT);
-	refusals_after_transaction();
+	pins_after_transaction(event != XACT_EVENT_ABORT);
 }
 
 static PoolMode
@@ -152,56 +120,94 @@ parse_mode(const char *word)
 {
 	if (strcmp(word, "refuse") == 0)
 		return REFUSING;
-	if (strcmp(word, "report") == 0)
-		return REPORTING;
+	if (strcmp(word, "report") == 0)	/* the word that the routers of all releases send */
+		return PINNING;
 	if (strcmp(word, "dedicated") != 0)
 		ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid value for parameter \"%s\"", MARKER));
 	return DEDICATED;
+}
+
+/* This alone makes a connection a session that can be drained. PgBouncer never shares a replication connection. */
+static void
+watch_connection(void)
+{
+	if (next_executor_hook || am_walsender)
+		return;
+	drain_start();
+	wire_start();
+	next_executor_hook = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
+	ExecutorRun_hook = on_execution;
+	next_log_hook = emit_log_hook;
+	emit_log_hook = on_log;
 }
 
 /* The value is the mode, followed by the parameters that a client may send at start-up. */
 static void
 mark(char *value)
 {
-	if (socket_methods)
+	if (next_executor_hook)
 		ereport(ERROR, errcode(ERRCODE_CANT_CHANGE_RUNTIME_PARAM), errmsg("parameter \"%s\" cannot be changed", MARKER));
+	if (am_walsender)
+		return;
 
 	/* PgBouncer ignores an error in its connect_query, and would use the connection without protection. */
 	ExitOnAnyError = true;
 	mode = parse_mode(value ? strsep(&value, " ") : "");
-	define_status();
+	status_define(false);
+
+	/* A query ends when its client has left. Any value of the operator has a higher source, and stays. */
+	SetConfigOption("client_connection_check_interval", "1s", PGC_USERSET, PGC_S_DYNAMIC_DEFAULT);
 	carrier_start(value ? value : "");
 	if (is_pooled())
-		unnamed_start();
-	ExitOnAnyError = false;
-	if (mode == REFUSING)
-		memset(shared->used, false, sizeof(shared->used));
-
-	socket_methods = PqCommMethods;
-	pooled_methods = *socket_methods;
-	pooled_methods.putmessage = on_message;
-	PqCommMethods = &pooled_methods;
-	next_executor_hook = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
-	ExecutorStart_hook = on_execution;
-	next_log_hook = emit_log_hook;
-	emit_log_hook = on_log;
-	if (is_pooled())
+	{
+		pins_start();
+		functions_start();
+		caches_start();
+		statements_start();
 		watch_objects();
+	}
+	watch_connection();
+	ExitOnAnyError = false;
 }
 
 static bool
-is_marker(Node *statement)
+sets(Node *statement, const char *parameter)
 {
 	const char *name = IsA(statement, VariableSetStmt) ? ((VariableSetStmt *) statement)->name : NULL;
 
-	return name && strcmp(name, MARKER) == 0;
+	return name && strcmp(name, parameter) == 0;
 }
 
+/* Take a top-level statement that a pooler or the node addresses to this module. Return false for any other. */
 static bool
-can_change_columns(Node *statement)
+take_order(PlannedStmt *plan, const char *text)
 {
-	return IsA(statement, AlterTableStmt) || IsA(statement, DropStmt) || IsA(statement, DropOwnedStmt) ||
-		IsA(statement, RenameStmt) || IsA(statement, ViewStmt);
+	Node	   *statement = plan->utilityStmt;
+
+	if (sets(statement, MARKER))
+		mark(ExtractSetVariableArgs((VariableSetStmt *) statement));
+	else if (sets(statement, DRAINABLE))
+		watch_connection();
+	else if (sets(statement, DRAIN_BACKENDS))
+		drain_order_backends(ExtractSetVariableArgs((VariableSetStmt *) statement));
+	else if (sets(statement, DRAIN))
+		drain_order(ExtractSetVariableArgs((VariableSetStmt *) statement));
+	else
+		return mode != DIRECT && carrier_receive(plan, text);
+	return true;
+}
+
+static void
+before_pooled_utility(Node *statement, const char *text, bool is_from_client)
+{
+	DiscardMode discarded = IsA(statement, DiscardStmt) ? ((DiscardStmt *) statement)->target : DISCARD_PLANS;
+
+	statements_before_execution(text);
+	pins_check_statement(statement, is_from_client);
+	if (IsA(statement, VariableSetStmt) || discarded == DISCARD_ALL)
+		caches_outdate();
+	if (discarded == DISCARD_ALL || discarded == DISCARD_SEQUENCES)
+		carrier_remove_all(SEQUENCE_VALUE);
 }
 
 static void
@@ -211,26 +217,28 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityCo
 	Node	   *statement = plan->utilityStmt;
 	bool		is_from_client = context == PROCESS_UTILITY_TOPLEVEL;
 
-	/* A CALL or DO that rolls back frees its own plan, so only a SET may be read after it has run. */
-	bool		is_set = IsA(statement, VariableSetStmt);
+	/* A CALL or DO that rolls back frees its own plan, so only other statements may be read after they have run. */
+	NodeTag		kind = nodeTag(statement);
 
-	if (is_from_client && is_marker(statement))
-	{
-		mark(ExtractSetVariableArgs((VariableSetStmt *) statement));
+	if (is_from_client && take_order(plan, text))
 		return;
-	}
-	if (is_from_client && mode != DIRECT && carrier_receive(plan, text))
-		return;
+	wire_note_statement();
 	if (is_pooled() && statements_is_foreign_deallocate(statement))
 		return;
 	if (is_pooled())
-		refusals_check_statement(statement);
-	if (can_change_columns(statement))
+		before_pooled_utility(statement, text, is_from_client);
+	if (migrations_can_result_from(statement))
 		watch_objects();
-	statements_note_rename(statement);
+	migrations_note_rename(statement);
 	next_utility_hook(plan, text, read_only, context, parameters, environment, receiver, completion);
-	if (is_set && is_pooled())
-		settings_after_reset(carrier_state(), (VariableSetStmt *) statement);
+	if (!is_pooled())
+		return;
+	if (kind == T_VariableSetStmt)
+		settings_after_reset(&carrier_session()->carried, (VariableSetStmt *) statement);
+	else if (kind == T_PrepareStmt)
+		pins_hold_during(FetchPreparedStatement(((PrepareStmt *) statement)->name, true)->plansource);
+	else if (kind == T_CreateFunctionStmt)
+		caches_note_new_function(last_created_function);
 }
 
 /* Hooks that are installed now run before those of shared_preload_libraries, so pg_stat_statements sees no handover. */
@@ -241,7 +249,7 @@ on_login(Port *port, int status)
 	ProcessUtility_hook = on_utility;
 	RegisterXactCallback(on_transaction, NULL);
 	if (port->raddr.addr.ss_family == AF_UNIX)	/* the node reads the status */
-		define_status();
+		status_define(true);
 }
 
 /* Programs that the server runs must not inherit this library. */

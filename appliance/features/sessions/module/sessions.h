@@ -14,86 +14,205 @@
 #include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
 #include "utils/guc.h"
+#include "utils/plancache.h"
 
 #include "state.h"
 
 #define STATUS_PARAMETER "appliance.session_module"
 #define SESSION_PORT_HINT "Use the session port of the router, or a direct connection."
-#define WATCHED_SLOTS 65536
+#define MOST_BACKENDS (1 << 18) /* PostgreSQL's own limit */
+#define MOST_TALLIES 4096
+#define SHAPE_SLOTS 65536
 
 typedef enum PoolMode
 {
-	DIRECT,						/* no pooler has marked the connection */
+	DIRECT,						/* no pooler has marked the connection, or its session has begun */
 	DEDICATED,					/* the session port: only the start-up parameters are handled */
-	REPORTING,
+	PINNING,
 	REFUSING
 } PoolMode;
 
-typedef enum Use
+/* Why a client keeps its server connection, or gets an error. */
+typedef enum Reason
 {
-	USE_LISTEN,
-	USE_ADVISORY_LOCK,
-	USE_TEMPORARY_OBJECT,
-	USE_HELD_CURSOR,
-	USE_PREPARE,
-	USE_LOAD,
-	USE_CURRVAL,
-	USE_LOST_SETTING,
-	USES
-} Use;
+	NO_REASON,
+	REASON_LISTEN,
+	REASON_ADVISORY_LOCK,
+	REASON_TEMPORARY_OBJECT,
+	REASON_HELD_CURSOR,
+	REASON_PREPARE,
+	REASON_LOAD,
+	REASON_SETTING,
+	REASON_HIDDEN_STATE,
+	REASON_UNNAMED_STATEMENT,
+	REASON_CURRVAL,				/* never pins */
+	REASONS
+} Reason;
 
-/* All processes of the server map this. A lost update at worst delays a report or repeats a reconnect. */
+/* A backend that a client keeps. The entry counts only while PostgreSQL's process of that number has this pid. */
+typedef struct Holder
+{
+	int			pid;
+	Reason		reason;			/* NO_REASON on the session port */
+	int			drained_pid;	/* the node has asked to drain this backend alone */
+} Holder;
+
+/* The counts for one role in one database. Those of the database itself have no role. */
+typedef struct Tally
+{
+	uint64		key;			/* 0: unused, as all later ones are */
+	uint32		refused[REASONS];
+	uint32		migrations;
+	uint32		sequence_reports;
+	bool		reads_sequences;
+} Tally;
+
+typedef struct ShapeSlot
+{
+	uint64		key_and_shape;
+	uint64		changed_at;		/* a full transaction ID; it never decreases */
+} ShapeSlot;
+
+/* All processes of the server map this. It outlives a crash of one of them, so it has no locks. */
 typedef struct Shared
 {
 	uint32		schema_changes;
-	bool		used[USES];
-	bool		watched[WATCHED_SLOTS]; /* relations that pooled prepared statements use, by hash */
+	int64		drain_until_ms;
+	uint64		stamp;			/* for the next client that learns of a statement's types */
+	Tally		tallies[MOST_TALLIES];
+	ShapeSlot	shapes[SHAPE_SLOTS];
+	Holder		holders[MOST_BACKENDS];
 } Shared;
+
+/* A client has learned all that it knows of prepared statements since this transaction ID. */
+typedef struct Stamp
+{
+	uint64		since;			/* 0: it knows nothing */
+	bool		includes_parameters;
+} Stamp;
+
+/* The settings that cannot be carried have their names in `kept`. */
+typedef struct Session
+{
+	State		carried;
+	State		kept;
+} Session;
 
 extern PoolMode mode;
 extern Shared *shared;
 
+/* caches.c */
+extern void caches_start(void);
+extern void caches_outdate(void);
+extern void caches_note_new_function(Oid function);
+extern void caches_release(void);
+
 /* carrier.c */
+extern Stamp client_stamp;
 extern void carrier_start(const char *startup_parameters);
 extern bool carrier_receive(PlannedStmt *plan, const char *text);
 extern void carrier_note_statement(void);
 extern void carrier_before_commit(void);
 extern void carrier_after_transaction(bool committed);
-extern void carrier_report(uint64 ticket);
+extern bool carrier_answers_pooler(void);
+extern void carrier_report(bool pins);
 extern void carrier_mask(const char *text);
-extern const State *carrier_state(void);
+extern const Session *carrier_session(void);
+extern bool carrier_put(char kind, const char *name, const char *value);
+extern void carrier_remove_all(char kind);
+
+/* descriptions.c */
+extern uint64 descriptions_defined_at(List *queries);
+extern void descriptions_record(uint64 key, uint32 shape, uint64 defined_at);
+extern bool descriptions_match(uint64 key, uint32 shape, uint64 defined_at);
+
+/* drain.c */
+extern void drain_start(void);
+extern void drain_order(const char *milliseconds);
+extern void drain_order_backends(const char *pids);
+extern void drain_note_shared(void);
+extern void drain_note_held(Reason reason, bool expects_more);
+extern void drain_explain(ErrorData *error);
+
+/* functions.c */
+extern void functions_start(void);
+extern void functions_check_builtin(Oid function);
+extern void functions_check_block(DoStmt *block);
+
+/* migrations.c */
+extern bool migrations_can_result_from(Node *statement);
+extern void migrations_note_rename(Node *statement);
+extern void migrations_note_object(ObjectAccessType access, Oid class, Oid object, int column, void *argument);
+extern void migrations_after_transaction(bool committed);
+
+/* pins.c */
+extern void pins_start(void);
+extern void pins_refuse(Reason reason);
+extern void pins_hold(Reason reason);
+extern void pins_hold_during(CachedPlanSource *source);
+extern void pins_check_statement(Node *statement, bool is_from_client);
+extern void pins_before_commit(void);
+extern void pins_after_transaction(bool committed);
+extern Reason pins_reason(void);
+
+/* sequences.c */
+extern void sequences_before_use(bool is_read);
+extern void sequences_release(void);
+extern void sequences_explain(ErrorData *error);
 
 /* settings.c */
 extern List *settings_changed(void);
+extern List *settings_from_login(void);
 extern const char *settings_value(const char *name);
 extern bool settings_are_tracked(const char *name);
+extern void settings_stop_reports(const char *name);
 extern void settings_read_startup(List *changed, const State *login_defaults, State *state);
 extern void settings_make_default(const State *state);
-extern void settings_apply(const State *old, const State *state, List *changed);
-extern void settings_record(List *changed, State *state);
+extern void settings_apply(const State *old, State *state, List *changed);
+extern void settings_record(List *changed, Session *session, bool may_refuse);
 extern void settings_after_reset(const State *state, VariableSetStmt *statement);
-
-/* refusals.c */
-extern const char *use_name(Use use);
-extern void refusals_check_statement(Node *statement);
-extern void refusals_check_function(Oid function);
-extern bool refusals_allowed_lasting_state(void);
-extern void refusals_note_write(void);
-extern void refusals_before_commit(void);
-extern void refusals_after_transaction(void);
+extern void settings_warn(void);
 
 /* statements.c */
+extern void statements_start(void);
+extern void statements_after_parse(void);
+extern void statements_describe(char *parameter_description);
+extern void statements_describe_portal(void);
 extern void statements_before_execution(const char *text);
-extern void statements_check_settings(void);
 extern bool statements_is_foreign_deallocate(Node *statement);
-extern void statements_note_rename(Node *statement);
-extern void statements_note_object(ObjectAccessType access, Oid class, Oid object, int column);
-extern void statements_after_transaction(bool committed);
+extern void statements_explain(ErrorData *error);
+
+/* status.c */
+extern const char *reason_name(Reason reason);
+extern Tally *status_tally(Oid role);
+extern void status_count_refusal(Reason reason);
+extern void status_hold(Reason reason);
+extern void status_release(void);
+extern int	status_holder_pid(int number);
+extern void status_define(bool for_node);
 
 /* unnamed.c */
-extern void unnamed_start(void);
-extern void unnamed_after_parse(void);
-extern uint64 unnamed_before_release(void);
+extern void unnamed_after_parse(CachedPlanSource *source);
+extern void unnamed_after_error(void);
+extern bool unnamed_awaits_bind(void);
+extern void unnamed_release(void);
 extern void unnamed_explain(ErrorData *error);
+
+/* wire.c */
+extern void wire_start(void);
+extern void wire_note_statement(void);
+extern void wire_send_parameter(const char *name, const char *value);
+
+static inline bool
+is_pooled(void)
+{
+	return mode == PINNING || mode == REFUSING;
+}
+
+static inline bool
+is_raised_by(ErrorData *error, const char *function)
+{
+	return error->funcname && strcmp(error->funcname, function) == 0;
+}
 
 #endif

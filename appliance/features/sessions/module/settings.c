@@ -15,6 +15,8 @@ static const char *const not_carried[] = {
 	"seed", "session_authorization", "transaction_deferrable", "transaction_isolation", "transaction_read_only"
 };
 
+static char dropped_name[NAMEDATALEN];
+
 static bool
 is_among(const char *name, const char *const *names, int count)
 {
@@ -46,12 +48,53 @@ lower_case(const char *name)
 	return lower;
 }
 
+static struct config_generic **
+all_settings(int *count)
+{
+#if PG_VERSION_NUM >= 160000
+	return get_guc_variables(count);
+#else
+	*count = GetNumConfigOptions();
+	return get_guc_variables();
+#endif
+}
+
+void
+settings_stop_reports(const char *name)
+{
+	int			count;
+	struct config_generic **all = all_settings(&count);
+
+	for (int i = 0; i < count; i++)
+		if (pg_strcasecmp(all[i]->name, name) == 0)
+			all[i]->flags &= ~GUC_REPORT;
+}
+
+/* List the settings that a login trigger has changed. */
+List *
+settings_from_login(void)
+{
+	List	   *found = NIL;
+	int			count;
+	struct config_generic **all = all_settings(&count);
+
+	for (int i = 0; i < count; i++)
+		if (all[i]->source == PGC_S_SESSION && all[i]->context != PGC_INTERNAL && is_carried(all[i]->name))
+			found = lappend(found, all[i]);
+	return found;
+}
+
 static List *
 add_if_changed(List *changed, struct config_generic *setting)
 {
-	bool		outlasts_transaction = setting->stack && setting->stack->state != GUC_LOCAL;
-
-	return outlasts_transaction && is_carried(setting->name) ? lappend(changed, setting) : changed;
+	if (setting->stack == NULL)
+		return changed;
+	if (strcmp(setting->name, "seed") == 0)
+		pins_hold(REASON_HIDDEN_STATE);
+	if (setting->context == PGC_INTERNAL || !is_carried(setting->name))
+		return changed;
+	caches_outdate();
+	return setting->stack->state == GUC_LOCAL ? changed : lappend(changed, setting);
 }
 
 /* List the settings that this transaction has changed for the session, whether by SET, set_config() or C code. */
@@ -68,11 +111,12 @@ settings_changed(void)
 	for (slist_node *node = first->stack_link.next; node; node = node->next)
 		changed = add_if_changed(changed, slist_container(struct config_generic, stack_link, node));
 #else
-	struct config_generic **all = get_guc_variables();
-	int			count = GetNumConfigOptions();
+	int			count;
+	struct config_generic **all = all_settings(&count);
 
 	for (int i = 0; i < count; i++)
-		changed = add_if_changed(changed, all[i]);
+		if (all[i]->stack != NULL)
+			changed = add_if_changed(changed, all[i]);
 #endif
 	return changed;
 }
@@ -115,16 +159,24 @@ set(const char *name, const char *value, GucAction action, int level)
 	return set_config_option(name, value, context, PGC_S_SESSION, action, true, level, false) != 0;
 }
 
-static void
-reset(const char *name)
+/* Until an extension is loaded, its settings take any name and value. PostgreSQL then drops the invalid ones. */
+static int
+level_for(const char *name)
 {
-	set_config_option(name, NULL, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SET, true, ERROR, false);
+	return strchr(name, '.') ? DEBUG5 : ERROR;
 }
 
 static void
-report_too_large(int level, const char *name)
+reset(const char *name)
 {
-	ereport(level, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+	set_config_option(name, NULL, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SET, true, level_for(name), false);
+}
+
+static void
+refuse_too_large(const char *name)
+{
+	status_count_refusal(REASON_SETTING);
+	ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
 			errmsg("a pooled connection cannot keep \"%s\", because its settings would exceed %d bytes", name, STATE_BYTES),
 			errhint("Set it for one transaction with SET LOCAL. " SESSION_PORT_HINT));
 }
@@ -143,11 +195,11 @@ put_unless_default(State *state, const char *name)
 	const char *value = pstrdup(settings_value(name));
 
 	if (!is_default(name, value) && !state_put(state, STARTUP, name, value))
-		report_too_large(ERROR, name);
+		refuse_too_large(name);
 }
 
 /*
- * Record a new client's start-up parameters. PgBouncer has just set those that the session did not have already.
+ * Add a new client's start-up parameters. PgBouncer has just set those that the session did not have already.
  * It also sets a default that has changed since the client's login, which the client has not asked for.
  */
 void
@@ -155,7 +207,6 @@ settings_read_startup(List *changed, const State *login_defaults, State *state)
 {
 	ListCell   *cell;
 
-	state->length = 0;
 	for (int i = 0; i < lengthof(tracked); i++)
 		put_unless_default(state, tracked[i]);
 	foreach(cell, changed)
@@ -172,10 +223,17 @@ settings_read_startup(List *changed, const State *login_defaults, State *state)
 void
 settings_make_default(const State *state)
 {
-	foreach_entry(entry, state)
+	foreach_setting(entry, state)
 	{
+		const char *from_login = state_get(state, SESSION, entry.name);
+
+		if (entry.kind != STARTUP)
+			continue;
 		SetConfigOption(entry.name, entry.value, PGC_USERSET, PGC_S_CLIENT);
-		reset(entry.name);
+		if (from_login)
+			set(entry.name, from_login, GUC_ACTION_SET, ERROR);
+		else
+			reset(entry.name);
 	}
 }
 
@@ -201,30 +259,46 @@ reset_unless_kept(const State *state, const char *name, List *changed)
 	reset(name);
 }
 
-/* A client can send any state, so each value needs the rights of the login role, or of a role that it may assume. */
+/* A client can send any state, so each value needs the rights that a new session has. */
 void
-settings_apply(const State *old, const State *state, List *changed)
+settings_apply(const State *old, State *state, List *changed)
 {
-	const char *role = value_in(state, "role");
-	List	   *refused = NIL;
+	const char *role;
+	List	   *dropped = NIL;
 	ListCell   *cell;
 
 	reset("role");
-	foreach_entry(entry, old)
+	foreach_setting(entry, old)
 		reset_unless_kept(state, entry.name, changed);
 	foreach(cell, changed)
 		reset_unless_kept(state, lower_case(((struct config_generic *) lfirst(cell))->name), changed);
-	foreach_entry(entry, state)
+	foreach_setting(entry, state)
 	{
 		if (!is_carried(entry.name) || strcmp(entry.name, lower_case(entry.name)) != 0)
 			ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("cannot restore \"%s\"", entry.name));
-		if (strcmp(entry.name, "role") != 0 && !set(entry.name, entry.value, GUC_ACTION_SET, DEBUG5))
-			refused = lappend(refused, pstrdup(entry.name));
+		if (strcmp(entry.name, "role") != 0 && !set(entry.name, entry.value, GUC_ACTION_SET, level_for(entry.name)))
+			dropped = lappend(dropped, pstrdup(entry.name));
 	}
-	if (role)
+	foreach(cell, dropped)
+	{
+		reset(lfirst(cell));
+		state_put(state, STARTUP, lfirst(cell), NULL);
+		state_put(state, SESSION, lfirst(cell), NULL);
+		snprintf(dropped_name, sizeof(dropped_name), "%s", (char *) lfirst(cell));
+	}
+	if ((role = value_in(state, "role")) != NULL)
 		set("role", role, GUC_ACTION_SET, ERROR);
-	foreach(cell, refused)
-		set(lfirst(cell), value_in(state, lfirst(cell)), GUC_ACTION_SET, ERROR);
+}
+
+/* Call this while answering the client. PgBouncer does not pass on the messages of a handover. */
+void
+settings_warn(void)
+{
+	if (dropped_name[0] == '\0')
+		return;
+	ereport(WARNING, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			errmsg("the setting \"%s\" was reset, because its extension does not accept it", dropped_name));
+	dropped_name[0] = '\0';
 }
 
 static bool
@@ -239,31 +313,51 @@ may_set(struct config_generic *setting, Oid role)
 #endif
 }
 
-/* Return false if the value cannot be kept. Where state is only reported, that is no error. */
-static bool
-keep(State *state, struct config_generic *setting, const char *name, const char *value)
+/* A role or a database can have a default for "role". */
+static Oid
+initial_role(void)
 {
-	int			level = mode == REFUSING ? ERROR : WARNING;
+	const char *name = GetConfigOptionResetString("role");
+	Oid			role = name ? get_role_oid(name, true) : InvalidOid;
 
-	if (may_set(setting, GetSessionUserId()) || may_set(setting, GetUserId()))
-	{
-		if (state_put(state, SESSION, name, value))
-			return true;
-		report_too_large(level, name);
-	}
-	else if (!(setting->flags & GUC_SUPERUSER_ONLY) && is_default(name, value))
-		return false;			/* a SECURITY DEFINER function has set it back */
-	else
-		ereport(level, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				errmsg("a pooled connection cannot keep \"%s\", which was set with the rights of another role", name),
-				errhint("Set it for one transaction with SET LOCAL. " SESSION_PORT_HINT));
-	shared->used[USE_LOST_SETTING] = true;
-	return false;
+	return OidIsValid(role) ? role : GetAuthenticatedUserId();
 }
 
-/* Bring the state up to date with the values that the changed settings will have after the commit. */
+static void
+refuse_privileged(const char *name)
+{
+	status_count_refusal(REASON_SETTING);
+	ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			errmsg("a pooled connection cannot keep \"%s\", which was set with the rights of another role", name),
+			errhint("Set it for one transaction with SET LOCAL. " SESSION_PORT_HINT));
+}
+
+/* Carry the value if each server connection can restore it. Otherwise keep the client on this one. */
+static void
+keep(Session *session, struct config_generic *setting, const char *name, const char *value, bool may_refuse)
+{
+	bool		is_allowed = setting->context == PGC_USERSET || may_set(setting, initial_role());
+	bool		is_fixed_by_use = strcmp(name, "temp_buffers") == 0;
+	size_t		settings_size = state_settings_length(&session->carried) + strlen(name) + strlen(value) + 3;
+
+	if (is_allowed && !is_fixed_by_use && state_put(&session->carried, SESSION, name, value))
+		return;
+	if (!is_allowed && !(setting->flags & GUC_SUPERUSER_ONLY) && is_default(name, value))
+	{
+		reset(name);			/* a SECURITY DEFINER function has set it back */
+		return;
+	}
+	if (may_refuse && !is_allowed && !may_set(setting, GetUserId()))
+		refuse_privileged(name);
+	if (may_refuse && settings_size > STATE_BYTES)
+		refuse_too_large(name);
+	if (!state_put(&session->kept, SESSION, name, ""))
+		pins_hold(REASON_SETTING);
+}
+
+/* Bring the session up to date with the values that the changed settings will have after the commit. */
 void
-settings_record(List *changed, State *state)
+settings_record(List *changed, Session *session, bool may_refuse)
 {
 	ListCell   *cell;
 
@@ -274,18 +368,17 @@ settings_record(List *changed, State *state)
 		const char *value = NULL;
 		const char *startup;
 
-		if (setting->stack->state == GUC_SET_LOCAL)
+		if (setting->stack != NULL && setting->stack->state == GUC_SET_LOCAL)
 			value = masked_value(setting);
 		else if (setting->source == PGC_S_SESSION)
 			value = pstrdup(settings_value(name));
-		state_put(state, SESSION, name, NULL);
-		startup = state_get(state, STARTUP, name);
-		if (value && ((startup && strcmp(value, startup) == 0) || keep(state, setting, name, value)))
-			continue;
-		if (startup)			/* also after DISCARD ALL, or set_config() with NULL */
+		state_put(&session->carried, SESSION, name, NULL);
+		state_put(&session->kept, SESSION, name, NULL);
+		startup = state_get(&session->carried, STARTUP, name);
+		if (value == NULL && startup != NULL)	/* after DISCARD ALL, or set_config() with NULL */
 			set(name, startup, GUC_ACTION_SET, ERROR);
-		else if (value)
-			reset(name);
+		else if (value != NULL && (startup == NULL || strcmp(value, startup) != 0))
+			keep(session, setting, name, value, may_refuse);
 	}
 }
 
@@ -302,7 +395,7 @@ resets(VariableSetStmt *statement, const char *name)
 void
 settings_after_reset(const State *state, VariableSetStmt *statement)
 {
-	foreach_entry(entry, state)
+	foreach_setting(entry, state)
 		if (entry.kind == STARTUP && resets(statement, entry.name))
 			set(entry.name, entry.value, statement->is_local ? GUC_ACTION_LOCAL : GUC_ACTION_SET, ERROR);
 }

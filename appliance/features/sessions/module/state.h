@@ -1,5 +1,5 @@
 /*
- * A client's settings, and their form as short parameters that PgBouncer keeps for each client.
+ * A client's settings and other small facts, and their form as short parameters that PgBouncer keeps for each client.
  *
  * This part does not use PostgreSQL, so that the tests can run it under the sanitizers.
  */
@@ -16,6 +16,8 @@
 
 #define STARTUP 'c'				/* the client sent the value when it connected, and RESET returns to it */
 #define SESSION 's'
+#define KNOWN_SHAPE 't'			/* see descriptions.c */
+#define SEQUENCE_VALUE 'v'		/* see sequences.c */
 
 /* Entries of the form: kind, name, NUL, value, NUL. They are sorted, so equal settings have equal pieces. */
 typedef struct State
@@ -35,9 +37,12 @@ typedef struct Entry
 typedef char Piece[PIECE_CHARS + 1];
 
 #define foreach_entry(entry, state) for (Entry entry = {0}; state_next(state, &entry);)
+#define foreach_setting(entry, state) for (Entry entry = {0}; state_next(state, &entry) && entry.kind <= SESSION;)
 
 extern bool state_next(const State *state, Entry *entry);
 extern const char *state_get(const State *state, char kind, const char *name);
+extern bool state_has_kind(const State *state, char kind);
+extern int	state_settings_length(const State *state);
 extern bool state_put(State *state, char kind, const char *name, const char *value);
 extern int	state_encode(const State *state, Piece *pieces);
 extern bool state_decode(Piece *pieces, State *state);

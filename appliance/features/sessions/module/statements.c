@@ -1,192 +1,352 @@
 /*
  * Keep shared prepared statements right for each client.
  *
- * PgBouncer prepares a query's text once on a server connection. It answers every later client's Parse by itself.
+ * PgBouncer prepares a query's text once on a server connection. It answers every later client's Parse by itself. Whenever
+ * PostgreSQL analyzes such a statement again, it therefore gets the types that a new Parse would give it.
  */
 #include "sessions.h"
 
-#include "access/transam.h"
-#include "catalog/namespace.h"
-#include "catalog/pg_class.h"
-#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
 #include "commands/prepare.h"
 #include "common/hashfn.h"
-#include "nodes/nodeFuncs.h"
+#include "common/string.h"
+#include "executor/executor.h"
+#include "mb/pg_wchar.h"
 #include "parser/analyze.h"
-#include "parser/parse_expr.h"
-#include "pgtime.h"
+#include "parser/parse_param.h"
+#include "port/pg_bswap.h"
 #include "tcop/pquery.h"
-#include "utils/array.h"
-#include "utils/hsearch.h"
-#include "utils/lsyscache.h"
-#include "utils/xml.h"
+#include "tcop/utility.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
 
-#define ANY_STATEMENT InvalidOid
+#define SHARED_PREFIX "PGBOUNCER_"
+#define SHORT_MESSAGE_BYTES 1024	/* the first size of a StringInfo */
 
-#if PG_VERSION_NUM < 150000
-#define parse_analyze_fixedparams parse_analyze
-#endif
+/* Drivers prepare a statement again if an error has the code 0A000 and names this function. */
+#define STALE_FUNCTION "RevalidateCachedQuery"
+#define STALE_RESULT "cached plan must not change result type"
+#define STALE_PARAMETERS "cached plan must not change parameter types"
+#define STALE_DETAIL "The statement was prepared for other tables or columns, and was not run."
+#define STALE_HINT "Prepare it again, or repeat the transaction. If this persists: " SESSION_PORT_HINT
 
-/* What a statement was like for the client that first ran it. */
-typedef struct FirstUse
+typedef struct Statement
 {
-	CachedPlanSource *source;	/* the key */
-	uint32		search_path;
-	uint32		parameters;
-	Oid			checked_role;
+	CachedPlanSource *source;
+	Oid		   *declared_types; /* InvalidOid where PostgreSQL infers the type */
+	bool		infers_types;
+	uint64		key;			/* the same on all servers; its complement stands for the parameters */
+	uint64		defined_at;
+	const char *syntax;			/* the settings that decide how its text is read */
 	bool		names_current_time;
-	MemoryContextCallback on_close;
-} FirstUse;
+} Statement;
 
-typedef struct ParameterUses
+static dlist_head *saved_sources;
+static const char *short_message;
+
+/* PostgreSQL has no hook for the protocol's messages, so two private things are found here. The trial checks both. */
+void
+statements_start(void)
 {
-	uint32		consumer;
-	uint32		sum;
-} ParameterUses;
+	CachedPlanSource *empty = CreateCachedPlan(NULL, "", CMDTAG_UNKNOWN);
+	MemoryContext twin = AllocSetContextCreate(CurrentMemoryContext, "twin", ALLOCSET_DEFAULT_SIZES);
 
-static HTAB *first_uses;
-static bool outdates_statements;
+	/* The list of saved statements is circular, so its head follows the one that was saved last. */
+	CompleteCachedPlan(empty, NIL, NULL, NULL, 0, NULL, NULL, 0, true);
+	SaveCachedPlan(empty);
+	saved_sources = dlist_container(dlist_head, head, empty->node.next);
+	DropCachedPlan(empty);
 
-static bool *
-watched(Oid relation)
-{
-	return &shared->watched[(relation + MyDatabaseId * 257) % WATCHED_SLOTS];
+	/* The buffer for a message is the first allocation after each reset of MessageContext. */
+	short_message = (char *) MessageContext + ((char *) MemoryContextAlloc(twin, SHORT_MESSAGE_BYTES) - (char *) twin);
+	MemoryContextDelete(twin);
 }
 
 static void
-watch(Oid relation)
+raise_stale(const char *message)
 {
-	if (!*watched(relation))	/* an unconditional write would move the cache line between all cores */
-		*watched(relation) = true;
+	if (errstart(ERROR, NULL))
+	{
+		errcode(ERRCODE_FEATURE_NOT_SUPPORTED);
+		errmsg("%s", message);
+		errdetail(STALE_DETAIL);
+		errhint(STALE_HINT);
+		errfinish(__FILE__, __LINE__, STALE_FUNCTION);
+	}
 }
 
-/* Each schema can have its own copy of a function, so only the built-in ones are told apart. */
-static uint32
-identify(Node *node)
+static TupleDesc
+result_of(Query *query)
 {
-	Oid			code = IsA(node, OpExpr) ? ((OpExpr *) node)->opno :
-		IsA(node, ScalarArrayOpExpr) ? ((ScalarArrayOpExpr *) node)->opno :
-		IsA(node, FuncExpr) ? ((FuncExpr *) node)->funcid : InvalidOid;
+	if (query->commandType == CMD_UTILITY)
+		return UtilityReturnsTuples(query->utilityStmt) ? UtilityTupleDescriptor(query->utilityStmt) : NULL;
+	if (query->commandType == CMD_SELECT)
+		return ExecCleanTypeFromTL(query->targetList);
+	return query->returningList ? ExecCleanTypeFromTL(query->returningList) : NULL;
+}
 
-	return hash_combine(nodeTag(node), code < FirstNormalObjectId ? code : InvalidOid);
+static void
+set_result(CachedPlanSource *source, TupleDesc result)
+{
+	MemoryContext outer = MemoryContextSwitchTo(source->context);
+	TupleDesc	copy = result ? CreateTupleDescCopy(result) : NULL;
+
+	if (source->resultDesc != NULL)
+		FreeTupleDesc(source->resultDesc);
+	source->resultDesc = copy;
+	MemoryContextSwitchTo(outer);
+}
+
+/* Both types read a value in the same way, and migrations often change one into the other. */
+static Oid
+representation(Oid type)
+{
+	return type == VARCHAROID ? TEXTOID : type;
+}
+
+/* Analyze the statement as a Parse would now, and adopt its parameters. Return whether they have changed. */
+static bool
+analyze(Statement *statement, TupleDesc *result)
+{
+	CachedPlanSource *source = statement->source;
+	int			count = source->num_params;
+	Oid		   *types = memcpy(palloc((count + 1) * sizeof(Oid)), statement->declared_types, count * sizeof(Oid));
+	RawStmt    *raw = copyObjectImpl(source->raw_parse_tree);
+	bool		has_changed = false;
+	Query	   *query;
+
+#if PG_VERSION_NUM >= 150000
+	query = parse_analyze_varparams(raw, source->query_string, &types, &count, NULL);
+#else
+	query = parse_analyze_varparams(raw, source->query_string, &types, &count);
+#endif
+	*result = result_of(query);
+	statement->defined_at = descriptions_defined_at(list_make1(query));
+	for (int i = 0; i < source->num_params; i++)
+		if (types[i] == InvalidOid || types[i] == UNKNOWNOID)
+			ereport(ERROR, errcode(ERRCODE_INDETERMINATE_DATATYPE), errmsg("could not determine data type of parameter $%d", i + 1));
+	for (int i = 0; i < source->num_params; i++)
+	{
+		if (representation(types[i]) == representation(source->param_types[i]))
+			continue;
+		source->param_types[i] = types[i];
+		source->is_valid = false;
+		has_changed = true;
+	}
+	return has_changed;
+}
+
+/* PostgreSQL calls this before it analyzes an invalid statement. Bind has by then read the values with the old types. */
+static void
+before_analysis(ParseState *parser, void *argument)
+{
+	Statement  *statement = argument;
+	CachedPlanSource *source = statement->source;
+	TupleDesc	result;
+
+	if ((statement->infers_types || source->resultDesc != NULL) && analyze(statement, &result))
+		raise_stale(STALE_PARAMETERS);
+
+	/* Describe would crash if the result disappeared now, so that case is left to PostgreSQL's own error. */
+	if (source->resultDesc != NULL && result != NULL)
+		set_result(source, result);
+#if PG_VERSION_NUM >= 150000
+	setup_parse_fixed_parameters(parser, source->param_types, source->num_params);
+#else
+	parse_fixed_parameters(parser, source->param_types, source->num_params);
+#endif
+}
+
+static Statement *
+shared_statement(const char *name)
+{
+	PreparedStatement *prepared = name && name[0] ? FetchPreparedStatement(name, false) : NULL;
+
+	return prepared && prepared->plansource->parserSetup == before_analysis ? prepared->plansource->parserSetupArg : NULL;
+}
+
+static const char *
+syntax_of(const char *text)
+{
+	const char *escapes = strchr(text, '\\') ? settings_value("standard_conforming_strings") : "";
+
+	return psprintf("%s %s", escapes, pg_is_ascii(text) ? "" : pg_get_client_encoding_name());
+}
+
+/* Return the statement's text within the Parse message, or NULL. Its name precedes it, and the declared types follow. */
+static const char *
+text_in_message(void)
+{
+	int			client = pg_get_client_encoding();
+	int			server = GetDatabaseEncoding();
+	size_t		name_size = strnlen(short_message, NAMEDATALEN) + 1;
+	size_t		text_size = strlen(debug_query_string) + 1;
+	size_t		header_size = name_size + text_size + sizeof(uint16);
+	uint16		count;
+
+	if (client == server || client == PG_SQL_ASCII || server == PG_SQL_ASCII)
+		return debug_query_string;	/* PostgreSQL has not copied it */
+	if (header_size >= SHORT_MESSAGE_BYTES || memcmp(short_message + name_size, debug_query_string, text_size) != 0)
+		return NULL;
+	memcpy(&count, short_message + name_size + text_size, sizeof(count));
+	return header_size + pg_ntoh16(count) * sizeof(Oid) < SHORT_MESSAGE_BYTES ? short_message + name_size : NULL;
+}
+
+/* With max_prepared_statements = 0, PgBouncer passes the client's own name on. */
+static bool
+has_shared_name(const char *text)
+{
+	const char *number = text - 1;
+
+	while (isdigit((unsigned char) number[-1]))
+		number--;
+	return strncmp(number - strlen(SHARED_PREFIX), SHARED_PREFIX, strlen(SHARED_PREFIX)) == 0;
+}
+
+static void
+read_declared_types(Statement *statement, const char *list)
+{
+	CachedPlanSource *source = statement->source;
+	uint16		count;
+
+	memcpy(&count, list, sizeof(count));
+	statement->declared_types = MemoryContextAllocZero(source->context, (source->num_params + 1) * sizeof(Oid));
+	memcpy(statement->declared_types, list + sizeof(count), Min(pg_ntoh16(count), source->num_params) * sizeof(Oid));
+	for (int i = 0; i < source->num_params; i++)
+	{
+		statement->declared_types[i] = pg_ntoh32(statement->declared_types[i]);
+		statement->infers_types |= statement->declared_types[i] != source->param_types[i];
+		statement->key = hash_combine64(statement->key, statement->declared_types[i]);
+	}
+}
+
+static void
+share(CachedPlanSource *source, const char *text)
+{
+	Statement  *statement = MemoryContextAllocZero(source->context, sizeof(Statement));
+
+	statement->source = source;
+	statement->key = hash_bytes_extended((const unsigned char *) text, strlen(text), MyDatabaseId);
+	read_declared_types(statement, text + strlen(text) + 1);
+	statement->defined_at = descriptions_defined_at(source->query_list);
+	statement->syntax = MemoryContextStrdup(source->context, syntax_of(text));
+	statement->names_current_time = strcasestr(text, "'now'") || strcasestr(text, "'today") ||
+		strcasestr(text, "'tomorrow") || strcasestr(text, "'yesterday");
+	source->parserSetup = before_analysis;
+	source->parserSetupArg = statement;
+}
+
+void
+statements_after_parse(void)
+{
+	CachedPlanSource *source = dlist_tail_element(CachedPlanSource, node, saved_sources);
+	const char *text;
+
+	if (source->query_context != NULL && strcmp(source->query_context->name, "unnamed prepared statement") == 0)
+		unnamed_after_parse(source);
+	else if ((text = text_in_message()) == NULL)
+		pins_hold(REASON_PREPARE);
+	else if (!has_shared_name(text))
+		pins_hold_during(source);
+	else if (source->raw_parse_tree != NULL)
+		share(source, text);
+}
+
+static uint32
+parameter_shape(CachedPlanSource *source)
+{
+	uint32		shape = 0;
+
+	for (int i = 0; i < source->num_params; i++)
+		shape = hash_combine(shape, murmurhash32(representation(source->param_types[i])));
+	return shape;
+}
+
+static uint32
+result_shape(TupleDesc result)
+{
+	uint32		shape = 0;
+
+	for (int i = 0; result != NULL && i < result->natts; i++)
+	{
+		Form_pg_attribute column = TupleDescAttr(result, i);
+		const char *name = NameStr(column->attname);
+
+		shape = hash_combine(shape, hash_bytes((const unsigned char *) name, strlen(name)));
+		shape = hash_combine(shape, murmurhash32(representation(column->atttypid)));
+	}
+	return shape;
+}
+
+/* Call this with the first answer to the Describe of a statement. It writes the present types into that message. */
+void
+statements_describe(char *parameter_description)
+{
+	Statement  *statement = short_message[0] == 'S' ? shared_statement(short_message + 1) : NULL;
+	CachedPlanSource *source = statement ? statement->source : NULL;
+	bool		needs_snapshot;
+	TupleDesc	result;
+
+	if (statement == NULL || IsAbortedTransactionBlockState())
+		return;
+	needs_snapshot = analyze_requires_snapshot(source->raw_parse_tree);
+	if (needs_snapshot)
+		PushActiveSnapshot(GetTransactionSnapshot());
+	analyze(statement, &result);
+	if (needs_snapshot)
+		PopActiveSnapshot();
+	set_result(source, result);
+	for (int i = 0; i < source->num_params; i++)
+	{
+		uint32		type = pg_hton32(source->param_types[i]);
+
+		memcpy(parameter_description + sizeof(uint16) + i * sizeof(type), &type, sizeof(type));
+	}
+	if (result != NULL)
+		descriptions_record(statement->key, result_shape(result), statement->defined_at);
+	if (statement->infers_types)
+		descriptions_record(~statement->key, parameter_shape(source), statement->defined_at);
+	client_stamp.includes_parameters = client_stamp.since != 0;
+}
+
+/* Call this with each RowDescription. */
+void
+statements_describe_portal(void)
+{
+	bool		is_described = debug_query_string == NULL && short_message[0] == 'P';
+	Portal		portal = is_described ? GetPortalByName(short_message + 1) : NULL;
+	Statement  *statement = portal ? shared_statement(portal->prepStmtName) : NULL;
+
+	if (statement != NULL)
+		descriptions_record(statement->key, result_shape(portal->tupDesc), statement->defined_at);
 }
 
 static bool
-add_parameter_uses(Node *node, ParameterUses *uses)
+knows_other_parameters(Statement *statement)
 {
-	uint32		outer = uses->consumer;
-
-	if (node == NULL)
-		return false;
-	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, add_parameter_uses, uses, 0);
-	if (IsA(node, Param) && ((Param *) node)->paramkind == PARAM_EXTERN)
-		uses->sum += murmurhash32(hash_combine(outer, ((Param *) node)->paramid));
-	if (!IsA(node, List))
-		uses->consumer = identify(node);
-	expression_tree_walker(node, add_parameter_uses, uses);
-	uses->consumer = outer;
-	return false;
+	return statement->infers_types && client_stamp.includes_parameters &&
+		!descriptions_match(~statement->key, parameter_shape(statement->source), statement->defined_at);
 }
 
-/* Summarize the operators and casts that take the parameters. They change with the types of the columns. */
-static uint32
-parameter_uses(CachedPlanSource *source)
-{
-	ParameterUses uses = {0, 0};
-
-	if (source->num_params > 0)
-		add_parameter_uses((Node *) source->query_list, &uses);
-	return uses.sum;
-}
-
-static uint32
-search_path_hash(void)
-{
-	uint32		path = hash_bytes((unsigned char *) namespace_search_path, strlen(namespace_search_path));
-
-	return hash_combine(path, GetUserId()); /* the path can contain $user */
-}
-
-static void
-forget(void *source)
-{
-	hash_search(first_uses, &source, HASH_REMOVE, NULL);
-}
-
-static FirstUse *
-first_use_of(CachedPlanSource *source)
-{
-	const char *text = source->query_string;
-	HASHCTL		sizes = {.keysize = sizeof(source), .entrysize = sizeof(FirstUse)};
-	FirstUse   *use;
-	FirstUse	new;
-
-	if (first_uses == NULL)
-		first_uses = hash_create("pooled prepared statements", 256, &sizes, HASH_ELEM | HASH_BLOBS);
-	if ((use = hash_search(first_uses, &source, HASH_FIND, NULL)) != NULL)
-		return use;
-	new = (FirstUse) {source, search_path_hash(), parameter_uses(source), InvalidOid, false, {forget, source}};
-	new.names_current_time = strcasestr(text, "'now'") || strcasestr(text, "'today") ||
-		strcasestr(text, "'tomorrow") || strcasestr(text, "'yesterday");
-	use = hash_search(first_uses, &source, HASH_ENTER, NULL);
-	*use = new;
-	MemoryContextRegisterResetCallback(source->context, &use->on_close);
-#ifndef USE_ASSERT_CHECKING
-	/*
-	 * The next client may have prepared the text after a migration, or with another search_path. PostgreSQL crashes in Describe
-	 * if such a statement stops returning rows, as a CALL can, or a RETURNING under a rule. A plain SELECT cannot.
-	 */
-	if (IsA(source->raw_parse_tree->stmt, SelectStmt) && source->resultDesc != NULL)
-		source->fixed_result = false;
-#endif
-	return use;
-}
-
-/* Make up for the analysis that this client's Parse would have had on a direct connection. */
 void
 statements_before_execution(const char *text)
 {
-	const char *name = ActivePortal && ActivePortal->sourceText == text ? ActivePortal->prepStmtName : NULL;
-	PreparedStatement *statement = name ? FetchPreparedStatement(name, false) : NULL;
-	CachedPlanSource *source;
-	FirstUse   *first;
-	ListCell   *cell;
+	bool		is_from_client = ActivePortal && ActivePortal->sourceText == text;
+	Statement  *statement = is_from_client ? shared_statement(ActivePortal->prepStmtName) : NULL;
+	TupleDesc	result = statement ? ActivePortal->tupDesc : NULL;
 
-	if (statement == NULL || statement->from_sql)
+	if (statement == NULL)
 		return;
-	source = statement->plansource;
-	first = first_use_of(source);
-	watch(ANY_STATEMENT);
-	foreach(cell, source->relationOids)
-		watch(lfirst_oid(cell));
-	if (source->num_params > 0 && first->search_path != search_path_hash() && first->parameters != parameter_uses(source))
+	if (result != NULL && !descriptions_match(statement->key, result_shape(result), statement->defined_at))
+		raise_stale(STALE_RESULT);
+	if (knows_other_parameters(statement))
+		raise_stale(STALE_PARAMETERS);
+	if (strcmp(statement->syntax, " ") != 0 && strcmp(statement->syntax, syntax_of(text)) != 0)
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				errmsg("another client of this pooled connection has prepared this statement for columns of other types"),
-				errhint("Turn off the driver's prepared statements while the schemas differ. " SESSION_PORT_HINT));
-
-	/* Only the analysis checks the right to use a schema. */
-	if (first->checked_role != GetUserId())
-		parse_analyze_fixedparams(copyObjectImpl(source->raw_parse_tree), text, source->param_types, source->num_params, NULL);
-	first->checked_role = GetUserId();
-	if (first->names_current_time)
-		source->is_valid = false;
-}
-
-/* The analysis of a statement converts its literals, for example in the time zone of the client that prepared it. */
-void
-statements_check_settings(void)
-{
-	static intptr_t last[6];
-	intptr_t	now[6] = {
-		(intptr_t) session_timezone, DateOrder, IntervalStyle, xmloption, Array_nulls, Transform_null_equals
-	};
-
-	if (memcmp(now, last, sizeof(now)) != 0)
-	{
-		memcpy(last, now, sizeof(now));
-		ResetPlanCache();
-	}
+				errmsg("this statement was prepared with another client_encoding or standard_conforming_strings"),
+				errhint(SESSION_PORT_HINT));
+	if (statement->names_current_time)	/* the analysis turns such a literal into a value */
+		statement->source->is_valid = false;
 }
 
 /* Some drivers close a statement with SQL. PgBouncer has prepared it under another name, and closes it by itself. */
@@ -198,44 +358,25 @@ statements_is_foreign_deallocate(Node *statement)
 	return name && FetchPreparedStatement(name, false) == NULL;
 }
 
-/*
- * The types of a statement's parameters are fixed, so the poolers must reconnect when its tables change. A change of columns
- * always counts, because statements on a standby are not known here. Some applications drop tables all the time.
- */
+/* Bind fails to read a binary value of a parameter's old type. Without this, the driver would never prepare again. */
 void
-statements_note_object(ObjectAccessType access, Oid class, Oid object, int column)
+statements_explain(ErrorData *error)
 {
-	bool		changes_column = column != 0 && (access == OAT_POST_CREATE || access == OAT_POST_ALTER || access == OAT_DROP);
+	dlist_iter	each;
 
-	if (class == RelationRelationId && (changes_column || (access == OAT_DROP && *watched(object))))
-		outdates_statements |= get_rel_persistence(object) != RELPERSISTENCE_TEMP;
-	else if (class == ProcedureRelationId && access == OAT_DROP && *watched(ANY_STATEMENT))
-		outdates_statements |= !isTempNamespace(get_func_namespace(object));
-}
-
-/* A migration can replace a table by renaming another. */
-void
-statements_note_rename(Node *statement)
-{
-	ObjectType	kind;
-
-	if (IsA(statement, RenameStmt))
-		kind = ((RenameStmt *) statement)->renameType;
-	else if (IsA(statement, AlterObjectSchemaStmt))
-		kind = ((AlterObjectSchemaStmt *) statement)->objectType;
-	else
+	if (error->sqlerrcode != ERRCODE_INVALID_BINARY_REPRESENTATION && error->sqlerrcode != ERRCODE_PROTOCOL_VIOLATION)
 		return;
-	outdates_statements |= kind == OBJECT_TABLE || kind == OBJECT_VIEW || kind == OBJECT_MATVIEW || kind == OBJECT_SCHEMA;
-}
-
-void
-statements_after_transaction(bool committed)
-{
-	/* A reconnect would take away what a client was allowed to keep, such as the advisory lock of this migration. */
-	if (outdates_statements && committed && !refusals_allowed_lasting_state())
+	dlist_foreach(each, saved_sources)
 	{
-		memset(shared->watched, false, sizeof(shared->watched));
-		__atomic_add_fetch(&shared->schema_changes, 1, __ATOMIC_SEQ_CST);
+		CachedPlanSource *source = dlist_container(CachedPlanSource, node, each.cur);
+		bool		is_being_bound = source->query_string == debug_query_string && source->parserSetup == before_analysis;
+
+		if (!is_being_bound || !knows_other_parameters(source->parserSetupArg))
+			continue;
+		error->sqlerrcode = ERRCODE_FEATURE_NOT_SUPPORTED;
+		error->funcname = STALE_FUNCTION;
+		error->message = pstrdup(STALE_PARAMETERS);
+		error->detail = pstrdup(STALE_DETAIL);
+		error->hint = pstrdup(STALE_HINT);
 	}
-	outdates_statements = false;
 }

@@ -1,75 +1,57 @@
 /*
  * Keep a client from using the unnamed statement of another.
  *
- * PgBouncer does not track that statement, and PostgreSQL keeps it beyond the end of a transaction. When a pooled connection
- * becomes idle, the statement therefore either expires or gets an owner:
- *
- * - One that has been bound expires. Nearly all drivers parse it again for each query.
- * - One that has only been parsed, as lib/pq leaves it, gets a ticket, which PgBouncer keeps for this client and this server
- *	 connection. If either is next paired with another, their tickets differ and PgBouncer sends a handover. That is a simple
- *	 query, and every simple query makes PostgreSQL drop the unnamed statement.
+ * PgBouncer does not track that statement, and PostgreSQL keeps it beyond the end of a transaction. One that has only been
+ * parsed, as lib/pq leaves it, pins its client. Any other expires at the release: nearly all drivers parse it for each query.
  */
 #include "sessions.h"
 
 #include "tcop/tcopprot.h"
 #include "utils/memutils.h"
-#include "utils/plancache.h"
 
 #define LOST_MESSAGE "the unnamed prepared statement does not outlive its transaction on a pooled connection; it needs the session port"
 #define LOST_DETAIL "Other clients use this server connection between transactions. The statement was not run."
-#define LOST_HINT SESSION_PORT_HINT " A statement that is parsed and bound before one Sync works here, as with lib/pq's binary_parameters=yes."
+#define LOST_HINT SESSION_PORT_HINT " A named statement works here."
 
 static const char expired_text[] = "/* an expired unnamed statement */";
 
-static dlist_head *saved_statements;
-static TupleDesc no_columns;
-
 static CachedPlanSource *unnamed;	/* NULL if there is none, or if it has expired */
-static uint64 ticket;			/* 0 unless `unnamed` has an owner */
-static uint64 last_ticket;
-
-/* PostgreSQL's list of saved statements is private. It is circular, so its head follows the statement that was saved last. */
-void
-unnamed_start(void)
-{
-	CachedPlanSource *empty = CreateCachedPlan(NULL, "", CMDTAG_UNKNOWN);
-	MemoryContext outer;
-
-	CompleteCachedPlan(empty, NIL, NULL, NULL, 0, NULL, NULL, 0, true);
-	SaveCachedPlan(empty);
-	saved_statements = dlist_container(dlist_head, head, empty->node.next);
-	DropCachedPlan(empty);
-
-	outer = MemoryContextSwitchTo(TopMemoryContext);
-	no_columns = CreateTemplateTupleDesc(0);
-	MemoryContextSwitchTo(outer);
-}
+static bool has_failed;
 
 static void
 forget(void *unused)
 {
 	unnamed = NULL;
-	ticket = 0;
 }
 
-/* Call this at ParseComplete. The trial checks that PostgreSQL still names the memory context in this way. */
 void
-unnamed_after_parse(void)
+unnamed_after_parse(CachedPlanSource *source)
 {
-	CachedPlanSource *source = dlist_tail_element(CachedPlanSource, node, saved_statements);
-	MemoryContextCallback *on_drop;
+	MemoryContextCallback *on_drop = MemoryContextAllocZero(source->context, sizeof(MemoryContextCallback));
 
-	if (source->query_context == NULL || strcmp(source->query_context->name, "unnamed prepared statement") != 0)
-		return;
-	on_drop = MemoryContextAllocZero(source->context, sizeof(MemoryContextCallback));
 	on_drop->func = forget;
 	MemoryContextRegisterResetCallback(source->context, on_drop);
 	unnamed = source;
+	has_failed = false;
+}
+
+/* A Bind that fails leaves no trace in the statement. */
+void
+unnamed_after_error(void)
+{
+	has_failed = true;
+}
+
+bool
+unnamed_awaits_bind(void)
+{
+	return unnamed != NULL && !has_failed && unnamed->num_custom_plans == 0 && unnamed->num_generic_plans == 0;
 }
 
 static void
 refuse_analysis(struct ParseState *state, void *unused)
 {
+	status_count_refusal(REASON_UNNAMED_STATEMENT);
 	ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg(LOST_MESSAGE), errdetail(LOST_DETAIL), errhint(LOST_HINT));
 }
 
@@ -77,40 +59,29 @@ refuse_analysis(struct ParseState *state, void *unused)
  * Only PostgreSQL can drop the statement, and it has no hook for Bind or Describe. Both analyze an invalid SELECT again,
  * so turn the statement into one whose analysis fails. Its old parts are freed with its memory context.
  */
-static void
-expire(CachedPlanSource *source)
+void
+unnamed_release(void)
 {
 	static SelectStmt select = {.type = T_SelectStmt};
 	static RawStmt raw = {.type = T_RawStmt, .stmt = (Node *) &select};
+	static TupleDesc no_columns;
 
-	source->raw_parse_tree = &raw;
-	source->query_string = expired_text;
-	source->num_params = 0;
-	source->resultDesc = no_columns;
-	source->parserSetup = refuse_analysis;
-	source->is_valid = false;
-}
-
-/* Call this when the connection becomes idle. Return the ticket that the client needs for the statement, or 0. */
-uint64
-unnamed_before_release(void)
-{
-	if (unnamed == NULL || ticket != 0)
-		return ticket;
-	if (unnamed->num_custom_plans == 0 && unnamed->num_generic_plans == 0)
-		ticket = ++last_ticket;
-	else
+	if (unnamed == NULL)
+		return;
+	if (no_columns == NULL)
 	{
-		expire(unnamed);
-		unnamed = NULL;
-	}
-	return ticket;
-}
+		MemoryContext outer = MemoryContextSwitchTo(TopMemoryContext);
 
-static bool
-is_raised_by(ErrorData *error, const char *function)
-{
-	return error->funcname && strcmp(error->funcname, function) == 0;
+		no_columns = CreateTemplateTupleDesc(0);
+		MemoryContextSwitchTo(outer);
+	}
+	unnamed->raw_parse_tree = &raw;
+	unnamed->query_string = expired_text;
+	unnamed->num_params = 0;
+	unnamed->resultDesc = no_columns;
+	unnamed->parserSetup = refuse_analysis;
+	unnamed->is_valid = false;
+	unnamed = NULL;
 }
 
 /* Replace the errors that PostgreSQL raises by itself: that the statement does not exist, or has no parameters. */
@@ -121,8 +92,9 @@ unnamed_explain(ErrorData *error)
 		(is_raised_by(error, "exec_bind_message") || is_raised_by(error, "exec_describe_statement_message"));
 	bool		has_expired = error->sqlerrcode == ERRCODE_PROTOCOL_VIOLATION && debug_query_string == expired_text;
 
-	if (error->elevel != ERROR || !(is_missing || has_expired))
+	if (!is_missing && !has_expired)
 		return;
+	status_count_refusal(REASON_UNNAMED_STATEMENT);
 	error->sqlerrcode = ERRCODE_FEATURE_NOT_SUPPORTED;
 	error->message = pstrdup(LOST_MESSAGE);
 	error->detail = pstrdup(LOST_DETAIL);

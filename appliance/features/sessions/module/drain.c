@@ -1,0 +1,175 @@
+/*
+ * Close the connections that clients keep, each exactly between two transactions, before a planned stop.
+ *
+ * The node sets a deadline in shared memory, and signals those backends. One that is busy closes when it has answered.
+ */
+#include "sessions.h"
+
+#include <signal.h>
+#include <time.h>
+
+#include "libpq/libpq.h"
+#include "port/atomics.h"
+#include "storage/latch.h"
+#include "storage/proc.h"
+#include "utils/timeout.h"
+
+#define DRAIN_SIGNAL SIGUSR2	/* a client's backend otherwise ignores it */
+
+/* For a client that is in the middle of a query, although its server connection is idle. */
+#define GRACE_MS 100
+
+static TimeoutId grace_timeout;
+static volatile int *drained_pid;
+
+/* The start of the client's last message, if that has been answered and no transaction is open. Otherwise 0. */
+static volatile TimestampTz idle_after;
+static volatile sig_atomic_t is_in_grace;
+static volatile sig_atomic_t is_closing;
+
+static int64
+now_ms(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_MONOTONIC, &now);
+	return (int64) now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+static bool
+is_draining(void)
+{
+	if (*drained_pid == MyProcPid)
+		return true;
+	return shared->drain_until_ms != 0 && now_ms() < shared->drain_until_ms;
+}
+
+/*
+ * Signal handlers call this. PostgreSQL notes the time when it begins to process a message, and checks for interrupts
+ * before it executes anything. A message that has just arrived therefore has no effect.
+ */
+static void
+close_if_idle(void)
+{
+	bool		is_idle = idle_after != 0 && idle_after == GetCurrentStatementStartTimestamp();
+
+	if (!is_idle || is_in_grace || !is_draining())
+		return;
+	is_closing = true;
+	ProcDiePending = true;
+	InterruptPending = true;
+	SetLatch(MyLatch);
+}
+
+static void
+on_signal(SIGNAL_ARGS)
+{
+	int			saved_errno = errno;
+
+	close_if_idle();
+	errno = saved_errno;
+}
+
+static void
+on_end_of_grace(void)
+{
+	is_in_grace = false;
+	close_if_idle();
+}
+
+void
+drain_start(void)
+{
+	grace_timeout = RegisterTimeout(USER_TIMEOUT, on_end_of_grace);
+	drained_pid = &shared->holders[MyProc - ProcGlobal->allProcs].drained_pid;
+	if (*drained_pid != 0)		/* an earlier backend can have had this pid */
+		*drained_pid = 0;
+	pqsignal(DRAIN_SIGNAL, on_signal);
+}
+
+static void
+require_superuser(void)
+{
+	if (!superuser())
+		ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("only a superuser can drain the poolers' sessions"));
+}
+
+static void
+wake(int number)
+{
+	int			pid;
+
+	pg_memory_barrier();		/* a backend that is not listed yet will see the order */
+	if ((pid = status_holder_pid(number)) != 0)
+		kill(pid, DRAIN_SIGNAL);
+}
+
+/* Drain all backends for this long. */
+void
+drain_order(const char *milliseconds)
+{
+	int			duration_ms = 0;
+
+	require_superuser();
+	if (milliseconds != NULL && (!parse_int(milliseconds, &duration_ms, GUC_UNIT_MS, NULL) || duration_ms < 0))
+		ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid duration of the drain: \"%s\"", milliseconds));
+	shared->drain_until_ms = duration_ms == 0 ? 0 : now_ms() + duration_ms;
+	for (int i = 0; i < MaxBackends && duration_ms > 0; i++)
+		wake(i);
+}
+
+/* Drain some backends from now on, as when their pooler stops. The numbers are separated by spaces. */
+void
+drain_order_backends(const char *pids)
+{
+	char	   *end;
+
+	require_superuser();
+	for (; pids != NULL && *pids != '\0'; pids = end)
+	{
+		long		pid = strtol(pids, &end, 10);
+
+		if (end == pids || pid <= 0)
+			ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid list of backends: \"%s\"", pids));
+		for (int i = 0; i < MaxBackends; i++)
+		{
+			if (ProcGlobal->allProcs[i].pid != pid)
+				continue;
+			shared->holders[i].drained_pid = pid;
+			wake(i);
+		}
+	}
+}
+
+void
+drain_note_shared(void)
+{
+	idle_after = 0;
+	status_release();
+}
+
+/* Call this after an idle ReadyForQuery, if the client keeps the connection. */
+void
+drain_note_held(Reason reason, bool expects_more)
+{
+	status_hold(reason);
+	pq_flush();					/* a backend that is terminated while it waits to write drops its answer */
+	if (expects_more)
+		enable_timeout_after(grace_timeout, GRACE_MS);
+	is_in_grace = expects_more;
+	if (expects_more && !get_timeout_active(grace_timeout)) /* this process was not scheduled for that long */
+		is_in_grace = false;
+	idle_after = GetCurrentStatementStartTimestamp();
+	pg_memory_barrier();
+	close_if_idle();
+}
+
+/* The message and its code stay those of a shutdown, which drivers and pools know. */
+void
+drain_explain(ErrorData *error)
+{
+	if (!is_closing || error->elevel != FATAL || error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN)
+		return;
+	error->detail = pstrdup("The server is about to stop. No transaction was open, and no further statement has run.");
+	error->hint = pstrdup("Connect again, and repeat the statement.");
+}
