@@ -36,6 +36,7 @@ from appliance.postgres.jobs.runner import Job, JobStatus
 from appliance.postgres.jobs.specs import Clone, Initialise, Rewind, Spec
 from appliance.postgres.util.binaries import TOOLS, Binaries, find
 from appliance.postgres.wal.timeline_history import place_placeholders, remove_placeholders_above_real
+from tests.harness.commit_wait import as_root
 from tests.harness.places import free_ports, fresh_directory, give
 from tests.harness.sweeper import REPOSITORY, Sweeper
 from tests.suite import servers
@@ -280,6 +281,9 @@ _OTHER_MAJOR = [pytest.mark.slow, pytest.mark.sampled(1, by="server")]
 )
 def server(request) -> Binaries:
     """Each major version in turn; the gate runs the usual one, and a release one more for each file."""
+    if isinstance(request.param, int):  # a test of one version's feature names it
+        with as_root():
+            return find(servers.prefix_of(request.param) / "bin")
     return request.param
 
 

@@ -1,5 +1,6 @@
 """One real server with the session module, behind the router's own endpoints and a real PgBouncer."""
 
+import json
 import time
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -20,6 +21,7 @@ from appliance.postgres.config.ssl import Certificate
 from tests.harness import commit_wait as built
 from tests.harness.certificates import Certificates
 from tests.harness.places import free_ports
+from tests.harness.wire import Wire
 from tests.lab.host import wait_until
 from tests.suite.debian import newest_program, stable_pgbouncer
 
@@ -91,6 +93,13 @@ class Rig:
 
     def client(self, name="writes", **options):
         return self._stack.enter_context(closing(psycopg.connect(self.dsn(name), autocommit=True, **options)))
+
+    def wire(self, name="writes", **options):
+        return self._stack.enter_context(Wire(self.dsn(name), timeout_s=30, **options))
+
+    def pins(self):
+        """Return the reason of each pinned client."""
+        return [reason for *_, reason in json.loads(self.server.value("SHOW appliance.session_clients"))["pinned"]]
 
     def console(self, name="writes"):
         return Console(self.server.root / "r" / name, self.options.port + ENDPOINTS.index(name))

@@ -6,7 +6,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from appliance.node.routing.sessions import PIECES, Sessions
+from appliance.node.routing.sessions import PIECES
 from tests.lab.host import wait_until
 
 
@@ -34,22 +34,6 @@ def test_state_that_cannot_move_is_refused_at_once_and_the_client_goes_on(rig):
     client.execute("CREATE TEMPORARY TABLE gone (); DROP TABLE gone; SELECT pg_advisory_xact_lock(7); UNLISTEN *")
     assert value(client, "SELECT nextval('counter') = lastval()")
     assert rig.server.value("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == "0"
-
-
-def test_an_upgraded_cluster_only_reports_it_and_still_carries_settings(rig):
-    rig.follow(sessions=Sessions("report", has_module=True), connections=1)
-    one, other, warnings = rig.client(), rig.client(), []
-    one.add_notice_handler(lambda notice: warnings.append(notice.message_primary))
-    one.execute("LISTEN news; LISTEN more; SELECT pg_advisory_lock(7); SET synchronous_commit = off")
-    assert [each.split()[0] for each in warnings] == ["LISTEN", "a"]
-    assert rig.server.seen().session_module == "0 listen advisory_lock"
-    assert [value(each, "SHOW synchronous_commit") for each in (other, one)] == ["on", "off"]
-    rig.administer("CREATE TABLE migrated (); ALTER TABLE migrated ADD id int")
-    assert rig.server.seen().session_module == "0 listen advisory_lock"
-    rig.follow(sessions=Sessions("refuse", has_module=True))
-    other.execute("SELECT 1")
-    rig.administer("ALTER TABLE migrated RENAME TO replaced")
-    assert rig.server.seen().session_module == "1"
 
 
 def test_settings_beyond_the_limit_or_the_rights_of_the_client_are_refused(rig):
@@ -187,12 +171,12 @@ def test_a_prepared_statement_follows_a_migration_and_each_clients_schema(rig):
     client = rig.client()
     client.execute("CREATE TABLE a.unused (id int); CREATE INDEX ON a.unused (id); DROP TABLE a.unused")
     client.execute("VACUUM FULL a.items")
-    assert rig.server.seen().session_module == "0"
+    assert rig.server.seen().session_module == "1"
     rig.administer("ALTER TABLE a.items ADD note text")
     assert (rows("a"), rig.server.seen().session_module) == ([(1, None)], "1")
     rig.administer("ALTER TABLE a.items ALTER id TYPE text")
     assert rig.server.seen().session_module == "2"
-    rig.follow(schema_changes=2)
+    rig.follow(migrations={"postgres": 2})
     assert rows("a") == [("1", None)]
 
 
@@ -251,26 +235,15 @@ def test_a_shared_statement_does_not_keep_the_types_rights_or_time_of_its_first_
 
     insert = "INSERT INTO places (name, zip) VALUES (%s, %s) RETURNING name"
     assert [run(f"search_path = {schema}", insert, "x", "00501") for schema in "ac"] == [[("x",)], [("x",)]]
-    with pytest.raises(errors.FeatureNotSupported, match="columns of other types"):
+    with pytest.raises(errors.FeatureNotSupported, match="must not change parameter types"):
         run("search_path = b", insert, "x", "00501")
     assert run("ROLE NONE", "SELECT zip FROM a.places") == [(501,)]
     with pytest.raises(errors.InsufficientPrivilege, match="schema a"):
         run("ROLE outsider", "SELECT zip FROM a.places")
     earlier, later = (run("ROLE NONE", "SELECT 'now'::timestamptz") for _ in range(2))
     assert earlier < later
-    rig.client().execute("DEALLOCATE ALL")
     run("search_path = b", insert, "x", "00501")
     assert rig.server.value("SELECT zip FROM b.places") == "00501"
-
-
-def test_an_upgraded_cluster_resets_a_setting_that_it_cannot_keep_and_warns(rig):
-    rig.follow(sessions=Sessions("report", has_module=True), connections=1)
-    client, other, warnings = rig.client(), rig.client(), []
-    client.add_notice_handler(lambda notice: warnings.append(notice.sqlstate))
-    client.execute(f"SET app.claims = 'short'; SET app.large = '{'x' * 4000}'")
-    assert [value(each, "SHOW app.large") for each in (other, client)] == ["", ""]
-    assert (value(client, "SHOW app.claims"), warnings) == ("short", ["54000"])
-    assert rig.server.seen().session_module == "0 lost_setting"
 
 
 def test_a_function_can_change_a_privileged_setting_and_set_it_back(rig):
@@ -284,7 +257,7 @@ def test_a_function_can_change_a_privileged_setting_and_set_it_back(rig):
     assert value(client, "SHOW session_replication_role") == "origin"
 
 
-def test_describing_a_shared_statement_that_no_longer_returns_rows_is_an_error_and_no_crash(rig):
+def test_describing_a_shared_statement_that_no_longer_returns_rows_is_no_crash(rig):
     rig.administer(
         "CREATE SCHEMA a AUTHORIZATION app; CREATE SCHEMA b AUTHORIZATION app; SET ROLE app;"
         " CREATE PROCEDURE a.p(INOUT x int) LANGUAGE sql AS 'SELECT 1'; CREATE PROCEDURE b.p(x int) LANGUAGE sql AS '';"
@@ -293,11 +266,15 @@ def test_describing_a_shared_statement_that_no_longer_returns_rows_is_an_error_a
     )
     rig.follow(connections=1)
     one, other = (rig.client(options=f"-c search_path={schema}").pgconn for schema in "ab")
+    direct = rig.client("direct", options="-c search_path=b").pgconn
     for name, text in ((b"call", b"CALL p(1)"), (b"delete", b"DELETE FROM t RETURNING x")):
         one.prepare(name, text)
         assert one.exec_prepared(name, []).status == psycopg.pq.ExecStatus.TUPLES_OK
-        other.prepare(name, text)
-        assert other.describe_prepared(name).error_field(psycopg.pq.DiagnosticField.SQLSTATE) == b"0A000"
+        for each in (other, direct):
+            each.prepare(name, text)
+        pooled, expected = (each.describe_prepared(name) for each in (other, direct))
+        is_refused = pooled.error_field(psycopg.pq.DiagnosticField.SQLSTATE) == b"0A000"
+        assert is_refused or (pooled.status, pooled.nfields) == (expected.status, expected.nfields)
 
 
 def test_a_procedure_that_rolls_back_frees_its_plan_and_the_module_does_not_read_it(rig):

@@ -7,9 +7,10 @@
 #include "state.h"
 
 #define NAMES 12
+#define KINDS 4
 
-static char *values[2][NAMES];	/* the model */
-static const char kinds[] = {STARTUP, SESSION};
+static char *values[KINDS][NAMES];	/* the model */
+static const char kinds[] = {STARTUP, SESSION, KNOWN_SHAPE, SEQUENCE_VALUE};
 
 static char *
 random_text(void)
@@ -25,7 +26,7 @@ random_text(void)
 static void
 change(State *state)
 {
-	int			kind = rand() % 2;
+	int			kind = rand() % KINDS;
 	int			number = rand() % NAMES;
 	char	   *value = rand() % 3 ? random_text() : NULL;
 	char		name[20];
@@ -46,14 +47,14 @@ change(State *state)
 static void
 check(const State *state)
 {
-	for (int i = 0; i < 2 * NAMES; i++)
+	for (int i = 0; i < KINDS * NAMES; i++)
 	{
-		const char *expected = values[i % 2][i / 2];
+		const char *expected = values[i % KINDS][i / KINDS];
 		const char *found;
 		char		name[20];
 
-		sprintf(name, "app.%d", i / 2);
-		found = state_get(state, kinds[i % 2], name);
+		sprintf(name, "app.%d", i / KINDS);
+		found = state_get(state, kinds[i % KINDS], name);
 		assert(expected ? found && strcmp(found, expected) == 0 : found == NULL);
 	}
 }
@@ -72,7 +73,7 @@ forge(Piece *pieces, State *decoded)
 
 	forged->length = rand() % 2 ? rand() % 12 : rand() % (STATE_BYTES + 1);
 	for (int i = 0; i < forged->length; i++)
-		forged->bytes[i] = "\0\0csa\377"[rand() % 6];
+		forged->bytes[i] = "\0\0\0cstva\377"[rand() % 9];
 	state_encode(forged, pieces);
 	if (state_decode(pieces, decoded))
 	{

@@ -1,0 +1,63 @@
+"""currval and lastval return the client's own value, or fail."""
+
+import pytest
+from psycopg import errors
+
+from appliance.node.routing.sessions import Sessions
+
+
+def value(client, statement):
+    return client.execute(statement).fetchone()[0]
+
+
+@pytest.fixture(autouse=True)
+def one_backend(rig):
+    rig.follow(sessions=Sessions("report", has_module=True), connections=1)
+    rig.administer(
+        "GRANT ALL ON SCHEMA public TO app; SET ROLE app; CREATE SEQUENCE plain; CREATE SEQUENCE cached CACHE 50;"
+        " CREATE TABLE notes (id bigint)"
+    )
+
+
+@pytest.mark.parametrize("sequence", ["plain", "cached"])
+def test_each_client_reads_its_own_value_also_on_a_new_server(rig, sequence):
+    clients, stranger = [rig.client(), rig.client()], rig.client()
+    for replace in (lambda: None, rig.reconnect, rig.restart):
+        own = [value(each, f"SELECT nextval('{sequence}')") for each in clients]
+        replace()
+        for read in (f"currval('{sequence}')", "lastval()"):
+            assert [value(each, f"INSERT INTO notes VALUES ({read}) RETURNING id") for each in clients] == own
+            with pytest.raises(errors.ObjectNotInPrerequisiteState):
+                stranger.execute(f"INSERT INTO notes VALUES (0); SELECT {read}")
+    assert rig.pins() == []
+
+
+@pytest.mark.parametrize("sequence", ["plain", "cached"])
+def test_a_cluster_that_refuses_state_never_returns_the_value_of_another_client(rig, sequence):
+    rig.follow(sessions=Sessions("refuse", has_module=True))
+    one, other = rig.client(), rig.client()
+    for read in (f"currval('{sequence}')", "lastval()"):
+        for each in (one, other):
+            each.execute(f"SELECT nextval('{sequence}')")
+        with pytest.raises(errors.FeatureNotSupported, match="session port"):
+            one.execute(f"INSERT INTO notes VALUES (0); SELECT {read}")
+        assert value(one, f"SELECT nextval('{sequence}') = {read}")
+
+
+def test_reserved_numbers_are_not_wasted_between_transactions(rig):
+    clients = [rig.client(), rig.client()]
+    assert [value(each, "SELECT nextval('cached')") for each in clients * 60] == list(range(1, 121))
+    for number, client in enumerate(clients * 5, 121):
+        with client.transaction():
+            assert [value(client, f"SELECT {use}('cached')") for use in ("nextval", "currval")] == [number, number]
+
+
+def test_lastval_after_several_sequences_is_an_error_and_currval_still_works(rig):
+    client = rig.client()
+    client.execute("SELECT nextval('cached'); SELECT nextval('plain'), nextval('plain')")
+    with pytest.raises(errors.ObjectNotInPrerequisiteState):
+        client.execute("SELECT lastval()")
+    assert value(client, "SELECT ARRAY[currval('cached'), currval('plain')]") == [1, 2]
+    client.execute("DISCARD SEQUENCES")
+    with pytest.raises(errors.ObjectNotInPrerequisiteState):
+        client.execute("SELECT currval('plain')")
