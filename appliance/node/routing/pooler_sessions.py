@@ -56,9 +56,11 @@ class PoolerSessions:
             self.limit = ""
             return
 
+        for_sessions = sessions.session_option(offered)
         if has_session_users or has_own_entry or not is_shared:  # the module would refuse what their sessions may do
             offered = Sessions()
-        self.connect_option = sessions.connect_option(version, tracked, offered)
+        # With mixed pool modes, the drain of sessions would also disconnect pooled clients.
+        self.connect_option = sessions.connect_option(version, tracked, offered) if is_shared else for_sessions
         self.limit = sessions.why_not_carried(version, tracked) if is_shared else ""
 
         # A list in the main file stays in force after a restart, so only the node's own list justifies one.

@@ -46,6 +46,8 @@ _CHECK_CLIENT = (
 The module does the same for marked connections."""
 _SET_CHECK_INTERVAL = "BEGIN;SET client_connection_check_interval=1000;END;"
 """A module before revision 3 resets what is set after the marker. Only a statement that cannot fail may precede it."""
+_DRAINABLE = "SET appliance.drainable = on"
+"""Lets the module close an unmarked session between two transactions. Without revision 3, it has no effect."""
 LONGEST_QUERY = 506
 """PgBouncer cannot send a longer connect_query, and then completes no server login."""
 SESSION_RESET_QUERY = (
@@ -161,7 +163,7 @@ def connect_option(
     if not dedicated and (reason := why_closed(version, tracked, sessions)):
         return closing_option(reason, sessions)
     if sessions.mode not in {"refuse", "report"} or why_not_carried(version, tracked):
-        return _as_option(_CHECK_CLIENT)
+        return session_option(sessions) if dedicated else _as_option(_CHECK_CLIENT)
     names = [name for name in tracked if name not in _CARRIER]
     if version >= _APPLIES_UNREPORTED_SINCE:  # it tracks these without being asked
         names += ["search_path", "default_transaction_read_only"]
@@ -173,6 +175,11 @@ def connect_option(
     else:
         extended = f"{query}; {_CHECK_CLIENT}"
     return _as_option(extended if len(extended) <= LONGEST_QUERY else query)
+
+
+def session_option(sessions: Sessions) -> str:
+    """Return the end of an unmarked `*` entry whose clients each keep their server connection."""
+    return _as_option(_CHECK_CLIENT if sessions.mode == "off" else f"{_DRAINABLE}; {_CHECK_CLIENT}")
 
 
 def marks(option: str) -> bool:

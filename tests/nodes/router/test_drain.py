@@ -133,6 +133,16 @@ def test_no_transaction_is_cut_on_any_port(own, router, work):
     assert timeouts(own) == earlier
 
 
+def test_the_session_port_of_a_pgbouncer_that_carries_no_settings_is_drained(own):
+    earlier = timeouts(own)
+    with Router(own) as installed:
+        with Outcomes(installed.dsn("sessions"), longest_s=1.0) as sessions:
+            switchover(own)
+        installed.end()
+    sessions.expect_safe_retries(own.wait_whole())
+    assert timeouts(own) == earlier
+
+
 def test_a_session_finishes_a_long_transaction_while_a_new_one_waits(own, router):
     old = own.wait_whole()
     with ExitStack() as stack, ThreadPoolExecutor(2) as pool:

@@ -38,6 +38,21 @@ def test_a_pgbouncer_that_would_ignore_them_is_restarted(pool_mode, user_mode, h
     assert ("search_path" in chosen.settings, sessions.RESET_QUERY in chosen.settings) == (not restarts, resets)
 
 
+@pytest.mark.parametrize(
+    ("pool_mode", "user_mode", "mode", "drains"),
+    [
+        ("session", "", "report", True),
+        ("session", "", "off", False),
+        ("session", "transaction", "report", False),
+        ("transaction", "session", "report", False),
+    ],
+)
+def test_only_a_pgbouncer_without_pooled_clients_has_all_its_connections_drained(pool_mode, user_mode, mode, drains):
+    chosen = PoolerSessions(Answers(pool_mode, user_mode), "", "")
+    chosen.choose(Sessions(mode, has_module=True))
+    assert ("appliance.drainable" in chosen.connect_option) == drains
+
+
 @pytest.mark.parametrize("version", [VERSION, (1, 26, 1)])
 @pytest.mark.parametrize("has_module", [False, True])
 def test_the_check_for_abandoned_queries_never_makes_the_query_too_long(version, has_module):
