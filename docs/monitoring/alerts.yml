@@ -253,8 +253,8 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: a member lacks the session module, so pooled clients can share their settings"
-          description: "Run `appliance status`, and follow the hint of sessions.unprotected."
+          summary: "{{ $labels.scope }}: a member lacks the session module, so pooled clients are refused there or share their settings"
+          description: "Run `appliance status`, and follow the hint of sessions.module_missing or sessions.unprotected."
       # The Citus rules use the coordinator's metrics. A group with shards and an unknown state counts as unavailable.
       - alert: ApplianceCitusGroupUnavailable
         expr: max by (scope, group, group_name) (appliance_citus_shards) > 0
