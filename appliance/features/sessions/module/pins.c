@@ -10,7 +10,7 @@
 #include "executor/executor.h"
 #include "storage/proc.h"
 #include "utils/fmgroids.h"
-#include "utils/portal.h"
+#include "utils/memutils.h"
 
 static const struct
 {
@@ -29,7 +29,6 @@ static const struct
 static Reason permanent;		/* for state whose end cannot be seen */
 static int	own_statements;
 static bool may_listen = true;	/* a login trigger can have run LISTEN */
-static bool had_cursors;
 static bool has_temporary_objects;
 static bool will_have_temporary_objects;
 
@@ -87,10 +86,7 @@ pins_check_statement(Node *statement, bool is_from_client)
 		pins_hold(REASON_LOAD);
 	}
 	else if (IsA(statement, DeclareCursorStmt) && ((DeclareCursorStmt *) statement)->options & CURSOR_OPT_HOLD)
-	{
 		pins_refuse(REASON_HELD_CURSOR);
-		had_cursors = true;
-	}
 	else if (IsA(statement, DoStmt))
 		functions_check_block((DoStmt *) statement);
 	else if (IsA(statement, DeallocateStmt) && ((DeallocateStmt *) statement)->name == NULL && !is_from_client)
@@ -196,15 +192,16 @@ holds_locks(void)
 	return false;
 }
 
+/* Outside a transaction, only held cursors have memory here. That includes one whose FETCH has failed. */
 static bool
 holds_cursors(void)
 {
-	if (!ThereAreNoReadyPortals())
-		return true;
-	if (had_cursors)			/* one whose FETCH has failed can no longer be read, but still has its name */
-		PortalHashTableDeleteAll();
-	had_cursors = false;
-	return false;
+	static MemoryContext portals;	/* PostgreSQL's own variable is private */
+
+	for (MemoryContext each = TopMemoryContext->firstchild; portals == NULL; each = each->nextchild)
+		if (strcmp(each->name, "TopPortalContext") == 0)
+			portals = each;
+	return portals->firstchild != NULL;
 }
 
 /* Call this outside a transaction. A listening client needs its own kind of pin, so that reason comes first. */

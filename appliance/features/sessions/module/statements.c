@@ -358,25 +358,39 @@ statements_is_foreign_deallocate(Node *statement)
 	return name && FetchPreparedStatement(name, false) == NULL;
 }
 
-/* Bind fails to read a binary value of a parameter's old type. Without this, the driver would never prepare again. */
-void
-statements_explain(ErrorData *error)
+static Statement *
+statement_being_bound(void)
 {
 	dlist_iter	each;
 
-	if (error->sqlerrcode != ERRCODE_INVALID_BINARY_REPRESENTATION && error->sqlerrcode != ERRCODE_PROTOCOL_VIOLATION)
-		return;
 	dlist_foreach(each, saved_sources)
 	{
 		CachedPlanSource *source = dlist_container(CachedPlanSource, node, each.cur);
-		bool		is_being_bound = source->query_string == debug_query_string && source->parserSetup == before_analysis;
 
-		if (!is_being_bound || !knows_other_parameters(source->parserSetupArg))
-			continue;
+		if (source->query_string == debug_query_string && source->parserSetup == before_analysis)
+			return source->parserSetupArg;
+	}
+	return NULL;
+}
+
+/* Bind reads the values before the statement can get new types, and that can fail. */
+void
+statements_explain(ErrorData *error)
+{
+	bool		is_binary = error->sqlerrcode == ERRCODE_INVALID_BINARY_REPRESENTATION || error->sqlerrcode == ERRCODE_PROTOCOL_VIOLATION;
+	bool		is_unreadable = is_binary || ERRCODE_TO_CATEGORY(error->sqlerrcode) == ERRCODE_DATA_EXCEPTION;
+	Statement  *statement = is_unreadable ? statement_being_bound() : NULL;
+
+	if (statement == NULL)
+		return;
+	if (is_binary && knows_other_parameters(statement)) /* the driver would otherwise never prepare again */
+	{
 		error->sqlerrcode = ERRCODE_FEATURE_NOT_SUPPORTED;
 		error->funcname = STALE_FUNCTION;
 		error->message = pstrdup(STALE_PARAMETERS);
 		error->detail = pstrdup(STALE_DETAIL);
 		error->hint = pstrdup(STALE_HINT);
 	}
+	else if (statement->infers_types && !statement->source->is_valid && error->hint == NULL)
+		error->hint = pstrdup("If the value is right, this pooled connection has prepared the statement for other tables. " SESSION_PORT_HINT);
 }

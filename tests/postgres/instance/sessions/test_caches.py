@@ -56,6 +56,18 @@ def test_a_failed_first_execution_leaves_no_types_behind(rig):
     assert rig.server.value("TABLE b.places") == "00501"
 
 
+def test_a_value_that_the_types_of_another_client_cannot_read_gets_a_hint(rig):
+    rig.client().execute("CREATE TABLE a.places (zip int); CREATE TABLE b.places (zip text)")
+    one, other = (rig.client(options=f"-c search_path={schema}") for schema in "ab")
+    insert = "INSERT INTO places VALUES (%s) RETURNING zip::text"
+    rows(one, insert, "1")
+    with pytest.raises(errors.InvalidTextRepresentation) as own_mistake:
+        rows(one, insert, "no number")
+    assert own_mistake.value.diag.message_hint is None
+    with pytest.raises(errors.InvalidTextRepresentation, match="prepared the statement for other tables"):
+        rows(other, insert, "SW1")
+
+
 def test_a_client_that_describes_a_statement_gets_its_own_types_without_an_error(rig):
     rig.client().execute("CREATE TABLE a.places (zip int); CREATE TABLE b.places (zip text)")
     clients = [rig.wire(options=f"-c search_path={schema}") for schema in "ab"]

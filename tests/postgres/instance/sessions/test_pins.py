@@ -90,6 +90,18 @@ def test_state_that_was_rolled_back_does_not_pin_but_a_lock_from_a_failed_transa
     assert rig.pins() == ["advisory_lock"]
 
 
+def test_a_held_cursor_pins_without_warnings_also_after_a_failed_fetch(rig, pinning):
+    client, notices = rig.client(), []
+    client.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+    client.execute("DECLARE kept NO SCROLL CURSOR WITH HOLD FOR SELECT 1")
+    client.execute("FETCH kept")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
+        client.execute("FETCH ABSOLUTE 1 FROM kept")
+    assert rig.pins() == ["held_cursor"]
+    client.execute("CLOSE kept")
+    assert (rig.pins(), notices) == ([], [])
+
+
 def test_a_listener_gets_its_notifications_while_others_use_the_pool(rig, pinning):
     listener, other = rig.client(), rig.client()
     listener.execute("LISTEN news")
