@@ -1,274 +1,356 @@
-"""Run random interleaved sessions through a port, repeat them on direct connections, and compare every result.
+"""Run random interleaved sessions through a port, repeat each on a direct connection, and compare every reply.
 
-The port may refuse a statement with a clear error. The direct session then fails at the same point.
+A reply may differ in two ways. The direct session is then repeated with the same change, and must agree from there on:
+
+* The port gives a clear error. The direct session fails at the same message.
+* The port analyzes a named statement at its use instead of its Parse. The direct session prepares it again there.
+
+In either case, rows must have the columns that the port last described to the client, and binary parameters the types.
 """
 
 from collections import Counter
-from dataclasses import dataclass, field
-from itertools import count
-from random import Random
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
 
-from psycopg import pq
-from psycopg.conninfo import make_conninfo
+from tests.harness import wire
+from tests.harness.session_script import CLIENTS, script
+from tests.harness.session_statements import CHANGING_TABLES, SCHEMA
+from tests.harness.wire import Wire
 
-SCHEMA = """
-CREATE ROLE reader; CREATE ROLE "Reader"; GRANT reader, "Reader" TO app;
-CREATE SCHEMA a; CREATE SCHEMA b; CREATE SCHEMA "B";
-CREATE TABLE public.same AS SELECT 'public' AS owner; CREATE TABLE a.same AS SELECT 'a' AS owner;
-CREATE TABLE b.same AS SELECT 'b' AS owner; CREATE TABLE "B".same AS SELECT 'B' AS owner;
-CREATE TABLE a.other AS SELECT 1 AS one; CREATE TABLE b.other AS SELECT 'x' AS x, 2 AS two;
-CREATE TABLE public.secret AS SELECT unnest(ARRAY['a', 'A', 'b', '']) AS tenant;
-ALTER TABLE public.secret ENABLE ROW LEVEL SECURITY;
-CREATE POLICY own ON public.secret USING (tenant = nullif(current_setting('app.tenant', true), ''));
-CREATE SEQUENCE public.counter;
-GRANT USAGE ON SCHEMA a, b, "B" TO PUBLIC; GRANT SELECT ON ALL TABLES IN SCHEMA public, a, b, "B" TO PUBLIC;
-GRANT USAGE ON public.counter TO PUBLIC;
-CREATE FUNCTION public.assign(name text, value text) RETURNS text LANGUAGE plpgsql AS
-  'BEGIN RETURN set_config(name, value, false); END';
-CREATE FUNCTION public.assign_within(name text, value text) RETURNS text LANGUAGE sql SET work_mem = '3MB' AS
-  'SELECT set_config(name, value, false)';
-CREATE FUNCTION public.assign_and_fail(name text, value text) RETURNS void LANGUAGE plpgsql AS
-  'BEGIN PERFORM set_config(name, value, false); RAISE division_by_zero; EXCEPTION WHEN division_by_zero THEN END';
-CREATE PROCEDURE public.assign_and_commit(name text, value text, fails bool) LANGUAGE plpgsql AS
-  'BEGIN PERFORM set_config(name, value, false); COMMIT;
-   IF fails THEN PERFORM set_config(''app.other'', ''undone'', false); RAISE division_by_zero; END IF; END';
-"""
-"""A superuser runs this in the database of the role `app`."""
-_TEXTS = (
-    "a",
-    "A",
-    "b",
-    "",
-    " ",
-    "-",
-    "it's",
-    "back\\slash",
-    "\u00e9\u00df",
-    "\u00c9\u00df",
-    "a;b\n",
-    "x" * 130,
-    "X" * 130,
-)
-_LONG = ("y" * 1400, "'" * 900, "z" * 2900, "w" * 4000)
-VALUES = {
-    "app.tenant": _TEXTS,
-    "App.Other": (*_TEXTS, *_LONG),
-    "search_path": ("a", "b", '"B"', '"b"', "b, a", "", '"$user", a', "$user,a", ", ".join(["b"] * 150)),
-    "role": ("reader", "Reader", "none", "missing"),
-    "synchronous_commit": ("off", "local", "on"),
-    "statement_timeout": ("0", "70s", "2min"),
-    "work_mem": ("64kB", "8MB", "wrong"),
-    "random_page_cost": ("1.1", "4"),
-    "enable_seqscan": ("on", "off"),
-    "jit": ("on", "off"),
-    "timezone": ("UTC", "Asia/Tokyo", "America/Lima", "<+03>-03"),
-    "datestyle": ("ISO, DMY", "German", "SQL, MDY"),
-    "intervalstyle": ("iso_8601", "postgres"),
-    "application_name": ("web", "WEB", "", "'" * 63, "\u00e9"),
-    "client_encoding": ("UTF8", "LATIN1"),
-    "extra_float_digits": ("-3", "3"),
-    "default_transaction_isolation": ("repeatable read", "read committed"),
-    "default_transaction_read_only": ("on", "off"),
-    "log_min_duration_statement": ("5",),
-}
-STARTUP = {
-    "search_path": ("a", '"B"', "b"),
-    "statement_timeout": ("80s", "0"),
-    "jit": ("off",),
-    "work_mem": ("5MB",),
-    "timezone": ("Asia/Tokyo", "Europe/Oslo"),
-    "application_name": ("shop", "worker"),  # the manual lists that PgBouncer misses a difference in case here
-    "client_encoding": ("LATIN1",),
-    "extra_float_digits": ("2",),
-}
-_REPORTED = ("application_name", "client_encoding", "DateStyle", "IntervalStyle", "TimeZone")
-_SETTINGS = ", ".join(f"coalesce(current_setting('{name}', true), '')" for name in VALUES)
-"""A custom setting that another client has defined reads as empty instead of NULL. The manual lists that."""
-_READS = (
-    f"SELECT current_user, {_SETTINGS}",
-    f"SELECT current_user, {_SETTINGS}",
-    "SELECT * FROM same",
-    "SELECT * FROM other",
-    "SELECT * FROM public.secret ORDER BY 1",
-    "SELECT extract(epoch FROM '01.02.2020 03:00'::timestamptz), '1 day'::interval, 1 / 3::float8",
-)
-_UNMOVABLE = (
-    ("LISTEN news", "SELECT count(*) FROM pg_listening_channels()"),
-    ("SELECT pg_advisory_lock({n})", "SELECT pg_advisory_unlock({n})"),
-    ("SELECT pg_try_advisory_lock_shared({n}, 1)", "SELECT pg_advisory_unlock_shared({n}, 1)"),
-    ("CREATE TEMPORARY TABLE t{n} AS SELECT 1", "SELECT * FROM t{n}"),
-    ("CREATE TEMPORARY TABLE t{n} ON COMMIT DROP AS SELECT 1", "SELECT * FROM t{n}"),
-    ("CREATE TEMPORARY VIEW same AS SELECT 'temporary' AS owner", "SELECT * FROM same"),
-    ("DECLARE c{n} CURSOR WITH HOLD FOR SELECT 1", "FETCH c{n}"),
-    ("PREPARE p{n} AS SELECT 1", "EXECUTE p{n}"),
-    ("SELECT nextval('public.counter') > 0", "SELECT currval('public.counter') = lastval()"),
-)
-_RESETS = ("RESET ALL", "DISCARD ALL", "RESET ROLE", "SET SESSION AUTHORIZATION DEFAULT", "SET TIME ZONE LOCAL")
-_CLEAR_ERRORS = {b"0A000", b"54000"}
-_CLIENTS, _OPEN_TRANSACTIONS = 6, 2
+__all__ = ["POOL_SIZE", "SCHEMA", "judge", "script"]
+
+POOL_SIZE = CLIENTS + 1
+"""No step waits for another client, even if all are pinned. PgBouncer still reuses the connection that was freed last."""
+_PERMANENT_PINS = {b"prepare", b"setting", b"hidden_state"}
+"""The module cannot always see the end of this state. Any other pin must have ended before the script switches."""
+_LAST_REPLY = {"Q": "Z", "S": "Z", "P": "1EZ", "B": "2EZ", "C": "3EZ", "D": "TnEZ", "E": "CIsEZ"}
+_BEFORE_THE_PORTAL = {"exec_bind_message", "FetchPreparedStatement"}
+_OLD_TYPES_HINT = "this pooled connection has prepared the statement for other tables"
+_READ_ONLY = "25006"
 
 
 @dataclass(frozen=True)
-class Step:
-    client: int
-    action: str
-    """connect, close, simple, unnamed, prepared, or switch"""
-    text: str = ""
+class _Reply:
+    """The server's messages for one request. It has none for a Flush, and for a request that follows an error."""
+
+    contents: tuple = ()
+    error: dict | None = field(default=None, compare=False)
+
+    def content(self, kind):
+        return next((content for each, content in self.contents if each == kind), None)
 
 
-@dataclass
-class _Draft:
-    left: int
-    in_transaction: bool = False
-    later: list[str] = field(default_factory=list)
+class _Client:
+    def __init__(self, dsn, options):
+        self.wire = Wire(dsn, options=options)
+        self._skips_until_sync = False
+
+    @property
+    def is_pinned_permanently(self):
+        return self.wire.parameters.get("appliance.pinned") in _PERMANENT_PINS
+
+    def exchange(self, messages):
+        self.wire.send(*messages)
+        return [self._reply(message) for message in messages]
+
+    def _reply(self, message):
+        if message == wire.SYNC:
+            self._skips_until_sync = False
+        if message == wire.FLUSH or self._skips_until_sync:
+            return _Reply()
+        answer = self.wire.read(until=_LAST_REPLY[message.kind])
+        if self.wire.is_closed:
+            raise ConnectionError(f"the connection was closed: {answer.error}")
+        self._skips_until_sync = answer.kinds.endswith("E")
+        compared = (each for each in answer if each.kind not in "SN")  # a pin is such a message
+        return _Reply(tuple((each.kind, self._content(each)) for each in compared), answer.error)
+
+    def _content(self, message):
+        match message.kind:
+            case "E":
+                return wire.fields(message)["C"]
+            case "T":
+                return wire.columns(message)
+            case "t":
+                return wire.parameter_types(message)
+            case "A":
+                return message.body[4:]  # without the sender's process ID
+            case "Z":
+                return message.body, [self.wire.parameters[name] for name in wire.REPORTED]
+        return message.body
 
 
-def _literal(text):
-    return "E'" + "".join(each if each.isascii() and each.isalnum() else f"\\u{ord(each):04x}" for each in text) + "'"
+def _migrate(connection, step):
+    error = connection.query(step.text).error
+    assert error is None or error["C"] == _READ_ONLY, error
 
 
-def _change(dice):
-    name = dice.choice([*VALUES, "app.tenant", "search_path", "role"])
-    value = _literal(dice.choice(VALUES[name]))
-    arguments = f"'{name}', {value}"
-    return dice.choice(
-        (
-            f"SET {name} = {value}",
-            f"SET {name} = {value}",
-            f"SET LOCAL {name} = {value}",
-            f"SET {name} = {value}; SET LOCAL {name} = {_literal(dice.choice(VALUES[name]))}",
-            f"SET {name} = {value}; SELECT 1 / 0",
-            f"RESET {name}",
-            f"SET {name} TO DEFAULT",
-            f"SELECT set_config({arguments}, {dice.choice(('true', 'false'))}), repeat('.', {dice.randrange(9000)})",
-            f"SELECT public.assign({arguments})",
-            f"SELECT public.assign_within({arguments})",
-            f"SELECT public.assign_and_fail({arguments})",
-            f"CALL public.assign_and_commit({arguments}, {dice.choice(('true', 'false'))})",
-            "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL REPEATABLE READ",
-            dice.choice(_RESETS),
-        )
-    )
+def _history(steps, client, found, changes=None, last=None):
+    """Describe what a client has sent and received, up to the step `last`."""
+    lines = []
+    for number, step in enumerate(steps[: None if last is None else last + 1]):
+        if step.client == client and step.action == "connect":
+            lines.clear()
+        if step.client in {client, None}:
+            lines.append(f"{number}: {step.action} {step.text[:150]}")
+        for index, request in enumerate(step.requests if step.client == client else ()):
+            reply = found.get((number, index), _Reply())
+            received = reply.error["M"] if reply.error else "".join(kind for kind, _ in reply.contents)
+            lines.append(f"    {request} -> {received} {(changes or {}).get((number, index), '')}")
+    return "\n".join(lines)
 
 
-def _statement(dice, draft, numbers, *, may_begin):
-    chance = dice.random()
-    if draft.in_transaction and (chance < 0.25 or draft.left <= 0):
-        draft.in_transaction = False
-        return dice.choice(("COMMIT", "COMMIT", "ROLLBACK"))
-    if draft.in_transaction and chance < 0.4:
-        return dice.choice(("SAVEPOINT s", "SAVEPOINT s", "ROLLBACK TO s", "RELEASE s"))
-    if may_begin and not draft.in_transaction and chance < 0.15:
-        draft.in_transaction = True
-        return "BEGIN"
-    chance = dice.random()
-    if chance < 0.04:
-        number = next(numbers)
-        first, later = (each.format(n=number) for each in dice.choice(_UNMOVABLE))
-        draft.later.append(later)
-        return first
-    if chance < 0.2 and draft.later:
-        return draft.later.pop()
-    return _change(dice) if chance < 0.6 else dice.choice(_READS)
-
-
-def _options(dice, names):
-    chosen = (name for name in names if dice.random() < 0.15)
-    return " ".join(f"-c {name}={dice.choice(STARTUP[name])}" for name in chosen)
-
-
-def script(seed, sessions, *, switches=0, startup=tuple(STARTUP)):
-    """Return the steps of this many sessions, with switches at moments when no transaction is open."""
-    dice, numbers, drafts, steps = Random(seed), count(1), {}, []
-    switch_at = sorted(dice.sample(range(1, sessions), switches))
-    clients = iter(range(sessions))
-    while True:
-        while len(drafts) < _CLIENTS and (client := next(clients, None)) is not None:
-            drafts[client] = _Draft(dice.randrange(1, 24))
-            steps.append(Step(client, "connect", _options(dice, startup)))
-        if not drafts:
-            return steps
-        open_transactions = sum(each.in_transaction for each in drafts.values())
-        if switch_at and switch_at[0] <= max(drafts) and not open_transactions:
-            steps.append(Step(switch_at.pop(0), "switch"))
-        client, draft = dice.choice(list(drafts.items()))
-        draft.left -= 1
-        if draft.left < 0 and not draft.in_transaction:
-            steps += [Step(client, "simple", _READS[0]), Step(client, "close")]
-            del drafts[client]
-            continue
-        text = _statement(dice, draft, numbers, may_begin=open_transactions < _OPEN_TRANSACTIONS)
-        protocols = ("simple",) if "; S" in text else ("simple", "unnamed", "prepared")
-        steps.append(Step(client, dice.choice(protocols), text))
-
-
-def _execute(connection, step, number):
-    text = step.text.encode()
-    if step.action == "simple":
-        return connection.exec_(text)
-    if step.action == "unnamed":
-        return connection.exec_params(text, [])
-    name = b"s%d" % number
-    prepared = connection.prepare(name, text)
-    return prepared if prepared.status == pq.ExecStatus.FATAL_ERROR else connection.exec_prepared(name, [])
-
-
-def _outcome(connection, result):
-    assert connection.status == pq.ConnStatus.OK, connection.error_message
-    rows = [[result.get_value(row, column) for column in range(result.nfields)] for row in range(result.ntuples)]
-    reported = [connection.parameter_status(name.encode()) for name in _REPORTED]
-    return result.error_field(pq.DiagnosticField.SQLSTATE), rows, connection.transaction_status, reported
-
-
-def _is_refusal(result):
-    hint = result.error_field(pq.DiagnosticField.MESSAGE_HINT) or b""
-    return result.error_field(pq.DiagnosticField.SQLSTATE) in _CLEAR_ERRORS and b"session port" in hint
-
-
-def _connect(dsn, options):
-    connection = pq.PGconn.connect(make_conninfo(dsn, options=options).encode())
-    assert connection.status == pq.ConnStatus.OK, connection.error_message
-    connection.notice_handler = lambda _: None
-    return connection
-
-
-def _run(steps, dsn, switch, refused):
-    """Return each statement's outcome by its position. A refused one has None."""
-    connections, outcomes = {}, {}
-    try:
+def _run_on_port(steps, dsn, switch):
+    """Return the replies by the positions of their requests, and the steps of clients that a switch had ended."""
+    clients, found, left_out = {}, {}, set()
+    switched, ended = set(), set()
+    with ExitStack() as stack:
+        migrator = stack.enter_context(Wire(dsn))
         for number, step in enumerate(steps):
-            connection = connections.get(step.client)
             if step.action == "connect":
-                connections[step.client] = _connect(dsn, step.text)
+                clients[step.client] = _Client(dsn, step.text)
+                stack.enter_context(clients[step.client].wire)
             elif step.action == "close":
-                connections.pop(step.client).finish()
+                clients.pop(step.client).wire.close()
             elif step.action == "switch":
                 switch()
-            elif number in refused:
-                _fail_like(connection, step)
+                switched.update(clients)
+            elif step.action == "migrate":
+                _migrate(migrator, step)
+            elif step.client in ended:
+                left_out.add(number)
             else:
-                result = _execute(connection, step, number)
-                outcomes[number] = None if _is_refusal(result) else _outcome(connection, result)
-    finally:
-        for connection in connections.values():
-            connection.finish()
-    return outcomes
+                client = clients[step.client]
+                try:
+                    replies = client.exchange([request.message for request in step.requests])
+                except OSError as error:
+                    if client.wire.is_closed and client.is_pinned_permanently and step.client in switched:
+                        ended.add(step.client)
+                        left_out.add(number)
+                        continue
+                    raise AssertionError(f"{_history(steps, step.client, found, last=number)}\n{error!r}") from error
+                found |= {(number, index): reply for index, reply in enumerate(replies)}
+    return found, left_out
 
 
-def _fail_like(connection, step):
-    connection.exec_(b"ROLLBACK" if step.text == "COMMIT" else b"SELECT 1 / 0")
+def _refusal(request, error):
+    """Return the kind of a clear error, or None for any other reply."""
+    if error is None:
+        return None
+    code, text = error["C"], error["M"]
+    names_session_port = "session port" in text + error.get("H", "")
+    if code == "55000" and "not yet defined in this session" in text:
+        return "currval"
+    if request.name and code == "0A000" and "cached plan must not change" in text:
+        return "changed statement"
+    if request.name and code == "26000" and "PGBOUNCER_" in text:
+        return "skipped Parse"  # PgBouncer's own Parse, after an error in the same write
+    if request.name and _OLD_TYPES_HINT in error.get("H", "") and _depends_on_schema(request.statement):
+        return "old parameter types"  # PostgreSQL reads the values before it analyzes a statement again
+    if code == "0A000" and names_session_port and "unnamed" in text:
+        return "unnamed statement"
+    if code in {"0A000", "54000"} and names_session_port:
+        return "changed statement" if "prepared statement" in text else "lasting state"
+    return None
 
 
-def _history(steps, last, refused):
-    own = ((number, step) for number, step in enumerate(steps[: last + 1]) if step.client == steps[last].client)
-    return "\n".join(f"{step.action}: {step.text[:200]}{' (refused)' * (number in refused)}" for number, step in own)
+def _depends_on_schema(statement):
+    return any(table in statement.text for table in CHANGING_TABLES)
+
+
+def _failing(request, error):
+    """Return messages that fail as the port did."""
+    text = request.statement.text
+    if request.action == "Query":
+        return [wire.query("ROLLBACK" if text == "COMMIT" else "SELECT 1 / 0")]
+    fail = wire.parse("no statement", request.name if request.action == "Parse" else "failing")
+    if request.action == "Sync":
+        return [fail, wire.SYNC]
+    # Unless Bind rejects the message as a whole, it replaces the portal before it fails.
+    if request.action == "Bind" and error["R"] not in _BEFORE_THE_PORTAL:
+        name = f"r{request.use}"
+        return [wire.parse("SELECT $1::int", name), wire.bind("no number", statement=name, portal=request.portal)]
+    if request.action == "Execute" and text == "COMMIT":
+        return [wire.parse("ROLLBACK", f"r{request.use}"), wire.bind(statement=f"r{request.use}"), wire.execute(), fail]
+    return [fail]
+
+
+def _on_direct_connection(request, change, found):
+    """Return the messages that stand for a request, and the position of the one whose reply counts."""
+    statement, name = request.statement, request.name
+    if change == "refused":
+        messages = _failing(request, found.error)
+        return messages, len(messages) - 1
+    if change == "analyzed at use" and request.action == "Parse":
+        return [wire.FLUSH], 0
+    messages = [request.message]
+    if change == "analyzed at use":
+        name = f"again {request.use} {request.action}"
+        bind = wire.bind(*statement.values, statement=name, portal=request.portal, results=request.results)
+        use = bind if request.action == "Bind" else wire.describe_statement(name)
+        messages = [wire.parse(statement.text, name, statement.types), use]
+    own = len(messages) - 1
+    if request.action == "Bind":
+        messages.append(wire.describe_statement(name))  # to learn what the rows and the parameters really are
+    return messages, own
+
+
+class _Descriptions:
+    """What the port has described to one client, as a driver caches it."""
+
+    def __init__(self):
+        self._columns, self._types, self._actual, self._misread = {}, {}, {}, {}
+
+    def misreading(self, request, reply, actual):
+        """Note a reply, and return what the client would get wrong. `actual` describes a Bind's statement."""
+        name = request.name
+        if request.action == "Parse" and reply.contents:
+            self._columns.pop(name, None)
+            self._types.pop(name, None)
+        if reply.content("t") is not None:
+            self._types[name] = reply.content("t")
+        if reply.content("T") and request.action != "Query":
+            self._columns[name] = _without_formats(reply.content("T"))
+        if request.action == "Bind" and reply.content("2") is not None:
+            self._actual[request.use] = _without_formats(actual.content("T") or ())
+            is_binary = any(isinstance(value, bytes) for value in request.statement.values)
+            if is_binary and self._types.get(name, actual.content("t")) != actual.content("t"):
+                self._misread[request.use] = f"it sent the types {self._types[name]}, read as {actual.content('t')}"
+        if request.action == "Execute" and reply.contents and not reply.error and request.use in self._misread:
+            return self._misread[request.use]
+        known, columns = self._columns.get(name), self._actual.get(request.use)
+        if request.action == "Execute" and reply.content("D") and known and columns and known != columns:
+            return f"it knows the columns {known}, and got {columns}"
+        return None
+
+
+def _without_formats(columns):
+    return [(name, type_oid) for name, type_oid, _ in columns]
+
+
+class _Comparison:
+    """Repeats one client's session on direct connections."""
+
+    def __init__(self, steps, client, found, dsn, migrator):
+        self._steps, self._client, self._found, self._dsn, self._migrator = steps, client, found, dsn, migrator
+        own = [number for number, step in enumerate(steps) if step.client == client]
+        migrations = [number for number, step in enumerate(steps[: own[-1]]) if step.action == "migrate"]
+        first = max(number for number in migrations if number < own[0])
+        self._numbers = sorted(own + [number for number in migrations if number >= first])
+        self._requests = {
+            (number, index): request for number in own for index, request in enumerate(steps[number].requests)
+        }
+        self._changes = {}
+
+    def counts(self):
+        while difference := self._first_difference():
+            self._allow(*difference)
+        counts = Counter()
+        for position, request in self._requests.items():
+            reply, change = self._found[position], self._changes.get(position)
+            if change == "refused":
+                counts.update(("refused", f"refused: {_refusal(request, reply.error)}"))
+            elif change:
+                counts[change] += 1
+            elif reply.error:
+                counts["errors"] += 1
+            elif reply.contents and request.action in {"Query", "Execute"}:
+                counts["equal"] += 1
+        return counts
+
+    def _first_difference(self):
+        descriptions = _Descriptions()
+        with ExitStack() as stack:
+            for number in self._numbers:
+                step = self._steps[number]
+                if step.action == "migrate":
+                    _migrate(self._migrator, step)
+                elif step.action == "connect":
+                    client = _Client(self._dsn, step.text)
+                    stack.enter_context(client.wire)
+                    stack.callback(_unlock, client)
+                elif step.action == "send" and (difference := self._compare(client, number, descriptions)):
+                    return difference
+        return None
+
+    def _compare(self, client, number, descriptions):
+        requests = self._steps[number].requests
+        plans = [
+            _on_direct_connection(request, self._changes.get((number, index)), self._found[number, index])
+            for index, request in enumerate(requests)
+        ]
+        replies = iter(client.exchange([message for messages, _ in plans for message in messages]))
+        for index, (request, (messages, own)) in enumerate(zip(requests, plans, strict=True)):
+            position = (number, index)
+            direct = [next(replies) for _ in messages]
+            expected = next((reply for reply in direct[:own] if reply.error), direct[own])
+            change, found = self._changes.get(position), self._found[position]
+            is_replaced = change == "refused" or (change and request.action == "Parse")
+            if found != expected and not is_replaced:
+                return position, expected
+            if problem := descriptions.misreading(request, found, direct[-1]):
+                self._fail(position, problem)
+        return None
+
+    def _allow(self, position, expected):
+        """Change the direct session so that it can agree at this position, or fail."""
+        request, found = self._requests[position], self._found[position]
+        refusal = _refusal(request, found.error)
+        if refusal == "unnamed statement" and not expected.error and not self._was_bound_earlier(position):
+            self._fail(position, "the port refused the first use of an unnamed statement")
+        if refusal:
+            self._changes[position] = "refused"
+            return
+        analysis = self._analysis_of(position)
+        if analysis is None or analysis in self._changes:
+            self._fail(position, f"port:   {found}\ndirect: {expected}")
+        self._changes[analysis] = "analyzed at use"
+
+    def _analysis_of(self, position):
+        """Return the position at which the port may have analyzed a named statement, or left that out."""
+        request = self._requests[position]
+        if not request.name or request.action.startswith("Close"):
+            return None
+        if request.action == "Parse":
+            return None if self._found[position].error else position
+        if request.action == "Describe statement":
+            return position
+        return next(at for at, each in self._requests.items() if each.use == request.use and each.action == "Bind")
+
+    def _was_bound_earlier(self, position):
+        """Return whether the unnamed statement had a Bind, and then a Sync, before this position."""
+        is_bound = was_bound = False
+        for at, request in self._requests.items():
+            if at == position:
+                break
+            is_on_unnamed = not request.name and bool(self._found[at].contents)
+            if request.action == "Parse" and is_on_unnamed:
+                is_bound = was_bound = False
+            is_bound |= request.action == "Bind" and is_on_unnamed
+            was_bound |= request.action == "Sync" and is_bound
+        return was_bound
+
+    def _fail(self, position, problem):
+        history = _history(self._steps, self._client, self._found, self._changes, last=position[0])
+        raise AssertionError(f"{history}\nsilent difference at {position}, {self._requests[position]}:\n{problem}")
+
+
+def _unlock(client):
+    """End a transaction and its locks before the next migration or repetition needs them."""
+    client.exchange([wire.SYNC, wire.query("ROLLBACK"), wire.query("DISCARD ALL")])
 
 
 def judge(steps, port, direct, switch=None):
-    """Fail at the first silent difference. `direct` returns a connection string. Return the counts of the outcomes."""
-    found = _run(steps, port, switch, refused=())
-    refused = {number for number, outcome in found.items() if outcome is None}
-    expected = _run(steps, direct(), lambda: None, refused)
-    for number, outcome in expected.items():
-        assert found[number] == outcome, f"{_history(steps, number, refused)}\n{found[number]}\n{outcome}"
-    return Counter(equal=len(expected), refused=len(refused), errors=sum(bool(each[0]) for each in expected.values()))
+    """Fail at the first silent difference. `direct` returns a connection string.
+
+    Return the counts of `equal` results, equal `errors`, statements `analyzed at use`, `refused` requests, which
+    are also counted by kind, and pinned clients that a switch has `ended`.
+    """
+    found, left_out = _run_on_port(steps, port, switch)
+    dsn, counts = direct(), Counter(ended=len({steps[number].client for number in left_out}))
+    steps = [replace(step, requests=()) if number in left_out else step for number, step in enumerate(steps)]
+    with Wire(dsn) as migrator:
+        for step in steps:
+            if step.action == "connect":
+                counts += _Comparison(steps, step.client, found, dsn, migrator).counts()
+    return counts
