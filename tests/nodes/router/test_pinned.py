@@ -96,11 +96,17 @@ def test_a_members_pool_that_pinned_clients_fill_is_reported(own):
         request = connect(stack, dsn)
         for _ in range(2):
             connect(workers, dsn).execute("LISTEN jobs")
-        result = pool.submit(request.execute, "SELECT 1")
-        message = own.wait_until(lambda: notices(own).get("sessions.pool_pinned"), 30, "it is reported")
+        requests = []
+
+        def reported():
+            if not requests or requests[-1].done():  # a reload lets PgBouncer exceed its pool size for a moment
+                requests.append(pool.submit(request.execute, "SELECT 1"))
+            return notices(own).get("sessions.pool_pinned")
+
+        message = own.wait_until(reported, 30, "it is reported")
         assert "app in app wait in the PgBouncer of n1" in message
         workers.close()
-        assert result.result(30).fetchone() == (1,)
+        assert all(each.result(30).fetchone() == (1,) for each in requests)
     own.wait_until(lambda: "sessions.pool_pinned" not in notices(own), 30, "it has ended")
 
 

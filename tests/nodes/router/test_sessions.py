@@ -124,11 +124,16 @@ def test_status_dsn_and_the_router_say_what_is_not_protected(own, router):
         assert "share their settings" in primary.command("dsn", "--via", "router").stderr
         assert "pooled clients share" in primary.command("doctor").stdout
         old.end()
-    do(primary, "config", "set", "pooled_sessions=report")
-    with router.connect() as client:
-        own.wait_until(lambda: client.execute("SELECT pg_advisory_lock(1), pg_advisory_unlock(1)"), 30, "it is allowed")
-    own.wait_until(lambda: "advisory locks" in notices(own).get("sessions.unsafe_use", ""), 30, "it is reported")
-    do(primary, "config", "set", "pooled_sessions=refuse")
+
+
+def test_report_pins_and_is_no_longer_unsafe(own, router):
+    do(own.wait_whole(), "config", "set", "pooled_sessions=report")
+    with router.connect() as holder, router.connect() as other:
+        holder.execute("SELECT pg_advisory_lock(1)")
+        assert other.execute("SELECT pg_try_advisory_lock(1)").fetchone() == (False,)
+        own.wait_until(lambda: own.primary().view()["pooled_sessions"]["pinned"], 30, "the pin is reported")
+        assert "sessions.unsafe_use" not in notices(own)
+    do(own.primary(), "config", "set", "pooled_sessions=pin")
 
 
 def test_a_busy_router_gets_the_connections_of_idle_and_dead_ones_and_gives_them_back(own, router):
