@@ -14,6 +14,7 @@ FENCED = re.compile(r"^ *(`{3,}|~{3,}).*?^ *\1 *$", re.MULTILINE | re.DOTALL)
 CODE_SPAN = re.compile(r"(`+)(?:(?!\n\n).)+?\1", re.DOTALL)
 INLINE_LINK = re.compile(r"\]\(<?([^\s<>)]+)")
 LINK_DEFINITION = re.compile(r"^ {0,3}\[[^\]]+\]: +<?([^\s<>]+)", re.MULTILINE)
+EXPLICIT_ANCHOR = re.compile(r'<a id="([^"]+)">')
 HEADING = re.compile(r"^#{1,6} +(.+?)[ #]*$", re.MULTILINE)
 
 
@@ -31,8 +32,11 @@ def prose(path):
 
 
 def anchors(path):
-    """Return the anchors that GitHub generates for the headings. A repeated heading gets a numeric suffix."""
-    seen, found = Counter(), set()
+    """Return the explicit anchors, and those that GitHub generates for headings. A repeated one gets a numeric suffix.
+
+    An explicit anchor keeps the links of earlier releases working after their section has moved.
+    """
+    seen, found = Counter(), set(EXPLICIT_ANCHOR.findall(prose(path)))
     for heading in HEADING.findall(prose(path)):
         text = re.sub(r"\]\([^)]*\)", "", heading)
         slug = re.sub(r"[^\w -]", "", text.lower()).replace(" ", "-")
@@ -75,6 +79,7 @@ def test_checker_reports_missing_files_and_anchors(tmp_path):
     page = tmp_path / "page.md"
     page.write_text(
         "# Top\n"
+        '<a id="moved"></a>[good](#moved)\n'
         "[good](#top) [good](other.md#the-nodeyml-file) [`good`](other.md#twice-1) [web](https://example.com/x#y)\n"
         "`[code](span.md)` [wrapped\ntext](missing.md) ![picture](missing.png)\n"
         "[bad](#bottom) [bad](other.md#comment) [bad](other.md#twice-2)\n"
