@@ -12,7 +12,14 @@ from tests.applications.packages import node_frameworks, python_frameworks
 PROGRAMS = Path(__file__).parent / "programs"
 WORKS = ("requests", "migrations", "workers")
 HANG_S = 90
-ADVISORY_LOCK = "a session-level advisory lock"
+STATES = {
+    "advisory_lock": "a session-level advisory lock",
+    "held_cursor": "a cursor WITH HOLD",
+    "listen": "LISTEN",
+    "prepare": "the SQL command PREPARE",
+    "temporary_object": "a temporary object that outlives its transaction",
+}
+"""The reasons for a pin, and their names in the errors of `pooled_sessions: refuse`."""
 
 
 @dataclass(frozen=True)
@@ -66,7 +73,7 @@ class Case:
     program: Program
     work: str
     state: str | None = None
-    """What pins the client with the framework's defaults, as the error of `pooled_sessions: refuse` names it."""
+    """The reason for which the client is pinned with the framework's defaults."""
     option: str | None = None
     """The framework's option that avoids that state."""
 
@@ -98,25 +105,25 @@ PSQL = _postgresql("psql")
 READERS = (RAILS, DJANGO, SQLALCHEMY, ASYNCPG, KNEX, SEQUELIZE, PSQL)
 CASES = (
     Case(RAILS, "requests"),
-    Case(RAILS, "migrations", state=ADVISORY_LOCK, option="advisory_locks: false"),
-    Case(DJANGO, "requests", state="a cursor WITH HOLD", option="DISABLE_SERVER_SIDE_CURSORS"),
+    Case(RAILS, "migrations", state="advisory_lock", option="advisory_locks: false"),
+    Case(DJANGO, "requests", state="held_cursor", option="DISABLE_SERVER_SIDE_CURSORS"),
     Case(DJANGO, "migrations"),
     Case(SQLALCHEMY, "requests"),
     Case(SQLALCHEMY, "migrations"),
     Case(ASYNCPG, "requests"),
-    Case(ASYNCPG, "workers", state="LISTEN"),
+    Case(ASYNCPG, "workers", state="listen"),
     Case(KNEX, "requests"),
     Case(KNEX, "migrations"),
     Case(SEQUELIZE, "requests"),
     Case(SEQUELIZE, "migrations"),
-    Case(NODE_PG_MIGRATE, "migrations", state=ADVISORY_LOCK, option="--no-lock"),
+    Case(NODE_PG_MIGRATE, "migrations", state="advisory_lock", option="--no-lock"),
     Case(GRAPHILE_WORKER, "requests"),
     Case(GRAPHILE_WORKER, "migrations"),
-    Case(GRAPHILE_WORKER, "workers", state="LISTEN"),
+    Case(GRAPHILE_WORKER, "workers", state="listen"),
     Case(PSQL, "requests"),
-    Case(PSQL, "migrations", state="a temporary object that outlives its transaction"),
+    Case(PSQL, "migrations", state="temporary_object"),
     Case(_postgresql("pgbench"), "requests"),
-    Case(_postgresql("pg_dump"), "migrations", state="the SQL command PREPARE"),
+    Case(_postgresql("pg_dump"), "migrations", state="prepare"),
     Case(_postgresql("pg_restore"), "migrations"),
     Case(_postgresql("vacuumdb"), "migrations"),
     Case(_postgresql("reindexdb"), "migrations"),

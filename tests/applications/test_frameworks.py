@@ -5,12 +5,14 @@ import subprocess
 import time
 from contextlib import ExitStack, contextmanager
 
+import psycopg
 import pytest
 
 from appliance.postgres.util.binaries import find
-from tests.applications.cases import ASYNCPG, CASES, DJANGO, HANG_S, RAILS, READERS
+from tests.applications.cases import ASYNCPG, CASES, DJANGO, HANG_S, RAILS, READERS, STATES
 from tests.applications.clients import Neighbor, SecuredTenant, running, share_a_server
 from tests.applications.packages import node_frameworks, python_frameworks
+from tests.applications.pins import Pins
 from tests.harness.cluster import Cluster
 from tests.harness.operating import do
 from tests.harness.router import Router, address, current_pgbouncer
@@ -96,29 +98,48 @@ def site():
 @pytest.mark.parametrize("case", CASES, ids=str)
 def test_both_ports_give_the_direct_result(site, case):
     direct = site.result(case.program, "direct", case.work)
-    with site.neighbors():
+    pins = Pins(site.cluster.primary(), "app")
+    refusals = pins.refusals()
+    with site.neighbors(), running([pins]):
         assert site.result(case.program, "writes", case.work) == direct
         assert site.result(case.program, "sessions", case.work) == direct
+    # An unnamed statement pins only for one round trip.
+    assert set(pins.most) <= {case.state, "unnamed_statement"}
+    assert pins.refusals() == refusals
 
 
 class TestRefusal:
     @pytest.fixture(scope="class", autouse=True)
-    def refusing(self, site):
-        def await_marker(word):
-            def markers():
-                with ExitStack() as stack:
-                    connections = [stack.enter_context(site.router.connect()) for _ in range(POOL_SIZE)]
-                    for connection in connections:
-                        stack.enter_context(connection.transaction())
-                    return {each.execute("SHOW appliance.pooler").fetchone()[0].split()[0] for each in connections}
+    @classmethod
+    def refusing(cls, site):
+        def refuses(connection):
+            try:
+                connection.execute("PREPARE probe AS SELECT; DEALLOCATE probe")
+            except psycopg.errors.FeatureNotSupported:
+                return True
+            return False
 
-            site.cluster.wait_until(lambda: markers() == {word}, 60, f"the whole pool is marked with {word}")
+        def answers():
+            """Occupy the whole pool, so that every server connection answers."""
+            with ExitStack() as stack:
+                connections = [stack.enter_context(site.router.connect()) for _ in range(POOL_SIZE)]
+                for connection in connections:
+                    stack.enter_context(connection.transaction(force_rollback=True))
+                return set(map(refuses, connections))
 
-        do(site.cluster.primary(), "config", "set", "pooled_sessions=refuse")
-        await_marker("refuse")
+        def switch_to(mode):
+            do(site.cluster.primary(), "config", "set", f"pooled_sessions={mode}")
+            site.cluster.wait_until(lambda: answers() == {mode == "refuse"}, 60, f"the whole pool follows {mode}")
+
+        switch_to("refuse")
         yield
-        do(site.cluster.primary(), "config", "set", "pooled_sessions=pin")
-        await_marker("report")
+        switch_to("pin")
+
+    @pytest.mark.parametrize("case", [case for case in CASES if not case.state], ids=str)
+    def test_work_without_state_gives_the_direct_result(self, site, case):
+        direct = site.result(case.program, "direct", case.work)
+        with site.neighbors():
+            assert site.result(case.program, "writes", case.work) == direct
 
     @pytest.mark.parametrize("case", [case for case in CASES if case.state], ids=str)
     def test_state_that_would_pin_gets_a_clear_error(self, site, case):
@@ -126,7 +147,8 @@ class TestRefusal:
             site.sql(EMPTY)
             done = site.run(case.program, "writes", case.work)
             assert done.returncode != 0
-            assert f"{case.state} does not work on a pooled connection; it needs the session port" in done.stderr
+            error = f"{STATES[case.state]} does not work on a pooled connection; it needs the session port"
+            assert error in done.stderr
             if case.option:
                 direct = site.result(case.program, "direct", case.work)
                 assert site.result(case.program, "writes", case.work, case.option) == direct
