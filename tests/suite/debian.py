@@ -40,13 +40,18 @@ def cached(build: Callable[..., None]) -> Callable[..., Path]:
     return directory
 
 
+def _mirror(suite: str) -> str:
+    label = "Debian-Security" if suite.endswith("-security") else "Debian"
+    mirrors = call("apt-get", "indextargets", "--format", "$(REPO_URI)", f"Label: {label}").split()
+    assert mirrors, f"apt knows no {label} mirror; these tests need a Debian host on which `apt-get update` has run"
+    return mirrors[0]
+
+
 def private_apt(home: Path, *entries: tuple[str, str]) -> tuple[str, ...]:
     """Return apt's options for the host's Debian mirror, with its state in `home`. An entry is a type and a suite."""
-    mirrors = call("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
-    assert mirrors, "apt knows no Debian mirror; these tests need a Debian host on which `apt-get update` has run"
     (home / "lists/partial").mkdir(parents=True, exist_ok=True)
     (home / "status").touch()
-    (home / "sources.list").write_text("".join(f"{kind} {mirrors[0]} {suite} main\n" for kind, suite in entries))
+    (home / "sources.list").write_text("".join(f"{kind} {_mirror(suite)} {suite} main\n" for kind, suite in entries))
     places = {"Etc::SourceList": "sources.list", "Etc::SourceParts": "none", "State::status": "status"}
     places |= {"State": "", "Cache": "", "Cache::pkgcache": "pkgcache.bin"}
     options = ("-qq", "-oAcquire::Languages=none", *(f"-oDir::{name}={home / place}" for name, place in places.items()))

@@ -1,0 +1,98 @@
+"""The known differences between a pooled port and a direct connection.
+
+Each names the tests, statements and outputs that it explains, so a listed test is still compared everywhere else.
+A new cause also belongs in docs/explanation/pooled-sessions.md.
+"""
+
+import re
+from dataclasses import dataclass
+from itertools import zip_longest
+
+
+@dataclass(frozen=True)
+class Difference:
+    """All fields but the cause are regular expressions. `tests` must match a whole name."""
+
+    cause: str
+    tests: str
+    statement: str = ""
+    direct: str = ""
+    pooled: str = ""
+
+    def explains(self, test, statement, direct, pooled):
+        texts = ((self.statement, statement), (self.direct, direct), (self.pooled, pooled))
+        return re.fullmatch(self.tests, test) and all(re.search(pattern, text) for pattern, text in texts)
+
+
+_NO_ERROR = r"\A(?![\s\S]*ERROR:)"
+_ADDED_LINES = {
+    "a listening client gets a notice": "DEBUG:  this client keeps its server connection while it listens\n",
+    "the error of currval has a hint": "HINT:  A pooled connection can lose the value at the end of a transaction.*\n",
+}
+_FRESH_PLAN = "a function is compiled and planned again, so an error about its stale plan does not occur"
+_SHARED_STATEMENTS = "pg_prepared_statements lists the statements of the server connection"
+_USED_BACKEND = "other clients have used the server connection before"
+_STALE_PLAN = "does not match that when preparing the plan|row type of datum tuple was altered"
+
+REGRESSION = (
+    Difference(_FRESH_PLAN, "plpgsql_cache|plpgsql_record|rowtypes_alter", direct=_STALE_PLAN, pooled=_NO_ERROR),
+    Difference(_FRESH_PLAN, "rowtypes_alter", r"SELECT \* FROM rta_tab", r"\(1 row\)", r"\(2 rows\)"),
+    Difference(_FRESH_PLAN, "plpgsql_record", "sillyaddtwo", *['ERROR:  type "mutable2" does not exist'] * 2),
+    Difference(_SHARED_STATEMENTS, ".*", "(?i)FROM pg_prepared_statements", pooled="PGBOUNCER_"),
+    Difference(_SHARED_STATEMENTS, "sysviews", r"count\(\*\) = 0 as ok from pg_prepared_statements", pooled=_NO_ERROR),
+    Difference(_USED_BACKEND, "guc", "SET plpgsql.extra_foo_warnings", pooled='"plpgsql" is a reserved prefix'),
+    Difference(_USED_BACKEND, "guc", "LOAD 'plpgsql'", direct="is now a reserved prefix", pooled=r"\A\Z"),
+    Difference(_USED_BACKEND, "temp", "PREPARE TRANSACTION 'twophase_search'", "temporary objects", r"\A\Z"),
+    Difference(
+        "lastval is unknown after setval", "sequence", r"lastval\(\)", "99", "ERROR:  lastval is not yet defined"
+    ),
+    Difference("each server connection reports its statistics by itself", "stats", pooled=_NO_ERROR),
+)
+DRIVER = (
+    Difference(
+        "the process ID that a driver gets at login is PgBouncer's invention",
+        r"test_connection\.test_(broken|right_exception_on_server_disconnect)"
+        r"|test_(connection|transaction)\.test_context_inerror_rollback_no_clobber.*"
+        r"|test_notify\.test_notify_handlers",
+        pooled="DID NOT RAISE|assert 0 == 1|backend_pid",
+    ),
+    Difference(
+        _SHARED_STATEMENTS,
+        r"test_prepared\..*|test_pipeline\.test_(auto_prepare|prepared)",
+        pooled=r"^failed: (AssertionError: )?assert ",
+    ),
+)
+
+
+def explain(control, pooled, known):
+    """Return the causes of the differences by test. Fail for any other difference."""
+    assert pooled.keys() == control.keys()
+    causes = {}
+    unexplained = []
+    for test, steps in control.items():
+        for expected, found in zip_longest(steps, pooled[test], fillvalue=["", ""]):
+            if found == expected:
+                continue
+            if explanation := _causes(test, expected, found, known):
+                causes.setdefault(test, set()).update(explanation)
+                continue
+            unexplained.append(f"{test}\n--- direct\n{''.join(expected)[-1500:]}\n--- pooled\n{''.join(found)[-1500:]}")
+            if found[0] != expected[0]:
+                break  # the rest is out of step
+    assert not unexplained, f"{len(unexplained)} unknown differences:\n\n" + "\n\n".join(unexplained[:30])
+    return {test: sorted(found) for test, found in causes.items()}
+
+
+def _causes(test, expected, found, known):
+    statement, output = found
+    if statement != expected[0]:
+        return []
+    causes = []
+    for cause, line in _ADDED_LINES.items():
+        output, count = re.subn(line, "", output)
+        if count:
+            causes.append(cause)
+    if output == expected[1]:
+        return causes
+    matching = [each.cause for each in known if each.explains(test, statement, expected[1], output)]
+    return causes + matching if matching else []
