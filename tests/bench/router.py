@@ -43,6 +43,7 @@ def router(runs):
     settings = {"postgresql": {"parameters": {"max_connections": 2100}}}  # four for each router's writes
     settings["pooled_sessions"] = "pin"
     with Cluster(settings=settings) as cluster, Router(cluster.up(), pgbouncer=current_pgbouncer()) as own:
+        assert own.stored()["sessions"]["has_module"]
         yield from _idle(own)
         yield _throughput(cluster, own, runs)
         sides = (partial(_simulated, cluster, own.token), partial(_pinned, own), nullcontext)
@@ -87,7 +88,10 @@ def rate_ratios(own, plain_port, runs, *words):
     def rate(port):
         return float(re.search(r"tps = ([\d.]+)", pgbench(own, port, "-n", *words))[1])
 
-    ours, theirs = alternate([partial(rate, own.port), partial(rate, plain_port)], runs)
+    sides = [partial(rate, own.port), partial(rate, plain_port)]
+    with own.connect():  # without a client, the router would close its server connections during the other's turn
+        alternate(sides, 1)  # opens them
+        ours, theirs = alternate(sides, runs)
     return tuple(a / b for a, b in zip(ours, theirs, strict=True))
 
 
@@ -147,7 +151,10 @@ def _simulate(own):
             )
             selector.register(secured, selectors.EVENT_READ, [0, 0.0])
         for key, _ in selector.select(0 if waiting else None):
-            drain = int(re.findall(rb'"drain":(\d+)', key.fileobj.recv(1 << 14))[-1])
+            received = key.fileobj.recv(1 << 14)
+            assert received, "a member has closed the connection"
+            drains = re.findall(rb'"drain":(\d+)', received)  # only a View has one
+            drain = int(drains[-1]) if drains else key.data[0]
             if drain not in {0, key.data[0]} or time.monotonic() - key.data[1] > messages.REPORT_S:
                 key.data[:] = drain, time.monotonic()
                 key.fileobj.sendall(messages.encode(messages.Status(drain, "routing")))

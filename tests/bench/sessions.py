@@ -27,23 +27,29 @@ _SMALL_POOL = "default_pool_size = 8\n"
 
 
 def sessions(runs):
-    with Cluster() as cluster, Router(cluster.up(), pgbouncer=current_pgbouncer()) as own:
+    settings = {"pooled_sessions": "pin"}
+    with Cluster(settings=settings) as cluster, Router(cluster.up(), pgbouncer=current_pgbouncer()) as own:
         assert own.stored()["sessions"]["has_module"]
-        yield _own_settings(cluster, own, runs)
+        yield from _own_settings(cluster, own, runs)
         yield _among_others(cluster, own, runs)
     yield _direct(runs)
 
 
 def _own_settings(cluster, own, runs):
-    argv = [find().tool("pgbench"), "--show-script", "tpcb-like"]
-    script = own.directory / "own_settings.sql"
-    script.write_text(_OWN_SETTINGS + subprocess.run(argv, capture_output=True, text=True, check=True).stderr)
+    """A read-only transaction is one short query, so the handover is a much larger part of it."""
     (local := own.directory / "local.ini").write_text(_SMALL_POOL)
+    script = own.directory / "own_settings.sql"
     with plain_pgbouncer(cluster, own, _SMALL_POOL) as port:
         pgbench(own, own.port, "-i", "-s8")
-        ratios = rate_ratios(own, port, runs, "-f", script, "-s8", "-Dis_new=1", "-c16", "-T4")
+        for builtin, name, what, goal in (
+            ("tpcb-like", "sessions-settings", "pgbench with other settings for each client", 0.7),
+            ("select-only", "sessions-settings-reads", "  the same, read-only", None),
+        ):
+            argv = [find().tool("pgbench"), "--show-script", builtin]
+            script.write_text(_OWN_SETTINGS + subprocess.run(argv, capture_output=True, text=True, check=True).stderr)
+            ratios = rate_ratios(own, port, runs, "-f", script, "-s8", "-Dis_new=1", "-c16", "-T4")
+            yield Result(name, what, "times", ratios, goal=goal)
     local.unlink()
-    return Result("sessions-settings", "pgbench with other settings for each client", "times", ratios, goal=0.7)
 
 
 def _fifth_second(own):
@@ -78,7 +84,7 @@ def _direct(runs):
     """Alternate in short turns, because a difference of 1% is far below the noise of a longer one."""
     with ExitStack() as stack:
         sides = []
-        for mode in ("refuse", "off"):
+        for mode in ("pin", "off"):
             primary = stack.enter_context(Cluster(1, settings={"pooled_sessions": mode})).up().primary()
             assert primary.metrics()["appliance_session_module"] == (mode != "off")
             sides.append(primary)
