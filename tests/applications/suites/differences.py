@@ -61,6 +61,11 @@ DRIVER = (
         r"test_prepared\..*|test_pipeline\.test_(auto_prepare|prepared)",
         pooled=r"^failed: (AssertionError: )?assert ",
     ),
+    Difference(
+        "Bind reads the values of a shared statement with the types that it had before a schema change",
+        r"test_prepared\.test_change_type.*",
+        pooled="FeatureNotSupported: cached plan must not change parameter types",
+    ),
 )
 
 
