@@ -29,6 +29,8 @@ def own():
     """The first member has PgBouncer 1.24."""
     program = stable_pgbouncer()
     with Cluster() as cluster, ExitStack() as stack:
+        for node in cluster:
+            node.config["tls"]["required"] = False  # the judge's client cannot use TLS; the poolers still do
         node = cluster["n1"]
         (cluster.pooler_port,) = free_ports(1)
         node.config["pgbouncer"] = {"port": cluster.pooler_port}
@@ -64,7 +66,8 @@ def test_random_sessions_through_switchovers(own, router, port):
     dsn = pooler(own) if port == "member" else router.dsn()
     steps = script(port, SESSIONS, switches=2)
     counts = judge(steps, dsn, lambda: own.dsn([own.wait_whole()]), lambda: do(own.wait_whole(), "switchover"))
-    assert 0 < counts["refused"] < counts["equal"] / 10
+    assert not counts["refused: lasting state"]
+    assert counts["refused"] < counts["equal"] / 20, counts
     assert "sessions.unprotected" not in notices(own)
 
 
