@@ -139,7 +139,7 @@ def _node(page: Page, present: CurrentStatus, features: FeatureCalls) -> None:
     if (health := seen.health) is not None:
         codes = Counter(fault.code for fault in health.faults)
         page.gauges("appliance_faults", "Faults that keep this member from serving all of the data.", "code", codes)
-        page.gauge("appliance_health_checked", "1 if the health checks have covered every database.", health.checked)
+        page.gauge("appliance_health_checked", "1 if the fitness checks have covered every database.", health.checked)
         page.gauge("appliance_xid_age", "Age of the oldest unfrozen transaction ID.", health.xid_age)
         page.gauge("appliance_multixact_age", "Age of the oldest multixact ID.", health.multixact_age)
     problems = {severity: found[severity] for severity in _SEVERITIES}

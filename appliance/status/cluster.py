@@ -141,7 +141,7 @@ class MemberView:
     passwords_at: str
     """when its passwords were rotated; empty if never or unknown"""
     fit: bool | None
-    """whether the health checks found that it can serve all of the data; null: unknown"""
+    """whether the fitness checks found that it can serve all of the data; null: unknown"""
     faults: tuple[str, ...]
     """why it cannot; shown during maintenance too"""
 

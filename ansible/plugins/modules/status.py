@@ -27,7 +27,7 @@ options:
     type: str
     default: ""
   fit:
-    description: Also wait until this member has passed its health checks. Fail at once if it has a fault.
+    description: Also wait until this member has passed its fitness checks. Fail at once if it has a fault.
     type: bool
     default: false
   synchronous:
@@ -109,7 +109,7 @@ def _missing_for_service(module, view):
         if own.get("faults"):
             module.fail_json(msg=f"{view['node']} is unfit: {'; '.join(own['faults'])}; run `appliance doctor`")
         if not own.get("fit"):
-            yield f"{view['node']} has not finished its health checks, which need version 0.3.0"
+            yield f"{view['node']} has not finished its fitness checks, which need version 0.3.0"
     if (wanted := module.params["synchronous"]) and len(view["sync"]["members"]) < wanted:
         yield f"fewer than {wanted} standbys are synchronous"
 

@@ -113,7 +113,7 @@ def check(
     ] = "0",
     all_contexts: AllContexts = False,
 ) -> int:
-    """Run a Nagios-compatible health check.
+    """Check the cluster as a Nagios plugin.
 
     Prints one line with performance data. The exit codes follow the Nagios convention: 0 OK, 1 WARNING, 2 CRITICAL, 3
     UNKNOWN.

@@ -77,7 +77,7 @@ class HealthWatch:
         self.alerts = result.alerts if current else ()
         if now_s - self._unchecked_s > _UNCHECKED_LIMIT_S:
             why = "a login or a query does not return" if stuck else result.problem or "they are still running"
-            self.alerts += (Alert("health.unchecked", f"the health checks are incomplete: {why}", _HINT),)
+            self.alerts += (Alert("health.unchecked", f"the fitness checks are incomplete: {why}", _HINT),)
         storage = seen.storage
         if current and storage is not None and result.logins is not None:
             storage = replace(storage, logins=result.logins)
@@ -117,7 +117,7 @@ class HealthWatch:
             pause_s = ROUND_S
             if (server := self._server) is not None:
                 self._began_s = boottime_s()
-                with contained("the health checks", self._on_defect):
+                with contained("the fitness checks", self._on_defect):
                     pause_s = self._checker.step(server)
                 self._began_s = math.inf
             self._wake.clear()
