@@ -18,6 +18,7 @@ from appliance.postgres.util.errors import PostgresError
 
 _VALUE = "Tenant " * 40
 _FEATURE_NOT_SUPPORTED = "0A000"
+_BIGINT = 20
 _NOT_DEFINED = "55000"
 _SCHEMA = """
 CREATE SEQUENCE counter CACHE 10;
@@ -80,13 +81,19 @@ def _check_private_structures(conninfo: str) -> None:
     expect("SELECT as_zip('007')", "7")
     expect("ALTER TABLE places ALTER zip TYPE text", "")
     expect("SELECT as_zip('007')", "007")
-    outcomes = [_outcome(connection.exec_prepared(b"PGBOUNCER_1", [b"1"])) for _ in range(2)]
-    connection.describe_prepared(b"PGBOUNCER_1")
-    outcomes.append(_outcome(connection.exec_prepared(b"PGBOUNCER_1", [b"1"])))
-    if outcomes != [_FEATURE_NOT_SUPPORTED, _FEATURE_NOT_SUPPORTED, "1"]:
+    outcome = _outcome(connection.exec_prepared(b"PGBOUNCER_1", [b"1"]))
+    expect("ALTER TABLE places ALTER zip TYPE bigint USING 1", "")
+    described = connection.describe_prepared(b"PGBOUNCER_1")
+    if outcome != _FEATURE_NOT_SUPPORTED or described.nparams != 1 or described.param_type(0) != _BIGINT:
         raise PostgresError("a shared statement does not follow a change of its columns")
 
-    for statement, pins in (("LISTEN news", True), ("UNLISTEN news", False), ("SELECT pg_advisory_lock(1)", True)):
+    for statement, pins in (
+        ("LISTEN news", True),
+        ("UNLISTEN news", False),
+        ("DECLARE kept CURSOR WITH HOLD FOR SELECT 1", True),
+        ("CLOSE kept", False),
+        ("SELECT pg_advisory_lock(1)", True),
+    ):
         connection.exec_(statement.encode())
         if (",p" in _parameter(connection, PIECES[-1])) != pins:
             raise PostgresError(f"the client's pin is wrong after {statement}")

@@ -7,9 +7,13 @@
 #include "sessions.h"
 
 #include "access/htup_details.h"
+#include "access/transam.h"
 #include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
 #include "commands/proclang.h"
 #include "plpgsql.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
 #include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/syscache.h"
@@ -24,9 +28,25 @@
 typedef int SysCacheIdentifier;
 #endif
 
+#define SEARCH_PATH "search_path="
+
 typedef PLpgSQL_function *(*Compiler) (FunctionCallInfo call, bool for_validator);
 
+/* The catalogs in which an analysis looks up names. Each table has a type. */
+static const SysCacheIdentifier schema_caches[] = {
+	TYPENAMENSP, ATTNAME, PROCNAMEARGSNSP, OPERNAMENSP, CASTSOURCETARGET, ENUMOID, COLLOID, TSCONFIGOID, TSCONFIGMAP, TSDICTOID,
+	AUTHNAME
+};
+
+typedef struct Compiled
+{
+	PLpgSQL_function *function;
+	bool		uses_search_path;
+} Compiled;
+
 static bool is_outdated;
+static bool had_other_search_path;
+static bool has_read_current_time;
 
 /* The PL/pgSQL functions that were compiled since the last drop. PostgreSQL never frees these structures. */
 static HTAB *compiled;
@@ -36,20 +56,20 @@ static void (*next_function_hook) (PLpgSQL_execstate *state, PLpgSQL_function *f
 
 /* The compilation resolves %TYPE and other names of types. A running function was compiled before the change anyway. */
 static void
-drop_compiled_functions(void)
+drop_compiled_functions(bool only_for_search_path)
 {
 	HASH_SEQ_STATUS scan;
-	PLpgSQL_function **function;
+	Compiled   *each;
 
 	if (hash_get_num_entries(compiled) == 0)
 		return;
 	hash_seq_init(&scan, compiled);
-	while ((function = hash_seq_search(&scan)) != NULL)
+	while ((each = hash_seq_search(&scan)) != NULL)
 	{
-		if (cache_entry(*function)->use_count > 0)
+		if (cache_entry(each->function)->use_count > 0 || (only_for_search_path && !each->uses_search_path))
 			continue;
-		cache_entry(*function)->fn_xmin = InvalidTransactionId; /* as if it had been replaced */
-		hash_search(compiled, function, HASH_REMOVE, NULL);
+		cache_entry(each->function)->fn_xmin = InvalidTransactionId;	/* as if it had been replaced */
+		hash_search(compiled, each, HASH_REMOVE, NULL);
 	}
 }
 
@@ -58,7 +78,7 @@ drop(void)
 {
 	ResetPlanCache();
 	CallSyscacheCallbacks(CONSTROID, 0);	/* the constraints of domains are planned expressions too */
-	drop_compiled_functions();
+	drop_compiled_functions(false);
 }
 
 void
@@ -70,12 +90,64 @@ caches_outdate(void)
 	drop();
 }
 
+/* Many transactions set these, and they change no result. */
+static const char *const harmless_settings[] = {
+	"TRANSACTION", "TRANSACTION SNAPSHOT", "lock_timeout", "statement_timeout", "idle_in_transaction_session_timeout",
+	"transaction_timeout", "synchronous_commit"
+};
+
+/* The name is NULL for all settings. */
+void
+caches_note_setting(const char *name)
+{
+	for (int i = 0; name != NULL && i < lengthof(harmless_settings); i++)
+		if (strcmp(name, harmless_settings[i]) == 0)
+			return;
+	caches_outdate();
+}
+
 void
 caches_release(void)
 {
-	if (is_outdated)
+	if (is_outdated || has_read_current_time)
 		drop();
+	else if (had_other_search_path)
+		drop_compiled_functions(true);
 	is_outdated = false;
+	has_read_current_time = false;
+	had_other_search_path = false;
+}
+
+/* Count a function's SET clauses that begin with this text. */
+static int
+count_settings(HeapTuple function, const char *start)
+{
+	bool		is_null;
+	Datum		array = SysCacheGetAttr(PROCOID, function, Anum_pg_proc_proconfig, &is_null);
+	Datum	   *settings;
+	int			count = 0;
+	int			found = 0;
+
+	if (!is_null)
+		deconstruct_array(DatumGetArrayTypeP(array), TEXTOID, -1, false, TYPALIGN_INT, &settings, NULL, &count);
+	for (int i = 0; i < count; i++)
+		found += strncmp(TextDatumGetCString(settings[i]), start, strlen(start)) == 0;
+	return found;
+}
+
+/* Call this before a function runs. Many set only the search path, which PostgreSQL compares for each plan by itself. */
+void
+caches_note_set_clause(HeapTuple function)
+{
+	int			search_paths = count_settings(function, SEARCH_PATH);
+
+	if (count_settings(function, "") > search_paths)
+		caches_outdate();
+	else if (search_paths > 0 && !had_other_search_path)
+	{
+		had_other_search_path = true;
+		drop_compiled_functions(true);
+	}
 }
 
 /* PostgreSQL keeps a plan when a new object hides the one that it uses, and a function when a column's type changes. */
@@ -85,11 +157,46 @@ on_schema_change(Datum unused, SysCacheIdentifier cache, uint32 hash)
 	caches_outdate();
 }
 
+static bool
+declares_own_types(PLpgSQL_function *function, const char *body)
+{
+	for (int i = 0; i < function->ndatums; i++)
+	{
+		PLpgSQL_datum *datum = function->datums[i];
+
+		if (datum->dtype == PLPGSQL_DTYPE_VAR && ((PLpgSQL_var *) datum)->datatype->typoid >= FirstNormalObjectId)
+			return true;
+		if (datum->dtype == PLPGSQL_DTYPE_REC && ((PLpgSQL_rec *) datum)->rectypeid >= FirstNormalObjectId)
+			return true;
+	}
+	return strchr(body, '%') != NULL && strcasestr(body, "type") != NULL;
+}
+
+static void
+note_compiled(PLpgSQL_function *function)
+{
+	bool		is_known = hash_search(compiled, &function, HASH_FIND, NULL) != NULL;
+	Compiled   *entry;
+	HeapTuple	tuple = is_known ? NULL : SearchSysCache1(PROCOID, ObjectIdGetDatum(function->fn_oid));
+	const char *body;
+	bool		is_null;
+	bool		uses_search_path;
+
+	if (!HeapTupleIsValid(tuple))
+		return;
+	body = TextDatumGetCString(SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_prosrc, &is_null));
+	has_read_current_time |= names_current_time(body);
+	uses_search_path = count_settings(tuple, SEARCH_PATH) == 0 && declares_own_types(function, body);
+	entry = hash_search(compiled, &function, HASH_ENTER, NULL);
+	entry->uses_search_path = uses_search_path;
+	ReleaseSysCache(tuple);
+}
+
 static void
 on_function(PLpgSQL_execstate *state, PLpgSQL_function *function)
 {
 	if (OidIsValid(function->fn_oid))	/* a DO block is not cached */
-		hash_search(compiled, &function, HASH_ENTER, NULL);
+		note_compiled(function);
 	if (next_function_hook)
 		next_function_hook(state, function);
 }
@@ -100,6 +207,7 @@ caches_note_new_function(Oid function)
 {
 	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
 	Form_pg_proc definition;
+	bool		was_checked;
 	FmgrInfo	info = {.fn_oid = function, .fn_mcxt = CurrentMemoryContext};
 	EventTriggerData event = {.type = T_EventTriggerData};
 
@@ -108,17 +216,16 @@ caches_note_new_function(Oid function)
 	if (!HeapTupleIsValid(tuple))
 		return;
 	definition = (Form_pg_proc) GETSTRUCT(tuple);
+	was_checked = check_function_bodies && count_settings(tuple, "check_function_bodies=") == 0;
 
 	/* A trigger's function is compiled again for each trigger. */
-	if (check_function_bodies && definition->prolang == get_language_oid("plpgsql", true) && definition->prorettype != TRIGGEROID)
+	if (was_checked && definition->prolang == get_language_oid("plpgsql", true) && definition->prorettype != TRIGGEROID)
 	{
 		Compiler	compile = (Compiler) load_external_function("$libdir/plpgsql", "plpgsql_compile", true, NULL);
 		Node	   *context = definition->prorettype == EVENT_TRIGGEROID ? (Node *) &event : NULL;
-		PLpgSQL_function *result;
 
 		InitFunctionCallInfoData(*call, &info, 0, InvalidOid, context, NULL);
-		result = compile(call, true);
-		hash_search(compiled, &result, HASH_ENTER, NULL);
+		note_compiled(compile(call, true));
 	}
 	ReleaseSysCache(tuple);
 }
@@ -135,7 +242,7 @@ void
 caches_start(void)
 {
 	static PLpgSQL_plugin own_plugin;
-	HASHCTL		sizes = {.keysize = sizeof(PLpgSQL_function *), .entrysize = sizeof(PLpgSQL_function *)};
+	HASHCTL		sizes = {.keysize = sizeof(PLpgSQL_function *), .entrysize = sizeof(Compiled)};
 
 	compiled = hash_create("pooled PL/pgSQL functions", 16, &sizes, HASH_ELEM | HASH_BLOBS);
 	plugin_slot = (PLpgSQL_plugin **) find_rendezvous_variable("PLpgSQL_plugin");
@@ -146,8 +253,6 @@ caches_start(void)
 	plugin->func_setup = on_function;
 	RegisterXactCallback(check_plugin, NULL);
 
-	CacheRegisterSyscacheCallback(TYPENAMENSP, on_schema_change, 0);	/* each table has a type */
-	CacheRegisterSyscacheCallback(ATTNAME, on_schema_change, 0);
-	CacheRegisterSyscacheCallback(PROCNAMEARGSNSP, on_schema_change, 0);
-	CacheRegisterSyscacheCallback(OPERNAMENSP, on_schema_change, 0);
+	for (int i = 0; i < lengthof(schema_caches); i++)
+		CacheRegisterSyscacheCallback(schema_caches[i], on_schema_change, 0);
 }

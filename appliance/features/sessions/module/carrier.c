@@ -6,7 +6,6 @@
  */
 #include "sessions.h"
 
-#include "access/transam.h"
 #include "pgstat.h"
 #include "utils/builtins.h"
 #include "utils/guc_tables.h"
@@ -22,6 +21,8 @@
 #define ALL_PIECES (PIECES + 1)	/* the same number as in node/routing/sessions.py */
 #define NEW_CLIENT 'x'			/* not in ALPHABET */
 #define STAMP_MARK ",s"
+#define STAMP_FORMAT STAMP_MARK "%llx.%llx.%x.%x.%d"
+#define STAMP_BYTES (offsetof(Stamp, includes_parameters) + sizeof(int))	/* without the padding */
 #define PIN_MARK ",p"
 
 /*
@@ -311,15 +312,18 @@ read_stamp(void)
 {
 	const char *text = in_handover ? strstr(received[PIECES], STAMP_MARK) : NULL;
 	unsigned long long since = 0;
-	int			includes_parameters = 0;
+	unsigned long long until = 0;
+	Stamp		stamp = {0};
 
 	if (text != NULL)
-		sscanf(text, STAMP_MARK "%llu.%d", &since, &includes_parameters);
+		sscanf(text, STAMP_FORMAT, &since, &until, &stamp.server, &stamp.search_path, &stamp.includes_parameters);
 
 	/* A stamp from another history says nothing about this one, so every statement may have changed since. */
-	if (since != 0 && since != shared->stamp && since > U64FromFullTransactionId(ReadNextFullTransactionId()))
+	if (since != 0 && stamp.server != shared->server && since > next_transaction())
 		since = 1;
-	client_stamp = (Stamp) {since, includes_parameters != 0};
+	stamp.since = since;
+	stamp.until = until;
+	client_stamp = stamp;
 }
 
 static bool
@@ -405,7 +409,8 @@ current_pieces(Piece *pieces)
 	}
 	used = state_encode(&committed.carried, pieces);
 	if (client_stamp.since != 0)
-		stamp = psprintf(STAMP_MARK "%llu.%d", (unsigned long long) client_stamp.since, client_stamp.includes_parameters);
+		stamp = psprintf(STAMP_FORMAT, (unsigned long long) client_stamp.since, (unsigned long long) client_stamp.until,
+						 client_stamp.server, client_stamp.search_path, client_stamp.includes_parameters);
 	if (is_pinned)
 		pin = psprintf(PIN_MARK "%d.%lld", MyProcPid, (long long) MyStartTimestamp);
 	snprintf(pieces[PIECES], sizeof(Piece), "%s%s%s", defaults_checksum, stamp, pin);
@@ -449,8 +454,7 @@ carrier_answers_pooler(void)
 void
 carrier_report(bool pins)
 {
-	bool		has_new_stamp = client_stamp.since != reported_stamp.since ||
-		client_stamp.includes_parameters != reported_stamp.includes_parameters;
+	bool		has_new_stamp = memcmp(&client_stamp, &reported_stamp, STAMP_BYTES) != 0;
 
 	needs_report |= pins != is_pinned || has_new_stamp;
 	is_pinned = pins;

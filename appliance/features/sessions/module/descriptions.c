@@ -3,222 +3,201 @@
  *
  * Many drivers ask once for a statement's parameters and columns, here called its shapes. PgBouncer silently prepares the
  * statement again on other server connections, perhaps after a migration. A list of all that a client has learned would
- * differ between all clients, and cost a handover for each transaction. So a client carries only a stamp, which it shares
- * with others, and the shapes that it has learned of statements that have changed since that stamp.
+ * differ between all clients, and cost a handover for each transaction. So a client carries a stamp, which it shares with
+ * others. The server that has sent all its shapes knows which have changed since. Another server has only the catalog's
+ * times, so the client also carries the shapes whose definitions are newer than its stamp.
  *
  * All times are full transaction IDs, which keep their meaning on another member.
  */
 #include "sessions.h"
 
-#include "access/htup_details.h"
-#include "access/sysattr.h"
-#include "access/transam.h"
-#include "catalog/pg_attribute.h"
-#include "nodes/nodeFuncs.h"
-#include "utils/hsearch.h"
-#include "utils/lsyscache.h"
+#include "catalog/namespace.h"
+#include "common/hashfn.h"
 #include "utils/snapmgr.h"
-#include "utils/syscache.h"
 
-#if PG_VERSION_NUM >= 160000
-#define used_relations(query) ((query)->rteperminfos)
-typedef RTEPermissionInfo UsedRelation;
-#else
-#define used_relations(query) ((query)->rtable)
-typedef RangeTblEntry UsedRelation;
-#endif
+#define MOST_BYTES (STATE_BYTES / 2)	/* the rest is left for settings */
+#define ENTRY_BYTES 26
+#define BOTH_SHAPES "x"
+#define MOST_SCHEMAS 64
 
-typedef struct KnownShape
+/* A shape that changes this often differs between clients, as with temporary tables. Each client then carries its own. */
+#define UNSTABLE_CHANGES 4
+
+static uint32
+current_search_path(void)
 {
-	uint32		key;
-	uint32		shape;
-} KnownShape;
+	Oid			schemas[MOST_SCHEMAS];
+	int			count = fetch_search_path_array(schemas, MOST_SCHEMAS);
 
-/* The shapes that did not fit into the client's state. The client is then pinned. */
-static HTAB *uncarried;
-
-static uint64
-next_transaction(void)
-{
-	return U64FromFullTransactionId(ReadNextFullTransactionId());
+	return hash_bytes((const unsigned char *) schemas, Min(count, MOST_SCHEMAS) * sizeof(Oid)) | 1;
 }
 
-static uint64
-full_id(TransactionId past)
+static Knowledge
+kind_of_change(uint32 old_layout, uint32 new_layout)
 {
-	uint64		next = next_transaction();
-	uint32		age = (uint32) next - past;
+	bool		has_other_count = old_layout >> 16 != new_layout >> 16;
+	bool		has_only_other_sizes = old_layout >> 8 == new_layout >> 8 && old_layout != new_layout;
 
-	return TransactionIdIsNormal(past) && age < next ? next - age : 1;
+	return has_other_count || has_only_other_sizes ? SHAPE_RESIZED : SHAPE_RETYPED;
 }
 
 static void
-note_row(HeapTuple row, TransactionId *newest)
+raise_to(uint64 *time, uint64 least)
 {
-	TransactionId written = HeapTupleHeaderGetXmin(row->t_data);
+	uint64		found = __atomic_load_n(time, __ATOMIC_ACQUIRE);
 
-	if (TransactionIdFollows(written, *newest))
-		*newest = written;
+	while (found < least && !__atomic_compare_exchange_n(time, &found, least, false, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST))
+		;
 }
 
-static void
-note_object(int cache, Oid object, TransactionId *newest)
-{
-	HeapTuple	row = object >= FirstNormalObjectId ? SearchSysCache1(cache, ObjectIdGetDatum(object)) : NULL;
-
-	if (!HeapTupleIsValid(row))
-		return;
-	note_row(row, newest);
-	ReleaseSysCache(row);
-}
-
-static bool
-has_column(const Bitmapset *columns, AttrNumber number)
-{
-	return bms_is_member(number - FirstLowInvalidHeapAttributeNumber, columns);
-}
-
-/* TRUNCATE, GRANT and much else rewrite a table's own row. That of its type changes with its name. */
-static void
-note_relation(Oid relation, const Bitmapset *columns, TransactionId *newest)
-{
-	HeapTuple	row;
-
-	if (relation < FirstNormalObjectId)
-		return;
-	note_object(TYPEOID, get_rel_type_id(relation), newest);
-	note_object(NAMESPACEOID, get_rel_namespace(relation), newest);
-	for (AttrNumber number = 1; (row = SearchSysCache2(ATTNUM, ObjectIdGetDatum(relation), Int16GetDatum(number))); number++)
-	{
-		bool		is_used = has_column(columns, number) || has_column(columns, InvalidAttrNumber);
-
-		if (is_used || ((Form_pg_attribute) GETSTRUCT(row))->attisdropped)
-			note_row(row, newest);
-		ReleaseSysCache(row);
-	}
-}
-
-static bool
-note_definitions(Node *node, TransactionId *newest)
-{
-	Query	   *query = (Query *) node;
-	ListCell   *cell;
-
-	if (node == NULL)
-		return false;
-	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid >= FirstNormalObjectId)
-	{
-		Bitmapset  *whole_row = bms_make_singleton(InvalidAttrNumber - FirstLowInvalidHeapAttributeNumber);
-
-		note_object(PROCOID, ((FuncExpr *) node)->funcid, newest);
-		note_relation(get_typ_typrelid(((FuncExpr *) node)->funcresulttype), whole_row, newest);
-	}
-	if (!IsA(node, Query))
-		return expression_tree_walker(node, note_definitions, newest);
-	if (query->utilityStmt != NULL && IsA(query->utilityStmt, CallStmt))
-		return note_definitions((Node *) ((CallStmt *) query->utilityStmt)->funcexpr, newest);
-	foreach(cell, used_relations(query))
-	{
-		UsedRelation *used = lfirst(cell);
-
-		note_relation(used->relid, bms_union(used->selectedCols, bms_union(used->insertedCols, used->updatedCols)), newest);
-	}
-	return query_tree_walker(query, note_definitions, newest, 0);
-}
-
-/* Return when a column or function that these queries use was last written to the catalog. No shape has changed later. */
-uint64
-descriptions_defined_at(List *queries)
-{
-	TransactionId newest = InvalidTransactionId;
-
-	note_definitions((Node *) queries, &newest);
-	return full_id(newest);
-}
-
-/* Return when the shape last changed. The catalog's time is too late after harmless changes, so it is only the first guess. */
-static uint64
-changed_at(uint64 key, uint32 shape, uint64 defined_at)
+/* Return the statement's history on this server, brought up to date. */
+static const ShapeSlot *
+history_of(uint64 key, Shape shape, Definition definition)
 {
 	ShapeSlot  *slot = &shared->shapes[(key >> 32) % SHAPE_SLOTS];
-	uint64		found = __atomic_load_n(&slot->key_and_shape, __ATOMIC_ACQUIRE);
-	uint64		known = __atomic_load_n(&slot->changed_at, __ATOMIC_ACQUIRE);
-	uint64		changed;
+	uint64		found = __atomic_load_n(&slot->key_and_identity, __ATOMIC_ACQUIRE);
 
-	if (found == (key << 32 | shape))
-		return known;
-	changed = found >> 32 == (uint32) key ? next_transaction() : defined_at;
-	while (known < changed && !__atomic_compare_exchange_n(&slot->changed_at, &known, changed, false, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST))
-		;
-	__atomic_store_n(&slot->key_and_shape, key << 32 | shape, __ATOMIC_RELEASE);
-	return Max(known, changed);
+	if (found == (key << 32 | shape.identity))
+		return slot;
+	if (found >> 32 != (uint32) key)
+	{
+		if (found != 0)
+			slot->has_gap = true;
+		slot->changes = 0;
+		raise_to(&slot->defined_at, definition.written_at);
+	}
+	else
+	{
+		uint64		now = next_transaction();
+
+		slot->changes = Min(slot->changes + 1, UNSTABLE_CHANGES);
+		raise_to(&slot->changed_at, now);
+		if (kind_of_change(slot->layout, shape.layout) == SHAPE_RETYPED)
+			raise_to(&slot->retyped_at, now);
+	}
+	slot->layout = shape.layout;
+	__atomic_store_n(&slot->key_and_identity, key << 32 | shape.identity, __ATOMIC_RELEASE);
+	return slot;
 }
 
-/* Give later clients a stamp after this change, so that they carry nothing for it. Open transactions may still change more. */
-static void
-advance_stamp(uint64 change)
+static const char *
+carried_shape(uint32 key)
 {
-	uint64		oldest_open;
+	const State *state = &carrier_session()->carried;
 
-	if (change < shared->stamp)
-		return;
-	oldest_open = full_id(RecentXmin);
-	if (oldest_open > change || shared->stamp == 0)
-		shared->stamp = oldest_open;
+	return state_has_kind(state, KNOWN_SHAPE) ? state_get(state, KNOWN_SHAPE, psprintf("%x", key)) : NULL;
+}
+
+bool
+descriptions_are_full(void)
+{
+	const State *state = &carrier_session()->carried;
+	int			needed = state->length + ENTRY_BYTES;
+
+	return needed > STATE_BYTES || needed - state_settings_length(state) > MOST_BYTES;
+}
+
+static const char *
+as_text(Shape shape)
+{
+	return psprintf("%x.%x", shape.identity, shape.layout);
 }
 
 static void
-remember(uint32 key, uint32 shape)
+carry(uint32 key, const char *text)
 {
-	HASHCTL		sizes = {.keysize = sizeof(key), .entrysize = sizeof(KnownShape)};
-	KnownShape *known;
+	if (carried_shape(key) != NULL || !descriptions_are_full())
+		carrier_put(KNOWN_SHAPE, psprintf("%x", key), text);
+}
 
-	if (uncarried == NULL && carrier_put(KNOWN_SHAPE, psprintf("%x", key), psprintf("%x", shape)))
-		return;
-	pins_hold(REASON_PREPARE);
-	if (uncarried == NULL)
-		uncarried = hash_create("known shapes", 64, &sizes, HASH_ELEM | HASH_BLOBS);
-	known = hash_search(uncarried, &key, HASH_ENTER, NULL);
-	known->shape = shape;
+static Knowledge
+compare(uint64 key, Shape shape, Definition definition, uint32 search_path)
+{
+	const ShapeSlot *history = history_of(key, shape, definition);
+	const char *carried = carried_shape(key);
+	Shape		known;
+
+	if (carried != NULL && sscanf(carried, "%x.%x", &known.identity, &known.layout) != 2)
+		return SHAPE_AMBIGUOUS;
+	if (carried != NULL)
+		return known.identity == shape.identity ? SHAPE_SAME : kind_of_change(known.layout, shape.layout);
+	if (client_stamp.since == 0)
+		return SHAPE_SAME;
+	if (history->retyped_at >= client_stamp.since)
+		return SHAPE_RETYPED;
+	if (client_stamp.server != shared->server || history->has_gap)
+	{
+		if (history->defined_at >= client_stamp.since || search_path != client_stamp.search_path)
+			return SHAPE_UNKNOWN;
+	}
+	return history->changed_at >= client_stamp.since ? SHAPE_RESIZED : SHAPE_SAME;
+}
+
+/* Give later clients a stamp after this change, so that they carry nothing for it. */
+static void
+take_stamp(uint64 change, uint32 search_path)
+{
+	uint64		since = shared->stamp_since;
+
+	if (since == 0 || (change >= since && full_transaction_id(RecentXmin) > change))
+	{
+		shared->stamp_until = next_transaction();
+		shared->stamp_since = since = full_transaction_id(RecentXmin);
+	}
+	if (client_stamp.since == 0)
+		client_stamp = (Stamp) {since, shared->stamp_until, shared->server, search_path};
+	if (client_stamp.server != shared->server)
+		client_stamp.server = 0;
+	if (client_stamp.search_path != search_path)
+		client_stamp.search_path = 0;
 }
 
 static bool
-recall(uint32 key, uint32 *shape)
+is_unknown_elsewhere(Definition definition, uint32 search_path)
 {
-	const State *state = &carrier_session()->carried;
-	KnownShape *known = uncarried ? hash_search(uncarried, &key, HASH_FIND, NULL) : NULL;
-	const char *carried = state_has_kind(state, KNOWN_SHAPE) ? state_get(state, KNOWN_SHAPE, psprintf("%x", key)) : NULL;
-
-	if (known != NULL)
-		*shape = known->shape;
-	else if (carried != NULL)
-		*shape = strtoul(carried, NULL, 16);
-	return known != NULL || carried != NULL;
+	return definition.written_at >= client_stamp.since || search_path != client_stamp.search_path;
 }
 
-/* Call this when the client is sent a shape. */
+/*
+ * Call this when the client is sent a shape. Most drivers keep a statement's, and ask for a portal's each time.
+ *
+ * A client can have prepared one text twice, and PgBouncer does not say which of the two it runs. So a new shape replaces
+ * the old one only if the client could not misread it. Other clients' tables alone do not give this client another shape.
+ */
 void
-descriptions_record(uint64 key, uint32 shape, uint64 defined_at)
+descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept)
 {
-	uint64		changed = changed_at(key, shape, defined_at);
-	uint64		latest = Max(changed, defined_at);	/* another member would know only the second */
-	uint32		earlier_shape;
+	uint32		search_path = current_search_path();
+	Knowledge	knowledge = compare(key, shape, definition, search_path);
+	bool		was_migrated = definition.written_at >= client_stamp.until && !definition.is_temporary;
+	bool		may_know_both = knowledge == SHAPE_RETYPED && (was_migrated || carried_shape(key) != NULL);
+	const ShapeSlot *history = history_of(key, shape, definition);
+	bool		is_unstable = definition.is_temporary || history->changes == UNSTABLE_CHANGES;
 
-	advance_stamp(latest);
-	if (client_stamp.since == 0)
-		client_stamp.since = shared->stamp;
-	if (latest >= client_stamp.since || recall(key, &earlier_shape))
-		remember(key, shape);
+	take_stamp(is_unstable ? 0 : Max(definition.written_at, history->changed_at), search_path);
+	if (may_know_both || knowledge == SHAPE_AMBIGUOUS)
+		carry(key, BOTH_SHAPES);
+	else if (knowledge != SHAPE_SAME || is_unstable || history->changed_at >= client_stamp.since)
+		carry(key, as_text(shape));
+	else if (is_kept && is_unknown_elsewhere(definition, search_path))
+		carry(key, as_text(shape));
 }
 
-/* Return false if the client may have learned another shape. */
-bool
-descriptions_match(uint64 key, uint32 shape, uint64 defined_at)
+/* Call this when the client relies on a shape. */
+Knowledge
+descriptions_check(uint64 key, Shape shape, Definition definition)
 {
-	uint64		changed = changed_at(key, shape, defined_at);
-	uint32		known_shape;
+	uint32		search_path = current_search_path();
+	Knowledge	knowledge = compare(key, shape, definition, search_path);
 
-	if (recall(key, &known_shape))
-		return known_shape == shape;
-	return client_stamp.since == 0 || changed < client_stamp.since;
+	if (knowledge == SHAPE_SAME && client_stamp.since != 0 && is_unknown_elsewhere(definition, search_path))
+		carry(key, as_text(shape));
+	return knowledge;
+}
+
+/* This reads no catalog, so it can be called for an error. */
+bool
+descriptions_have_changed(uint64 key, Shape shape, Definition definition)
+{
+	return compare(key, shape, definition, client_stamp.search_path) != SHAPE_SAME;
 }

@@ -5,11 +5,14 @@
  */
 #include "sessions.h"
 
+#include <poll.h>
 #include <signal.h>
+#include <sys/socket.h>
 #include <time.h>
 
 #include "libpq/libpq.h"
 #include "port/atomics.h"
+#include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
 #include "utils/timeout.h"
@@ -19,6 +22,8 @@
 /* For a client that is in the middle of a query, although its server connection is idle. */
 #define GRACE_MS 100
 
+#define LINGER_MS 1000
+
 static TimeoutId grace_timeout;
 static volatile int *drained_pid;
 
@@ -26,6 +31,7 @@ static volatile int *drained_pid;
 static volatile TimestampTz idle_after;
 static volatile sig_atomic_t is_in_grace;
 static volatile sig_atomic_t is_closing;
+static bool has_sent_error;
 
 static int64
 now_ms(void)
@@ -77,6 +83,37 @@ on_end_of_grace(void)
 	close_if_idle();
 }
 
+/*
+ * PgBouncer adds an error of its own when a server closes, and drivers misread two errors. The header of a long notice makes
+ * that one part of a message that never ends, so the client sees what a direct connection gives: one error, and the end.
+ */
+static void
+hide_error_of_pooler(void)
+{
+	static char header[] = {'N', 0, 0, 0x04, 0};
+
+	if (pq_flush_if_writable() == 0 && !pq_is_send_pending())
+		secure_write(MyProcPort, header, sizeof(header));
+}
+
+/* Closing a socket with unread input resets it. PgBouncer would then drop the answers of commits that it has not read yet. */
+static void
+close_gently(int code, Datum unused)
+{
+	struct pollfd input = {.fd = MyProcPort->sock, .events = POLLIN};
+	int64		until_ms = now_ms() + LINGER_MS;
+	char		ignored[8192];
+
+	if (!has_sent_error)
+		return;
+	hide_error_of_pooler();
+	secure_close(MyProcPort);
+	shutdown(input.fd, SHUT_WR);
+	for (int64 left_ms = LINGER_MS; left_ms > 0; left_ms = until_ms - now_ms())
+		if (poll(&input, 1, left_ms) > 0 && recv(input.fd, ignored, sizeof(ignored), MSG_DONTWAIT) <= 0)
+			return;
+}
+
 void
 drain_start(void)
 {
@@ -85,6 +122,7 @@ drain_start(void)
 	if (*drained_pid != 0)		/* an earlier backend can have had this pid */
 		*drained_pid = 0;
 	pqsignal(DRAIN_SIGNAL, on_signal);
+	on_proc_exit(close_gently, 0);
 }
 
 static void
@@ -170,6 +208,7 @@ drain_explain(ErrorData *error)
 {
 	if (!is_closing || error->elevel != FATAL || error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN)
 		return;
+	has_sent_error = error->output_to_client;
 	error->detail = pstrdup("The server is about to stop. No transaction was open, and no further statement has run.");
 	error->hint = pstrdup("Connect again, and repeat the statement.");
 }

@@ -115,7 +115,7 @@ may_keep_state(HeapTuple tuple)
 }
 
 static void
-check_function(Oid function)
+check_function(Oid function, bool is_called)
 {
 	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
 
@@ -123,6 +123,8 @@ check_function(Oid function)
 		return;
 	if (may_keep_state(tuple))
 		pins_hold(REASON_HIDDEN_STATE);
+	if (is_called)
+		caches_note_set_clause(tuple);
 	ReleaseSysCache(tuple);
 }
 
@@ -130,7 +132,7 @@ check_function(Oid function)
 static bool
 on_lookup(Oid function)
 {
-	check_function(function);
+	check_function(function, false);
 	return next_lookup_hook && next_lookup_hook(function);
 }
 
@@ -139,7 +141,7 @@ static void
 on_call(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
 {
 	if (event == FHET_START)
-		check_function(function->fn_oid);
+		check_function(function->fn_oid, true);
 	if (next_call_hook)
 		next_call_hook(event, function, argument);
 }

@@ -64,6 +64,7 @@ migrations_after_transaction(bool committed)
 	{
 		__atomic_add_fetch(&status_tally(InvalidOid)->migrations, 1, __ATOMIC_SEQ_CST);
 		__atomic_add_fetch(&shared->schema_changes, 1, __ATOMIC_SEQ_CST);
+		shared->stamp_since = 0;
 	}
 	is_migration = false;
 }

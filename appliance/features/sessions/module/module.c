@@ -3,6 +3,7 @@
 
 #include <dlfcn.h>
 #include <sys/mman.h>
+#include <sys/random.h>
 
 #include "catalog/pg_proc.h"
 #include "commands/prepare.h"
@@ -58,8 +59,10 @@ before_execution(QueryDesc *query)
 {
 	carrier_note_statement();
 	wire_note_statement();
-	if (is_pooled())
-		statements_before_execution(query->sourceText);
+	if (!is_pooled())
+		return;
+	statements_before_execution(query->sourceText);
+	sequences_before_statement();
 }
 
 #if PG_VERSION_NUM >= 180000
@@ -203,8 +206,11 @@ before_pooled_utility(Node *statement, const char *text, bool is_from_client)
 	DiscardMode discarded = IsA(statement, DiscardStmt) ? ((DiscardStmt *) statement)->target : DISCARD_PLANS;
 
 	statements_before_execution(text);
+	sequences_before_statement();
 	pins_check_statement(statement, is_from_client);
-	if (IsA(statement, VariableSetStmt) || discarded == DISCARD_ALL)
+	if (IsA(statement, VariableSetStmt))
+		caches_note_setting(((VariableSetStmt *) statement)->name);
+	if (discarded == DISCARD_ALL)
 		caches_outdate();
 	if (discarded == DISCARD_ALL || discarded == DISCARD_SEQUENCES)
 		carrier_remove_all(SEQUENCE_VALUE);
@@ -274,6 +280,8 @@ on_preload(void)
 	if (dladdr(&mode, &self))
 		leave_preload_list(self.dli_fname);
 	shared = mmap(NULL, sizeof(Shared), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-	if (shared != MAP_FAILED)
-		ClientAuthentication_hook = on_login;
+	if (shared == MAP_FAILED || getrandom(&shared->server, sizeof(shared->server), 0) < 0)
+		return;
+	shared->server |= 1;
+	ClientAuthentication_hook = on_login;
 }

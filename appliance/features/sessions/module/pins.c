@@ -70,6 +70,12 @@ pins_hold_during(CachedPlanSource *source)
 	own_statements++;
 }
 
+static bool
+is_seed(VariableSetStmt *statement)
+{
+	return statement->name != NULL && pg_strcasecmp(statement->name, "seed") == 0;
+}
+
 void
 pins_check_statement(Node *statement, bool is_from_client)
 {
@@ -87,23 +93,33 @@ pins_check_statement(Node *statement, bool is_from_client)
 	}
 	else if (IsA(statement, DeclareCursorStmt) && ((DeclareCursorStmt *) statement)->options & CURSOR_OPT_HOLD)
 		pins_refuse(REASON_HELD_CURSOR);
+	else if (IsA(statement, VariableSetStmt) && is_seed((VariableSetStmt *) statement))
+		pins_hold(REASON_HIDDEN_STATE); /* a rollback does not undo it */
 	else if (IsA(statement, DoStmt))
 		functions_check_block((DoStmt *) statement);
 	else if (IsA(statement, DeallocateStmt) && ((DeallocateStmt *) statement)->name == NULL && !is_from_client)
 		pins_hold(REASON_HIDDEN_STATE); /* PgBouncer does not learn that the other clients' statements are gone */
 }
 
-static bool
-find_temporary_object(void)
+static Oid
+temporary_schema(void)
 {
 	Oid			namespace;
 	Oid			toast_namespace;
+
+	GetTempNamespaceState(&namespace, &toast_namespace);
+	return namespace;
+}
+
+static bool
+find_temporary_object(void)
+{
+	Oid			namespace = temporary_schema();
 	ScanKeyData keys[2];
 	Relation	dependencies;
 	SysScanDesc scan;
 	bool		found;
 
-	GetTempNamespaceState(&namespace, &toast_namespace);
 	if (!OidIsValid(namespace))
 		return false;
 	dependencies = table_open(DependRelationId, AccessShareLock);
@@ -133,10 +149,8 @@ has_other_session_user(void)
 void
 pins_before_commit(void)
 {
-	/* A DROP can cascade to a temporary object without setting the flag. */
-	bool		may_have_dropped = has_temporary_objects && TransactionIdIsValid(GetTopTransactionIdIfAny());
-
-	if (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE || may_have_dropped)
+	/* PostgreSQL's own flag misses a DROP that cascades, and an object that is created through the search path. */
+	if (TransactionIdIsValid(GetTopTransactionIdIfAny()) && OidIsValid(temporary_schema()))
 	{
 		PreCommit_on_commit_actions();	/* PostgreSQL's own call follows, and skips the dropped tables */
 		CommandCounterIncrement();

@@ -39,6 +39,7 @@ typedef struct SequenceValue
 typedef struct EarlierValue
 {
 	Oid			sequence;
+	Oid			file;
 	int64		last;
 } EarlierValue;
 
@@ -48,6 +49,7 @@ static HTAB *earlier_values;	/* exists together with `values` */
 static List *hidden;			/* copies of other clients' values with reserved numbers, in the same memory */
 static bool is_prepared;		/* since the last release, `values` has only the client's own */
 static bool has_set_value;
+static bool is_released = true;
 
 static Tally *
 tally(void)
@@ -89,6 +91,17 @@ find_values(void)
 	return true;
 }
 
+/* A restarted sequence has another file, and can give the same number again. */
+static bool
+is_advanced(SequenceValue *value)
+{
+	EarlierValue *earlier = hash_search(earlier_values, &value->sequence, HASH_FIND, NULL);
+
+	if (earlier == NULL || earlier->last != value->last)
+		return true;
+	return earlier->file != value->file && value->last != value->reserved_until;
+}
+
 /* List the values that the present client has made, or else the others. */
 static List *
 list_values(bool advanced)
@@ -101,12 +114,8 @@ list_values(bool advanced)
 		return NIL;
 	hash_seq_init(&scan, values);
 	while ((value = hash_seq_search(&scan)) != NULL)
-	{
-		EarlierValue *earlier = hash_search(earlier_values, &value->sequence, HASH_FIND, NULL);
-
-		if (value->is_valid && advanced == (earlier == NULL || earlier->last != value->last))
+		if (value->is_valid && advanced == is_advanced(value))
 			found = lappend(found, value);
-	}
 	return found;
 }
 
@@ -115,6 +124,7 @@ note_as_earlier(SequenceValue *value)
 {
 	EarlierValue *earlier = hash_search(earlier_values, &value->sequence, HASH_ENTER, NULL);
 
+	earlier->file = value->file;
 	earlier->last = value->last;
 }
 
@@ -200,6 +210,31 @@ unhide(void)
 	hidden = NIL;
 }
 
+static uint32 *
+sequences_set(void)
+{
+	static Tally *database;
+
+	if (database == NULL)
+		database = status_tally(InvalidOid);
+	return &database->sequences_set;
+}
+
+/* A client's setval must also end the numbers that its next server connection has reserved. */
+void
+sequences_before_statement(void)
+{
+	static uint32 known;
+
+	if (!is_released)
+		return;
+	is_released = false;
+	if (known == *sequences_set())
+		return;
+	known = *sequences_set();
+	ResetSequenceCaches();
+}
+
 /* Call this before currval, lastval or setval. After a setval, a changed value would no longer prove a nextval. */
 void
 sequences_before_use(bool is_read)
@@ -207,6 +242,7 @@ sequences_before_use(bool is_read)
 	bool		has_advanced;
 	ListCell   *cell;
 
+	sequences_before_statement();
 	has_set_value |= !is_read;
 	if (is_read && !tally()->reads_sequences)
 		tally()->reads_sequences = true;
@@ -274,6 +310,12 @@ sequences_release(void)
 	unhide();
 	if (values != NULL && !has_reserved_numbers(list_values(false)))
 		ResetSequenceCaches();
+	foreach(cell, list_values(false))
+		if (((SequenceValue *) lfirst(cell))->last == ((SequenceValue *) lfirst(cell))->reserved_until)
+			hide(lfirst(cell));
+	if (has_set_value)
+		__atomic_add_fetch(sequences_set(), 1, __ATOMIC_SEQ_CST);
+	is_released = true;
 	is_prepared = false;
 	has_set_value = false;
 }

@@ -8,6 +8,7 @@
 #undef ENABLE_GSS
 #undef USE_OPENSSL
 
+#include "access/htup.h"
 #include "access/xact.h"
 #include "catalog/objectaccess.h"
 #include "miscadmin.h"
@@ -63,14 +64,22 @@ typedef struct Tally
 	uint64		key;			/* 0: unused, as all later ones are */
 	uint32		refused[REASONS];
 	uint32		migrations;
+	uint32		sequences_set;
 	uint32		sequence_reports;
 	bool		reads_sequences;
 } Tally;
 
 typedef struct ShapeSlot
 {
-	uint64		key_and_shape;
-	uint64		changed_at;		/* a full transaction ID; it never decreases */
+	uint64		key_and_identity;
+	uint32		layout;
+	uint32		changes;
+	bool		has_gap;		/* another statement has had this slot */
+
+	/* These never decrease. */
+	uint64		defined_at;		/* when the statement got the slot */
+	uint64		changed_at;
+	uint64		retyped_at;		/* the last change that a client would not notice */
 } ShapeSlot;
 
 /* All processes of the server map this. It outlives a crash of one of them, so it has no locks. */
@@ -78,18 +87,46 @@ typedef struct Shared
 {
 	uint32		schema_changes;
 	int64		drain_until_ms;
-	uint64		stamp;			/* for the next client that learns of a statement's types */
+	uint32		server;			/* differs between members, and between starts */
+	uint64		stamp_since;	/* for the next client that learns a shape; 0: take a new one */
+	uint64		stamp_until;
 	Tally		tallies[MOST_TALLIES];
 	ShapeSlot	shapes[SHAPE_SLOTS];
 	Holder		holders[MOST_BACKENDS];
 } Shared;
 
-/* A client has learned all that it knows of prepared statements since this transaction ID. */
+/* When and where a client has learned the types of prepared statements. See descriptions.c. */
 typedef struct Stamp
 {
-	uint64		since;			/* 0: it knows nothing */
-	bool		includes_parameters;
+	uint64		since;			/* the oldest open transaction before it learned any; 0: it knows none */
+	uint64		until;			/* the next transaction at that time */
+	uint32		server;			/* 0: several */
+	uint32		search_path;	/* 0: several */
+	int			includes_parameters;
 } Stamp;
+
+/* The types of a statement's parameters, or its result columns. */
+typedef struct Shape
+{
+	uint32		identity;
+	uint32		layout;			/* a byte each for their number, which have a fixed size, and those sizes */
+} Shape;
+
+typedef struct Definition
+{
+	uint64		written_at;
+	bool		is_temporary;
+} Definition;
+
+/* How a shape relates to the one that a client may know. */
+typedef enum Knowledge
+{
+	SHAPE_SAME,
+	SHAPE_RESIZED,				/* values of the old shape are rejected for their number or size */
+	SHAPE_RETYPED,				/* they could be misread */
+	SHAPE_UNKNOWN,
+	SHAPE_AMBIGUOUS				/* the client may use both shapes, and could misread one */
+} Knowledge;
 
 /* The settings that cannot be carried have their names in `kept`. */
 typedef struct Session
@@ -104,6 +141,8 @@ extern Shared *shared;
 /* caches.c */
 extern void caches_start(void);
 extern void caches_outdate(void);
+extern void caches_note_setting(const char *name);
+extern void caches_note_set_clause(HeapTuple function);
 extern void caches_note_new_function(Oid function);
 extern void caches_release(void);
 
@@ -121,10 +160,18 @@ extern const Session *carrier_session(void);
 extern bool carrier_put(char kind, const char *name, const char *value);
 extern void carrier_remove_all(char kind);
 
+/* definitions.c */
+extern Definition definition_of(Query *query);
+extern void shape_add(Shape *shape, Oid type, const char *name);
+extern uint64 next_transaction(void);
+extern uint64 full_transaction_id(TransactionId past);
+extern bool names_current_time(const char *text);
+
 /* descriptions.c */
-extern uint64 descriptions_defined_at(List *queries);
-extern void descriptions_record(uint64 key, uint32 shape, uint64 defined_at);
-extern bool descriptions_match(uint64 key, uint32 shape, uint64 defined_at);
+extern void descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept);
+extern Knowledge descriptions_check(uint64 key, Shape shape, Definition definition);
+extern bool descriptions_have_changed(uint64 key, Shape shape, Definition definition);
+extern bool descriptions_are_full(void);
 
 /* drain.c */
 extern void drain_start(void);
@@ -156,6 +203,7 @@ extern void pins_after_transaction(bool committed);
 extern Reason pins_reason(void);
 
 /* sequences.c */
+extern void sequences_before_statement(void);
 extern void sequences_before_use(bool is_read);
 extern void sequences_release(void);
 extern void sequences_explain(ErrorData *error);
@@ -177,7 +225,9 @@ extern void settings_warn(void);
 extern void statements_start(void);
 extern void statements_after_parse(void);
 extern void statements_describe(char *parameter_description);
+extern void statements_after_bind(void);
 extern void statements_describe_portal(void);
+extern void statements_release(void);
 extern void statements_before_execution(const char *text);
 extern bool statements_is_foreign_deallocate(Node *statement);
 extern void statements_explain(ErrorData *error);

@@ -93,7 +93,7 @@ add_if_changed(List *changed, struct config_generic *setting)
 		pins_hold(REASON_HIDDEN_STATE);
 	if (setting->context == PGC_INTERNAL || !is_carried(setting->name))
 		return changed;
-	caches_outdate();
+	caches_note_setting(setting->name);
 	return setting->stack->state == GUC_LOCAL ? changed : lappend(changed, setting);
 }
 

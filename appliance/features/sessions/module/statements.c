@@ -6,6 +6,7 @@
  */
 #include "sessions.h"
 
+#include "access/transam.h"
 #include "catalog/pg_type.h"
 #include "commands/prepare.h"
 #include "common/hashfn.h"
@@ -17,6 +18,8 @@
 #include "port/pg_bswap.h"
 #include "tcop/pquery.h"
 #include "tcop/utility.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
@@ -29,6 +32,7 @@
 #define STALE_PARAMETERS "cached plan must not change parameter types"
 #define STALE_DETAIL "The statement was prepared for other tables or columns, and was not run."
 #define STALE_HINT "Prepare it again, or repeat the transaction. If this persists: " SESSION_PORT_HINT
+#define RECONNECT_HINT "Connect again, and repeat the transaction. If this persists: " SESSION_PORT_HINT
 
 typedef struct Statement
 {
@@ -36,13 +40,16 @@ typedef struct Statement
 	Oid		   *declared_types; /* InvalidOid where PostgreSQL infers the type */
 	bool		infers_types;
 	uint64		key;			/* the same on all servers; its complement stands for the parameters */
-	uint64		defined_at;
+	Definition	definition;
+	Shape		parameters;
 	const char *syntax;			/* the settings that decide how its text is read */
 	bool		names_current_time;
 } Statement;
 
 static dlist_head *saved_sources;
 static const char *short_message;
+static Portal described_portal;
+static bool has_read_current_time;
 
 /* PostgreSQL has no hook for the protocol's messages, so two private things are found here. The trial checks both. */
 void
@@ -62,15 +69,16 @@ statements_start(void)
 	MemoryContextDelete(twin);
 }
 
+/* FATAL is for a client that would stay in doubt even after it has prepared the statement again. */
 static void
-raise_stale(const char *message)
+raise_stale(int level, const char *message)
 {
-	if (errstart(ERROR, NULL))
+	if (errstart(level, NULL))
 	{
 		errcode(ERRCODE_FEATURE_NOT_SUPPORTED);
 		errmsg("%s", message);
 		errdetail(STALE_DETAIL);
-		errhint(STALE_HINT);
+		errhint("%s", level == FATAL ? RECONNECT_HINT : STALE_HINT);
 		errfinish(__FILE__, __LINE__, STALE_FUNCTION);
 	}
 }
@@ -97,14 +105,51 @@ set_result(CachedPlanSource *source, TupleDesc result)
 	MemoryContextSwitchTo(outer);
 }
 
-/* Both types read a value in the same way, and migrations often change one into the other. */
-static Oid
-representation(Oid type)
+/* Return the values of the Bind that is being processed, or NULL. */
+static ParamListInfo
+bound_values(CachedPlanSource *source)
 {
-	return type == VARCHAROID ? TEXTOID : type;
+	if (debug_query_string != source->query_string)
+		return NULL;
+	for (ErrorContextCallback *each = error_context_stack; each != NULL; each = each->previous)
+		if (each->callback == ParamsErrorCallback)
+			return ((ParamsErrorCbData *) each->arg)->params;
+	return NULL;
 }
 
-/* Analyze the statement as a Parse would now, and adopt its parameters. Return whether they have changed. */
+/* Give a value a type that a client writes in the same way, such as another tenant's enum. Return false for any other. */
+static bool
+convert(ParamListInfo values, int number, Oid type)
+{
+	ParamExternData *value = &values->params[number];
+	Shape		old_shape = {0};
+	Shape		new_shape = {0};
+	MemoryContext outer;
+
+	shape_add(&old_shape, value->ptype, "");
+	shape_add(&new_shape, type, "");
+	if (old_shape.identity != new_shape.identity)
+		return false;
+	outer = MemoryContextSwitchTo(GetMemoryChunkContext(values));
+	if (!value->isnull && getBaseType(value->ptype) != getBaseType(type))
+	{
+		Oid			output;
+		Oid			input;
+		Oid			input_argument;
+		bool		is_varlena;
+
+		getTypeOutputInfo(value->ptype, &output, &is_varlena);
+		getTypeInputInfo(type, &input, &input_argument);
+		value->value = OidInputFunctionCall(input, OidOutputFunctionCall(output, value->value), input_argument, -1);
+	}
+	else if (getBaseType(type) != type)
+		domain_check(value->value, value->isnull, type, NULL, NULL);
+	MemoryContextSwitchTo(outer);
+	value->ptype = type;
+	return true;
+}
+
+/* Analyze the statement as a Parse would now, and adopt its parameters. Return false if that loses a bound value. */
 static bool
 analyze(Statement *statement, TupleDesc *result)
 {
@@ -112,6 +157,8 @@ analyze(Statement *statement, TupleDesc *result)
 	int			count = source->num_params;
 	Oid		   *types = memcpy(palloc((count + 1) * sizeof(Oid)), statement->declared_types, count * sizeof(Oid));
 	RawStmt    *raw = copyObjectImpl(source->raw_parse_tree);
+	ParamListInfo values = bound_values(source);
+	Shape		parameters = {0};
 	bool		has_changed = false;
 	Query	   *query;
 
@@ -121,19 +168,38 @@ analyze(Statement *statement, TupleDesc *result)
 	query = parse_analyze_varparams(raw, source->query_string, &types, &count);
 #endif
 	*result = result_of(query);
-	statement->defined_at = descriptions_defined_at(list_make1(query));
 	for (int i = 0; i < source->num_params; i++)
 		if (types[i] == InvalidOid || types[i] == UNKNOWNOID)
 			ereport(ERROR, errcode(ERRCODE_INDETERMINATE_DATATYPE), errmsg("could not determine data type of parameter $%d", i + 1));
 	for (int i = 0; i < source->num_params; i++)
 	{
-		if (representation(types[i]) == representation(source->param_types[i]))
-			continue;
+		has_changed |= source->param_types[i] != types[i];
 		source->param_types[i] = types[i];
-		source->is_valid = false;
-		has_changed = true;
+		shape_add(&parameters, types[i], "");
 	}
-	return has_changed;
+	if (has_changed)
+		source->is_valid = false;
+	statement->parameters = parameters;
+	statement->definition = definition_of(query);
+	for (int i = 0; values != NULL && i < source->num_params; i++)
+		if (values->params[i].ptype != types[i] && !convert(values, i, types[i]))
+			return false;
+	return values != NULL || !has_changed;
+}
+
+/* Return the result columns. */
+static TupleDesc
+analyze_outside_bind(Statement *statement)
+{
+	bool		needs_snapshot = analyze_requires_snapshot(statement->source->raw_parse_tree);
+	TupleDesc	result;
+
+	if (needs_snapshot)
+		PushActiveSnapshot(GetTransactionSnapshot());
+	analyze(statement, &result);
+	if (needs_snapshot)
+		PopActiveSnapshot();
+	return result;
 }
 
 /* PostgreSQL calls this before it analyzes an invalid statement. Bind has by then read the values with the old types. */
@@ -144,8 +210,9 @@ before_analysis(ParseState *parser, void *argument)
 	CachedPlanSource *source = statement->source;
 	TupleDesc	result;
 
-	if ((statement->infers_types || source->resultDesc != NULL) && analyze(statement, &result))
-		raise_stale(STALE_PARAMETERS);
+	has_read_current_time |= statement->names_current_time;
+	if ((statement->infers_types || source->resultDesc != NULL) && !analyze(statement, &result))
+		raise_stale(ERROR, STALE_PARAMETERS);
 
 	/* Describe would crash if the result disappeared now, so that case is left to PostgreSQL's own error. */
 	if (source->resultDesc != NULL && result != NULL)
@@ -228,10 +295,11 @@ share(CachedPlanSource *source, const char *text)
 	statement->source = source;
 	statement->key = hash_bytes_extended((const unsigned char *) text, strlen(text), MyDatabaseId);
 	read_declared_types(statement, text + strlen(text) + 1);
-	statement->defined_at = descriptions_defined_at(source->query_list);
+	if (statement->infers_types || source->resultDesc != NULL)
+		analyze_outside_bind(statement);
 	statement->syntax = MemoryContextStrdup(source->context, syntax_of(text));
-	statement->names_current_time = strcasestr(text, "'now'") || strcasestr(text, "'today") ||
-		strcasestr(text, "'tomorrow") || strcasestr(text, "'yesterday");
+	statement->names_current_time = names_current_time(text);
+	has_read_current_time |= statement->names_current_time;
 	source->parserSetup = before_analysis;
 	source->parserSetupArg = statement;
 }
@@ -252,29 +320,13 @@ statements_after_parse(void)
 		share(source, text);
 }
 
-static uint32
-parameter_shape(CachedPlanSource *source)
-{
-	uint32		shape = 0;
-
-	for (int i = 0; i < source->num_params; i++)
-		shape = hash_combine(shape, murmurhash32(representation(source->param_types[i])));
-	return shape;
-}
-
-static uint32
+static Shape
 result_shape(TupleDesc result)
 {
-	uint32		shape = 0;
+	Shape		shape = {0};
 
-	for (int i = 0; result != NULL && i < result->natts; i++)
-	{
-		Form_pg_attribute column = TupleDescAttr(result, i);
-		const char *name = NameStr(column->attname);
-
-		shape = hash_combine(shape, hash_bytes((const unsigned char *) name, strlen(name)));
-		shape = hash_combine(shape, murmurhash32(representation(column->atttypid)));
-	}
+	for (int i = 0; i < result->natts; i++)
+		shape_add(&shape, TupleDescAttr(result, i)->atttypid, NameStr(TupleDescAttr(result, i)->attname));
 	return shape;
 }
 
@@ -284,17 +336,11 @@ statements_describe(char *parameter_description)
 {
 	Statement  *statement = short_message[0] == 'S' ? shared_statement(short_message + 1) : NULL;
 	CachedPlanSource *source = statement ? statement->source : NULL;
-	bool		needs_snapshot;
 	TupleDesc	result;
 
 	if (statement == NULL || IsAbortedTransactionBlockState())
 		return;
-	needs_snapshot = analyze_requires_snapshot(source->raw_parse_tree);
-	if (needs_snapshot)
-		PushActiveSnapshot(GetTransactionSnapshot());
-	analyze(statement, &result);
-	if (needs_snapshot)
-		PopActiveSnapshot();
+	result = analyze_outside_bind(statement);
 	set_result(source, result);
 	for (int i = 0; i < source->num_params; i++)
 	{
@@ -303,10 +349,16 @@ statements_describe(char *parameter_description)
 		memcpy(parameter_description + sizeof(uint16) + i * sizeof(type), &type, sizeof(type));
 	}
 	if (result != NULL)
-		descriptions_record(statement->key, result_shape(result), statement->defined_at);
+		descriptions_record(statement->key, result_shape(result), statement->definition, true);
 	if (statement->infers_types)
-		descriptions_record(~statement->key, parameter_shape(source), statement->defined_at);
-	client_stamp.includes_parameters = client_stamp.since != 0;
+		descriptions_record(~statement->key, statement->parameters, statement->definition, true);
+	client_stamp.includes_parameters |= statement->infers_types;
+}
+
+void
+statements_after_bind(void)
+{
+	described_portal = NULL;
 }
 
 /* Call this with each RowDescription. */
@@ -317,15 +369,39 @@ statements_describe_portal(void)
 	Portal		portal = is_described ? GetPortalByName(short_message + 1) : NULL;
 	Statement  *statement = portal ? shared_statement(portal->prepStmtName) : NULL;
 
-	if (statement != NULL)
-		descriptions_record(statement->key, result_shape(portal->tupDesc), statement->defined_at);
+	if (statement == NULL || IsAbortedTransactionBlockState())
+		return;
+	descriptions_record(statement->key, result_shape(portal->tupDesc), statement->definition, false);
+	described_portal = portal;
 }
 
 static bool
-knows_other_parameters(Statement *statement)
+may_know_parameters(Statement *statement)
 {
-	return statement->infers_types && client_stamp.includes_parameters &&
-		!descriptions_match(~statement->key, parameter_shape(statement->source), statement->defined_at);
+	return statement->infers_types && client_stamp.includes_parameters;
+}
+
+/*
+ * Bind has already rejected values of other sizes. A client need not describe each statement, so preparing again might
+ * never end any other doubt.
+ */
+static void
+check_parameters(Statement *statement)
+{
+	Knowledge	knowledge = descriptions_check(~statement->key, statement->parameters, statement->definition);
+
+	if (knowledge != SHAPE_SAME && knowledge != SHAPE_RESIZED)
+		raise_stale(FATAL, STALE_PARAMETERS);
+}
+
+static void
+check_result(Statement *statement, TupleDesc result)
+{
+	Knowledge	knowledge = descriptions_check(statement->key, result_shape(result), statement->definition);
+	bool		can_learn = (knowledge == SHAPE_RESIZED || knowledge == SHAPE_RETYPED) && !descriptions_are_full();
+
+	if (knowledge != SHAPE_SAME)
+		raise_stale(can_learn ? ERROR : FATAL, STALE_RESULT);
 }
 
 void
@@ -333,20 +409,35 @@ statements_before_execution(const char *text)
 {
 	bool		is_from_client = ActivePortal && ActivePortal->sourceText == text;
 	Statement  *statement = is_from_client ? shared_statement(ActivePortal->prepStmtName) : NULL;
-	TupleDesc	result = statement ? ActivePortal->tupDesc : NULL;
 
 	if (statement == NULL)
 		return;
-	if (result != NULL && !descriptions_match(statement->key, result_shape(result), statement->defined_at))
-		raise_stale(STALE_RESULT);
-	if (knows_other_parameters(statement))
-		raise_stale(STALE_PARAMETERS);
+	if (ActivePortal->tupDesc != NULL && ActivePortal != described_portal)
+		check_result(statement, ActivePortal->tupDesc);
+	if (may_know_parameters(statement))
+		check_parameters(statement);
 	if (strcmp(statement->syntax, " ") != 0 && strcmp(statement->syntax, syntax_of(text)) != 0)
 		ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				errmsg("this statement was prepared with another client_encoding or standard_conforming_strings"),
 				errhint(SESSION_PORT_HINT));
-	if (statement->names_current_time)	/* the analysis turns such a literal into a value */
-		statement->source->is_valid = false;
+}
+
+/* The next client must not get the time at which this one's statement was analyzed. */
+void
+statements_release(void)
+{
+	dlist_iter	each;
+
+	if (!has_read_current_time)
+		return;
+	has_read_current_time = false;
+	dlist_foreach(each, saved_sources)
+	{
+		CachedPlanSource *source = dlist_container(CachedPlanSource, node, each.cur);
+
+		if (source->parserSetup == before_analysis && ((Statement *) source->parserSetupArg)->names_current_time)
+			source->is_valid = false;
+	}
 }
 
 /* Some drivers close a statement with SQL. PgBouncer has prepared it under another name, and closes it by itself. */
@@ -373,18 +464,37 @@ statement_being_bound(void)
 	return NULL;
 }
 
+/* Use a type that reads any value for each that may have been dropped. The next Bind then reaches the analysis. */
+static void
+replace_dropped_types(Statement *statement, Oid replacement)
+{
+	CachedPlanSource *source = statement->source;
+
+	for (int i = 0; i < source->num_params; i++)
+		if (source->param_types[i] != statement->declared_types[i] && source->param_types[i] >= FirstNormalObjectId)
+			source->param_types[i] = replacement;
+	source->is_valid = false;
+}
+
 /* Bind reads the values before the statement can get new types, and that can fail. */
 void
 statements_explain(ErrorData *error)
 {
-	bool		is_binary = error->sqlerrcode == ERRCODE_INVALID_BINARY_REPRESENTATION || error->sqlerrcode == ERRCODE_PROTOCOL_VIOLATION;
-	bool		is_unreadable = is_binary || ERRCODE_TO_CATEGORY(error->sqlerrcode) == ERRCODE_DATA_EXCEPTION;
-	Statement  *statement = is_unreadable ? statement_being_bound() : NULL;
+	int			code = error->sqlerrcode;
+	bool		is_binary = code == ERRCODE_INVALID_BINARY_REPRESENTATION || code == ERRCODE_PROTOCOL_VIOLATION;
+	bool		is_unreadable = is_binary || ERRCODE_TO_CATEGORY(code) == ERRCODE_DATA_EXCEPTION;
+	bool		lacks_text_type = is_raised_by(error, "getTypeInputInfo");
+	bool		lacks_type = code == ERRCODE_INTERNAL_ERROR && (lacks_text_type || is_raised_by(error, "getTypeBinaryInputInfo"));
+	Statement  *statement = is_unreadable || lacks_type ? statement_being_bound() : NULL;
 
 	if (statement == NULL)
 		return;
-	if (is_binary && knows_other_parameters(statement)) /* the driver would otherwise never prepare again */
+	if (lacks_type)
+		replace_dropped_types(statement, lacks_text_type ? TEXTOID : BYTEAOID);
+	if (lacks_type || (is_binary && may_know_parameters(statement) &&
+					   descriptions_have_changed(~statement->key, statement->parameters, statement->definition)))
 	{
+		/* The driver would otherwise never prepare again. */
 		error->sqlerrcode = ERRCODE_FEATURE_NOT_SUPPORTED;
 		error->funcname = STALE_FUNCTION;
 		error->message = pstrdup(STALE_PARAMETERS);

@@ -77,6 +77,7 @@ static int
 release(void)
 {
 	unnamed_release();
+	statements_release();
 	sequences_release();
 	caches_release();
 	drain_note_shared();
@@ -154,6 +155,9 @@ on_message(char type, const char *body, size_t length)
 	{
 		case '1':				/* ParseComplete */
 			statements_after_parse();
+			break;
+		case '2':				/* BindComplete */
+			statements_after_bind();
 			break;
 		case 't':				/* ParameterDescription */
 			statements_describe(unconstify(char *, body));

@@ -7,7 +7,7 @@ import pytest
 from psycopg import errors
 
 from appliance.node.routing.sessions import Sessions
-from tests.harness.wire import BINARY, bind, describe_statement, execute, parse
+from tests.harness.wire import BINARY, bind, describe_portal, describe_statement, execute, parse
 
 
 @pytest.fixture(autouse=True)
@@ -120,30 +120,169 @@ def replace_nothing(rig):
     pass
 
 
+def read_binary(client, name):
+    answer = client.ask(bind(statement=name, results=BINARY), execute())
+    return answer.sqlstate or answer.rows[0][0]
+
+
+def prepare_sums(client, name):
+    client.ask(parse("SELECT amount FROM sums", name), describe_statement(name))
+
+
 @pytest.mark.parametrize(
     "replace", [replace_nothing, lambda rig: rig.reconnect(), lambda rig: rig.restart()], ids=["kept", "new", "restart"]
 )
 def test_a_client_that_knows_the_old_columns_gets_an_error_and_a_later_one_the_new_columns(rig, replace):
-    def prepared(name):
-        client.ask(parse("SELECT amount FROM sums", name), describe_statement(name))
-
-    def read(name):
-        answer = client.ask(bind(statement=name, results=BINARY), execute())
-        return answer.sqlstate or answer.rows[0][0]
-
     rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
-    client = old = rig.wire()
-    prepared("s")
-    assert read("s") == struct.pack("!d", 42)
+    prepare_sums(old := rig.wire(), "s")
+    assert read_binary(old, "s") == struct.pack("!d", 42)
     rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
     replace(rig)
+    prepare_sums(new := rig.wire(), "s")
+    assert [read_binary(each, "s") for each in (new, old, new)] == [
+        struct.pack("!q", 42),
+        "0A000",
+        struct.pack("!q", 42),
+    ]
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_client_that_has_prepared_both_shapes_is_disconnected(rig, has_failed):
+    """PgBouncer does not say which of its two statements the client runs."""
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    prepare_sums(client := rig.wire(), "old")
+    rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
+    if has_failed:
+        assert [read_binary(client, "old"), read_binary(client, "old")] == ["0A000"] * 2
+    prepare_sums(client, "new")
+    assert (read_binary(client, "old"), client.is_closed) == ("0A000", True)
+
+
+@pytest.mark.parametrize("binary", [False, True])
+def test_a_shared_statement_recovers_from_a_dropped_parameter_type(rig, binary):
     client = rig.wire()
-    prepared("s")
-    assert read("s") == struct.pack("!q", 42)
-    client = old
-    assert [read("s"), read("s")] == ["0A000"] * 2
-    prepared("again")
-    assert read("again") == struct.pack("!q", 42)
+
+    def run(name):
+        value = b"fine" if binary else "fine"
+        return client.ask(parse("SELECT $1::mood", name), bind(value, statement=name), describe_portal(), execute())
+
+    rig.administer("CREATE TYPE mood AS ENUM ('fine')")
+    assert run("before").values == ["fine"]
+    rig.administer("DROP TYPE mood; CREATE TYPE mood AS ENUM ('fine')")
+    codes = [run(f"after{number}").sqlstate for number in range(3)]
+    assert codes == ["0A000", "0A000" if binary else None, None]
+
+
+def test_a_function_that_is_created_without_a_check_is_not_compiled(rig):
+    create = (
+        "CREATE FUNCTION later() RETURNS int SET check_function_bodies = off LANGUAGE plpgsql"
+        " AS 'DECLARE r missing; BEGIN END'"
+    )
+    assert rig.client().execute(create).statusmessage == "CREATE FUNCTION"
+
+
+def test_timeouts_and_the_isolation_level_keep_the_plans(rig):
+    client = rig.client()
+    client.execute(
+        "CREATE FUNCTION planned() RETURNS float8 IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN random(); END'"
+    )
+    first = rows(client, "SELECT planned()")
+    client.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SET LOCAL lock_timeout = '1s'")
+    assert rows(client, "SELECT planned()") == first
+    client.execute("SET LOCAL app.tenant = 1; SELECT 1")
+    assert rows(client, "SELECT planned()") != first
+
+
+@pytest.mark.parametrize("migration", ["ADD note text", "ALTER amount TYPE bigint", "DROP id"])
+def test_a_client_can_prepare_again_after_a_change_that_it_could_not_misread(rig, migration):
+    rig.client().execute("CREATE TABLE sums AS SELECT 42 AS amount, 1 AS id")
+    client = rig.wire()
+    text = "SELECT * FROM sums WHERE amount = $1"
+    client.ask(parse(text, "s"), describe_statement("s"))
+    rig.administer(f"ALTER TABLE sums {migration}")
+    assert client.ask(bind("42", statement="s"), execute()).sqlstate == "0A000"
+    client.ask(parse(text, "again"), describe_statement("again"))
+    assert client.ask(bind("42", statement="again"), execute()).values == ["42"]
+
+
+def test_a_client_with_many_statements_on_new_tables_is_not_pinned(rig):
+    client = rig.wire()
+    client.ask(parse("SELECT 1", "first"), describe_statement("first"))
+    client.query("CREATE TABLE notes AS SELECT 1 AS id")
+    for name in (f"s{number}" for number in range(200)):
+        client.ask(parse(f"SELECT id AS {name} FROM notes WHERE id = $1", name), describe_statement(name))
+        assert client.ask(bind("1", statement=name), execute()).values == ["1"]
+    assert client.ask(parse("INSERT INTO notes VALUES ($1)", "w"), bind("2", statement="w"), execute()).error is None
+    assert client.query(f"SET app.large = '{'x' * 1400}'").error is None
+    assert rig.pins() == []
+    rig.restart()
+    assert client.ask(bind("1", statement="s0"), execute()).values == ["1"]
+    assert client.ask(bind("1", statement="s199"), execute()).sqlstate == "0A000"
+    assert client.is_closed, "it has no room to learn that statement again"
+
+
+def test_a_new_server_knows_what_could_have_changed_a_statement(rig):
+    rig.client().execute(
+        "CREATE TABLE a.sums AS SELECT 42::float8 AS amount; CREATE TABLE b.sums AS SELECT 42::bigint AS amount;"
+        " CREATE DOMAIN money2 AS float8; CREATE FUNCTION answer() RETURNS int LANGUAGE sql AS 'SELECT 42'"
+    )
+    moved, retyped, granted = (rig.wire(options="-c search_path=a,public") for _ in range(3))
+    texts = {moved: "TABLE sums", retyped: "SELECT 42::money2", granted: "SELECT answer(), * FROM a.sums"}
+    for client, text in texts.items():
+        client.ask(parse(text, "s"), describe_statement("s"))
+    rig.administer(
+        "DROP DOMAIN money2; CREATE DOMAIN money2 AS bigint; GRANT USAGE ON SCHEMA a TO pg_monitor;"
+        " GRANT EXECUTE ON FUNCTION answer TO pg_monitor"
+    )
+    assert granted.ask(bind(statement="s"), execute()).values == ["42"]
+    rig.restart()
+    moved.query("SET search_path = b")
+    assert [client.ask(bind(statement="s"), execute()).sqlstate for client in texts] == ["0A000", "0A000", None]
+
+
+@pytest.mark.parametrize("definition", ["TYPE {}.state AS ENUM ('new', 'paid')", "DOMAIN {}.state AS varchar"])
+def test_tenants_with_types_of_their_own_share_a_statement(rig, definition):
+    for schema in "ab":
+        rig.client().execute(f"CREATE {definition.format(schema)}; CREATE TABLE {schema}.orders (s {schema}.state)")
+    clients = [rig.wire(options=f"-c search_path={schema}") for schema in "ab"]
+    for client in clients:
+        client.ask(parse("INSERT INTO orders VALUES ($1) RETURNING s", "s"), describe_statement("s"))
+    for client in clients * 3:
+        assert client.ask(bind("paid", statement="s"), execute()).values == ["paid"]
+    assert rig.server.value("SELECT count(*) FROM a.orders WHERE s = 'paid'") == "3"
+
+
+def test_a_new_client_gets_the_present_meaning_of_a_label(rig):
+    rig.client().execute("CREATE TYPE state AS ENUM ('active'); CREATE TABLE users (s state)")
+    insert = "INSERT INTO users VALUES ('active') RETURNING s::text"
+    rows(rig.client(), insert)
+    rig.administer("ALTER TYPE state RENAME VALUE 'active' TO 'legacy'; ALTER TYPE state ADD VALUE 'active'")
+    assert rows(rig.client(), insert) == [("active",)]
+
+
+def test_a_new_client_never_gets_a_time_from_before_it_connected(rig):
+    rig.client().execute("CREATE FUNCTION stamp() RETURNS timestamptz LANGUAGE plpgsql AS $$BEGIN RETURN 'now'; END$$")
+    for time in ("'now'::timestamptz", "$$NOW$$::timestamptz", "lower('[now,)'::tstzrange)", "stamp()"):
+        rig.wire().ask(parse(f"SELECT {time} = now()", "only parsed"))
+        assert [rows(rig.client(), f"SELECT {time} = now()") for _ in range(2)] == [[(True,)]] * 2, time
+
+
+def test_a_functions_set_clause_leaves_nothing_for_the_next_client(rig):
+    rig.client().execute(
+        "CREATE FUNCTION tenant() RETURNS text IMMUTABLE LANGUAGE sql AS $$SELECT current_setting('TimeZone')$$;"
+        " CREATE FUNCTION zone() RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT tenant()); END';"
+        " CREATE FUNCTION in_tokyo() RETURNS text SET TimeZone = 'Asia/Tokyo' LANGUAGE sql AS 'SELECT zone()';"
+        " CREATE TABLE places (zip text); CREATE TABLE a.places (zip int);"
+        " CREATE FUNCTION zip() RETURNS text LANGUAGE plpgsql"
+        " AS $$DECLARE z places.zip%TYPE := '00501'; BEGIN RETURN z; END$$;"
+        " CREATE FUNCTION in_a() RETURNS text SET search_path = a LANGUAGE sql AS 'SELECT public.zip()'"
+    )
+    one, other = rig.client(), rig.client()
+    ((zone,),) = rows(other, "SHOW TimeZone")
+    for _ in range(2):
+        assert [rows(one, "SELECT in_tokyo()"), rows(other, "SELECT zone()")] == [[("Asia/Tokyo",)], [(zone,)]]
+    for _ in range(2):
+        assert [rows(one, "SELECT in_a()"), rows(other, "SELECT zip()")] == [[("501",)], [("00501",)]]
 
 
 @pytest.mark.parametrize("replace", [replace_nothing, lambda rig: rig.reconnect()], ids=["kept", "new"])
@@ -153,7 +292,7 @@ def test_a_binary_value_of_a_parameters_old_type_is_never_stored_as_the_new_one(
     client.ask(parse("INSERT INTO sums VALUES ($1)", "s"), describe_statement("s"))
     rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
     replace(rig)
-    for _ in range(2):
+    while not client.is_closed:
         assert client.ask(bind(struct.pack("!d", 42), statement="s"), execute()).sqlstate == "0A000"
     assert rig.server.value("SELECT count(*) FROM public.sums") == "0"
 

@@ -90,6 +90,14 @@ def test_state_that_was_rolled_back_does_not_pin_but_a_lock_from_a_failed_transa
     assert rig.pins() == ["advisory_lock"]
 
 
+def test_a_temporary_type_that_is_created_through_the_search_path_pins(rig, pinning):
+    rig.follow(connections=1)
+    client = rig.client()
+    client.execute("CREATE TEMP TABLE gone () ON COMMIT DROP; SET search_path = pg_temp, public")
+    client.execute("CREATE DOMAIN zip AS int")
+    assert rig.pins() == ["temporary_object"]
+
+
 def test_a_held_cursor_pins_without_warnings_also_after_a_failed_fetch(rig, pinning):
     client, notices = rig.client(), []
     client.add_notice_handler(lambda notice: notices.append(notice.message_primary))
@@ -118,7 +126,12 @@ def test_state_that_the_module_cannot_see_pins_until_the_client_leaves(rig, mode
     harmless = rig.client()
     harmless.execute("SELECT similarity('a', 'b'), gen_random_uuid(), random(); DO 'BEGIN END'")
     assert rig.pins() == []
-    for statement in ("SELECT setseed(0.5)", "SET seed = 0.5", "SELECT dblink_get_connections()"):
+    for statement in (
+        "SELECT setseed(0.5)",
+        "SET seed = 0.5",
+        "BEGIN; SET seed = 0.5; ROLLBACK",
+        "SELECT dblink_get_connections()",
+    ):
         client = rig.client()
         client.execute(statement)
         backend = value(client, "SELECT pg_backend_pid()")

@@ -61,3 +61,26 @@ def test_lastval_after_several_sequences_is_an_error_and_currval_still_works(rig
     client.execute("DISCARD SEQUENCES")
     with pytest.raises(errors.ObjectNotInPrerequisiteState):
         client.execute("SELECT currval('plain')")
+
+
+@pytest.mark.parametrize("sequence", ["plain", "cached"])
+def test_a_restarted_sequence_can_repeat_the_number_of_another_client(rig, sequence):
+    one, other = rig.client(), rig.client()
+    other.execute("CREATE SEQUENCE more CACHE 9; SELECT nextval('more')")
+    one.execute(f"SELECT nextval('{sequence}'), nextval('{sequence}')")
+    restart = f"ALTER SEQUENCE {sequence} RESTART"
+    other.execute(f"{restart}; SELECT nextval('{sequence}')")
+    one.execute(restart)
+    with one.transaction():
+        uses = (f"nextval('{sequence}')", f"currval('{sequence}')", "lastval()")
+        assert [value(one, f"SELECT {use}") for use in uses] == [1, 1, 1]
+
+
+def test_setval_ends_the_numbers_that_another_server_connection_has_reserved(rig):
+    rig.follow(connections=2)
+    client, holder = rig.client(), rig.client()
+    client.execute("SELECT nextval('cached')")
+    holder.execute("BEGIN")
+    client.execute("SELECT setval('cached', 1000)")
+    holder.execute("COMMIT")  # PgBouncer uses this connection next
+    assert value(client, "SELECT nextval('cached')") == 1001

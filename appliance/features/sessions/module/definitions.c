@@ -1,0 +1,187 @@
+/* Find out what a statement depends on: catalog rows, the forms of its values, and the current time. */
+#include "sessions.h"
+
+#include "access/htup_details.h"
+#include "access/sysattr.h"
+#include "access/transam.h"
+#include "catalog/pg_attribute.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_type.h"
+#include "common/hashfn.h"
+#include "nodes/nodeFuncs.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
+
+#if PG_VERSION_NUM >= 160000
+#define used_relations(query) ((query)->rteperminfos)
+typedef RTEPermissionInfo UsedRelation;
+#else
+#define used_relations(query) ((query)->rtable)
+typedef RangeTblEntry UsedRelation;
+#endif
+
+typedef struct Newest
+{
+	TransactionId written;
+	bool		is_temporary;
+} Newest;
+
+uint64
+next_transaction(void)
+{
+	return U64FromFullTransactionId(ReadNextFullTransactionId());
+}
+
+uint64
+full_transaction_id(TransactionId past)
+{
+	uint64		next = next_transaction();
+	uint32		age = (uint32) next - past;
+
+	return TransactionIdIsNormal(past) && age < next ? next - age : 1;
+}
+
+static void
+note_row(HeapTuple row, Newest *newest)
+{
+	TransactionId written = HeapTupleHeaderGetXmin(row->t_data);
+
+	if (TransactionIdFollows(written, newest->written))
+		newest->written = written;
+}
+
+static void
+note_object(int cache, Oid object, Newest *newest)
+{
+	HeapTuple	row = object >= FirstNormalObjectId ? SearchSysCache1(cache, ObjectIdGetDatum(object)) : NULL;
+
+	if (!HeapTupleIsValid(row))
+		return;
+	note_row(row, newest);
+	ReleaseSysCache(row);
+}
+
+static bool
+has_column(const Bitmapset *columns, AttrNumber number)
+{
+	return bms_is_member(number - FirstLowInvalidHeapAttributeNumber, columns);
+}
+
+/* TRUNCATE, GRANT and much else rewrite a table's own row. That of its type changes with its name. */
+static void
+note_relation(Oid relation, const Bitmapset *columns, Newest *newest)
+{
+	HeapTuple	row;
+
+	if (relation < FirstNormalObjectId)
+		return;
+	newest->is_temporary |= get_rel_persistence(relation) == RELPERSISTENCE_TEMP;
+	note_object(TYPEOID, get_rel_type_id(relation), newest);
+	note_object(NAMESPACEOID, get_rel_namespace(relation), newest);
+	for (AttrNumber number = 1; (row = SearchSysCache2(ATTNUM, ObjectIdGetDatum(relation), Int16GetDatum(number))); number++)
+	{
+		bool		is_used = has_column(columns, number) || has_column(columns, InvalidAttrNumber);
+
+		if (is_used || ((Form_pg_attribute) GETSTRUCT(row))->attisdropped)
+			note_row(row, newest);
+		ReleaseSysCache(row);
+	}
+}
+
+static bool
+note_definitions(Node *node, Newest *newest)
+{
+	Query	   *query = (Query *) node;
+	ListCell   *cell;
+
+	if (node == NULL)
+		return false;
+	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid >= FirstNormalObjectId)
+	{
+		Bitmapset  *whole_row = bms_make_singleton(InvalidAttrNumber - FirstLowInvalidHeapAttributeNumber);
+
+		note_object(PROCOID, ((FuncExpr *) node)->funcid, newest);
+		note_relation(get_typ_typrelid(((FuncExpr *) node)->funcresulttype), whole_row, newest);
+	}
+	else if (IsA(node, TargetEntry))
+		note_object(TYPEOID, exprType((Node *) ((TargetEntry *) node)->expr), newest);
+	else if (IsA(node, Param))
+		note_object(TYPEOID, ((Param *) node)->paramtype, newest);
+	if (!IsA(node, Query))
+		return expression_tree_walker(node, note_definitions, newest);
+	if (query->utilityStmt != NULL && IsA(query->utilityStmt, CallStmt))
+		return note_definitions((Node *) ((CallStmt *) query->utilityStmt)->funcexpr, newest);
+	foreach(cell, used_relations(query))
+	{
+		UsedRelation *used = lfirst(cell);
+
+		note_relation(used->relid, bms_union(used->selectedCols, bms_union(used->insertedCols, used->updatedCols)), newest);
+	}
+	return query_tree_walker(query, note_definitions, newest, 0);
+}
+
+/* Return when a column, type or function that this query uses was last written to the catalog. */
+Definition
+definition_of(Query *query)
+{
+	Newest		newest = {InvalidTransactionId, false};
+
+	note_definitions((Node *) query, &newest);
+	return (Definition) {full_transaction_id(newest.written), newest.is_temporary};
+}
+
+/* Add a column, or a parameter without a name. Types whose values look the same to a client count as one. */
+void
+shape_add(Shape *shape, Oid type, const char *name)
+{
+	int			size;
+	uint8		count = shape->layout >> 16;
+	uint8		fixed = shape->layout >> 8;
+	uint8		sizes = shape->layout;
+
+	if (type >= FirstNormalObjectId)
+		type = getBaseType(type);
+	if (type == VARCHAROID || (type >= FirstNormalObjectId && type_is_enum(type)))
+		type = TEXTOID;
+	size = type == NAMEOID ? -1 : get_typlen(type);
+	count++;
+	fixed = fixed * 31 + (size > 0);
+	sizes = sizes * 31 + size;
+	shape->layout = count << 16 | fixed << 8 | sizes;
+	shape->identity = hash_combine(shape->identity, hash_bytes((const unsigned char *) name, strlen(name)));
+	shape->identity = hash_combine(shape->identity, murmurhash32(type));
+}
+
+static bool
+begins_with_time_word(const char *text)
+{
+	static const char *const words[] = {"now", "today", "tomorrow", "yesterday"};
+
+	for (int i = 0; i < lengthof(words); i++)
+	{
+		size_t		length = strlen(words[i]);
+
+		if (pg_strncasecmp(text, words[i], length) == 0 && !isalpha((unsigned char) text[length]) && text[length] != '(')
+			return true;
+	}
+	return false;
+}
+
+/* The analysis turns a literal such as 'now' or '[today,)' into a value. A wrong guess only costs a plan. */
+bool
+names_current_time(const char *text)
+{
+	bool		is_quoted = false;
+	bool		follows_quote = false;
+
+	for (; *text != '\0'; text++)
+	{
+		bool		is_quote = *text == '\'' || *text == '$';
+
+		if ((follows_quote || (is_quoted && !isalpha((unsigned char) text[-1]))) && begins_with_time_word(text))
+			return true;
+		is_quoted ^= *text == '\'';
+		follows_quote = is_quote || (follows_quote && strchr("[({, ", *text) != NULL);
+	}
+	return false;
+}
