@@ -46,7 +46,8 @@ def _appliance(figures, runs):
             """List the primary first, as `appliance dsn` does. It has no string for HAProxy."""
             found, hosts = connection_strings(cluster, network), cluster.dsn([cluster.primary(), *cluster.standbys()])
             found["HAProxy"] += " tcp_user_timeout=0"
-            return {**found, "connection string": hosts, "PgBouncer": f"{hosts} port=6432", "router": router.dsn()}
+            found |= {"connection string": hosts, "PgBouncer": f"{hosts} port=6432"}
+            return {**found, "router": router.dsn(), "session port": router.dsn("sessions")}
 
         _statements(figures, dsns(), network.enter())
         for _ in range(runs):
