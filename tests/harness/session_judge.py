@@ -20,12 +20,13 @@ from tests.harness.wire import Wire
 __all__ = ["POOL_SIZE", "SCHEMA", "judge", "script"]
 
 POOL_SIZE = CLIENTS + 1
-"""No step waits for another client, even if all are pinned. PgBouncer still reuses the connection that was freed last."""
+"""No step waits for another client, even if all are pinned. PgBouncer still reuses the last connection first."""
 _PERMANENT_PINS = {b"prepare", b"setting", b"hidden_state"}
 """The module cannot always see the end of this state. Any other pin must have ended before the script switches."""
 _LAST_REPLY = {"Q": "Z", "S": "Z", "P": "1EZ", "B": "2EZ", "C": "3EZ", "D": "TnEZ", "E": "CIsEZ"}
 _BEFORE_THE_PORTAL = {"exec_bind_message", "FetchPreparedStatement"}
 _OLD_TYPES_HINT = "this pooled connection has prepared the statement for other tables"
+_FAILED_TRANSACTION = "25P02"
 _READ_ONLY = "25006"
 
 
@@ -181,7 +182,7 @@ def _on_direct_connection(request, change, found):
     if change == "refused":
         messages = _failing(request, found.error)
         return messages, len(messages) - 1
-    if change == "analyzed at use" and request.action == "Parse":
+    if change == "already prepared":
         return [wire.FLUSH], 0
     messages = [request.message]
     if change == "analyzed at use":
@@ -285,7 +286,7 @@ class _Comparison:
             direct = [next(replies) for _ in messages]
             expected = next((reply for reply in direct[:own] if reply.error), direct[own])
             change, found = self._changes.get(position), self._found[position]
-            is_replaced = change == "refused" or (change and request.action == "Parse")
+            is_replaced = change in {"refused", "already prepared"}
             if found != expected and not is_replaced:
                 return position, expected
             if problem := descriptions.misreading(request, found, direct[-1]):
@@ -301,18 +302,22 @@ class _Comparison:
         if refusal:
             self._changes[position] = "refused"
             return
+        # A failed transaction refuses a new Parse, but describes a statement without columns that it already has.
+        is_described = found.content("n") is not None and expected.content("E") == _FAILED_TRANSACTION
+        is_prepared = request.action == "Parse" and not found.error
+        if request.name and (is_prepared or (request.action == "Describe statement" and is_described)):
+            self._changes[position] = "already prepared"
+            return
         analysis = self._analysis_of(position)
         if analysis is None or analysis in self._changes:
             self._fail(position, f"port:   {found}\ndirect: {expected}")
         self._changes[analysis] = "analyzed at use"
 
     def _analysis_of(self, position):
-        """Return the position at which the port may have analyzed a named statement, or left that out."""
+        """Return the position at which the port may have analyzed a named statement."""
         request = self._requests[position]
-        if not request.name or request.action.startswith("Close"):
+        if not request.name or request.action in {"Parse", "Close statement", "Close portal"}:
             return None
-        if request.action == "Parse":
-            return None if self._found[position].error else position
         if request.action == "Describe statement":
             return position
         return next(at for at, each in self._requests.items() if each.use == request.use and each.action == "Bind")
@@ -343,8 +348,8 @@ def _unlock(client):
 def judge(steps, port, direct, switch=None):
     """Fail at the first silent difference. `direct` returns a connection string.
 
-    Return the counts of `equal` results, equal `errors`, statements `analyzed at use`, `refused` requests, which
-    are also counted by kind, and pinned clients that a switch has `ended`.
+    Return the counts of `equal` results, equal `errors`, statements `already prepared` or `analyzed at use`,
+    `refused` requests, which are also counted by kind, and pinned clients that a switch has `ended`.
     """
     found, left_out = _run_on_port(steps, port, switch)
     dsn, counts = direct(), Counter(ended=len({steps[number].client for number in left_out}))

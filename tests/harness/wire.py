@@ -1,4 +1,5 @@
-"""A client that sends the messages of PostgreSQL's protocol itself, in any order. libpq only logs in.
+"""A client that sends the messages of PostgreSQL's protocol itself, in any order. libpq only logs in,
+except where the server requires TLS.
 
     with Wire(dsn) as client:
         client.ask(parse("SELECT $1::int"), describe_statement())
@@ -7,15 +8,21 @@
 The messages are described in https://www.postgresql.org/docs/current/protocol-message-formats.html.
 """
 
+import hashlib
+import hmac
+import secrets
 import socket
+import ssl
 import struct
+from base64 import b64decode, b64encode
 from dataclasses import dataclass
 
 from psycopg import pq
-from psycopg.conninfo import make_conninfo
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 TEXT, BINARY = 0, 1
 INT8, INT4, TEXT_TYPE = 20, 23, 25
+_SSL_REQUEST, _PROTOCOL = 80877103, 3 << 16
 REPORTED = ("application_name", "client_encoding", "DateStyle", "IntervalStyle", "TimeZone")
 """The parameters whose values at the login are copied from libpq."""
 
@@ -116,6 +123,17 @@ def fields(message):
     return {chr(each[0]): each[1:].decode(errors="replace") for each in message.body.split(b"\0") if each}
 
 
+def _scram_proof(password, first, challenge):
+    """Return the client's final message of https://www.rfc-editor.org/rfc/rfc5802."""
+    nonce, salt, rounds = (part[2:] for part in challenge.split(b","))
+    key = hmac.digest(
+        hashlib.pbkdf2_hmac("sha256", password.encode(), b64decode(salt), int(rounds)), b"Client Key", "sha256"
+    )
+    final = b"c=biws,r=" + nonce
+    signature = hmac.digest(hashlib.sha256(key).digest(), b",".join((first, challenge, final)), "sha256")
+    return final + b",p=" + b64encode(bytes(one ^ other for one, other in zip(key, signature, strict=True)))
+
+
 class Answer(tuple):
     """The server's messages, in order."""
 
@@ -148,16 +166,42 @@ class Wire:
     def __init__(self, dsn, *, timeout_s=60, **options):
         unencrypted = make_conninfo(dsn, sslmode="disable", gssencmode="disable", **options)
         self._login = pq.PGconn.connect(unencrypted.encode())
-        assert self._login.status == pq.ConnStatus.OK, self._login.error_message
-        self._socket = socket.socket(fileno=socket.dup(self._login.socket))
-        self._socket.settimeout(timeout_s)
         self._received = b""
-        self.parameters = {name: self._login.parameter_status(name.encode()) for name in REPORTED}
+        self.parameters = {}
         """The last ParameterStatus of each name, as bytes."""
         self.status = "I"
         """Of the last ReadyForQuery: I is idle, T in a transaction block, E in a failed one."""
         self.is_closed = False
         """The server has closed the connection."""
+        refusal = self._login.error_message
+        if b"no encryption" in refusal or b"SSL required" in refusal:
+            self._log_in_with_tls(conninfo_to_dict(unencrypted), timeout_s)
+            return
+        assert self._login.status == pq.ConnStatus.OK, refusal
+        self._socket = socket.socket(fileno=socket.dup(self._login.socket))
+        self._socket.settimeout(timeout_s)
+        self.parameters = {name: self._login.parameter_status(name.encode()) for name in REPORTED}
+
+    def _log_in_with_tls(self, given, timeout_s):
+        """libpq cannot hand over an encrypted connection. This supports one host, and does not verify it."""
+        plain = socket.create_connection((given["host"], int(given["port"])), timeout_s)
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        plain.sendall(struct.pack("!ii", 8, _SSL_REQUEST))
+        assert plain.recv(1) == b"S"
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        self._socket = context.wrap_socket(plain)
+        options = ("options", given["options"]) if given.get("options") else ()
+        startup = _strings("user", given["user"], "database", given["dbname"], *options, "")
+        self._socket.sendall(struct.pack("!ii", 8 + len(startup), _PROTOCOL) + startup)
+        assert b"SCRAM-SHA-256\0" in self.receive().body
+
+        first = f"n=,r={secrets.token_hex()}".encode()
+        self.send(Message("p", _strings("SCRAM-SHA-256") + struct.pack("!i", len(first) + 3) + b"n,," + first))
+        self.send(Message("p", _scram_proof(given["password"], first, challenge=self.receive().body[4:])))
+        answer = self.read()
+        assert answer.kinds.endswith("Z"), answer.error
 
     def __enter__(self):
         return self
@@ -173,7 +217,7 @@ class Wire:
         """Send the messages in one write. Reading reports a closed connection, with the server's last error."""
         try:
             self._socket.sendall(b"".join(map(bytes, messages)))
-        except (BrokenPipeError, ConnectionResetError):
+        except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
             return
 
     def receive(self):
