@@ -77,6 +77,14 @@ def _configure(server):
     server.settings = replace(server.settings, parameters={**server.settings.parameters, **_PARAMETERS})
 
 
+def _run(suite, url, server):
+    results = suite.run(url, server.root)
+    log = server.log()
+    crash = log.find("was terminated by signal")
+    assert crash < 0, f"the server {server.name} has crashed:\n{log[max(crash - 1000, 0) : crash + 1000]}"
+    return results
+
+
 def control(suite, copies):
     """Return the suite's results on a server without our modules.
 
@@ -92,7 +100,7 @@ def control(suite, copies):
     if not kept.exists():
         server.start()
         server.sql("CREATE ROLE app LOGIN PASSWORD 'secret'")
-        results = suite.run(_prepare(server), server.root)
+        results = _run(suite, _prepare(server), server)
         server.stop()
         with as_root():
             write_atomically(kept, json.dumps(results))
@@ -111,7 +119,7 @@ def pooled(suite, rig):
     direct = make_conninfo(direct, options=_POOLED_DEFAULTS)
     with running([Neighbor(url, direct, statements) for statements in ("", _OWN_SETTINGS)]):
         _expect_rotation(url)
-        results = suite.run(url, rig.server.root)
+        results = _run(suite, url, rig.server)
         _expect_rotation(url)
     return results
 
