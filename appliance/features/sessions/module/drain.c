@@ -15,12 +15,17 @@
 #include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
+#include "tcop/tcopprot.h"
 #include "utils/timeout.h"
 
 #define DRAIN_SIGNAL SIGUSR2	/* a client's backend otherwise ignores it */
 
-/* For a client that is in the middle of a query, although its server connection is idle. */
+/*
+ * For a client that is in the middle of a query, although its server connection is idle. asyncpg's pool also needs it: that
+ * resets the connection after each use, and raises an error of the reset to the caller whose statement has committed.
+ */
 #define GRACE_MS 100
+#define POOL_RESET "RESET ALL"
 
 #define LINGER_MS 1000
 
@@ -32,6 +37,10 @@ static volatile TimestampTz idle_after;
 static volatile sig_atomic_t is_in_grace;
 static volatile sig_atomic_t is_closing;
 static bool has_sent_error;
+
+static bool allows_only_reset;	/* the next statement would begin a new use of the connection */
+static bool has_statement;		/* one has run since the connection was last idle */
+static bool is_reset;			/* of the first such statement */
 
 static int64
 now_ms(void)
@@ -179,9 +188,28 @@ drain_order_backends(const char *pids)
 	}
 }
 
+/* Call this before a statement has any effect. */
+void
+drain_note_statement(void)
+{
+	bool		must_be_reset = allows_only_reset;
+
+	allows_only_reset = false;
+	if (!has_statement)			/* a function can run many, and the text can be long */
+		is_reset = debug_query_string != NULL && strstr(debug_query_string, POOL_RESET) != NULL;
+	has_statement = true;
+	if (must_be_reset && !is_reset && is_draining())
+	{
+		is_closing = true;
+		ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("terminating connection due to administrator command"));
+	}
+}
+
 void
 drain_note_shared(void)
 {
+	allows_only_reset = false;
+	has_statement = false;
 	idle_after = 0;
 	status_release();
 }
@@ -190,12 +218,16 @@ drain_note_shared(void)
 void
 drain_note_held(Reason reason, bool expects_more)
 {
+	bool		needs_grace = expects_more || (has_statement && !is_reset);
+
+	allows_only_reset = !expects_more;
+	has_statement = false;
 	status_hold(reason);
 	pq_flush();					/* a backend that is terminated while it waits to write drops its answer */
-	if (expects_more)
+	if (needs_grace)
 		enable_timeout_after(grace_timeout, GRACE_MS);
-	is_in_grace = expects_more;
-	if (expects_more && !get_timeout_active(grace_timeout)) /* this process was not scheduled for that long */
+	is_in_grace = needs_grace;
+	if (needs_grace && !get_timeout_active(grace_timeout)) /* this process was not scheduled for that long */
 		is_in_grace = false;
 	idle_after = GetCurrentStatementStartTimestamp();
 	pg_memory_barrier();

@@ -177,6 +177,7 @@ extern bool descriptions_are_full(void);
 extern void drain_start(void);
 extern void drain_order(const char *milliseconds);
 extern void drain_order_backends(const char *pids);
+extern void drain_note_statement(void);
 extern void drain_note_shared(void);
 extern void drain_note_held(Reason reason, bool expects_more);
 extern void drain_explain(ErrorData *error);

@@ -10,6 +10,7 @@
 #include "libpq/pqformat.h"
 
 #define PIN_PARAMETER "appliance.pinned"
+#define PGJDBC "PostgreSQL JDBC Driver"	/* its default application_name */
 
 /*
  * Short messages after this many bytes still arrive in one TCP segment, and in one read of PgBouncer. A pin needs that.
@@ -20,6 +21,7 @@
 
 /* The fields of a NoticeResponse. The string's own NUL ends the list. */
 static const char listen_notice[] = "SDEBUG\0VDEBUG\0C00000\0Mthis client keeps its server connection while it listens\0";
+static const char pin_notice[] = "SDEBUG\0VDEBUG\0C00000\0Mthis client keeps its server connection\0";
 
 static const PQcommMethods *socket_methods;
 static PQcommMethods watching_methods;
@@ -101,6 +103,8 @@ pin(Reason reason)
 	/* PgJDBC's getNotifications() rejects a ParameterStatus. Other clients are spared the notice, which psql prints. */
 	if (reason == REASON_LISTEN)
 		put('N', listen_notice, sizeof(listen_notice));
+	else if (strcmp(application_name, PGJDBC) == 0)
+		put('N', pin_notice, sizeof(pin_notice));
 	else
 		put_parameter(PIN_PARAMETER, reason_name(reason));
 	drain_note_held(reason, reason == REASON_UNNAMED_STATEMENT);
@@ -140,6 +144,7 @@ become_idle_in_session(void)
 void
 wire_note_statement(void)
 {
+	drain_note_statement();
 	if (has_client)
 		status_hold(NO_REASON);
 }
