@@ -27,8 +27,12 @@ class Application(ABC):
 
     STORED: str
     """A query for the key and the text of everything that `store` has written."""
-    PINNED = False
-    """Whether `store` keeps session state, so that a switchover can end its connection on a pooled port too."""
+    PINS = ()
+    """The reasons for which a pooled port may pin its connections."""
+    LISTENERS = 0
+    """The connections that stay pinned while it is idle."""
+    NESTS_CONNECTIONS = False
+    """Whether `store` uses a second connection within a transaction. A switchover holds that one, so both wait."""
 
     def __init__(self, url, directory):
         self.url = url

@@ -33,6 +33,8 @@ class Procrastinate(Queue):
     """Its worker polls once an hour, so only a notification starts a job."""
 
     STORED = "SELECT args ->> 'key', args ->> 'text' FROM procrastinate_jobs WHERE task_name = 'record'"
+    PINS = ("listen",)
+    LISTENERS = 1
 
     def migrate(self):
         self.programs = packages.python_application("procrastinate") / "bin"

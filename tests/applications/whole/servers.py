@@ -29,6 +29,7 @@ class Gitea(Application):
     """Creates issues. Its driver, lib/pq, parses the unnamed statement in one round trip and runs it in the next."""
 
     STORED = "SELECT name, content FROM issue"
+    PINS = ("unnamed_statement",)
     ISSUES = f"/api/v1/repos/{USER}/work/issues"
 
     def migrate(self):
@@ -71,6 +72,7 @@ class Miniflux(Application):
     """Creates categories, also through lib/pq."""
 
     STORED = "SELECT split_part(title, '=', 1), split_part(title, '=', 2) FROM categories WHERE title <> 'All'"
+    PINS = ("unnamed_statement",)
 
     def migrate(self):
         self.program = packages.miniflux() / "path/miniflux"
@@ -103,7 +105,8 @@ class MediaWiki(Application):
         JOIN mediawiki.text ON content_address = 'tt:' || old_id
         WHERE page_title <> 'Main_Page'
     """
-    PINNED = True
+    PINS = ("advisory_lock",)
+    NESTS_CONNECTIONS = True  # for its object cache
 
     def migrate(self):
         self.root = packages.mediawiki() / "usr/share/mediawiki"
@@ -147,7 +150,7 @@ class MediaWiki(Application):
 
 
 class Airflow(Application):
-    """Creates variables. Its migration holds an advisory lock."""
+    """Creates variables. Its migration holds an advisory lock, but within a transaction, which needs no pin."""
 
     STORED = "SELECT key, description FROM variable"
 
@@ -180,6 +183,8 @@ class Prefect(Application):
     """Creates variables through asyncpg, while its services poll and listen."""
 
     STORED = "SELECT name, value #>> '{}' FROM variable"
+    PINS = ("listen",)
+    LISTENERS = 1
 
     def migrate(self):
         self.program = packages.python_application("prefect") / "bin/prefect"

@@ -1,12 +1,14 @@
 """Whole applications are migrated and used by concurrent clients through a switchover, on both kinds of port."""
 
 import shutil
-from contextlib import contextmanager, nullcontext
+from collections import Counter
+from contextlib import contextmanager
 from itertools import count
 
 import pytest
 
 from tests.applications.clients import Neighbor, running
+from tests.applications.pins import Pins
 from tests.applications.whole.application import OperationError
 from tests.applications.whole.queues import PgBoss, Procrastinate
 from tests.applications.whole.servers import Airflow, Gitea, MediaWiki, Miniflux, Prefect, Synapse
@@ -14,10 +16,16 @@ from tests.harness.cluster import Cluster
 from tests.harness.operating import do
 from tests.harness.places import fresh_directory
 from tests.harness.router import Router, address, current_pgbouncer
+from tests.suite.debian import stable_pgbouncer
 
 pytestmark = pytest.mark.timeout(1800)
 APPLICATIONS = (Gitea, Miniflux, MediaWiki, Airflow, Procrastinate, Prefect, Synapse, PgBoss)
-ROLES = {"session": "session", "pooled": "rw"}
+ROUTES = {
+    "session": ("session", current_pgbouncer),
+    "pooled": ("rw", current_pgbouncer),
+    "pooled_stable": ("rw", stable_pgbouncer),
+}
+"""The value of `dsn --role`, and the router's PgBouncer."""
 CLIENTS = 4
 
 
@@ -52,14 +60,25 @@ def errors_of(users):
 
 
 @pytest.fixture(scope="module")
-def site():
-    pgbouncer = current_pgbouncer()
+def cluster():
     # A busy test host must not make a transaction outlast the drain.
-    with Cluster(settings={"drain_timeout": "20s"}) as cluster, Router(cluster.up(), pgbouncer=pgbouncer) as router:
+    with Cluster(settings={"drain_timeout": "20s"}) as cluster:
+        yield cluster.up()
+
+
+@pytest.fixture(scope="module", params=ROUTES)
+def route(request):
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def router(cluster, route):
+    _role, pgbouncer = ROUTES[route]
+    with Router(cluster, pgbouncer=str(pgbouncer())) as router:
         # Otherwise, a client mostly gets its last server connection again.
         (router.directory / "local.ini").write_text("server_round_robin = 1\n")
         cluster.wait_until(lambda: router.setting("server_round_robin") == "1", 30, "it is loaded")
-        yield cluster, router
+        yield router
 
 
 def printed_string(cluster, *options):
@@ -80,43 +99,56 @@ def installed(kind, url):
         shutil.rmtree(directory)
 
 
-@pytest.mark.parametrize("port", ROLES)
 @pytest.mark.parametrize("kind", APPLICATIONS, ids=lambda kind: kind.__name__.lower())
-def test_an_application_keeps_its_data_through_a_switchover(site, kind, port, record_property):
-    cluster, router = site
-    database = f"{kind.__name__.lower()}_{port}"
+def test_an_application_keeps_its_data_through_a_switchover(cluster, router, route, kind, record_property):
+    role, _pgbouncer = ROUTES[route]
+    is_pooled = role != "session"
+    database = f"{kind.__name__.lower()}_{route}"
     old = cluster.wait_whole()
     # Synapse requires the locale C.
     old.order(f"CREATE DATABASE {database} OWNER app TEMPLATE template0 LOCALE 'C'")
-    route = ("--via", "router", "--router", f"127.0.0.1:{router.port}", "--role", ROLES[port])
-    url = printed_string(cluster, *route, "--dbname", database)
+    options = ("--via", "router", "--router", f"127.0.0.1:{router.port}", "--role", role)
+    url = printed_string(cluster, *options, "--dbname", database)
     neighbors = []
-    if port == "pooled":
+    if is_pooled:
         direct_url = f"postgresql://app:{router.password}@{address(old)}/{database}"
         neighbors = [Neighbor(url, direct_url, number) for number in range(3)]
+    pins = Pins(old, database)
 
-    with running(neighbors) if neighbors else nullcontext(), installed(kind, url) as application:
+    with running([pins, *neighbors]), installed(kind, url) as application:
         application.settle()
         users = [User(application, number) for number in range(CLIENTS)]
         with running(users) as await_progress:
             for _ in range(3):
                 await_progress()
             assert not errors_of(users)
+            assert not pins.refusals()
+            old.mark_log()
             do(old, "switchover")
             new = cluster.wait_whole()
             assert new is not old
+            pins.node = new
             await_progress()
             during_switchover = errors_of(users)
             exits = application.restart_workers()
             for _ in range(3):
                 await_progress()
         assert errors_of(users) == during_switchover
-        if port == "pooled" and not kind.PINNED:
-            assert not during_switchover | exits
+        if not kind.NESTS_CONNECTIONS:
+            assert not any(drain["problem"] for drain in old.logged("sessions.drained"))
+            if is_pooled:
+                assert not during_switchover | exits
 
         application.settle()
         acknowledged = sorted(row for user in users for row in user.stored)
         assert sorted(new.order(kind.STORED, database)) == acknowledged, during_switchover
         assert sorted(application.read()) == acknowledged
-    record_property("figure", f"{database}: {len(acknowledged)} operations, {len(during_switchover)} failed")
+
+        idle_pins = Counter(listen=kind.LISTENERS if is_pooled else 0)
+        cluster.wait_until(lambda: pins.now() == idle_pins, 60, "only the listeners are pinned")
+        assert set(pins.most) <= set(kind.PINS if is_pooled else ())
+        assert not pins.refusals()
+    drain_s = max((drain["seconds"] for drain in old.logged("sessions.drained")), default=0)
+    outcome = f"{len(acknowledged)} operations, {len(during_switchover)} failed, sessions drained in {drain_s:.1f} s"
+    record_property("figure", f"{database}: {outcome}, most pins {dict(pins.most)}")
     print(*during_switchover, *exits, sep="\n")
