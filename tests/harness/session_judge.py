@@ -41,6 +41,14 @@ class _Reply:
         return next((content for each, content in self.contents if each == kind), None)
 
 
+class _StaleTypesError(ConnectionError):
+    """The port has disconnected a client that could misread a statement's types."""
+
+    def __init__(self, error, message_index):
+        super().__init__(error)
+        self.message_index = message_index
+
+
 class _Client:
     def __init__(self, dsn, options):
         self.wire = Wire(dsn, options=options)
@@ -52,15 +60,18 @@ class _Client:
 
     def exchange(self, messages):
         self.wire.send(*messages)
-        return [self._reply(message) for message in messages]
+        return [self._reply(message, index) for index, message in enumerate(messages)]
 
-    def _reply(self, message):
+    def _reply(self, message, index):
         if message == wire.SYNC:
             self._skips_until_sync = False
         if message == wire.FLUSH or self._skips_until_sync:
             return _Reply()
         answer = self.wire.read(until=_LAST_REPLY[message.kind])
-        if self.wire.is_closed:
+        is_fatal = answer.error is not None and answer.error["S"] == "FATAL"
+        if is_fatal and _is_stale(answer.error):
+            raise _StaleTypesError(answer.error, index)
+        if is_fatal or self.wire.is_closed:
             raise ConnectionError(f"the connection was closed: {answer.error}")
         self._skips_until_sync = answer.kinds.endswith("E")
         compared = (each for each in answer if each.kind not in "SN")  # a pin is such a message
@@ -101,8 +112,30 @@ def _history(steps, client, found, changes=None, last=None):
     return "\n".join(lines)
 
 
+def _may_end(client, steps, error, *, has_switched):
+    """Return whether the manual allows the port to disconnect the client of the last step."""
+    if isinstance(error, _StaleTypesError):
+        request = steps[-1].requests[error.message_index]
+        own = [step for step in steps if step.client == steps[-1].client]
+        has_search_path = "search_path" in own[0].text or any(
+            _sets_search_path(each.statement) for step in own for each in step.requests
+        )
+        return bool(request.name) and (has_switched or has_search_path or _depends_on_schema(request.statement))
+    return isinstance(error, ConnectionError) and client.is_pinned_permanently and has_switched
+
+
+def _sets_search_path(statement):
+    return "search_path" in statement.values or "search_path" in statement.text.replace(
+        "current_setting('search_path'", ""
+    )
+
+
+def _is_stale(error):
+    return error["C"] == "0A000" and "cached plan must not change" in error["M"]
+
+
 def _run_on_port(steps, dsn, switch):
-    """Return the replies by the positions of their requests, and the steps of clients that a switch had ended."""
+    """Return the replies by the positions of their requests, and the steps of clients that the port had ended."""
     clients, found, left_out = {}, {}, set()
     switched, ended = set(), set()
     with ExitStack() as stack:
@@ -125,7 +158,8 @@ def _run_on_port(steps, dsn, switch):
                 try:
                     replies = client.exchange([request.message for request in step.requests])
                 except OSError as error:
-                    if client.wire.is_closed and client.is_pinned_permanently and step.client in switched:
+                    if _may_end(client, steps[: number + 1], error, has_switched=step.client in switched):
+                        client.wire.close()
                         ended.add(step.client)
                         left_out.add(number)
                         continue
@@ -142,7 +176,7 @@ def _refusal(request, error):
     names_session_port = "session port" in text + error.get("H", "")
     if code == "55000" and "not yet defined in this session" in text:
         return "currval"
-    if request.name and code == "0A000" and "cached plan must not change" in text:
+    if request.name and _is_stale(error):
         return "changed statement"
     if request.name and code == "26000" and "PGBOUNCER_" in text:
         return "skipped Parse"  # PgBouncer's own Parse, after an error in the same write
@@ -349,7 +383,7 @@ def judge(steps, port, direct, switch=None):
     """Fail at the first silent difference. `direct` returns a connection string.
 
     Return the counts of `equal` results, equal `errors`, statements `already prepared` or `analyzed at use`,
-    `refused` requests, which are also counted by kind, and pinned clients that a switch has `ended`.
+    `refused` requests, which are also counted by kind, and clients that the port has `ended`.
     """
     found, left_out = _run_on_port(steps, port, switch)
     dsn, counts = direct(), Counter(ended=len({steps[number].client for number in left_out}))

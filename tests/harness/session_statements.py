@@ -169,7 +169,7 @@ _PROBES = (
 """They would show lasting state that another client has left."""
 _RESETS = ("RESET ALL", "RESET ROLE", "SET SESSION AUTHORIZATION DEFAULT", "SET TIME ZONE LOCAL")
 _COLUMN_TYPES = ("int", "text", "bigint", "float4", "numeric")
-CHANGING_TABLES = ("migrated.item", "staging", "address")
+CHANGING_TABLES = ("migrated.item", "staging", "address", "FROM other")
 """Their columns' types differ between clients, or change with a migration."""
 _AMBIGUOUS = ("00501", "00501", "501", b"1234")
 """Each of these is valid input for several of the column types, with another meaning."""

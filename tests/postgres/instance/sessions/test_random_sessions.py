@@ -33,6 +33,7 @@ def test_the_pooled_port(rig, seed, mode, record_property):
     record_property("outcomes", dict(counts))
     assert bool(counts["refused: lasting state"]) == (mode == "refuse")
     assert counts["refused"] < counts["equal"] / (20 if mode == "report" else 10), counts
+    assert counts["ended"] < SESSIONS / 4, counts
     assert counts["errors"] < counts["equal"] / 2, counts
 
 
