@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from tests.applications.cases import CASES, WORKS
+from tests.applications.drivers.cases import DRIVERS
 from tests.applications.whole.test_applications import APPLICATIONS
 
 PAGE = Path(__file__).parents[2] / "docs/reference/tested-applications.md"
@@ -28,3 +29,9 @@ def test_the_page_lists_the_tested_applications():
     _header, rows = table("Application")
     listed = [row[0].split()[0].replace("-", "").lower() for row in rows]
     assert listed == [kind.__name__.lower() for kind in APPLICATIONS]
+
+
+def test_the_page_lists_the_errors_of_the_tested_drivers():
+    _header, rows = table("Driver")
+    tested = {driver.title: ", ".join(f"`{error}`" for error in driver.errors) for driver in DRIVERS}
+    assert [(title, errors) for title, errors, _notes in rows] == list(tested.items())
