@@ -19,6 +19,7 @@
 #define ENTRY_BYTES 26
 #define BOTH_SHAPES "x"
 #define MOST_SCHEMAS 64
+#define SLOTS_PER_BUCKET 16
 
 /* A shape that changes this often differs between clients, as with temporary tables. Each client then carries its own. */
 #define UNSTABLE_CHANGES 4
@@ -50,19 +51,38 @@ raise_to(uint64 *time, uint64 least)
 		;
 }
 
+/* Return the statement's slot, which is taken from another statement if its bucket is full. */
+static ShapeSlot *
+slot_for(uint64 key)
+{
+	ShapeSlot  *bucket = &shared->shapes[(key >> 32) % (SHAPE_SLOTS / SLOTS_PER_BUCKET) * SLOTS_PER_BUCKET];
+
+	for (int i = 0; i < SLOTS_PER_BUCKET; i++)
+	{
+		uint32		found = __atomic_load_n(&bucket[i].key, __ATOMIC_ACQUIRE);
+
+		if (found == 0 && __atomic_compare_exchange_n(&bucket[i].key, &found, (uint32) key, false, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST))
+			return &bucket[i];
+		if (found == (uint32) key)
+			return &bucket[i];
+	}
+	bucket += (uint32) key % SLOTS_PER_BUCKET;
+	raise_to(&bucket->evicted_at, next_transaction());
+	__atomic_store_n(&bucket->key, (uint32) key, __ATOMIC_RELEASE);
+	return bucket;
+}
+
 /* Return the statement's history on this server, brought up to date. */
 static const ShapeSlot *
 history_of(uint64 key, Shape shape, Definition definition)
 {
-	ShapeSlot  *slot = &shared->shapes[(key >> 32) % SHAPE_SLOTS];
+	ShapeSlot  *slot = slot_for(key);
 	uint64		found = __atomic_load_n(&slot->key_and_identity, __ATOMIC_ACQUIRE);
 
 	if (found == (key << 32 | shape.identity))
 		return slot;
 	if (found >> 32 != (uint32) key)
 	{
-		if (found != 0)
-			slot->has_gap = true;
 		slot->changes = 0;
 		raise_to(&slot->defined_at, definition.written_at);
 	}
@@ -125,7 +145,7 @@ compare(uint64 key, Shape shape, Definition definition, uint32 search_path)
 		return SHAPE_SAME;
 	if (history->retyped_at >= client_stamp.since)
 		return SHAPE_RETYPED;
-	if (client_stamp.server != shared->server || history->has_gap)
+	if (client_stamp.server != shared->server || history->evicted_at >= client_stamp.since)
 	{
 		if (history->defined_at >= client_stamp.since || search_path != client_stamp.search_path)
 			return SHAPE_UNKNOWN;
@@ -172,9 +192,10 @@ descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept
 	bool		was_migrated = definition.written_at >= client_stamp.until && !definition.is_temporary;
 	bool		may_know_both = knowledge == SHAPE_RETYPED && (was_migrated || carried_shape(key) != NULL);
 	const ShapeSlot *history = history_of(key, shape, definition);
+	uint64		last_event = Max(history->changed_at, history->evicted_at);
 	bool		is_unstable = definition.is_temporary || history->changes == UNSTABLE_CHANGES;
 
-	take_stamp(is_unstable ? 0 : Max(definition.written_at, history->changed_at), search_path);
+	take_stamp(is_unstable ? 0 : Max(definition.written_at, last_event), search_path);
 	if (may_know_both || knowledge == SHAPE_AMBIGUOUS)
 		carry(key, BOTH_SHAPES);
 	else if (knowledge != SHAPE_SAME || is_unstable || history->changed_at >= client_stamp.since)

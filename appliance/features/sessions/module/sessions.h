@@ -72,12 +72,13 @@ typedef struct Tally
 typedef struct ShapeSlot
 {
 	uint64		key_and_identity;
+	uint32		key;			/* claims the slot; 0: it is empty */
 	uint32		layout;
 	uint32		changes;
-	bool		has_gap;		/* another statement has had this slot */
 
 	/* These never decrease. */
 	uint64		defined_at;		/* when the statement got the slot */
+	uint64		evicted_at;		/* when it took the slot from another, so its own history may be lost */
 	uint64		changed_at;
 	uint64		retyped_at;		/* the last change that a client would not notice */
 } ShapeSlot;

@@ -221,6 +221,15 @@ def test_a_client_with_many_statements_on_new_tables_is_not_pinned(rig):
     assert client.is_closed, "it has no room to learn that statement again"
 
 
+def test_thousands_of_statements_keep_their_histories_for_a_client_with_several_search_paths(rig):
+    client = rig.wire()
+    names = [f"s{number}" for number in range(3000)]
+    for name in names:
+        client.ask(parse(f"SELECT 1 AS {name}", name), describe_statement(name))
+    client.query("SET search_path = a")
+    assert {client.ask(bind(statement=name), execute()).sqlstate for name in names} == {None}
+
+
 def test_a_new_server_knows_what_could_have_changed_a_statement(rig):
     rig.client().execute(
         "CREATE TABLE a.sums AS SELECT 42::float8 AS amount; CREATE TABLE b.sums AS SELECT 42::bigint AS amount;"
