@@ -31,6 +31,8 @@ class Application(ABC):
     """The reasons for which a pooled port may pin its connections."""
     LISTENERS = 0
     """The connections that stay pinned while it is idle."""
+    QUERIES_AFTER_COMMIT = False
+    """Whether `store` runs more transactions after the one that writes, so that it can fail with its text stored."""
     NESTS_CONNECTIONS = False
     """Whether `store` uses a second connection within a transaction. A switchover holds that one, so both wait."""
 

@@ -30,6 +30,7 @@ class Gitea(Application):
 
     STORED = "SELECT name, content FROM issue"
     PINS = ("unnamed_statement",)
+    QUERIES_AFTER_COMMIT = True  # it reads the new issue
     ISSUES = f"/api/v1/repos/{USER}/work/issues"
 
     def migrate(self):
@@ -106,6 +107,7 @@ class MediaWiki(Application):
         WHERE page_title <> 'Main_Page'
     """
     PINS = ("advisory_lock",)
+    QUERIES_AFTER_COMMIT = True  # its deferred updates
     NESTS_CONNECTIONS = True  # for its object cache
 
     def migrate(self):
@@ -218,6 +220,7 @@ class Synapse(Application):
         SELECT json::jsonb #>> '{content,key}', json::jsonb #>> '{content,body}'
         FROM events JOIN event_json USING (event_id) WHERE type = 'm.room.message'
     """
+    QUERIES_AFTER_COMMIT = True  # it deletes the row of a lock
     API = "/_matrix/client/v3"
 
     def migrate(self):

@@ -36,6 +36,7 @@ class User:
         self.application = application
         self.number = number
         self.stored = []
+        self.failed = []
         self.errors = []
 
     @property
@@ -52,6 +53,7 @@ class User:
                 self.application.store(key, text)
                 self.stored.append((key, text))
             except OperationError as error:
+                self.failed.append((key, text))
                 self.errors.append(f"{key}: {error}")
 
 
@@ -141,8 +143,10 @@ def test_an_application_keeps_its_data_through_a_switchover(cluster, router, rou
 
         application.settle()
         acknowledged = sorted(row for user in users for row in user.stored)
-        assert sorted(new.order(kind.STORED, database)) == acknowledged, during_switchover
-        assert sorted(application.read()) == acknowledged
+        stored = sorted(new.order(kind.STORED, database))
+        failed_late = [row for user in users for row in user.failed if kind.QUERIES_AFTER_COMMIT and row in stored]
+        assert stored == sorted(acknowledged + failed_late), during_switchover
+        assert sorted(application.read()) == stored
 
         idle_pins = Counter(listen=kind.LISTENERS if is_pooled else 0)
         cluster.wait_until(lambda: pins.now() == idle_pins, 60, "only the listeners are pinned")
