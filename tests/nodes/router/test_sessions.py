@@ -29,8 +29,6 @@ def own():
     """The first member has PgBouncer 1.24."""
     program = stable_pgbouncer()
     with Cluster() as cluster, ExitStack() as stack:
-        for node in cluster:
-            node.config["tls"]["required"] = False  # the judge's client cannot use TLS; the poolers still do
         node = cluster["n1"]
         (cluster.pooler_port,) = free_ports(1)
         node.config["pgbouncer"] = {"port": cluster.pooler_port}
