@@ -21,6 +21,8 @@ class Driver:
     padding_bytes: int = 0
 
 
+SOCKET_ERRORS = ("connection reset", "broken pipe", "ECONNRESET", "EPIPE", "An I/O error occurred")
+"""Any driver can find the connection closed before it has read the server's error."""
 _SHUTDOWN = "57P01"
 _PSYCOPG = ("AdminShutdown", "OperationalError")
 _ASYNCPG = ("ConnectionDoesNotExistError", "InternalClientError")

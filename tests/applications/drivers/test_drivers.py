@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.applications.drivers import workload
-from tests.applications.drivers.cases import DRIVERS, LIB_PQ
+from tests.applications.drivers.cases import DRIVERS, LIB_PQ, SOCKET_ERRORS
 from tests.applications.drivers.packages import java
 from tests.harness.cluster import Cluster
 from tests.harness.operating import do
@@ -68,8 +68,8 @@ def test_answers_and_outcomes_are_right_through_a_switchover(site, driver, port,
     assert not clients.misled
     clients.expect_reported_data(site.cluster.primary())
     assert not [operation for operation in clients.failed if operation.answers], "a transaction was cut"
-    documented = driver.errors if port == "session" else ()
-    assert not [error for error in errors if not any(text in error for text in documented)]
+    documented = driver.errors + SOCKET_ERRORS if port == "session" else ()
+    assert not [error for error in errors if not any(text.lower() in error.lower() for text in documented)]
 
 
 @contextmanager
