@@ -10,10 +10,10 @@ In either case, rows must have the columns that the port last described to the c
 
 from collections import Counter
 from contextlib import ExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from tests.harness import wire
-from tests.harness.session_script import CLIENTS, script
+from tests.harness.session_script import CLIENTS, Step, script
 from tests.harness.session_statements import CHANGING_TABLES, SCHEMA
 from tests.harness.wire import Wire
 
@@ -112,22 +112,12 @@ def _history(steps, client, found, changes=None, last=None):
     return "\n".join(lines)
 
 
-def _may_end(client, steps, error, *, has_switched):
-    """Return whether the manual allows the port to disconnect the client of the last step."""
+def _may_end(client, step, error, *, has_switched):
+    """Return whether the manual allows the port to disconnect this client."""
     if isinstance(error, _StaleTypesError):
-        request = steps[-1].requests[error.message_index]
-        own = [step for step in steps if step.client == steps[-1].client]
-        has_search_path = "search_path" in own[0].text or any(
-            _sets_search_path(each.statement) for step in own for each in step.requests
-        )
-        return bool(request.name) and (has_switched or has_search_path or _depends_on_schema(request.statement))
+        request = step.requests[error.message_index]
+        return bool(request.name) and (has_switched or _depends_on_schema(request.statement))
     return isinstance(error, ConnectionError) and client.is_pinned_permanently and has_switched
-
-
-def _sets_search_path(statement):
-    return "search_path" in statement.values or "search_path" in statement.text.replace(
-        "current_setting('search_path'", ""
-    )
 
 
 def _is_stale(error):
@@ -141,7 +131,9 @@ def _run_on_port(steps, dsn, switch):
     with ExitStack() as stack:
         migrator = stack.enter_context(Wire(dsn))
         for number, step in enumerate(steps):
-            if step.action == "connect":
+            if step.client in ended:
+                left_out.add(number)
+            elif step.action == "connect":
                 clients[step.client] = _Client(dsn, step.text)
                 stack.enter_context(clients[step.client].wire)
             elif step.action == "close":
@@ -151,14 +143,12 @@ def _run_on_port(steps, dsn, switch):
                 switched.update(clients)
             elif step.action == "migrate":
                 _migrate(migrator, step)
-            elif step.client in ended:
-                left_out.add(number)
             else:
                 client = clients[step.client]
                 try:
                     replies = client.exchange([request.message for request in step.requests])
                 except OSError as error:
-                    if _may_end(client, steps[: number + 1], error, has_switched=step.client in switched):
+                    if _may_end(client, step, error, has_switched=step.client in switched):
                         client.wire.close()
                         ended.add(step.client)
                         left_out.add(number)
@@ -387,7 +377,7 @@ def judge(steps, port, direct, switch=None):
     """
     found, left_out = _run_on_port(steps, port, switch)
     dsn, counts = direct(), Counter(ended=len({steps[number].client for number in left_out}))
-    steps = [replace(step, requests=()) if number in left_out else step for number, step in enumerate(steps)]
+    steps = [Step(None, "left out") if number in left_out else step for number, step in enumerate(steps)]
     with Wire(dsn) as migrator:
         for step in steps:
             if step.action == "connect":
