@@ -37,8 +37,8 @@ _OWN_SETTINGS = """
 SET ROLE NONE; SET search_path = neighbor; SET TimeZone = 'Etc/GMT+3'; SET work_mem = '5MB'; SET app.tenant = 'neighbor'
 """
 _SESSION = """
-SELECT current_user, nullif(current_setting('app.tenant', true), ''),
-  (SELECT json_object_agg(name, setting) FROM pg_settings WHERE context <> 'internal' AND name NOT LIKE '%.%'),
+SELECT (SELECT json_object_agg(name, setting) FROM pg_settings WHERE context <> 'internal' AND name NOT LIKE '%.%'),
+  current_user, nullif(current_setting('app.tenant', true), ''),
   ARRAY(SELECT pg_listening_channels()),
   ARRAY(SELECT name FROM pg_cursors WHERE is_holdable),
   ARRAY(SELECT name FROM pg_prepared_statements WHERE from_sql),
@@ -61,9 +61,12 @@ class Neighbor(Client):
         connection.execute(self.statements)
 
     def step(self, connection):
-        found = connection.execute(_SESSION).fetchone()
-        assert found[2] == self.expected[2], set(found[2].items()) ^ set(self.expected[2].items())
-        assert found == self.expected
+        settings, *state = connection.execute(_SESSION).fetchone()
+        expected_settings, *expected_state = self.expected
+        assert state == expected_state
+
+        # On PostgreSQL 14, a role that the suite has granted can reveal more settings.
+        assert {name: settings.get(name) for name in expected_settings} == expected_settings
 
 
 def _prepare(server):

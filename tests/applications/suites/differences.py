@@ -18,8 +18,12 @@ class Difference:
     statement: str = ""
     direct: str = ""
     pooled: str = ""
+    only_in: str = r"[\s\S]+"
+    """the outputs must be equal without this"""
 
     def explains(self, test, statement, direct, pooled):
+        if re.sub(self.only_in, "", direct) != re.sub(self.only_in, "", pooled):
+            return False
         texts = ((self.statement, statement), (self.direct, direct), (self.pooled, pooled))
         return re.fullmatch(self.tests, test) and all(re.search(pattern, text) for pattern, text in texts)
 
@@ -46,6 +50,7 @@ REGRESSION = (
     Difference(
         "lastval is unknown after setval", "sequence", r"lastval\(\)", "99", "ERROR:  lastval is not yet defined"
     ),
+    Difference("each server connection's temporary schema takes OIDs", "opr_sanity|stats_import", only_in=r"\b\d{5}\b"),
     Difference("each server connection reports its statistics by itself", "stats", pooled=_NO_ERROR),
 )
 DRIVER = (

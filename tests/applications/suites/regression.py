@@ -13,8 +13,11 @@ from tests.suite.servers import prefix_of
 _LIMIT_S = 900
 _LEFT_OUT = {"subscription"}
 """It connects to a server that is not the test's."""
-_FOR_OWN_VERSION = {"create_index", "join_hash"}
-"""On a plain server of another version, the first can crash, and the second can get a plan that takes many minutes."""
+_UNFIT = {
+    14: {"aggregates", "create_index", "foreign_key", "hash_part", "portals_inflight", "rowtypes"},
+    19: {"join_hash"},
+}
+"""These fail without our modules: tests of 15.20 crash PostgreSQL 14.23, and one of 18 gets an endless plan on 19."""
 _ROLE_CHANGE = re.compile(
     rb"(?im)^SET (LOCAL |SESSION )?(?:SESSION AUTHORIZATION|ROLE) (?:TO )?'?((?:regress|pg)_\w+)'?;"
 )
@@ -64,7 +67,7 @@ class Regression:
         """A version whose source Debian lacks gets the tests of an older one, and PostgreSQL 14 those of 15."""
         self.major = max((major for major in RELEASES if major <= server.major), default=min(RELEASES))
         self.directory = postgresql_suite(self.major)
-        self._left_out = _LEFT_OUT if server.major == self.major else _LEFT_OUT | _FOR_OWN_VERSION
+        self.left_out = _LEFT_OUT | _UNFIT.get(server.major, set())
         client = server if server.major >= self.major else find(prefix_of(self.major) / "bin")
         self._psql = client.tool("psql")
         self._libraries = call(server.tool("pg_config"), "--pkglibdir").strip()
@@ -80,7 +83,7 @@ class Regression:
         _execute(url, "DROP SCHEMA IF EXISTS language, simple1 CASCADE")  # the core tests would see what is left there
         core = self.directory / "src/test/regress"
         for name in " ".join(re.findall(r"(?m)^test: (.*)", (core / "parallel_schedule").read_text())).split():
-            if name not in self._left_out:
+            if name not in self.left_out:
                 outputs[name] = self._output(url, scratch, core, name)
         return outputs
 

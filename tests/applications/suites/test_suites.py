@@ -17,7 +17,7 @@ def test_postgresql(server, copies, rig, record_property):
         suite = Regression(server)
     expected = control(suite, copies)
     outputs = [output for steps in expected.values() for _, output in steps]
-    assert len(expected) >= (232 if suite.major == server.major else 230)
+    assert len(expected) + len(suite.left_out) > 232
     assert sum("ERROR:" in output for output in outputs) < sum(output.endswith(" row)\n") for output in outputs)
 
     causes = differences.explain(expected, pooled(suite, rig), differences.REGRESSION)
