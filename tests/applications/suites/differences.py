@@ -51,6 +51,17 @@ REGRESSION = (
         "lastval is unknown after setval", "sequence", r"lastval\(\)", "99", "ERROR:  lastval is not yet defined"
     ),
     Difference("each server connection's temporary schema takes OIDs", "opr_sanity|stats_import", only_in=r"\b\d{5}\b"),
+    Difference("the WAL position differs", "sequence", "pg_get_sequence_data", only_in=r"0/[0-9A-F]+"),
+    Difference(_USED_BACKEND, "stats", "SET temp_buffers", pooled="cannot be changed after any temporary tables"),
+    Difference(
+        "a login trigger fires for server connections, not clients", "event_trigger_login", r"\\c\n|user_logins"
+    ),
+    Difference(
+        "PgBouncer disconnects a client that binds an unknown statement",
+        "psql",
+        direct="ERROR:  prepared statement .* does not exist",
+        pooled="FATAL:  prepared statement did not exist",
+    ),
     Difference("each server connection reports its statistics by itself", "stats", pooled=_NO_ERROR),
 )
 DRIVER = (
@@ -85,9 +96,10 @@ def explain(control, pooled, known):
                 continue
             if explanation := _causes(test, expected, found, known):
                 causes.setdefault(test, set()).update(explanation)
-                continue
-            unexplained.append(f"{test}\n--- direct\n{''.join(expected)[-1500:]}\n--- pooled\n{''.join(found)[-1500:]}")
-            if found[0] != expected[0]:
+            else:
+                direct_text, pooled_text = "".join(expected)[-1500:], "".join(found)[-1500:]
+                unexplained.append(f"{test}\n--- direct\n{direct_text}\n--- pooled\n{pooled_text}")
+            if found[0] != expected[0] or "connection to server was lost" in found[1]:
                 break  # the rest is out of step
     assert not unexplained, f"{len(unexplained)} unknown differences:\n\n" + "\n\n".join(unexplained[:30])
     return {test: sorted(found) for test, found in causes.items()}
