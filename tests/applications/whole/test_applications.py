@@ -1,6 +1,7 @@
 """Whole applications are migrated and used by concurrent clients through a switchover, on both kinds of port."""
 
 import shutil
+import time
 from collections import Counter
 from contextlib import contextmanager
 from itertools import count
@@ -126,7 +127,9 @@ def test_an_application_keeps_its_data_through_a_switchover(cluster, router, rou
             assert not errors_of(users)
             assert not pins.refusals()
             old.mark_log()
+            began_s = time.monotonic()
             do(old, "switchover")
+            switchover_s = time.monotonic() - began_s
             new = cluster.wait_whole()
             assert new is not old
             pins.node = new
@@ -152,7 +155,6 @@ def test_an_application_keeps_its_data_through_a_switchover(cluster, router, rou
         cluster.wait_until(lambda: pins.now() == idle_pins, 60, "only the listeners are pinned")
         assert set(pins.most) <= set(kind.PINS if is_pooled else ())
         assert not pins.refusals()
-    drain_s = max((drain["seconds"] for drain in old.logged("sessions.drained")), default=0)
-    outcome = f"{len(acknowledged)} operations, {len(during_switchover)} failed, sessions drained in {drain_s:.1f} s"
+    outcome = f"{len(acknowledged)} operations, {len(during_switchover)} failed, switchover in {switchover_s:.1f} s"
     record_property("figure", f"{database}: {outcome}, most pins {dict(pins.most)}")
     print(*during_switchover, *exits, sep="\n")
