@@ -52,7 +52,8 @@ REGRESSION = (
     ),
     Difference("each server connection's temporary schema takes OIDs", "opr_sanity|stats_import", only_in=r"\b\d{5}\b"),
     Difference("the WAL position differs", "sequence", "pg_get_sequence_data", only_in=r"0/[0-9A-F]+"),
-    Difference(_USED_BACKEND, "stats", "SET temp_buffers", pooled="cannot be changed after any temporary tables"),
+    Difference(_USED_BACKEND, "stats|temp", "SET temp_buffers", pooled="cannot be changed after any temporary"),
+    Difference(_USED_BACKEND, "temp", "test_temp", "no empty local buffer available", _NO_ERROR),  # after that refusal
     Difference(
         "a login trigger fires for server connections, not clients", "event_trigger_login", r"\\c\n|user_logins"
     ),
