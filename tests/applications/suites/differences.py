@@ -67,6 +67,11 @@ REGRESSION = (
 )
 DRIVER = (
     Difference(
+        "a protocol trace can show the pin's message after ReadyForQuery",
+        r"test_pipeline\.test_executemany_trace_returning",
+        pooled="assert 'B' == 'F'",
+    ),
+    Difference(
         "the process ID that a driver gets at login is PgBouncer's invention",
         r"test_connection\.test_(broken|right_exception_on_server_disconnect)"
         r"|test_(connection|transaction)\.test_context_inerror_rollback_no_clobber.*"
