@@ -44,6 +44,8 @@ class Application(ABC):
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(directory), "LANG": "C.UTF-8"}
         self.headers = {}
         self.user = None
+        self.exits = []
+        """A message for each worker that has exited and was started again."""
         self._log = directory / "output.log"
         self._processes = ExitStack()
 
@@ -65,10 +67,6 @@ class Application(ABC):
 
     def settle(self):  # noqa: B027 - only job queues work in the background
         """Wait for the work that `store` has left to the background."""
-
-    def restart_workers(self):
-        """Start the workers that have exited, as a service manager would. Return a message for each."""
-        return set()
 
     def __enter__(self):
         return self

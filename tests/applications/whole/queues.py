@@ -49,12 +49,11 @@ class Procrastinate(Queue):
     def start_worker(self):
         self.worker = self.spawn(self.programs / "procrastinate", "worker", "--fetch-job-polling-interval", 3600)
 
-    def restart_workers(self):
-        if self.worker.poll() is None:
-            return set()
-        message = f"the worker has exited with code {self.worker.returncode}"
-        self.start_worker()
-        return {message}
+    def restart_worker(self):
+        """Act as a service manager, because the worker exits when a query finds its connection closed."""
+        if self.worker.poll() is not None:
+            self.exits.append(f"the worker has exited with code {self.worker.returncode}")
+            self.start_worker()
 
     def settle(self):
         """Wake the worker twice, because a busy worker finds the first job without a notification."""
@@ -67,6 +66,7 @@ class Procrastinate(Queue):
         signal = self.directory / f"woken-{uuid4()}"
 
         def has_woken():
+            self.restart_worker()
             # The worker ignores a notification that arrives during its last empty fetch, so each attempt sends a job.
             self.request("/touch", {"path": str(signal)})
             return signal.exists()

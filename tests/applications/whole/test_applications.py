@@ -135,16 +135,16 @@ def test_an_application_keeps_its_data_through_a_switchover(cluster, router, rou
             pins.node = new
             await_progress()
             during_switchover = errors_of(users)
-            exits = application.restart_workers()
             for _ in range(3):
                 await_progress()
         assert errors_of(users) == during_switchover
         if not kind.NESTS_CONNECTIONS:
             assert not any(drain["problem"] for drain in old.logged("sessions.drained"))
             if is_pooled:
-                assert not during_switchover | exits
+                assert not during_switchover
 
         application.settle()
+        assert not (is_pooled and application.exits)
         acknowledged = sorted(row for user in users for row in user.stored)
         stored = sorted(new.order(kind.STORED, database))
         failed_late = [row for user in users for row in user.failed if kind.QUERIES_AFTER_COMMIT and row in stored]
@@ -157,4 +157,4 @@ def test_an_application_keeps_its_data_through_a_switchover(cluster, router, rou
         assert not pins.refusals()
     outcome = f"{len(acknowledged)} operations, {len(during_switchover)} failed, switchover in {switchover_s:.1f} s"
     record_property("figure", f"{database}: {outcome}, most pins {dict(pins.most)}")
-    print(*during_switchover, *exits, sep="\n")
+    print(*during_switchover, *application.exits, sep="\n")
