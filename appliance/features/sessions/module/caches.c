@@ -8,6 +8,7 @@
 
 #include "access/htup_details.h"
 #include "access/transam.h"
+#include "access/xlog.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/proclang.h"
@@ -38,15 +39,19 @@ static const SysCacheIdentifier schema_caches[] = {
 	AUTHNAME
 };
 
+/* What a compiled function depends on. */
+#define ON_SETTINGS 1			/* all do */
+#define ON_SEARCH_PATH 2
+#define ON_CURRENT_TIME 4
+
 typedef struct Compiled
 {
 	PLpgSQL_function *function;
-	bool		uses_search_path;
+	int			dependencies;
 } Compiled;
 
 static bool is_outdated;
-static bool had_other_search_path;
-static bool has_read_current_time;
+static int	outdated_dependencies;
 
 /* The PL/pgSQL functions that were compiled since the last drop. PostgreSQL never frees these structures. */
 static HTAB *compiled;
@@ -56,7 +61,7 @@ static void (*next_function_hook) (PLpgSQL_execstate *state, PLpgSQL_function *f
 
 /* The compilation resolves %TYPE and other names of types. A running function was compiled before the change anyway. */
 static void
-drop_compiled_functions(bool only_for_search_path)
+drop_compiled_functions(int dependencies)
 {
 	HASH_SEQ_STATUS scan;
 	Compiled   *each;
@@ -66,7 +71,7 @@ drop_compiled_functions(bool only_for_search_path)
 	hash_seq_init(&scan, compiled);
 	while ((each = hash_seq_search(&scan)) != NULL)
 	{
-		if (cache_entry(each->function)->use_count > 0 || (only_for_search_path && !each->uses_search_path))
+		if (cache_entry(each->function)->use_count > 0 || !(each->dependencies & dependencies))
 			continue;
 		cache_entry(each->function)->fn_xmin = InvalidTransactionId;	/* as if it had been replaced */
 		hash_search(compiled, each, HASH_REMOVE, NULL);
@@ -78,7 +83,7 @@ drop(void)
 {
 	ResetPlanCache();
 	CallSyscacheCallbacks(CONSTROID, 0);	/* the constraints of domains are planned expressions too */
-	drop_compiled_functions(false);
+	drop_compiled_functions(ON_SETTINGS);
 }
 
 void
@@ -109,13 +114,12 @@ caches_note_setting(const char *name)
 void
 caches_release(void)
 {
-	if (is_outdated || has_read_current_time)
+	if (is_outdated)
 		drop();
-	else if (had_other_search_path)
-		drop_compiled_functions(true);
+	else if (outdated_dependencies != 0)
+		drop_compiled_functions(outdated_dependencies);
 	is_outdated = false;
-	has_read_current_time = false;
-	had_other_search_path = false;
+	outdated_dependencies = 0;
 }
 
 /* Count a function's SET clauses that begin with this text. */
@@ -143,10 +147,10 @@ caches_note_set_clause(HeapTuple function)
 
 	if (count_settings(function, "") > search_paths)
 		caches_outdate();
-	else if (search_paths > 0 && !had_other_search_path)
+	else if (search_paths > 0 && !(outdated_dependencies & ON_SEARCH_PATH))
 	{
-		had_other_search_path = true;
-		drop_compiled_functions(true);
+		outdated_dependencies |= ON_SEARCH_PATH;
+		drop_compiled_functions(ON_SEARCH_PATH);
 	}
 }
 
@@ -154,6 +158,8 @@ caches_note_set_clause(HeapTuple function)
 static void
 on_schema_change(Datum unused, SysCacheIdentifier cache, uint32 hash)
 {
+	if (RecoveryInProgress())	/* a primary does this only for migrations */
+		shared->stamp_since = 0;
 	caches_outdate();
 }
 
@@ -180,15 +186,18 @@ note_compiled(PLpgSQL_function *function)
 	HeapTuple	tuple = is_known ? NULL : SearchSysCache1(PROCOID, ObjectIdGetDatum(function->fn_oid));
 	const char *body;
 	bool		is_null;
-	bool		uses_search_path;
+	int			dependencies = ON_SETTINGS;
 
 	if (!HeapTupleIsValid(tuple))
 		return;
 	body = TextDatumGetCString(SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_prosrc, &is_null));
-	has_read_current_time |= names_current_time(body);
-	uses_search_path = count_settings(tuple, SEARCH_PATH) == 0 && declares_own_types(function, body);
+	if (names_current_time(body))
+		dependencies |= ON_CURRENT_TIME;
+	if (count_settings(tuple, SEARCH_PATH) == 0 && declares_own_types(function, body))
+		dependencies |= ON_SEARCH_PATH;
+	outdated_dependencies |= dependencies & ON_CURRENT_TIME;
 	entry = hash_search(compiled, &function, HASH_ENTER, NULL);
-	entry->uses_search_path = uses_search_path;
+	entry->dependencies = dependencies;
 	ReleaseSysCache(tuple);
 }
 

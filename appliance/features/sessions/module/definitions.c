@@ -20,12 +20,6 @@ typedef RTEPermissionInfo UsedRelation;
 typedef RangeTblEntry UsedRelation;
 #endif
 
-typedef struct Newest
-{
-	TransactionId written;
-	bool		is_temporary;
-} Newest;
-
 uint64
 next_transaction(void)
 {
@@ -42,16 +36,16 @@ full_transaction_id(TransactionId past)
 }
 
 static void
-note_row(HeapTuple row, Newest *newest)
+note_row(HeapTuple row, Definition *newest)
 {
-	TransactionId written = HeapTupleHeaderGetXmin(row->t_data);
+	/* A frozen row keeps this ID. After a wraparound, it can only seem too new. */
+	uint64		written_at = full_transaction_id(HeapTupleHeaderGetRawXmin(row->t_data));
 
-	if (TransactionIdFollows(written, newest->written))
-		newest->written = written;
+	newest->written_at = Max(newest->written_at, written_at);
 }
 
 static void
-note_object(int cache, Oid object, Newest *newest)
+note_object(int cache, Oid object, Definition *newest)
 {
 	HeapTuple	row = object >= FirstNormalObjectId ? SearchSysCache1(cache, ObjectIdGetDatum(object)) : NULL;
 
@@ -69,7 +63,7 @@ has_column(const Bitmapset *columns, AttrNumber number)
 
 /* TRUNCATE, GRANT and much else rewrite a table's own row. That of its type changes with its name. */
 static void
-note_relation(Oid relation, const Bitmapset *columns, Newest *newest)
+note_relation(Oid relation, const Bitmapset *columns, Definition *newest)
 {
 	HeapTuple	row;
 
@@ -89,7 +83,7 @@ note_relation(Oid relation, const Bitmapset *columns, Newest *newest)
 }
 
 static bool
-note_definitions(Node *node, Newest *newest)
+note_definitions(Node *node, Definition *newest)
 {
 	Query	   *query = (Query *) node;
 	ListCell   *cell;
@@ -120,36 +114,56 @@ note_definitions(Node *node, Newest *newest)
 	return query_tree_walker(query, note_definitions, newest, 0);
 }
 
-/* Return when a column, type or function that this query uses was last written to the catalog. */
+/* Return when a column, type or function that these queries use was last written to the catalog. */
 Definition
-definition_of(Query *query)
+definition_of(List *queries)
 {
-	Newest		newest = {InvalidTransactionId, false};
+	Definition	newest = {1, false};
 
-	note_definitions((Node *) query, &newest);
-	return (Definition) {full_transaction_id(newest.written), newest.is_temporary};
+	note_definitions((Node *) queries, &newest);
+	return newest;
 }
 
-/* Add a column, or a parameter without a name. Types whose values look the same to a client count as one. */
-void
-shape_add(Shape *shape, Oid type, const char *name)
+/* Return one type for all whose values look the same to a client. */
+Oid
+wire_type(Oid type)
 {
-	int			size;
-	uint8		count = shape->layout >> 16;
-	uint8		fixed = shape->layout >> 8;
-	uint8		sizes = shape->layout;
-
 	if (type >= FirstNormalObjectId)
 		type = getBaseType(type);
-	if (type == VARCHAROID || (type >= FirstNormalObjectId && type_is_enum(type)))
-		type = TEXTOID;
-	size = type == NAMEOID ? -1 : get_typlen(type);
-	count++;
-	fixed = fixed * 31 + (size > 0);
-	sizes = sizes * 31 + size;
-	shape->layout = count << 16 | fixed << 8 | sizes;
-	shape->identity = hash_combine(shape->identity, hash_bytes((const unsigned char *) name, strlen(name)));
-	shape->identity = hash_combine(shape->identity, murmurhash32(type));
+	return type == VARCHAROID || (type >= FirstNormalObjectId && type_is_enum(type)) ? TEXTOID : type;
+}
+
+Shape
+parameter_shape(const Oid *types, int count)
+{
+	Shape		shape = {0};
+
+	for (int i = 0; i < count; i++)
+	{
+		Oid			type = wire_type(types[i]);
+
+		shape.identity = hash_combine(shape.identity, murmurhash32(type));
+		shape.layout = hash_combine(shape.layout, murmurhash32(type == INT2OID || type == INT4OID ? INT8OID : type));
+	}
+	return shape;
+}
+
+Shape
+result_shape(TupleDesc result)
+{
+	Shape		shape = {0};
+
+	for (int i = 0; i < result->natts; i++)
+	{
+		Form_pg_attribute column = TupleDescAttr(result, i);
+		const char *name = NameStr(column->attname);
+
+		shape.prefixes = lappend_int(shape.prefixes, shape.identity);
+		shape.identity = hash_combine(shape.identity, hash_bytes((const unsigned char *) name, strlen(name)));
+		shape.identity = hash_combine(shape.identity, murmurhash32(wire_type(column->atttypid)));
+	}
+	shape.layout = shape.identity;
+	return shape;
 }
 
 static bool

@@ -14,15 +14,19 @@
 #include "catalog/namespace.h"
 #include "common/hashfn.h"
 #include "utils/snapmgr.h"
+#include "utils/timestamp.h"
 
-#define MOST_BYTES (STATE_BYTES / 2)	/* the rest is left for settings */
-#define ENTRY_BYTES 26
+/* Shapes that only another server would need leave room for the others, and those leave room for settings. */
+#define SPARE_BYTES (STATE_BYTES / 2)
+#define NEEDED_BYTES (STATE_BYTES * 5 / 6)
+#define ENTRY_BYTES 28
 #define BOTH_SHAPES "x"
 #define MOST_SCHEMAS 64
 #define SLOTS_PER_BUCKET 16
 
 /* A shape that changes this often differs between clients, as with temporary tables. Each client then carries its own. */
 #define UNSTABLE_CHANGES 4
+#define UNSTABLE_MS 600000
 
 static uint32
 current_search_path(void)
@@ -34,12 +38,9 @@ current_search_path(void)
 }
 
 static Knowledge
-kind_of_change(uint32 old_layout, uint32 new_layout)
+kind_of_change(Shape old, Shape new)
 {
-	bool		has_other_count = old_layout >> 16 != new_layout >> 16;
-	bool		has_only_other_sizes = old_layout >> 8 == new_layout >> 8 && old_layout != new_layout;
-
-	return has_other_count || has_only_other_sizes ? SHAPE_RESIZED : SHAPE_RETYPED;
+	return old.layout == new.layout || list_member_int(new.prefixes, old.identity) ? SHAPE_EXTENDED : SHAPE_RETYPED;
 }
 
 static void
@@ -72,30 +73,43 @@ slot_for(uint64 key)
 	return bucket;
 }
 
+/* A migration has its own time, which can be long before this first use. Any other change counts from now. */
+static void
+note_change(ShapeSlot *slot, Knowledge kind, Definition definition, uint32 search_path)
+{
+	bool		is_migration = search_path != 0 && search_path == slot->search_path && definition.written_at > slot->written_at;
+	uint64		time = is_migration ? definition.written_at : next_transaction();
+
+	raise_to(&slot->changed_at, time);
+	if (kind == SHAPE_RETYPED)
+		raise_to(&slot->retyped_at, time);
+	if (is_migration)
+		return;
+	slot->changes = slot->changes_expire > GetCurrentStatementStartTimestamp() ? slot->changes + 1 : 1;
+	slot->changes_expire = TimestampTzPlusMilliseconds(GetCurrentStatementStartTimestamp(), UNSTABLE_MS);
+}
+
 /* Return the statement's history on this server, brought up to date. */
 static const ShapeSlot *
-history_of(uint64 key, Shape shape, Definition definition)
+history_of(uint64 key, Shape shape, Definition definition, uint32 search_path)
 {
 	ShapeSlot  *slot = slot_for(key);
 	uint64		found = __atomic_load_n(&slot->key_and_identity, __ATOMIC_ACQUIRE);
 
-	if (found == (key << 32 | shape.identity))
-		return slot;
+	if (definition.is_temporary)
+		search_path = 0;
 	if (found >> 32 != (uint32) key)
 	{
 		slot->changes = 0;
 		raise_to(&slot->defined_at, definition.written_at);
 	}
-	else
-	{
-		uint64		now = next_transaction();
-
-		slot->changes = Min(slot->changes + 1, UNSTABLE_CHANGES);
-		raise_to(&slot->changed_at, now);
-		if (kind_of_change(slot->layout, shape.layout) == SHAPE_RETYPED)
-			raise_to(&slot->retyped_at, now);
-	}
+	else if ((uint32) found != shape.identity)
+		note_change(slot, kind_of_change((Shape) {found, slot->layout}, shape), definition, search_path);
+	else if (slot->search_path == search_path && slot->written_at == definition.written_at)
+		return slot;
 	slot->layout = shape.layout;
+	slot->search_path = search_path;
+	slot->written_at = definition.written_at;
 	__atomic_store_n(&slot->key_and_identity, key << 32 | shape.identity, __ATOMIC_RELEASE);
 	return slot;
 }
@@ -108,13 +122,19 @@ carried_shape(uint32 key)
 	return state_has_kind(state, KNOWN_SHAPE) ? state_get(state, KNOWN_SHAPE, psprintf("%x", key)) : NULL;
 }
 
-bool
-descriptions_are_full(void)
+static bool
+has_room(int most_bytes)
 {
 	const State *state = &carrier_session()->carried;
 	int			needed = state->length + ENTRY_BYTES;
 
-	return needed > STATE_BYTES || needed - state_settings_length(state) > MOST_BYTES;
+	return needed <= STATE_BYTES && needed - state_settings_length(state) <= most_bytes;
+}
+
+bool
+descriptions_can_learn(void)
+{
+	return has_room(NEEDED_BYTES);
 }
 
 static const char *
@@ -124,23 +144,23 @@ as_text(Shape shape)
 }
 
 static void
-carry(uint32 key, const char *text)
+carry(uint32 key, const char *text, int most_bytes)
 {
-	if (carried_shape(key) != NULL || !descriptions_are_full())
+	if (carried_shape(key) != NULL || has_room(most_bytes))
 		carrier_put(KNOWN_SHAPE, psprintf("%x", key), text);
 }
 
 static Knowledge
 compare(uint64 key, Shape shape, Definition definition, uint32 search_path)
 {
-	const ShapeSlot *history = history_of(key, shape, definition);
+	const ShapeSlot *history = history_of(key, shape, definition, search_path);
 	const char *carried = carried_shape(key);
 	Shape		known;
 
 	if (carried != NULL && sscanf(carried, "%x.%x", &known.identity, &known.layout) != 2)
 		return SHAPE_AMBIGUOUS;
 	if (carried != NULL)
-		return known.identity == shape.identity ? SHAPE_SAME : kind_of_change(known.layout, shape.layout);
+		return known.identity == shape.identity ? SHAPE_SAME : kind_of_change(known, shape);
 	if (client_stamp.since == 0)
 		return SHAPE_SAME;
 	if (history->retyped_at >= client_stamp.since)
@@ -150,7 +170,7 @@ compare(uint64 key, Shape shape, Definition definition, uint32 search_path)
 		if (history->defined_at >= client_stamp.since || search_path != client_stamp.search_path)
 			return SHAPE_UNKNOWN;
 	}
-	return history->changed_at >= client_stamp.since ? SHAPE_RESIZED : SHAPE_SAME;
+	return history->changed_at >= client_stamp.since ? SHAPE_EXTENDED : SHAPE_SAME;
 }
 
 /* Give later clients a stamp after this change, so that they carry nothing for it. */
@@ -159,17 +179,14 @@ take_stamp(uint64 change, uint32 search_path)
 {
 	uint64		since = shared->stamp_since;
 
-	if (since == 0 || (change >= since && full_transaction_id(RecentXmin) > change))
-	{
+	if (since == 0 || change >= shared->stamp_until)
 		shared->stamp_until = next_transaction();
+	if (since == 0 || (change >= since && full_transaction_id(RecentXmin) > change))
 		shared->stamp_since = since = full_transaction_id(RecentXmin);
-	}
 	if (client_stamp.since == 0)
 		client_stamp = (Stamp) {since, shared->stamp_until, shared->server, search_path};
 	if (client_stamp.server != shared->server)
 		client_stamp.server = 0;
-	if (client_stamp.search_path != search_path)
-		client_stamp.search_path = 0;
 }
 
 static bool
@@ -191,17 +208,20 @@ descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept
 	Knowledge	knowledge = compare(key, shape, definition, search_path);
 	bool		was_migrated = definition.written_at >= client_stamp.until && !definition.is_temporary;
 	bool		may_know_both = knowledge == SHAPE_RETYPED && (was_migrated || carried_shape(key) != NULL);
-	const ShapeSlot *history = history_of(key, shape, definition);
+	const ShapeSlot *history = history_of(key, shape, definition, search_path);
 	uint64		last_event = Max(history->changed_at, history->evicted_at);
-	bool		is_unstable = definition.is_temporary || history->changes == UNSTABLE_CHANGES;
+	bool		changes_often = history->changes >= UNSTABLE_CHANGES && history->changes_expire > GetCurrentStatementStartTimestamp();
+	bool		is_unstable = definition.is_temporary || changes_often;
 
 	take_stamp(is_unstable ? 0 : Max(definition.written_at, last_event), search_path);
 	if (may_know_both || knowledge == SHAPE_AMBIGUOUS)
-		carry(key, BOTH_SHAPES);
+		carry(key, BOTH_SHAPES, NEEDED_BYTES);
 	else if (knowledge != SHAPE_SAME || is_unstable || history->changed_at >= client_stamp.since)
-		carry(key, as_text(shape));
+		carry(key, as_text(shape), NEEDED_BYTES);
 	else if (is_kept && is_unknown_elsewhere(definition, search_path))
-		carry(key, as_text(shape));
+		carry(key, as_text(shape), SPARE_BYTES);
+	if (search_path != client_stamp.search_path && carried_shape(key) == NULL)
+		client_stamp.search_path = 0;
 }
 
 /* Call this when the client relies on a shape. */
@@ -212,13 +232,13 @@ descriptions_check(uint64 key, Shape shape, Definition definition)
 	Knowledge	knowledge = compare(key, shape, definition, search_path);
 
 	if (knowledge == SHAPE_SAME && client_stamp.since != 0 && is_unknown_elsewhere(definition, search_path))
-		carry(key, as_text(shape));
+		carry(key, as_text(shape), SPARE_BYTES);
 	return knowledge;
 }
 
-/* This reads no catalog, so it can be called for an error. */
+/* This reads no catalog, so it can be called for an error. Without the search path, a change counts from now. */
 bool
 descriptions_have_changed(uint64 key, Shape shape, Definition definition)
 {
-	return compare(key, shape, definition, client_stamp.search_path) != SHAPE_SAME;
+	return compare(key, shape, definition, 0) != SHAPE_SAME;
 }

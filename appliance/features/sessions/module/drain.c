@@ -28,6 +28,8 @@
 #define POOL_RESET "RESET ALL"
 
 #define LINGER_MS 1000
+#define QUIET_MS 100
+#define FIRST_INPUT_MS 10
 
 static TimeoutId grace_timeout;
 static volatile int *drained_pid;
@@ -105,22 +107,37 @@ hide_error_of_pooler(void)
 		secure_write(MyProcPort, header, sizeof(header));
 }
 
-/* Closing a socket with unread input resets it. PgBouncer would then drop the answers of commits that it has not read yet. */
+/* Return at the end of the input, or when none has come for a while. */
 static void
-close_gently(int code, Datum unused)
+discard_input(int first_wait_ms, int later_wait_ms)
 {
 	struct pollfd input = {.fd = MyProcPort->sock, .events = POLLIN};
 	int64		until_ms = now_ms() + LINGER_MS;
 	char		ignored[8192];
 
+	for (int wait_ms = first_wait_ms; now_ms() < until_ms; wait_ms = later_wait_ms)
+	{
+		int			ready = poll(&input, 1, wait_ms);
+
+		if (ready == 0 || (ready > 0 && recv(input.fd, ignored, sizeof(ignored), MSG_DONTWAIT) <= 0))
+			return;
+	}
+}
+
+/*
+ * Closing a socket with unread input resets it, which loses the answers of commits that are still on their way. That holds
+ * for PgBouncer's socket to the client too, so a client that sends without waiting may finish first.
+ */
+static void
+close_gently(int code, Datum unused)
+{
 	if (!has_sent_error)
 		return;
 	hide_error_of_pooler();
+	discard_input(FIRST_INPUT_MS, QUIET_MS);
 	secure_close(MyProcPort);
-	shutdown(input.fd, SHUT_WR);
-	for (int64 left_ms = LINGER_MS; left_ms > 0; left_ms = until_ms - now_ms())
-		if (poll(&input, 1, left_ms) > 0 && recv(input.fd, ignored, sizeof(ignored), MSG_DONTWAIT) <= 0)
-			return;
+	shutdown(MyProcPort->sock, SHUT_WR);
+	discard_input(LINGER_MS, LINGER_MS);
 }
 
 void
@@ -238,9 +255,14 @@ drain_note_held(Reason reason, bool expects_more)
 void
 drain_explain(ErrorData *error)
 {
-	if (!is_closing || error->elevel != FATAL || error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN)
+	bool		is_drained = is_closing && error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN;
+	bool		is_stale_client = error->sqlerrcode == ERRCODE_FEATURE_NOT_SUPPORTED;
+
+	if (error->elevel != FATAL)
 		return;
-	has_sent_error = error->output_to_client;
+	has_sent_error = error->output_to_client && (is_drained || is_stale_client);
+	if (!is_drained)
+		return;
 	error->detail = pstrdup("The server is about to stop. No transaction was open, and no further statement has run.");
 	error->hint = pstrdup("Connect again, and repeat the statement.");
 }

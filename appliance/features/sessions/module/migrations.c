@@ -12,6 +12,7 @@
 #include "utils/lsyscache.h"
 
 static bool is_migration;
+static bool has_altered_table;
 
 bool
 migrations_can_result_from(Node *statement)
@@ -44,10 +45,11 @@ migrations_note_object(ObjectAccessType access, Oid class, Oid object, int colum
 
 /* A migration can replace a table by renaming another. */
 void
-migrations_note_rename(Node *statement)
+migrations_note_statement(Node *statement)
 {
 	ObjectType	kind;
 
+	has_altered_table |= IsA(statement, AlterTableStmt);
 	if (IsA(statement, RenameStmt))
 		kind = ((RenameStmt *) statement)->renameType;
 	else if (IsA(statement, AlterObjectSchemaStmt))
@@ -64,7 +66,9 @@ migrations_after_transaction(bool committed)
 	{
 		__atomic_add_fetch(&status_tally(InvalidOid)->migrations, 1, __ATOMIC_SEQ_CST);
 		__atomic_add_fetch(&shared->schema_changes, 1, __ATOMIC_SEQ_CST);
-		shared->stamp_since = 0;
 	}
+	if ((is_migration || has_altered_table) && committed)	/* an added column changes results too */
+		shared->stamp_since = 0;
+	has_altered_table = false;
 	is_migration = false;
 }

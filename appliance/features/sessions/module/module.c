@@ -235,7 +235,7 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityCo
 		before_pooled_utility(statement, text, is_from_client);
 	if (migrations_can_result_from(statement))
 		watch_objects();
-	migrations_note_rename(statement);
+	migrations_note_statement(statement);
 	next_utility_hook(plan, text, read_only, context, parameters, environment, receiver, completion);
 	if (!is_pooled())
 		return;

@@ -74,13 +74,16 @@ typedef struct ShapeSlot
 	uint64		key_and_identity;
 	uint32		key;			/* claims the slot; 0: it is empty */
 	uint32		layout;
-	uint32		changes;
+	uint32		search_path;	/* of the last use; 0 with a temporary table */
+	uint64		written_at;		/* the definition of the last use */
+	uint32		changes;		/* those that no migration has caused */
+	TimestampTz changes_expire;
 
 	/* These never decrease. */
 	uint64		defined_at;		/* when the statement got the slot */
 	uint64		evicted_at;		/* when it took the slot from another, so its own history may be lost */
 	uint64		changed_at;
-	uint64		retyped_at;		/* the last change that a client would not notice */
+	uint64		retyped_at;		/* the last change that a client could misread */
 } ShapeSlot;
 
 /* All processes of the server map this. It outlives a crash of one of them, so it has no locks. */
@@ -110,7 +113,8 @@ typedef struct Stamp
 typedef struct Shape
 {
 	uint32		identity;
-	uint32		layout;			/* a byte each for their number, which have a fixed size, and those sizes */
+	uint32		layout;			/* for parameters, all integers count as one type here */
+	List	   *prefixes;		/* for a result, the identities of its first columns */
 } Shape;
 
 typedef struct Definition
@@ -123,8 +127,8 @@ typedef struct Definition
 typedef enum Knowledge
 {
 	SHAPE_SAME,
-	SHAPE_RESIZED,				/* values of the old shape are rejected for their number or size */
-	SHAPE_RETYPED,				/* they could be misread */
+	SHAPE_EXTENDED,				/* added columns, or integer parameters of other sizes: nothing can be misread */
+	SHAPE_RETYPED,
 	SHAPE_UNKNOWN,
 	SHAPE_AMBIGUOUS				/* the client may use both shapes, and could misread one */
 } Knowledge;
@@ -162,8 +166,10 @@ extern bool carrier_put(char kind, const char *name, const char *value);
 extern void carrier_remove_all(char kind);
 
 /* definitions.c */
-extern Definition definition_of(Query *query);
-extern void shape_add(Shape *shape, Oid type, const char *name);
+extern Definition definition_of(List *queries);
+extern Oid	wire_type(Oid type);
+extern Shape parameter_shape(const Oid *types, int count);
+extern Shape result_shape(TupleDesc result);
 extern uint64 next_transaction(void);
 extern uint64 full_transaction_id(TransactionId past);
 extern bool names_current_time(const char *text);
@@ -172,7 +178,7 @@ extern bool names_current_time(const char *text);
 extern void descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept);
 extern Knowledge descriptions_check(uint64 key, Shape shape, Definition definition);
 extern bool descriptions_have_changed(uint64 key, Shape shape, Definition definition);
-extern bool descriptions_are_full(void);
+extern bool descriptions_can_learn(void);
 
 /* drain.c */
 extern void drain_start(void);
@@ -190,7 +196,7 @@ extern void functions_check_block(DoStmt *block);
 
 /* migrations.c */
 extern bool migrations_can_result_from(Node *statement);
-extern void migrations_note_rename(Node *statement);
+extern void migrations_note_statement(Node *statement);
 extern void migrations_note_object(ObjectAccessType access, Oid class, Oid object, int column, void *argument);
 extern void migrations_after_transaction(bool committed);
 

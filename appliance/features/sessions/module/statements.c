@@ -44,6 +44,7 @@ typedef struct Statement
 	Shape		parameters;
 	const char *syntax;			/* the settings that decide how its text is read */
 	bool		names_current_time;
+	bool		has_run;
 } Statement;
 
 static dlist_head *saved_sources;
@@ -122,16 +123,16 @@ static bool
 convert(ParamListInfo values, int number, Oid type)
 {
 	ParamExternData *value = &values->params[number];
-	Shape		old_shape = {0};
-	Shape		new_shape = {0};
+	int32		old_modifier = -1;
+	int32		new_modifier = -1;
+	Oid			old_base = getBaseTypeAndTypmod(value->ptype, &old_modifier);
+	Oid			new_base = getBaseTypeAndTypmod(type, &new_modifier);
 	MemoryContext outer;
 
-	shape_add(&old_shape, value->ptype, "");
-	shape_add(&new_shape, type, "");
-	if (old_shape.identity != new_shape.identity)
+	if (wire_type(old_base) != wire_type(new_base) || old_modifier != new_modifier)	/* a domain can have rounded the value */
 		return false;
 	outer = MemoryContextSwitchTo(GetMemoryChunkContext(values));
-	if (!value->isnull && getBaseType(value->ptype) != getBaseType(type))
+	if (!value->isnull && old_base != new_base)
 	{
 		Oid			output;
 		Oid			input;
@@ -142,7 +143,7 @@ convert(ParamListInfo values, int number, Oid type)
 		getTypeInputInfo(type, &input, &input_argument);
 		value->value = OidInputFunctionCall(input, OidOutputFunctionCall(output, value->value), input_argument, -1);
 	}
-	else if (getBaseType(type) != type)
+	else if (new_base != type)
 		domain_check(value->value, value->isnull, type, NULL, NULL);
 	MemoryContextSwitchTo(outer);
 	value->ptype = type;
@@ -158,7 +159,6 @@ analyze(Statement *statement, TupleDesc *result)
 	Oid		   *types = memcpy(palloc((count + 1) * sizeof(Oid)), statement->declared_types, count * sizeof(Oid));
 	RawStmt    *raw = copyObjectImpl(source->raw_parse_tree);
 	ParamListInfo values = bound_values(source);
-	Shape		parameters = {0};
 	bool		has_changed = false;
 	Query	   *query;
 
@@ -175,12 +175,11 @@ analyze(Statement *statement, TupleDesc *result)
 	{
 		has_changed |= source->param_types[i] != types[i];
 		source->param_types[i] = types[i];
-		shape_add(&parameters, types[i], "");
 	}
 	if (has_changed)
 		source->is_valid = false;
-	statement->parameters = parameters;
-	statement->definition = definition_of(query);
+	statement->parameters = parameter_shape(types, source->num_params);
+	statement->definition = definition_of(list_make1(query));
 	for (int i = 0; values != NULL && i < source->num_params; i++)
 		if (values->params[i].ptype != types[i] && !convert(values, i, types[i]))
 			return false;
@@ -295,8 +294,11 @@ share(CachedPlanSource *source, const char *text)
 	statement->source = source;
 	statement->key = hash_bytes_extended((const unsigned char *) text, strlen(text), MyDatabaseId);
 	read_declared_types(statement, text + strlen(text) + 1);
-	if (statement->infers_types || source->resultDesc != NULL)
-		analyze_outside_bind(statement);
+
+	/* The rewritten queries give too late a time, so they only stand in until the first Bind has analyzed the statement. */
+	statement->parameters = parameter_shape(source->param_types, source->num_params);
+	statement->definition = definition_of(source->query_list);
+	source->is_valid = false;
 	statement->syntax = MemoryContextStrdup(source->context, syntax_of(text));
 	statement->names_current_time = names_current_time(text);
 	has_read_current_time |= statement->names_current_time;
@@ -318,16 +320,6 @@ statements_after_parse(void)
 		pins_hold_during(source);
 	else if (source->raw_parse_tree != NULL)
 		share(source, text);
-}
-
-static Shape
-result_shape(TupleDesc result)
-{
-	Shape		shape = {0};
-
-	for (int i = 0; i < result->natts; i++)
-		shape_add(&shape, TupleDescAttr(result, i)->atttypid, NameStr(TupleDescAttr(result, i)->attname));
-	return shape;
 }
 
 /* Call this with the first answer to the Describe of a statement. It writes the present types into that message. */
@@ -390,7 +382,7 @@ check_parameters(Statement *statement)
 {
 	Knowledge	knowledge = descriptions_check(~statement->key, statement->parameters, statement->definition);
 
-	if (knowledge != SHAPE_SAME && knowledge != SHAPE_RESIZED)
+	if (knowledge != SHAPE_SAME && knowledge != SHAPE_EXTENDED)
 		raise_stale(FATAL, STALE_PARAMETERS);
 }
 
@@ -398,7 +390,7 @@ static void
 check_result(Statement *statement, TupleDesc result)
 {
 	Knowledge	knowledge = descriptions_check(statement->key, result_shape(result), statement->definition);
-	bool		can_learn = (knowledge == SHAPE_RESIZED || knowledge == SHAPE_RETYPED) && !descriptions_are_full();
+	bool		can_learn = (knowledge == SHAPE_EXTENDED || knowledge == SHAPE_RETYPED) && descriptions_can_learn();
 
 	if (knowledge != SHAPE_SAME)
 		raise_stale(can_learn ? ERROR : FATAL, STALE_RESULT);
@@ -412,6 +404,7 @@ statements_before_execution(const char *text)
 
 	if (statement == NULL)
 		return;
+	statement->has_run = true;
 	if (ActivePortal->tupDesc != NULL && ActivePortal != described_portal)
 		check_result(statement, ActivePortal->tupDesc);
 	if (may_know_parameters(statement))
@@ -501,6 +494,6 @@ statements_explain(ErrorData *error)
 		error->detail = pstrdup(STALE_DETAIL);
 		error->hint = pstrdup(STALE_HINT);
 	}
-	else if (statement->infers_types && !statement->source->is_valid && error->hint == NULL)
+	else if (statement->infers_types && statement->has_run && !statement->source->is_valid && error->hint == NULL)
 		error->hint = pstrdup("If the value is right, this pooled connection has prepared the statement for other tables. " SESSION_PORT_HINT);
 }

@@ -159,7 +159,9 @@ on_message(char type, const char *body, size_t length)
 	switch (type)
 	{
 		case '1':				/* ParseComplete */
+			HOLD_CANCEL_INTERRUPTS();	/* after an error, PgBouncer would not know that the statement exists */
 			statements_after_parse();
+			RESUME_CANCEL_INTERRUPTS();
 			break;
 		case '2':				/* BindComplete */
 			statements_after_bind();

@@ -137,6 +137,7 @@ def test_a_client_that_knows_the_old_columns_gets_an_error_and_a_later_one_the_n
     prepare_sums(old := rig.wire(), "s")
     assert read_binary(old, "s") == struct.pack("!d", 42)
     rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
+    rig.administer("VACUUM FREEZE")
     replace(rig)
     prepare_sums(new := rig.wire(), "s")
     assert [read_binary(each, "s") for each in (new, old, new)] == [
@@ -147,9 +148,10 @@ def test_a_client_that_knows_the_old_columns_gets_an_error_and_a_later_one_the_n
 
 
 @pytest.mark.parametrize("has_failed", [False, True])
-def test_a_client_that_has_prepared_both_shapes_is_disconnected(rig, has_failed):
+@pytest.mark.parametrize("old_type", ["float8", "int"])
+def test_a_client_that_has_prepared_both_shapes_is_disconnected(rig, old_type, has_failed):
     """PgBouncer does not say which of its two statements the client runs."""
-    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    rig.client().execute(f"CREATE TABLE sums AS SELECT 42::{old_type} AS amount")
     prepare_sums(client := rig.wire(), "old")
     rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
     if has_failed:
@@ -193,7 +195,7 @@ def test_timeouts_and_the_isolation_level_keep_the_plans(rig):
     assert rows(client, "SELECT planned()") != first
 
 
-@pytest.mark.parametrize("migration", ["ADD note text", "ALTER amount TYPE bigint", "DROP id"])
+@pytest.mark.parametrize("migration", ["ADD note text", "ADD note text, ADD more int"])
 def test_a_client_can_prepare_again_after_a_change_that_it_could_not_misread(rig, migration):
     rig.client().execute("CREATE TABLE sums AS SELECT 42 AS amount, 1 AS id")
     client = rig.wire()
@@ -218,7 +220,7 @@ def test_a_client_with_many_statements_on_new_tables_is_not_pinned(rig):
     rig.restart()
     assert client.ask(bind("1", statement="s0"), execute()).values == ["1"]
     assert client.ask(bind("1", statement="s199"), execute()).sqlstate == "0A000"
-    assert client.is_closed, "it has no room to learn that statement again"
+    assert client.is_closed, "it has had no room for the proof"
 
 
 def test_thousands_of_statements_keep_their_histories_for_a_client_with_several_search_paths(rig):
@@ -304,6 +306,57 @@ def test_a_binary_value_of_a_parameters_old_type_is_never_stored_as_the_new_one(
     while not client.is_closed:
         assert client.ask(bind(struct.pack("!d", 42), statement="s"), execute()).sqlstate == "0A000"
     assert rig.server.value("SELECT count(*) FROM public.sums") == "0"
+
+
+def test_a_widened_parameter_does_not_hide_a_retyped_one(rig):
+    rig.client().execute("CREATE TABLE sums (id int, amount float8)")
+    client = rig.wire()
+    client.ask(parse("INSERT INTO sums VALUES ($1, $2)", "s"), describe_statement("s"))
+    rig.administer("ALTER TABLE sums ALTER id TYPE bigint, ALTER amount TYPE bigint")
+    rig.reconnect()
+    assert client.ask(bind(None, struct.pack("!d", 42), statement="s"), execute()).sqlstate == "0A000"
+
+
+def test_a_client_can_prepare_again_after_an_integer_parameter_was_widened(rig):
+    rig.client().execute("CREATE TABLE sums (id int)")
+    client, insert = rig.wire(), "INSERT INTO sums VALUES ($1)"
+    client.ask(parse(insert, "old"), describe_statement("old"))
+    rig.administer("ALTER TABLE sums ALTER id TYPE bigint")
+    rig.reconnect()
+    assert client.ask(bind(struct.pack("!i", 1), statement="old"), execute()).sqlstate == "0A000"
+    client.ask(parse(insert, "new"), describe_statement("new"))
+    assert client.ask(bind(struct.pack("!q", 1), statement="new"), execute()).error is None
+
+
+def test_the_domain_of_another_tenant_rounds_no_value(rig):
+    for schema, scale in (("a", 0), ("b", 2)):
+        rig.client().execute(
+            f"CREATE DOMAIN {schema}.amount AS numeric(12, {scale}); CREATE TABLE {schema}.sums (v {schema}.amount)"
+        )
+    clients = [rig.client(options=f"-c search_path={schema}") for schema in "aba"]
+    stored = [with_retry(client, "INSERT INTO sums VALUES (%s) RETURNING v::text", "1.49") for client in clients]
+    assert stored == [[("1",)], [("1.49",)], [("1",)]]
+
+
+def test_clients_that_connect_after_each_of_many_migrations_get_no_error(rig):
+    rig.client().execute("CREATE TABLE notes AS SELECT 1 AS id")
+    for migration in range(6):
+        client = rig.wire()
+        client.ask(parse("SELECT 1", "first"), describe_statement("first"))
+        for name in (f"s{number}" for number in range(150)):
+            client.ask(parse(f"SELECT * FROM notes {name} WHERE id = $1", name), describe_statement(name))
+            assert client.ask(bind("1", statement=name), execute()).values == ["1"], (migration, name)
+        rig.administer(f"ALTER TABLE notes ADD c{migration} int")
+
+
+def test_a_client_with_two_search_paths_keeps_its_statements_on_a_new_server(rig):
+    client = rig.wire(options="-c search_path=a")
+    client.ask(parse("SELECT 1", "one"), describe_statement("one"))
+    client.query("SET search_path = b")
+    client.ask(parse("SELECT 2", "two"), describe_statement("two"))
+    client.query("SET search_path = a")
+    rig.restart()
+    assert [client.ask(bind(statement=name), execute()).values for name in ("one", "two")] == [["1"], ["2"]]
 
 
 def test_a_migration_that_leaves_a_statements_columns_alone_causes_no_error(rig):
