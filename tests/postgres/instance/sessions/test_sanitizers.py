@@ -97,7 +97,7 @@ def test_random_sessions(sanitized, mode):
     rig = sanitized
     rig.administer(session_judge.SCHEMA)
     rig.follow(connections=session_judge.POOL_SIZE, sessions=frozen.replace(rig.route.sessions, mode=mode))
-    steps = session_judge.script(f"sanitizers {mode}", 90, switches=3)
+    steps = session_judge.script(f"sanitizers {mode}", 120, switches=3)
     with no_report(rig.server):
         counts = session_judge.judge(steps, rig.dsn(), lambda: rig.dsn("direct"), rig.reconnect)
     assert counts["equal"] > 1000
