@@ -73,12 +73,15 @@ slot_for(uint64 key)
 	return bucket;
 }
 
-/* A migration has its own time, which can be long before this first use. Any other change counts from now. */
+/*
+ * A migration has its own time, which can be long before this first use. A DROP that uncovers an older object has none,
+ * but followed the last use of the old shape. Any other change counts from now.
+ */
 static void
 note_change(ShapeSlot *slot, Knowledge kind, Definition definition, uint32 search_path)
 {
 	bool		is_migration = search_path != 0 && search_path == slot->search_path && definition.written_at > slot->written_at;
-	uint64		time = is_migration ? definition.written_at : next_transaction();
+	uint64		time = is_migration ? Max(definition.written_at, slot->latest_stamp) : next_transaction();
 
 	raise_to(&slot->changed_at, time);
 	if (kind == SHAPE_RETYPED)
@@ -90,7 +93,7 @@ note_change(ShapeSlot *slot, Knowledge kind, Definition definition, uint32 searc
 }
 
 /* Return the statement's history on this server, brought up to date. */
-static const ShapeSlot *
+static ShapeSlot *
 history_of(uint64 key, Shape shape, Definition definition, uint32 search_path)
 {
 	ShapeSlot  *slot = slot_for(key);
@@ -184,9 +187,18 @@ take_stamp(uint64 change, uint32 search_path)
 	if (since == 0 || (change >= since && full_transaction_id(RecentXmin) > change))
 		shared->stamp_since = since = full_transaction_id(RecentXmin);
 	if (client_stamp.since == 0)
-		client_stamp = (Stamp) {since, shared->stamp_until, shared->server, search_path};
+		client_stamp = (Stamp) {since, shared->stamp_until, shared->schema_changes, shared->server, search_path};
 	if (client_stamp.server != shared->server)
 		client_stamp.server = 0;
+}
+
+/* A transaction that was open at the stamp counts only if some migration has committed since. */
+static bool
+is_newer_than_client(Definition definition)
+{
+	bool		has_migrated = client_stamp.schema_changes != shared->schema_changes;
+
+	return !definition.is_temporary && definition.written_at >= (has_migrated ? client_stamp.since : client_stamp.until);
 }
 
 static bool
@@ -206,14 +218,14 @@ descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept
 {
 	uint32		search_path = current_search_path();
 	Knowledge	knowledge = compare(key, shape, definition, search_path);
-	bool		was_migrated = definition.written_at >= client_stamp.until && !definition.is_temporary;
-	bool		may_know_both = knowledge == SHAPE_RETYPED && (was_migrated || carried_shape(key) != NULL);
-	const ShapeSlot *history = history_of(key, shape, definition, search_path);
+	bool		may_know_both = knowledge == SHAPE_RETYPED && (is_newer_than_client(definition) || carried_shape(key) != NULL);
+	ShapeSlot  *history = history_of(key, shape, definition, search_path);
 	uint64		last_event = Max(history->changed_at, history->evicted_at);
 	bool		changes_often = history->changes >= UNSTABLE_CHANGES && history->changes_expire > GetCurrentStatementStartTimestamp();
 	bool		is_unstable = definition.is_temporary || changes_often;
 
 	take_stamp(is_unstable ? 0 : Max(definition.written_at, last_event), search_path);
+	raise_to(&history->latest_stamp, client_stamp.since);
 	if (may_know_both || knowledge == SHAPE_AMBIGUOUS)
 		carry(key, BOTH_SHAPES, NEEDED_BYTES);
 	else if (knowledge != SHAPE_SAME || is_unstable || history->changed_at >= client_stamp.since)
@@ -231,7 +243,10 @@ descriptions_check(uint64 key, Shape shape, Definition definition)
 	uint32		search_path = current_search_path();
 	Knowledge	knowledge = compare(key, shape, definition, search_path);
 
-	if (knowledge == SHAPE_SAME && client_stamp.since != 0 && is_unknown_elsewhere(definition, search_path))
+	if (knowledge != SHAPE_SAME || client_stamp.since == 0)
+		return knowledge;
+	raise_to(&slot_for(key)->latest_stamp, client_stamp.since);
+	if (is_unknown_elsewhere(definition, search_path))
 		carry(key, as_text(shape), SPARE_BYTES);
 	return knowledge;
 }

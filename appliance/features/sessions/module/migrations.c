@@ -49,7 +49,7 @@ migrations_note_statement(Node *statement)
 {
 	ObjectType	kind;
 
-	has_altered_table |= IsA(statement, AlterTableStmt);
+	has_altered_table |= IsA(statement, AlterTableStmt) || IsA(statement, ViewStmt);
 	if (IsA(statement, RenameStmt))
 		kind = ((RenameStmt *) statement)->renameType;
 	else if (IsA(statement, AlterObjectSchemaStmt))

@@ -82,6 +82,7 @@ typedef struct ShapeSlot
 	/* These never decrease. */
 	uint64		defined_at;		/* when the statement got the slot */
 	uint64		evicted_at;		/* when it took the slot from another, so its own history may be lost */
+	uint64		latest_stamp;	/* of the clients that have used a shape */
 	uint64		changed_at;
 	uint64		retyped_at;		/* the last change that a client could misread */
 } ShapeSlot;
@@ -104,6 +105,7 @@ typedef struct Stamp
 {
 	uint64		since;			/* the oldest open transaction before it learned any; 0: it knows none */
 	uint64		until;			/* the next transaction at that time */
+	uint32		schema_changes; /* the server's count at that time */
 	uint32		server;			/* 0: several */
 	uint32		search_path;	/* 0: several */
 	int			includes_parameters;

@@ -286,6 +286,14 @@ read_declared_types(Statement *statement, const char *list)
 	}
 }
 
+/* PostgreSQL never analyzes other statements again, and asserts that they stay valid. */
+static void
+invalidate(CachedPlanSource *source)
+{
+	if (analyze_requires_snapshot(source->raw_parse_tree))
+		source->is_valid = false;
+}
+
 static void
 share(CachedPlanSource *source, const char *text)
 {
@@ -298,7 +306,7 @@ share(CachedPlanSource *source, const char *text)
 	/* The rewritten queries give too late a time, so they only stand in until the first Bind has analyzed the statement. */
 	statement->parameters = parameter_shape(source->param_types, source->num_params);
 	statement->definition = definition_of(source->query_list);
-	source->is_valid = false;
+	invalidate(source);
 	statement->syntax = MemoryContextStrdup(source->context, syntax_of(text));
 	statement->names_current_time = names_current_time(text);
 	has_read_current_time |= statement->names_current_time;
@@ -429,7 +437,7 @@ statements_release(void)
 		CachedPlanSource *source = dlist_container(CachedPlanSource, node, each.cur);
 
 		if (source->parserSetup == before_analysis && ((Statement *) source->parserSetupArg)->names_current_time)
-			source->is_valid = false;
+			invalidate(source);
 	}
 }
 

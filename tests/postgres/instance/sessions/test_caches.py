@@ -308,6 +308,26 @@ def test_a_binary_value_of_a_parameters_old_type_is_never_stored_as_the_new_one(
     assert rig.server.value("SELECT count(*) FROM public.sums") == "0"
 
 
+def test_a_drop_that_uncovers_another_function_is_a_change_too(rig):
+    for argument, result in (("int", "float8"), ("bigint", "bigint")):
+        rig.administer(f"CREATE FUNCTION total({argument}) RETURNS {result} LANGUAGE sql AS 'SELECT 42'")
+    client = rig.wire()
+    client.ask(parse("SELECT total(1)", "s"), describe_statement("s"))
+    rig.administer("DROP FUNCTION total(int)")
+    rig.reconnect()
+    assert read_binary(client, "s") == "0A000"
+
+
+def test_a_migration_whose_transaction_began_before_the_client_counts(rig):
+    migrating = rig.client("direct")
+    migrating.execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    migrating.execute("BEGIN; SELECT pg_current_xact_id()")
+    prepare_sums(client := rig.wire(), "old")
+    migrating.execute("ALTER TABLE sums ALTER amount TYPE bigint; COMMIT")
+    prepare_sums(client, "new")
+    assert read_binary(client, "old") == "0A000"
+
+
 def test_a_widened_parameter_does_not_hide_a_retyped_one(rig):
     rig.client().execute("CREATE TABLE sums (id int, amount float8)")
     client = rig.wire()
