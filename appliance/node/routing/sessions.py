@@ -32,11 +32,12 @@ RESET_SETTINGS = f"server_reset_query = {RESET_QUERY}\nserver_reset_query_always
 """Without the module, these keep one client from weakening another's commits."""
 GIVE_UP = "to pool without protection, run `appliance config set pooled_sessions=off`"
 _MARKER = "appliance.pooler"
-_REQUIRE_MODULE = (
-    "SELECT pg_catalog.pg_terminate_backend(pg_catalog.pg_backend_pid())"
-    f" WHERE pg_catalog.current_setting('{_MARKER}', true) IS NOT NULL"
-)
-"""The module takes the marker without storing it. A server that has lost the module thus serves no client."""
+_REQUIRE_MODULE = "SET LOCAL exit_on_error = on; SHOW appliance.session_module"
+"""The module defines this parameter when it takes the marker. A server that has lost the module thus serves no client.
+
+PgBouncer ignores a mere error. The check calls no function, because an operator can revoke each of them."""
+_CHECK_OF_0_5 = f" WHERE pg_catalog.current_setting(''{_MARKER}'', true) IS NOT NULL"
+"""as it stands in the files that a node or router of that release has written"""
 _CHECK_CLIENT = (
     "SELECT pg_catalog.set_config(name, '1s', false) FROM pg_catalog.pg_settings"
     " WHERE name = 'client_connection_check_interval' AND source = 'default'"
@@ -141,19 +142,19 @@ def why_closed(version: tuple[int, ...], tracked: Collection[str], sessions: Ses
     return "PgBouncer is older than 1.21" if version < CARRIES_SINCE else "PgBouncer lacks tracked parameters"
 
 
-def closing_option(reason: str, sessions: Sessions) -> str:
+def closing_option(reason: str, sessions: Sessions, advice: str = "use the session port") -> str:
     """Return the end of a `*` entry with which each server login fails, and gives the waiting clients the reason.
 
     PgBouncer passes on only the errors of a login, and keeps 99 characters of them. The query never runs. Its change
     closes the existing connections, and `has_protected` reads it after a restart of the node.
     """
     query = _REQUIRE_MODULE if sessions.was_protected else "SELECT 1"
-    return f"{_as_option(query)} datestyle='{reason}; use the session port'"
+    return f"{_as_option(query)} datestyle='{reason}; {advice}'"
 
 
 def has_protected(option: str) -> bool:
     """Return whether a result of `connect_option` protects the clients, or closes a port that has."""
-    return _REQUIRE_MODULE.replace("'", "''") in option
+    return _REQUIRE_MODULE in option or _CHECK_OF_0_5 in option
 
 
 def connect_option(
@@ -185,6 +186,12 @@ def session_option(sessions: Sessions) -> str:
 def marks(option: str) -> bool:
     """Return whether a result of `connect_option` marks the connections for the module."""
     return f"SET {_MARKER}" in option
+
+
+def marker_in(option: str) -> str:
+    """Return the value with which an entry marks its connections; empty if it does not."""
+    found = re.search(f"SET {re.escape(_MARKER)} = ''([^']*)''", option)
+    return found[1] if found else ""
 
 
 def _as_option(query: str) -> str:
