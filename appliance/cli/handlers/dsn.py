@@ -114,6 +114,7 @@ def dsn(role: Role, form: Form, output: Format, ca: str, via: Via, login: Login)
         hosts = _by_way_of(via, role, hosts, own_file(f"--via {via}"))
     if via is Via.PGBOUNCER:
         _warn_if_unprotected(view, "poolers_unprotected")
+        _warn_if_closed(view, "rw", "connect directly, without --via")
     return _print(hosts, _printable(target, view, form, via, login), role, form, output, ca)
 
 
@@ -136,10 +137,13 @@ def router(role: str, form: Form, output: Format, listen: str | None, login: Log
     application = _printable(target, view, form, Via.ROUTER, login)
     if role != "session":
         _warn_if_unprotected(view, "routers_unprotected")
+        _warn_if_closed(view, role, "use --role session")
     listed = dsn_router.read_routers(Client(target.endpoints))
     options = dict.fromkeys(("target_session_attrs", *CLIENT_PATIENCE), "")
     notes = [dsn_router.why_not_admitted(listed, host, port, application.user)]
-    if not ca:
+    if ca:
+        notes.append(dsn_router.why_not_verifiable(listed, host, port, application.user))
+    else:
         options["sslmode"], tls_note = dsn_router.sslmode(listed, host, port, application.user)
         notes.append(tls_note)
     if sys.stdout.isatty():
@@ -160,6 +164,15 @@ def _warn_if_unprotected(view: Document, field: str) -> None:
     causes = (view.get("pooled_sessions") or {}).get(field, ["the member that answered has no session module"])
     if causes:
         say(sys.stderr, f"appliance: clients of this port share their settings, role and locks: {'; '.join(causes)}")
+
+
+def _warn_if_closed(view: Document, role: str, advice: str) -> None:
+    """Reads go to any member that has the module."""
+    lacking = {each["member"] for each in view.get("problems", ()) if each["code"] == "sessions.module_missing"}
+    serving = {m["name"] for m in view["members"] if m["port"] and (role == "ro" or m["role"] == "primary")}
+    if serving and serving <= lacking:
+        cause = f"the session module is not loaded on {', '.join(sorted(serving))}"
+        say(sys.stderr, f"appliance: this port refuses its clients, because {cause}; {advice}")
 
 
 def all_sites(role: Role, form: Form, output: Format, ca: str, bundle: str, login: Login) -> int:

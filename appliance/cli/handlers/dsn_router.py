@@ -32,15 +32,19 @@ def _admitting(listed: Document | None, routers: Sequence[Document], role: str) 
     return [each for each in routers if each["token"] in with_role]
 
 
+def _sslmodes(listed: Document | None, host: str, port: int, role: str) -> set[str]:
+    routers = _listening_at(listed, host, port)
+    routers = _admitting(listed, routers, role) or routers
+    return {each.get("client_sslmode", "") for each in routers if each["state"] != "starting"}
+
+
 def sslmode(listed: Document | None, host: str, port: int, role: str) -> tuple[str, str]:
     """Return the sslmode for a router's clients, and a note for the user. Either can be empty.
 
     Drivers differ in their default: libpq tries TLS, lib/pq requires it, and node-postgres does not use it. The only
     values that all of them accept are `disable`, `require` and the verifying ones.
     """
-    routers = _listening_at(listed, host, port)
-    routers = _admitting(listed, routers, role) or routers
-    modes = {each.get("client_sslmode", "") for each in routers if each["state"] != "starting"}
+    modes = _sslmodes(listed, host, port, role)
     if not modes and listed is not None and is_loopback(join_address(host, port)):
         return "disable", ""  # the default of a router that is yet to start
     if modes == {"disable"}:
@@ -54,6 +58,13 @@ def sslmode(listed: Document | None, host: str, port: int, role: str) -> tuple[s
     else:
         cause = "it is not known whether the router uses TLS"
     return "", f"sslmode omitted: {cause}; add sslmode=disable, or pass --ca for a router with client_tls_sslmode"
+
+
+def why_not_verifiable(listed: Document | None, host: str, port: int, role: str) -> str:
+    """Explain why a client with --ca cannot connect. Empty if no cause is known."""
+    if _sslmodes(listed, host, port, role) != {"disable"}:
+        return ""
+    return "the router does not use TLS, so this string cannot connect; omit --ca, or give it client_tls_sslmode"
 
 
 def why_not_admitted(listed: Document | None, host: str, port: int, role: str) -> str:

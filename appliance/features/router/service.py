@@ -32,7 +32,7 @@ from appliance.features.router.messages import (
 from appliance.features.router.migrations import Migrations
 from appliance.features.router.rules.routing import ENDPOINTS
 from appliance.features.router.rules.shares import floor_of
-from appliance.features.router.view import sites_of, view_of
+from appliance.features.router.view import primary_refuses_pooled, sites_of, view_of
 from appliance.frozen import replace
 from appliance.ha.model.reports import Report, RoutersSeen
 from appliance.node.features.majority_clock import MajorityClock
@@ -55,6 +55,7 @@ _ROLES_S = 2.0
 _GRANT_S = 0.1
 _EXPIRY_S = 5.0
 _INVITE = "run `appliance router invite --role ROLE`"
+_ALL_CLOSED = "clients wait on all its ports, because PostgreSQL lacks the session module; upgrade the router"
 _RECONNECT_S = 1.0
 """Routers connect to a new node process within this time."""
 _BUDGET = """
@@ -140,7 +141,10 @@ class RouterService(Service):
     def answer(self, _peer: str, question: AskRouters) -> bytes:
         if question.invitation:
             return encode(self._directory(self.node.cluster.view().state, None))
-        return json.dumps([to_json(_describe(peer)) for peer in self._hub.peers.values()]).encode()
+        snapshot = self.runtime.snapshot
+        is_closed = snapshot is not None and primary_refuses_pooled(CurrentStatus.at(snapshot, boottime_s()))
+        described = (_describe(peer, lacks_module=is_closed) for peer in self._hub.peers.values())
+        return json.dumps([to_json(each) for each in described]).encode()
 
     def accept(self, plain: socket.socket) -> None:
         """Authenticate a router, on the connection's own thread. Raises OSError."""
@@ -349,7 +353,10 @@ def _valid(state: ClusterState) -> dict[str, RouterToken]:
 
 
 def _protects(status: messages.Status) -> bool:
-    """A router names its version before it has checked anything else."""
+    """A router names its version before it has checked anything else.
+
+    It counts before its first pooled client. Otherwise a failover could overtake the report of that client.
+    """
     can_carry = parse_version(f"PgBouncer {status.pgbouncer[:20]}") >= CARRIES_SINCE
     return can_carry and status.state == "routing" and not status.unprotected
 
@@ -358,7 +365,12 @@ def _count(number: int) -> int:
     return min(max(0, number), 10**6)
 
 
-def _describe(peer: Peer) -> RouterView:
+def _checks_session_port(status: messages.Status) -> bool:
+    """Return whether the router requires the module on all ports. Only 0.5.0 protects clients and names no sslmode."""
+    return status.state in {"routing", "holding"} and not status.unprotected and not status.client_sslmode
+
+
+def _describe(peer: Peer, *, lacks_module: bool) -> RouterView:
     """A router is not trusted, so limit what it has sent."""
 
     def text(sent: str, length: int = 80) -> str:
@@ -375,7 +387,7 @@ def _describe(peer: Peer) -> RouterView:
         waiting=_count(status.waiting),
         version=text(status.version),
         pgbouncer=text(status.pgbouncer),
-        problem=text(status.problem, 300),
+        problem=_ALL_CLOSED if lacks_module and _checks_session_port(status) else text(status.problem, 300),
         unprotected=text(status.unprotected, 300),
         client_sslmode=text(status.client_sslmode),
         pinned=None if status.pinned is None else _count(status.pinned),

@@ -56,6 +56,12 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
     )
 
 
+def primary_refuses_pooled(present: CurrentStatus) -> bool:
+    seen = present.heard().get(present.state.primary or "")
+    module = None if seen is None else seen.report.session_module
+    return module is not None and targets.sessions_offered(present, module).refuses_pooled
+
+
 def _epoch(present: CurrentStatus) -> int:
     """Return the epoch by which routers rank this view.
 

@@ -19,6 +19,21 @@ if TYPE_CHECKING:
 
 _RISK = "pooled clients share their settings, role, locks and unnamed statement"
 _NEW_PGBOUNCER = "run PgBouncer 1.21 or later with the settings that `appliance config pgbouncer` prints"
+_USER_MODE = "remove the user's pool_mode from pgbouncer.ini, and restart PgBouncer; a reload keeps the old value"
+_REMEDIES = {
+    "older than 1.21": _NEW_PGBOUNCER,
+    "track": "restore track_extra_parameters as `appliance config pgbouncer` prints it, and restart PgBouncer",
+    "mixed pool modes": _USER_MODE,
+    "user has pool_mode": _USER_MODE,
+    "database has pool_mode": "remove the database's pool_mode from pgbouncer.ini, and reload PgBouncer",
+    "own server_reset_query": "remove server_reset_query from pgbouncer.ini, and restart PgBouncer",
+    "own * entry": "remove the * entry from pgbouncer.ini, and restart PgBouncer",
+    "own entry for": (
+        "give that entry pool_mode=session, or the connect_query of the * entry in the node's databases.ini;"
+        " then reload PgBouncer"
+    ),
+}
+"""by a part of the reason that a member reports"""
 _REBUILD = "run `appliance commit-wait build` there as root, then `appliance restart --pending --rolling`"
 _USES = {
     "listen": "LISTEN",
@@ -58,10 +73,16 @@ def _cluster_gaps(present: CurrentStatus) -> Iterator[tuple[str, str]]:
         yield f"the session module is not loaded on {', '.join(each.node for each in lacking)}{why}", HINT
 
 
+def _remedy(reason: str) -> str:
+    """The earliest part counts, because the names of users and entries follow it."""
+    found = [part for part in _REMEDIES if part in reason]
+    return _REMEDIES[min(found, key=reason.index)] if found else _NEW_PGBOUNCER
+
+
 def _pooler_gaps(present: CurrentStatus) -> Iterator[tuple[str, str]]:
     for report in _running(present):
         if report.pooler_limit:
-            yield f"on {report.node}, {report.pooler_limit}", _NEW_PGBOUNCER
+            yield f"on {report.node}, {report.pooler_limit}", _remedy(report.pooler_limit)
 
 
 def _router_gaps(present: CurrentStatus) -> Iterator[tuple[str, str]]:
@@ -114,7 +135,7 @@ def findings(present: CurrentStatus) -> Iterator[Finding]:
     for name, seen in sorted(present.heard().items()):
         if reason := seen.report.pooler_closed:
             message = f"the PgBouncer of {name} refuses its clients, because {reason}"
-            yield Finding("sessions.pooler_closed", "degraded", name, message, f"{_NEW_PGBOUNCER}; {GIVE_UP}")
+            yield Finding("sessions.pooler_closed", "degraded", name, message, f"{_remedy(reason)}; {GIVE_UP}")
 
 
 def _next_start_notices(present: CurrentStatus) -> Iterator[Finding]:

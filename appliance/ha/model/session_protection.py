@@ -56,6 +56,6 @@ def with_missing_module(health: Health, name: str, module: SessionModuleSeen | N
     cause = module.problem or "PostgreSQL was started without it"
     message = f"pooled clients are refused, because the session module is not loaded: {cause}"
     repair = (_BUILD if module.problem else _RESTART).format(name=name)
-    hint = f"{repair}; meanwhile use the session port or another member; {_GIVE_UP}"
+    hint = f"{repair}; meanwhile use another member, or the session port of a router newer than 0.5.0; {_GIVE_UP}"
     fault = Fault("sessions.module_missing", "session module", message, hint)
     return replace(health, faults=(*health.faults, fault))

@@ -1,12 +1,14 @@
 """Tenants never get each other's rows when a member loses the session module."""
 
 import shutil
+import signal
 from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
+from appliance.node.routing.sessions import has_protected
 from appliance.postgres.config.modules import VARIABLE
 from tests.harness import commit_wait
 from tests.harness.cluster import Cluster
@@ -103,3 +105,46 @@ def test_a_typo_keeps_the_module_and_a_member_without_it_gets_no_pooled_clients(
         do(lacking, "config", "set", "pooled_sessions=off")
         cluster.wait_until(lambda: router.server() == address(lacking), 60, "the operator has opened the port")
         cluster.wait_until(lambda: "sessions.module_missing" not in str(lacking.view()), 30, "the member is fit")
+
+
+def test_the_remedies_for_a_members_own_pgbouncer_ini_work(monkeypatch):
+    program = stable_pgbouncer()
+    with Cluster() as cluster, ExitStack() as stack:
+        for node in cluster:
+            node.environment[VARIABLE] = commit_wait.environment()[VARIABLE]
+        (port,) = free_ports(1)
+        first = cluster["n1"]
+        first.config["pgbouncer"] = {"port": port}
+        cluster.start()
+        cluster.bootstrap()
+        monkeypatch.setenv("PATH", str(program.parent), prepend=":")
+        printed = first.command("config", "pgbouncer").stdout
+        bouncer = Bouncer(first.directory / "pgbouncer", port, printed, program=program)
+        stack.callback(bouncer.stop)
+        cluster.wait_whole().sql(SCHEMA)
+        member = make_conninfo(cluster.dsn([first]), port=port, target_session_attrs="any")
+        written = first.directory / "pgbouncer/databases.ini"
+        cluster.wait_until(lambda: has_protected(written.read_text()), 30, "the pooler uses the module")
+        cluster.wait_until(lambda: outcome(member) == "own rows", 60, "it serves tenants", 0.3)
+
+        def configure(more, number=signal.SIGHUP):
+            bouncer.file.write_text(f"{printed}\n{more}\n")
+            bouncer.send(number)
+
+        def warning():
+            return first.command("dsn", "--via", "pgbouncer").stderr
+
+        target, keyword, query = written.read_text().partition("* = ")[2].partition(" connect_query=")
+        configure(f"[databases]\nalias = {target} dbname=app")
+        cluster.wait_until(lambda: "its own entry for alias" in warning(), 30, "dsn warns")
+        assert "its own entry for alias" in str(first.view())
+        assert outcome(member) == "own rows"
+        configure(f"[databases]\nalias = {target} dbname=app{keyword}{query}")
+        cluster.wait_until(lambda: "alias" not in warning(), 30, "the entry counts as protected")
+        assert outcome(make_conninfo(member, dbname="alias")) == "own rows"
+
+        configure("[users]\nreporting = pool_mode=session")
+        cluster.wait_until(lambda: "mixed pool modes (user reporting)" in str(first.view()), 30, "the user is named")
+        cluster.wait_until(lambda: "mixed pool modes; see appliance status" in outcome(member), 30, "it is closed")
+        configure("", signal.SIGQUIT)
+        cluster.wait_until(lambda: outcome(member) == "own rows", 60, "a restart opens the port", 0.3)

@@ -5,8 +5,11 @@ import pytest
 from appliance.cluster.apply import apply
 from appliance.cluster.config import Policy
 from appliance.cluster.records import RouterToken
+from appliance.features.router.hub import Peer
+from appliance.features.router.messages import Hello, Status
 from appliance.features.router.rules.offers import for_server, offer_in
-from appliance.features.router.view import view_of
+from appliance.features.router.service import _describe, _protects
+from appliance.features.router.view import primary_refuses_pooled, view_of
 from appliance.frozen import replace
 from appliance.ha.election.eligibility import switchover_checks
 from appliance.ha.leader.session_protection import note_session_protection
@@ -138,7 +141,8 @@ class Answers:
         return self._settings
 
     def run(self, command):
-        return [{"version": "PgBouncer 1.24.1", "pool_mode": self._user_mode if command == "SHOW USERS" else ""}]
+        mode = self._user_mode if command == "SHOW USERS" else ""
+        return [{"version": "PgBouncer 1.24.1", "name": "reporting", "pool_mode": mode}]
 
 
 @pytest.mark.parametrize(
@@ -146,8 +150,8 @@ class Answers:
     [
         ({}, ""),
         ({"pool_mode": "session"}, ""),
-        ({"user_mode": "session"}, "PgBouncer has mixed pool modes"),
-        ({"pool_mode": "session", "user_mode": "transaction"}, "PgBouncer has mixed pool modes"),
+        ({"user_mode": "session"}, "PgBouncer has mixed pool modes (user reporting)"),
+        ({"pool_mode": "session", "user_mode": "transaction"}, "PgBouncer has mixed pool modes (user reporting)"),
         ({"track_extra_parameters": "IntervalStyle"}, "PgBouncer lacks tracked parameters"),
         ({"conffile": "own.ini"}, "pgbouncer.ini has its own * entry"),
     ],
@@ -160,8 +164,68 @@ def test_a_members_pgbouncer_ini_cannot_end_the_protection(changes, reason, tmp_
         chosen = PoolerSessions(Answers(**changes), "", f"* = host=pg1{written}\n")
         chosen.choose(offered)
         assert (chosen.closed, "datestyle" in chosen.connect_option) == (reason, bool(reason))
+        assert chosen.connect_option.endswith("; see appliance status'") == bool(reason)
         assert chosen.may_listen == ("conffile" not in changes)
         written = chosen.connect_option
     new = PoolerSessions(Answers(**changes), "", "")
     new.choose(offered)
     assert (new.closed, new.protects, bool(new.limit)) == ("", not changes, bool(reason))
+
+
+@pytest.mark.parametrize(
+    ("text", "changes", "names"),
+    [
+        ("[databases]\nalias = host=pg1 dbname=app", {}, "alias"),
+        ('[databases]\n  "my db"=host=pg1\n%include more.ini', {}, "included, my db"),
+        ("[databases]\na = host=a\nb = host=b\nc = host=c\nd = host=d", {}, "a, b, c and 1 more"),
+        ("[databases]\n;alias = host=pg1\n[users]\nalias = max_user_connections=1", {}, ""),
+        ("[databases]\nalias = host=pg1 pool_mode=session", {}, ""),
+        ("[databases]\nalias = host=pg1 pool_mode=session", {"user_mode": "transaction"}, "alias"),
+        ("[databases]\nalias = host=pg1", {"pool_mode": "session"}, ""),
+        ("[databases]\nalias = host=pg1 pool_mode=transaction", {"pool_mode": "session"}, "alias"),
+        (f"[databases]\nalias = host=pg1{option(PROTECTED)}", {}, ""),
+        (f"[databases]\nalias = host=pg1{option(PROTECTED).replace(' jit', '')}", {}, "alias"),
+        (f"[databases]\nalias = host=pg1{option(Sessions('report'))}", {}, "alias"),
+    ],
+)
+def test_a_named_entry_that_shares_sessions_is_reported(text, changes, names, tmp_path):
+    (tmp_path / "own.ini").write_text(text)
+    (tmp_path / "more.ini").write_text("included = host=pg1\n")
+    chosen = PoolerSessions(Answers(conffile=str(tmp_path / "own.ini"), **changes), "", "")
+    chosen.choose(PROTECTED)
+    assert (chosen.limit, chosen.closed) == (names and f"pgbouncer.ini has its own entry for {names}", "")
+
+
+def test_the_file_of_0_5_0_shows_that_its_clients_were_protected():
+    marker = "SET appliance.pooler = ''refuse jit''"
+    check = (
+        "SELECT pg_catalog.pg_terminate_backend(pg_catalog.pg_backend_pid())"
+        " WHERE pg_catalog.current_setting(''appliance.pooler'', true) IS NOT NULL"
+    )
+    assert sessions.has_protected(f" connect_query='{marker}; {check}'")
+    assert not sessions.has_protected(f" connect_query='{marker}'")
+
+
+ROUTING = Status(state="routing", pgbouncer="1.24.1", unprotected="", client_sslmode="disable")
+
+
+def test_a_router_counts_before_its_first_pooled_client():
+    assert (ROUTING.clients, _protects(ROUTING)) == (0, True)
+
+
+@pytest.mark.parametrize(
+    ("status", "module", "waits"),
+    [
+        (replace(ROUTING, client_sslmode=""), MISSING, True),
+        (replace(ROUTING, client_sslmode=""), LOADED, False),
+        (ROUTING, MISSING, False),
+        (Status(state="routing"), MISSING, False),
+    ],
+)
+def test_the_list_names_a_router_of_0_5_0_whose_session_port_is_closed_too(status, module, waits):
+    base = published(REQUIRED.primary)
+    shown = replace(base, state=REQUIRED, reports={}, report=replace(base.report, session_module=module))
+    peer = Peer(Hello(token="id", secret="", name="web", instance="1"), "127.0.0.1", None, 0.0)
+    peer.status = status
+    described = _describe(peer, lacks_module=primary_refuses_pooled(CurrentStatus(shown, 0)))
+    assert ("clients wait on all its ports" in described.problem) == waits

@@ -3,7 +3,7 @@
 import pytest
 
 from appliance.cluster.config import Policy
-from appliance.features.sessions.status import checks, notices, view
+from appliance.features.sessions.status import checks, findings, notices, view
 from appliance.frozen import replace
 from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.status.current import CurrentStatus
@@ -37,3 +37,33 @@ def test_doctor_passes_with_report_once_the_module_pins(mode, revision, passes):
     own = replace(base.report, has_pooler=True, session_module=SessionModuleSeen(loaded=True, revision=revision))
     present = CurrentStatus(replace(base, reports={}, report=own, policy=Policy(pooled_sessions=mode)), 0)
     assert [check[:2] for check in checks(present)] == [("sessions.protected", passes)]
+
+
+def with_pooler(**fields):
+    base = published("pg1")
+    own = replace(base.report, has_pooler=True, session_module=SessionModuleSeen(loaded=True, revision=3), **fields)
+    return CurrentStatus(replace(base, reports={}, report=own, policy=Policy(pooled_sessions="pin")), 0)
+
+
+@pytest.mark.parametrize(
+    ("reason", "remedy"),
+    [
+        (
+            "PgBouncer has mixed pool modes (user tracker)",
+            "remove the user's pool_mode from pgbouncer.ini, and restart",
+        ),
+        ("PgBouncer lacks tracked parameters", "restore track_extra_parameters"),
+        ("PgBouncer is older than 1.21", "run PgBouncer 1.21 or later"),
+        ("pgbouncer.ini has its own * entry", "remove the * entry"),
+    ],
+)
+def test_a_closed_pgbouncer_gets_the_remedy_for_its_reason(reason, remedy):
+    [found] = findings(with_pooler(pooler_closed=reason))
+    assert found.hint.startswith(remedy)
+
+
+def test_a_named_entry_is_reported_with_its_remedy():
+    present = with_pooler(pooler_limit="pgbouncer.ini has its own entry for alias")
+    [found] = notices(present)
+    assert (found.code, "connect_query" in found.hint) == ("sessions.unprotected", True)
+    assert view(present).poolers_unprotected == ("on pg1, pgbouncer.ini has its own entry for alias",)

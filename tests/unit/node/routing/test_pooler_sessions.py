@@ -19,7 +19,8 @@ class Answers:
         return {"pool_mode": self._pool_mode, "track_extra_parameters": ", ".join(ALL)}
 
     def run(self, command):
-        return [{"version": "PgBouncer 1.24.1", "pool_mode": self._user_mode if command == "SHOW USERS" else ""}]
+        mode = self._user_mode if command == "SHOW USERS" else ""
+        return [{"version": "PgBouncer 1.24.1", "name": "reporting", "pool_mode": mode}]
 
 
 @pytest.mark.parametrize(
