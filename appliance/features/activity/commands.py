@@ -76,6 +76,7 @@ def terminate(
     """Terminate sessions, and roll back their transactions.
 
     Name one session by its PID, or select the client sessions that match all of --user, --dbname and --query-id.
+    Only the primary's sessions are selected; for those on a standby, repeat the command with --member.
     A selection never includes replication or the appliance's own sessions, nor one that began after the confirmation.
     """
     from appliance.features.activity import cli
