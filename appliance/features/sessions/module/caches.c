@@ -159,7 +159,7 @@ static void
 on_schema_change(Datum unused, SysCacheIdentifier cache, uint32 hash)
 {
 	if (RecoveryInProgress())	/* a primary does this only for migrations */
-		shared->stamp_since = 0;
+		descriptions_renew_stamp();
 	caches_outdate();
 }
 

@@ -21,7 +21,7 @@
 #define ALL_PIECES (PIECES + 1)	/* the same number as in node/routing/sessions.py */
 #define NEW_CLIENT 'x'			/* not in ALPHABET */
 #define STAMP_MARK ",s"
-#define STAMP_FORMAT STAMP_MARK "%llx.%llx.%x.%x.%x.%d"
+#define STAMP_FORMAT STAMP_MARK "%llx.%llx.%x.%x.%d"
 #define STAMP_BYTES (offsetof(Stamp, includes_parameters) + sizeof(int))	/* without the padding */
 #define PIN_MARK ",p"
 
@@ -312,18 +312,17 @@ read_stamp(void)
 {
 	const char *text = in_handover ? strstr(received[PIECES], STAMP_MARK) : NULL;
 	unsigned long long since = 0;
-	unsigned long long until = 0;
+	unsigned long long number = 0;
 	Stamp		stamp = {0};
 
 	if (text != NULL)
-		sscanf(text, STAMP_FORMAT, &since, &until, &stamp.schema_changes, &stamp.server, &stamp.search_path,
-			   &stamp.includes_parameters);
+		sscanf(text, STAMP_FORMAT, &since, &number, &stamp.server, &stamp.search_path, &stamp.includes_parameters);
 
 	/* A stamp from another history says nothing about this one, so every statement may have changed since. */
 	if (since != 0 && stamp.server != shared->server && since > next_transaction())
 		since = 1;
 	stamp.since = since;
-	stamp.until = until;
+	stamp.number = number;
 	client_stamp = stamp;
 }
 
@@ -410,9 +409,8 @@ current_pieces(Piece *pieces)
 	}
 	used = state_encode(&committed.carried, pieces);
 	if (client_stamp.since != 0)
-		stamp = psprintf(STAMP_FORMAT, (unsigned long long) client_stamp.since, (unsigned long long) client_stamp.until,
-						 client_stamp.schema_changes, client_stamp.server, client_stamp.search_path,
-						 client_stamp.includes_parameters);
+		stamp = psprintf(STAMP_FORMAT, (unsigned long long) client_stamp.since, (unsigned long long) client_stamp.number,
+						 client_stamp.server, client_stamp.search_path, client_stamp.includes_parameters);
 	if (is_pinned)
 		pin = psprintf(PIN_MARK "%d.%lld", MyProcPid, (long long) MyStartTimestamp);
 	snprintf(pieces[PIECES], sizeof(Piece), "%s%s%s", defaults_checksum, stamp, pin);

@@ -73,6 +73,12 @@ slot_for(uint64 key)
 	return bucket;
 }
 
+static bool
+changes_often(const ShapeSlot *slot)
+{
+	return slot->changes >= UNSTABLE_CHANGES && slot->changes_expire > GetCurrentStatementStartTimestamp();
+}
+
 /*
  * A migration has its own time, which can be long before this first use. A DROP that uncovers an older object has none,
  * but followed the last use of the old shape. Any other change counts from now.
@@ -80,12 +86,16 @@ slot_for(uint64 key)
 static void
 note_change(ShapeSlot *slot, Knowledge kind, Definition definition, uint32 search_path)
 {
-	bool		is_migration = search_path != 0 && search_path == slot->search_path && definition.written_at > slot->written_at;
+	bool		has_same_path = search_path != 0 && search_path == slot->search_path;
+	bool		is_migration = has_same_path && definition.written_at > slot->written_at;
+	bool		is_for_same_client = has_same_path || (!definition.is_temporary && definition.written_at >= slot->latest_stamp);
 	uint64		time = is_migration ? Max(definition.written_at, slot->latest_stamp) : next_transaction();
 
 	raise_to(&slot->changed_at, time);
 	if (kind == SHAPE_RETYPED)
 		raise_to(&slot->retyped_at, time);
+	if (kind == SHAPE_RETYPED && is_for_same_client && !changes_often(slot))
+		raise_to(&slot->retyped_number, slot->latest_number);
 	if (is_migration)
 		return;
 	slot->changes = slot->changes_expire > GetCurrentStatementStartTimestamp() ? slot->changes + 1 : 1;
@@ -176,29 +186,44 @@ compare(uint64 key, Shape shape, Definition definition, uint32 search_path)
 	return history->changed_at >= client_stamp.since ? SHAPE_EXTENDED : SHAPE_SAME;
 }
 
+/* Call this after a migration, so that later clients are not suspected of knowing the old shapes. */
+void
+descriptions_renew_stamp(void)
+{
+	__atomic_add_fetch(&shared->stamp_number, 1, __ATOMIC_SEQ_CST);
+	shared->stamp_since = 0;
+}
+
 /* Give later clients a stamp after this change, so that they carry nothing for it. */
 static void
-take_stamp(uint64 change, uint32 search_path)
+take_stamp(uint64 change, uint64 retyped_number, uint32 search_path)
 {
 	uint64		since = shared->stamp_since;
+	bool		is_outdated = since == 0 || (change >= since && full_transaction_id(RecentXmin) > change);
 
-	if (since == 0 || change >= shared->stamp_until)
-		shared->stamp_until = next_transaction();
-	if (since == 0 || (change >= since && full_transaction_id(RecentXmin) > change))
-		shared->stamp_since = since = full_transaction_id(RecentXmin);
+	raise_to(&shared->stamp_number, retyped_number + 1);
+	if (is_outdated)
+	{
+		uint64		oldest_open = full_transaction_id(RecentXmin);
+
+		/* Clients that arrive together must get one stamp, or each would need handovers. */
+		if (__atomic_compare_exchange_n(&shared->stamp_since, &since, oldest_open, false, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST) || since == 0)
+			since = oldest_open;
+	}
 	if (client_stamp.since == 0)
-		client_stamp = (Stamp) {since, shared->stamp_until, shared->schema_changes, shared->server, search_path};
+		client_stamp = (Stamp) {since, shared->stamp_number, shared->server, search_path};
 	if (client_stamp.server != shared->server)
 		client_stamp.server = 0;
 }
 
-/* A transaction that was open at the stamp counts only if some migration has committed since. */
 static bool
-is_newer_than_client(Definition definition)
+may_know_old_shape(const ShapeSlot *history, Definition definition)
 {
-	bool		has_migrated = client_stamp.schema_changes != shared->schema_changes;
-
-	return !definition.is_temporary && definition.written_at >= (has_migrated ? client_stamp.since : client_stamp.until);
+	if (definition.is_temporary)
+		return false;
+	if (client_stamp.server == shared->server)
+		return client_stamp.number <= history->retyped_number;
+	return definition.written_at >= client_stamp.since || history->retyped_number != 0;
 }
 
 static bool
@@ -218,14 +243,14 @@ descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept
 {
 	uint32		search_path = current_search_path();
 	Knowledge	knowledge = compare(key, shape, definition, search_path);
-	bool		may_know_both = knowledge == SHAPE_RETYPED && (is_newer_than_client(definition) || carried_shape(key) != NULL);
 	ShapeSlot  *history = history_of(key, shape, definition, search_path);
+	bool		may_know_both = knowledge == SHAPE_RETYPED && (carried_shape(key) != NULL || may_know_old_shape(history, definition));
+	bool		is_unstable = definition.is_temporary || changes_often(history);
 	uint64		last_event = Max(history->changed_at, history->evicted_at);
-	bool		changes_often = history->changes >= UNSTABLE_CHANGES && history->changes_expire > GetCurrentStatementStartTimestamp();
-	bool		is_unstable = definition.is_temporary || changes_often;
 
-	take_stamp(is_unstable ? 0 : Max(definition.written_at, last_event), search_path);
+	take_stamp(is_unstable ? 0 : Max(definition.written_at, last_event), history->retyped_number, search_path);
 	raise_to(&history->latest_stamp, client_stamp.since);
+	raise_to(&history->latest_number, client_stamp.server == shared->server ? client_stamp.number : 1);
 	if (may_know_both || knowledge == SHAPE_AMBIGUOUS)
 		carry(key, BOTH_SHAPES, NEEDED_BYTES);
 	else if (knowledge != SHAPE_SAME || is_unstable || history->changed_at >= client_stamp.since)

@@ -83,6 +83,8 @@ typedef struct ShapeSlot
 	uint64		defined_at;		/* when the statement got the slot */
 	uint64		evicted_at;		/* when it took the slot from another, so its own history may be lost */
 	uint64		latest_stamp;	/* of the clients that have used a shape */
+	uint64		latest_number;	/* of the stamps of the clients that were sent a shape */
+	uint64		retyped_number; /* the same, when a migration last made a change that they could misread */
 	uint64		changed_at;
 	uint64		retyped_at;		/* the last change that a client could misread */
 } ShapeSlot;
@@ -94,7 +96,7 @@ typedef struct Shared
 	int64		drain_until_ms;
 	uint32		server;			/* differs between members, and between starts */
 	uint64		stamp_since;	/* for the next client that learns a shape; 0: take a new one */
-	uint64		stamp_until;
+	uint64		stamp_number;
 	Tally		tallies[MOST_TALLIES];
 	ShapeSlot	shapes[SHAPE_SLOTS];
 	Holder		holders[MOST_BACKENDS];
@@ -104,8 +106,7 @@ typedef struct Shared
 typedef struct Stamp
 {
 	uint64		since;			/* the oldest open transaction before it learned any; 0: it knows none */
-	uint64		until;			/* the next transaction at that time */
-	uint32		schema_changes; /* the server's count at that time */
+	uint64		number;			/* the server raises it with each migration */
 	uint32		server;			/* 0: several */
 	uint32		search_path;	/* 0: several */
 	int			includes_parameters;
@@ -181,6 +182,7 @@ extern void descriptions_record(uint64 key, Shape shape, Definition definition, 
 extern Knowledge descriptions_check(uint64 key, Shape shape, Definition definition);
 extern bool descriptions_have_changed(uint64 key, Shape shape, Definition definition);
 extern bool descriptions_can_learn(void);
+extern void descriptions_renew_stamp(void);
 
 /* drain.c */
 extern void drain_start(void);

@@ -316,6 +316,20 @@ def test_a_drop_that_uncovers_another_function_is_a_change_too(rig):
     rig.administer("DROP FUNCTION total(int)")
     rig.reconnect()
     assert read_binary(client, "s") == "0A000"
+    client.ask(parse("SELECT total(1)", "again"), describe_statement("again"))
+    assert read_binary(client, "s") == "0A000"
+
+
+def test_an_open_transaction_and_other_migrations_disconnect_no_later_client(rig):
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    prepare_sums(rig.wire(), "s")
+    rig.client("direct").execute("BEGIN; SELECT pg_current_xact_id()")
+    rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
+    for client in (rig.wire(), rig.wire()):
+        client.ask(parse("SELECT 1", "first"), describe_statement("first"))
+        rig.administer("CREATE TABLE other (); DROP TABLE other")
+        prepare_sums(client, "s")
+        assert read_binary(client, "s") == struct.pack("!q", 42)
 
 
 def test_a_migration_whose_transaction_began_before_the_client_counts(rig):
