@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 _ENTRY = re.compile(r"""("(?:[^"]|"")+"|'(?:[^']|'')+'|[\w.-]+)\s*=(.*)""")
+_DEFAULT_ENTRY = re.compile(r"\*\s*=")
 _POOL_MODE = re.compile(r"(?:^|\s)pool_mode\s*=\s*'?(\w+)")
 _DEEPEST_INCLUDE = 10
 
@@ -18,6 +19,13 @@ def named_entries(conffile: Path) -> dict[str, str]:
         elif section == "databases" and (entry := _ENTRY.fullmatch(line)):
             entries[entry[1].strip("\"'")] = entry[2]
     return entries
+
+
+def has_default_entry(conffile: Path) -> bool:
+    """Return whether the operator has a `*` entry. The node's own is in an included file."""
+    in_main_file = sum(bool(_DEFAULT_ENTRY.match(line)) for line in _lines(conffile, _DEEPEST_INCLUDE))
+    in_all_files = sum(bool(_DEFAULT_ENTRY.match(line)) for line in _lines(conffile, 0))
+    return in_main_file > 0 or in_all_files > 1
 
 
 def pool_mode(entry: str) -> str:

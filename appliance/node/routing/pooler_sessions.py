@@ -1,6 +1,5 @@
 """Choose the session settings of a member's PgBouncer, whose main file belongs to the operator."""
 
-import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
@@ -15,7 +14,6 @@ _WEAKENS = "so a pooled client can even weaken another's commits"
 _SHARED_MODES = frozenset({"transaction", "statement"})
 _MIXED = "PgBouncer has mixed pool modes"
 _MOST_NAMES = 3
-_OWN_DEFAULT_ENTRY = re.compile(rb"(?m)^\s*\*\s*=")
 
 
 class PoolerSessions:
@@ -67,7 +65,7 @@ class PoolerSessions:
         modes = {running["pool_mode"], *users.values()}
         is_shared = bool(modes & _SHARED_MODES)
         has_session_users = is_shared and "session" in modes
-        has_own_entry = _has_own_default_entry(Path(running.get("conffile", "")))
+        has_own_entry = own_entries.has_default_entry(Path(running.get("conffile", "")))
 
         offered = replace(offered, was_protected=offered.mode != "off" and sessions.has_protected(self.connect_option))
         self.closed = sessions.why_closed(version, tracked, offered) if is_shared else ""
@@ -137,11 +135,3 @@ class PoolerSessions:
 def _listed(names: Collection[str]) -> str:
     shown = ", ".join(escaped(name) for name in sorted(names)[:_MOST_NAMES])
     return shown if len(names) <= _MOST_NAMES else f"{shown} and {len(names) - _MOST_NAMES} more"
-
-
-def _has_own_default_entry(conffile: Path) -> bool:
-    """Return whether the main file replaces the node's `*` entry. No command of PgBouncer shows its connect_query."""
-    try:
-        return bool(_OWN_DEFAULT_ENTRY.search(conffile.read_bytes()))
-    except OSError:  # PgBouncer may run in another mount namespace
-        return False

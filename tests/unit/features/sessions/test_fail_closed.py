@@ -154,11 +154,14 @@ class Answers:
         ({"pool_mode": "session", "user_mode": "transaction"}, "PgBouncer has mixed pool modes (user reporting)"),
         ({"track_extra_parameters": "IntervalStyle"}, "PgBouncer lacks tracked parameters"),
         ({"conffile": "own.ini"}, "pgbouncer.ini has its own * entry"),
+        ({"conffile": "including.ini"}, "pgbouncer.ini has its own * entry"),
     ],
 )
 def test_a_members_pgbouncer_ini_cannot_end_the_protection(changes, reason, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "own.ini").write_text("[databases]\n* = host=pg1\n")
+    (tmp_path / "databases.ini").write_text("[databases]\n* = host=pg1\n")
+    (tmp_path / "including.ini").write_text("%include databases.ini\n%include own.ini\n")
     offered, written = Sessions("report", has_module=True), option(PROTECTED)
     for _ in range(2):  # also after a restart of the node
         chosen = PoolerSessions(Answers(**changes), "", f"* = host=pg1{written}\n")
