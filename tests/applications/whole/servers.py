@@ -62,7 +62,9 @@ class Gitea(Application):
 
     def store(self, key, text):
         issue = self.request(self.ISSUES, {"title": key, "body": text})
-        assert (issue["title"], issue["body"]) == (key, text)
+        if not issue["id"]:  # Gitea's answer if a query fails after the commit, while it loads the issue's details
+            raise OperationError("an empty issue")
+        assert (issue["title"], issue["body"]) == (key, text), issue
 
     def read(self):
         issues = all_pages(lambda page, _: self.request(f"{self.ISSUES}?sort=oldest&limit=50&page={page}"))
