@@ -253,7 +253,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: a member lacks the session module, so pooled clients are refused there or share their settings"
+          summary: "{{ $labels.scope }}: a member lacks the session module, and refuses or mixes pooled clients"
           description: "Run `appliance status`, and follow the hint of sessions.module_missing or sessions.unprotected."
       # The Citus rules use the coordinator's metrics. A group with shards and an unknown state counts as unavailable.
       - alert: ApplianceCitusGroupUnavailable

@@ -32,7 +32,7 @@ def test_a_tuned_server_starts_and_its_wal_names_dropped_tables(copies, server):
         assert refused_values(server, parameters(extreme, server)) == {}
     one = copies("pg1", parameters=parameters(SMALL, server))
     one.start()
-    read_only = {"vacuum_cost_limit": "200"}
+    read_only = {"vacuum_cost_limit": "200", "client_connection_check_interval": "0"}
     assert {n: s.text for n, s in surveyed(one).settings.items() if not s.file} == one.parameters | read_only
     assert replay_bytes(one.data_dir) == 96 << 20
 

@@ -30,6 +30,10 @@ EXCEPTIONS = {
     "features/withdrawals/journal.py": {"EARLIER EXPIRY", "NEW PASSWORD"},
     "features/withdrawals/rules.py": {"ADMIN OPTION"},
     "node/membership/join_client.py": {"join.incomplete"},
+    "node/routing/sessions.py": {  # SQL, as it is stored in PgBouncer's file
+        "SET LOCAL exit_on_error = on; SHOW appliance.session_module",
+        "'', true) IS NOT NULL",
+    },
     "ha/model/observation.py": {"the archive of timeline "},
     "node/instance/probe_client.py": {"path", "thread"},
 }

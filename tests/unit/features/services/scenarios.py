@@ -37,6 +37,7 @@ from appliance.features.link.messages import Accept, AskPasswords, LinkError, Pa
 from appliance.features.prewarm import blocks
 from appliance.features.registry import FEATURES
 from appliance.features.router import service as router
+from appliance.features.sessions import service as sessions
 from appliance.features.sites import service as site_service
 from appliance.features.slots.rules.copies import LocalSlot
 from appliance.features.slots.runtime import sql
@@ -52,6 +53,7 @@ from appliance.ha.model.citus import CitusReport, NodeRow
 from appliance.ha.model.link_messages import Answer
 from appliance.ha.model.links import DOWN_S, Progress
 from appliance.ha.model.observation import LeaseSeen
+from appliance.ha.model.session_module import PINS_SINCE_REVISION, SessionModuleSeen
 from appliance.ha.model.upgrade import UpgradeStep
 from appliance.node.instance import upgrade_steps
 from appliance.node.instance.citus_access import Access
@@ -501,6 +503,22 @@ class Router(Scenario):
         return b'{"app":""}' in self.answer
 
 
+class Sessions(Scenario):
+    """Report the pinned clients of this member's server."""
+
+    feature = "sessions"
+
+    def set_up(self):
+        pinned = {("app", "app", "listen"): 1}
+        self.script(sessions, "read_counts", {"pinned": pinned, "refused": {}, "migrations": {}})
+        module = SessionModuleSeen(loaded=True, revision=PINS_SINCE_REVISION)
+        self.snapshot = replace(self.snapshot, report=replace(self.snapshot.report, session_module=module))
+        self.members_report(has_pooler=True)
+
+    def is_done(self):
+        return self.report.pooled_clients is not None and len(self.report.pooled_clients.pinned) == 1
+
+
 class ArchiveReplay(Scenario):
     """Search the archive before a forced promotion, and record its end."""
 
@@ -516,5 +534,5 @@ class ArchiveReplay(Scenario):
         return self.state.archive_replay.found is not None
 
 
-WITH_JOBS = (Integrity, Prewarm, Declared, Backup, Slots, Link, Sites, Citus, Withdrawals)
+WITH_JOBS = (Integrity, Prewarm, Declared, Backup, Slots, Link, Sites, Citus, Withdrawals, Sessions)
 ALL = (*WITH_JOBS, Upgrade, Adopt, Standby, Tune, Router, Activity, ArchiveReplay)

@@ -42,7 +42,7 @@ def test_every_other_field_of_an_observation_counts():
 def test_every_field_of_a_report_counts_except_its_statistics():
     before = report("pg2")
     ignored = {name for name in names(Report) if same_report(before, replace(before, **{name: object()}))}
-    assert ignored == {"load", "routers", "vitals"}
+    assert ignored == {"full_pools", "load", "pooled_clients", "routers", "vitals"}
 
 
 @pytest.mark.parametrize(
