@@ -2,6 +2,8 @@
 
 import shutil
 import subprocess
+import tempfile
+from pathlib import Path
 from unittest.mock import patch
 
 import psycopg
@@ -18,11 +20,12 @@ HARDEN = "REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA pg_catalog FROM PUBLIC"
 
 
 @pytest.fixture(scope="module", params=["current", pytest.param("0.5.0", marks=pytest.mark.slow)])
-def libraries(request, libraries, server, tmp_path_factory):
+def libraries(request, libraries, server, scratch):
     if request.param == "current":
         yield libraries
         return
-    sources, own = tmp_path_factory.mktemp("sources"), built.DIRECTORY / f"check-{tmp_path_factory.getbasetemp().name}"
+    sources = Path(tempfile.mkdtemp(dir=scratch))
+    own = built.DIRECTORY / f"check-{sources.name}"
     try:
         with built.as_root():
             archive = source_archive(next(release for release in RELEASES if release.version == request.param))
