@@ -50,6 +50,8 @@ typedef struct Compiled
 	int			dependencies;
 } Compiled;
 
+uint64		cache_drops;
+
 static bool is_outdated;
 static int	outdated_dependencies;
 
@@ -81,6 +83,7 @@ drop_compiled_functions(int dependencies)
 static void
 drop(void)
 {
+	cache_drops++;
 	ResetPlanCache();
 	CallSyscacheCallbacks(CONSTROID, 0);	/* the constraints of domains are planned expressions too */
 	drop_compiled_functions(ON_SETTINGS);

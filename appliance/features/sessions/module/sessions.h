@@ -147,6 +147,7 @@ extern PoolMode mode;
 extern Shared *shared;
 
 /* caches.c */
+extern uint64 cache_drops;
 extern void caches_start(void);
 extern void caches_outdate(void);
 extern void caches_note_setting(const char *name);

@@ -44,7 +44,7 @@ typedef struct Statement
 	Shape		parameters;
 	const char *syntax;			/* the settings that decide how its text is read */
 	bool		names_current_time;
-	bool		has_run;
+	uint64		drops_at_parse;
 } Statement;
 
 static dlist_head *saved_sources;
@@ -300,6 +300,7 @@ share(CachedPlanSource *source, const char *text)
 	Statement  *statement = MemoryContextAllocZero(source->context, sizeof(Statement));
 
 	statement->source = source;
+	statement->drops_at_parse = cache_drops;
 	statement->key = hash_bytes_extended((const unsigned char *) text, strlen(text), MyDatabaseId);
 	read_declared_types(statement, text + strlen(text) + 1);
 
@@ -412,7 +413,6 @@ statements_before_execution(const char *text)
 
 	if (statement == NULL)
 		return;
-	statement->has_run = true;
 	if (ActivePortal->tupDesc != NULL && ActivePortal != described_portal)
 		check_result(statement, ActivePortal->tupDesc);
 	if (may_know_parameters(statement))
@@ -477,6 +477,13 @@ replace_dropped_types(Statement *statement, Oid replacement)
 	source->is_valid = false;
 }
 
+/* A new statement is invalid too, but has the types of its own Parse. */
+static bool
+may_have_other_types(Statement *statement)
+{
+	return !statement->source->is_valid && statement->drops_at_parse != cache_drops;
+}
+
 /* Bind reads the values before the statement can get new types, and that can fail. */
 void
 statements_explain(ErrorData *error)
@@ -502,6 +509,6 @@ statements_explain(ErrorData *error)
 		error->detail = pstrdup(STALE_DETAIL);
 		error->hint = pstrdup(STALE_HINT);
 	}
-	else if (statement->infers_types && statement->has_run && !statement->source->is_valid && error->hint == NULL)
+	else if (statement->infers_types && may_have_other_types(statement) && error->hint == NULL)
 		error->hint = pstrdup("If the value is right, this pooled connection has prepared the statement for other tables. " SESSION_PORT_HINT);
 }

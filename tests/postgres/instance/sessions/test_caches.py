@@ -66,6 +66,10 @@ def test_a_value_that_the_types_of_another_client_cannot_read_gets_a_hint(rig):
     assert own_mistake.value.diag.message_hint is None
     with pytest.raises(errors.InvalidTextRepresentation, match="prepared the statement for other tables"):
         rows(other, insert, "SW1")
+    never_run = parse("INSERT INTO places VALUES ($1)", "s")
+    rig.wire(options="-c search_path=a").ask(never_run)
+    answer = rig.wire(options="-c search_path=b").ask(never_run, bind("SW1", statement="s"), execute())
+    assert "prepared the statement for other tables" in answer.error["H"]
 
 
 def test_a_client_that_describes_a_statement_gets_its_own_types_without_an_error(rig):
