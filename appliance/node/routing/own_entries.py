@@ -12,7 +12,8 @@ _DEEPEST_INCLUDE = 10
 
 def named_entries(conffile: Path) -> dict[str, str]:
     """Return the text of each entry but `*`, by its name."""
-    entries, section = {}, ""
+    entries = {}
+    section = ""
     for line in _lines(conffile, 0):
         if line.startswith("["):
             section = line[1:].partition("]")[0]
@@ -23,9 +24,10 @@ def named_entries(conffile: Path) -> dict[str, str]:
 
 def has_default_entry(conffile: Path) -> bool:
     """Return whether the operator has a `*` entry. The node's own is in an included file."""
-    in_main_file = sum(bool(_DEFAULT_ENTRY.match(line)) for line in _lines(conffile, _DEEPEST_INCLUDE))
-    in_all_files = sum(bool(_DEFAULT_ENTRY.match(line)) for line in _lines(conffile, 0))
-    return in_main_file > 0 or in_all_files > 1
+    in_main_file = {line for line in _lines(conffile, _DEEPEST_INCLUDE) if _DEFAULT_ENTRY.match(line)}
+    # A set, because the node's file can be included twice.
+    in_all_files = {line for line in _lines(conffile, 0) if _DEFAULT_ENTRY.match(line)}
+    return bool(in_main_file) or len(in_all_files) > 1
 
 
 def pool_mode(entry: str) -> str:

@@ -160,7 +160,7 @@ class Answers:
 def test_a_members_pgbouncer_ini_cannot_end_the_protection(changes, reason, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "own.ini").write_text("[databases]\n* = host=pg1\n")
-    (tmp_path / "databases.ini").write_text("[databases]\n* = host=pg1\n")
+    (tmp_path / "databases.ini").write_text(f"[databases]\n* = host=pg1{option(PROTECTED)}\n")
     (tmp_path / "including.ini").write_text("%include databases.ini\n%include own.ini\n")
     offered, written = Sessions("report", has_module=True), option(PROTECTED)
     for _ in range(2):  # also after a restart of the node
@@ -232,3 +232,11 @@ def test_the_list_names_a_router_of_0_5_0_whose_session_port_is_closed_too(statu
     peer.status = status
     described = _describe(peer, lacks_module=primary_refuses_pooled(CurrentStatus(shown, 0)))
     assert ("clients wait on all its ports" in described.problem) == waits
+
+
+def test_the_nodes_entry_is_not_the_operators_when_its_file_is_included_twice(tmp_path):
+    (tmp_path / "databases.ini").write_text(f"[databases]\n* = host=pg1{option(PROTECTED)}\n")
+    (conffile := tmp_path / "pgbouncer.ini").write_text("%include databases.ini\n" * 2)
+    chosen = PoolerSessions(Answers(conffile=str(conffile)), "", f"* = host=pg1{option(PROTECTED)}\n")
+    chosen.choose(Sessions("report", has_module=True))
+    assert (chosen.closed, chosen.may_listen, chosen.protects) == ("", True, True)
