@@ -8,7 +8,7 @@ from contextlib import suppress
 from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.features.activity import catalogs, sql
 from appliance.features.activity.log_errors import count_errors
-from appliance.features.activity.rules import findings, words
+from appliance.features.activity.rules import failures, findings, words
 from appliance.features.activity.rules.locks import Tree, blocker_trees, waits_on_purpose
 from appliance.features.activity.rules.sample import FIRST_USER_OID, Sample, Totals
 from appliance.features.activity.rules.summary import (
@@ -81,7 +81,7 @@ class Sampler:
         self._costs_s = deque[float](maxlen=3)
         self._queues = findings.LockQueues()
         self._subscriptions = findings.Subscriptions()
-        self.transactions = findings.Transactions()
+        self.transactions = failures.Transactions()
         self.names = Names(monitor)
         self.recent: tuple[tuple[Sample, float], ...] = ()
         """the samples of the last period, each with the seconds that it stands for"""

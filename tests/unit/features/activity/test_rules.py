@@ -12,7 +12,7 @@ from appliance.cluster.commands import SetConfig
 from appliance.cluster.config import ConfigError, read_policy
 from appliance.cluster.state import EVENTS_KEPT
 from appliance.features.activity.log_errors import count_errors
-from appliance.features.activity.rules import findings
+from appliance.features.activity.rules import failures, findings
 from appliance.features.activity.rules.damping import Damper
 from appliance.features.activity.rules.locks import CONFLICTS, blocker_trees
 from appliance.features.activity.rules.sample import Counters, Errors, Lock, Sample, Subscription
@@ -115,7 +115,7 @@ def test_an_old_transaction_is_reported_if_it_holds_back_vacuum(fields, standby,
     ids=["all", "most", "some", "rollbacks after reads", "too few"],
 )
 def test_transactions_fail_only_with_errors_in_the_log(commits, rollbacks, errors, expected):
-    transactions = findings.Transactions()
+    transactions = failures.Transactions()
     for step in range(5):
         transactions.observe(
             [Counters("shop", step * commits, step * rollbacks, 0)], Errors({"shop": errors}, {}), 10.0 * step
@@ -135,7 +135,7 @@ def test_transactions_fail_only_with_errors_in_the_log(commits, rollbacks, error
 )
 def test_errors_of_one_database_do_not_count_for_the_rollbacks_of_another(form, line):
     errors = count_errors(SimpleNamespace(news=lambda: [(f"{line}\n\tmore\n" * 30, form)]))
-    transactions = findings.Transactions()
+    transactions = failures.Transactions()
     for step in range(5):
         counters = [Counters("shop", 1000 * step, 30 * step, 0), Counters("reports", 0, 20 * step, 0)]
         transactions.observe(counters, errors, 10.0 * step)
@@ -145,7 +145,7 @@ def test_errors_of_one_database_do_not_count_for_the_rollbacks_of_another(form, 
 
 @pytest.mark.parametrize(("commits", "timeouts", "is_reported"), [(0, 2, True), (100, 50, True), (5000, 50, False)])
 def test_timeouts_count_for_more_than_other_errors(commits, timeouts, is_reported):
-    transactions, counts = findings.Transactions(), {"shop": timeouts}
+    transactions, counts = failures.Transactions(), {"shop": timeouts}
     for step in range(5):
         transactions.observe([Counters("shop", step * commits, 0, 0)], Errors(counts, counts), 10.0 * step)
     assert bool(list(transactions.alerts("postgres", DEFAULT, in_recovery=False))) == is_reported
