@@ -351,7 +351,9 @@ def needing_format_5(document: Mapping[str, object]) -> str | None:
 
 def needing_format_6(document: Mapping[str, object]) -> str | None:
     """Return the first setting that a replica of format 5 would refuse."""
-    return "pooled_sessions" if document.get("pooled_sessions") == "pin" else None
+    if document.get("pooled_sessions") == "pin":
+        return "pooled_sessions"
+    return next((key for key, _ in _settings(document) if key.startswith("activity.exempt_")), None)
 
 
 def _slots(document: Mapping[str, object]) -> Mapping[str, object]:

@@ -4,6 +4,7 @@ import re
 from collections.abc import Mapping
 
 from appliance.cluster import config_parsers as read
+from appliance.cluster.activity import exemptions
 from appliance.cluster.config_parsers import ConfigError
 from appliance.frozen import frozen
 
@@ -21,6 +22,12 @@ class ActivityPolicy:
     prepared_transaction_s: float | None = 300.0
     failing_subscription_s: float | None = 30.0
     sequence_used_share: float | None = 0.9
+    exempt_databases: tuple[str, ...] = ()
+    """these have no findings, and neither have their sequences and subscriptions"""
+    exempt_sequences: tuple[exemptions.Name, ...] = ()
+    """each is a database, a schema and a sequence"""
+    exempt_subscriptions: tuple[exemptions.Name, ...] = ()
+    """each is a database and a subscription"""
 
 
 def _is_off(value: object) -> bool:
@@ -53,4 +60,7 @@ SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
     "prepared_transaction": ("activity.prepared_transaction_s", _duration_s),
     "failing_subscription": ("activity.failing_subscription_s", _duration_s),
     "sequence_used": ("activity.sequence_used_share", _share),
+    "exempt_databases": ("activity.exempt_databases", exemptions.databases),
+    "exempt_sequences": ("activity.exempt_sequences", exemptions.sequences),
+    "exempt_subscriptions": ("activity.exempt_subscriptions", exemptions.subscriptions),
 }
