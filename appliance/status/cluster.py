@@ -43,6 +43,7 @@ from appliance.status.features import FeatureCalls
 from appliance.status.findings import Verdict, findings, verdict
 from appliance.status.notices import notices
 from appliance.status.snapshot import Finding, NodeSnapshot, ReplicaSeen
+from appliance.status.verdicts import ApplicationVerdict, judge
 
 UNKNOWN = "unknown"
 
@@ -176,11 +177,21 @@ class ClusterView:
     """the responding node"""
     version: str
     verdict: Verdict
+    """the worse of `cluster_health` and `application_health`; `unknown` does not count"""
+    cluster_health: Verdict
+    """from the problems without `application`"""
+    application_health: ApplicationVerdict
+    """from the problems with `application`; unknown if there are none and they could not be seen"""
+    application_unknown: str
+    """why `application_health` is unknown; otherwise empty"""
+    headline: str
+    """both in words, such as `application blocked; cluster healthy`; one word if both are healthy or stale"""
     summary: str
     """the health status, `can_lose` and commit durability in one line"""
     can_lose: int
     """how many arbitrary nodes may fail at once while writes continue without an operator"""
     problems: tuple[Finding, ...]
+    """the most severe first"""
     system_identifier: str
     primary: str | None
     epoch: int
@@ -257,9 +268,10 @@ def cluster_view(
     views: dict[str, Any] = {**UNUSED, **features.views(present)}
     advice = (*notices(present), *features.collect("notices", present))
     held, found = state.appointment, findings(present, features)  # last, to include the failures above
-    judged = verdict(found)
+    judged = judge(present, found)
     of_cluster = tuple(finding for finding in found if not finding.application)
-    spare = can_lose(present) if verdict(of_cluster) in {"healthy", "degraded"} else 0
+    spare = can_lose(present) if judged.cluster in {"healthy", "degraded"} else 0
+    has_application_problem = judged.application in {"degraded", "critical"}
     members = members_view(published, now_s, secrets=secrets)
     views["citus"] = views["citus"] and _with_own_group(views["citus"], of_cluster, members)
     return ClusterView(
@@ -268,8 +280,12 @@ def cluster_view(
         name=published.cluster,
         node=published.node,
         version=published.version,
-        verdict=judged,
-        summary=summary(present, judged, spare),
+        verdict=judged.overall,
+        cluster_health=judged.cluster,
+        application_health=judged.application,
+        application_unknown=judged.why_unknown,
+        headline=judged.headline,
+        summary=summary(present, judged.headline if has_application_problem else judged.cluster, spare),
         can_lose=spare,
         problems=found,
         notices=advice,

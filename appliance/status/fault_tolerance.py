@@ -14,7 +14,6 @@ from appliance.ha.model.slow_disk import has_slow_journal, why_slow
 from appliance.ha.model.storage import is_able
 from appliance.status import durability
 from appliance.status.current import CurrentStatus
-from appliance.status.findings import Verdict
 
 _DRY_RUNS = 100
 """The limit for each number of lost nodes. A tolerance that would need more dry runs is not claimed."""
@@ -81,7 +80,7 @@ def takes_over(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> bool:
     return not policy.synchronous_mode_strict or any(confirms(state.members[name]) for name in left if name != winner)
 
 
-def summary(present: CurrentStatus, verdict: Verdict, spare: int) -> str:
+def summary(present: CurrentStatus, verdict: str, spare: int) -> str:
     """Return a line such as `healthy · can lose 1 node · commits are synchronous`."""
     state = present.state
     if verdict == "stale":

@@ -25,7 +25,7 @@ from appliance.status.features import FeatureCalls
 from appliance.status.health import health_findings
 from appliance.status.lag import archive_lag, receive_lag, replay_lag
 from appliance.status.server_certificates import server_certificate_findings
-from appliance.status.snapshot import Finding
+from appliance.status.snapshot import SEVERITIES, Finding
 from appliance.words import span
 
 """Part of the refusal that a Raft peer sends to a node that is not a member (raft/net/handshake.py)."""
@@ -47,13 +47,15 @@ def verdict(found: tuple[Finding, ...]) -> Verdict:
 
 
 def findings(present: CurrentStatus, features: FeatureCalls | None = None) -> tuple[Finding, ...]:
-    """Return all findings except the `degraded` ones about members in maintenance."""
+    """Return all findings except the `degraded` ones about members in maintenance, the most severe first."""
     in_maintenance = {member.name for member in present.state.members.values() if member.maintenance is not None}
-    return tuple(
+    current = (
         replace(found, message=hidden_message(found.message), hint=_usable(present, hidden_message(found.hint)))
         for found in _all(present, features or FeatureCalls())
         if found.severity != "degraded" or found.member not in in_maintenance
     )
+    # A removal is the reason for the lost quorum, so it stays above that.
+    return tuple(sorted(current, key=lambda found: (found.code != "node.removed", SEVERITIES.index(found.severity))))
 
 
 def _usable(present: CurrentStatus, hint: str) -> str:

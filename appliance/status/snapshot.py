@@ -286,6 +286,10 @@ class Gateway(Protocol):
         ...
 
 
+SEVERITIES = ("stale", "critical", "degraded", "advice")
+"""The order in which findings are shown. `stale` comes first, because it puts all others in doubt."""
+
+
 @frozen
 class Finding:
     code: str

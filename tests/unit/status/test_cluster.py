@@ -46,7 +46,7 @@ def test_the_object_is_json_with_stable_names():
     view = to_json(look(published()))
     json.dumps(view, allow_nan=False)
     assert set(view) == {
-        "failed_views",
+        "failed_views", "cluster_health", "application_health", "application_unknown", "headline",
         "name", "node", "version", "verdict", "problems", "system_identifier", "primary", "epoch", "timeline", "lease",
         "sync", "members", "raft", "config_version", "operation", "last_change", "failed_bootstrap", "pause",
         "applied", "backup", "snapshot_age_s", "quorum", "waiting_for", "doing", "coordinating", "rule", "slots",

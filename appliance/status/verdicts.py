@@ -1,0 +1,65 @@
+"""Judge the cluster and its applications separately, and word the headline that names both."""
+
+from typing import Literal
+
+from appliance.frozen import frozen
+from appliance.status.current import CurrentStatus
+from appliance.status.findings import Verdict, verdict
+from appliance.status.snapshot import Finding
+
+ApplicationVerdict = Literal["healthy", "degraded", "critical", "stale", "unknown"]
+
+_BLOCKING = frozenset({"locks.queue", "connections.full"})
+_UNNOTICED_BY_CLIENTS = frozenset(
+    {"backup.gap", "certificate.unusable", "clock.drift", "sync.overridden", "watchdog.unusable"}
+)
+"""Any other critical problem of the cluster may stop requests without leaving a trace in the samples."""
+
+
+@frozen
+class Verdicts:
+    overall: Verdict
+    """the worse of the two; an unknown application does not count, because an operator may turn sampling off"""
+    cluster: Verdict
+    application: ApplicationVerdict
+    why_unknown: str
+    headline: str
+    """for example `application blocked; cluster healthy`; one word if both are healthy or stale"""
+
+
+def judge(present: CurrentStatus, found: tuple[Finding, ...]) -> Verdicts:
+    of_cluster = tuple(finding for finding in found if not finding.application)
+    of_application = tuple(finding for finding in found if finding.application)
+    cluster = verdict(of_cluster)
+    application: ApplicationVerdict = "stale" if cluster == "stale" else verdict(of_application)
+    why_unknown = _why_unknown(present, of_cluster) if application == "healthy" else ""
+    if why_unknown:
+        application = "unknown"
+    return Verdicts(verdict(found), cluster, application, why_unknown, _headline(cluster, application, of_application))
+
+
+def _why_unknown(present: CurrentStatus, of_cluster: tuple[Finding, ...]) -> str:
+    """Return why the lack of findings says nothing about the applications; empty if it does."""
+    leader = present.state.leader
+    if not present.policy.activity.enabled:
+        return "activity.enabled is off"
+    if leader is None:
+        return "there is no primary"
+    for finding in of_cluster:
+        concerns_leader = finding.member in {"", leader}
+        if finding.severity == "critical" and concerns_leader and finding.code not in _UNNOTICED_BY_CLIENTS:
+            return f"the cluster may not be serving requests ({finding.code})"
+    seen = present.heard().get(leader)
+    if seen is None or seen.report.load is None:
+        return f"{leader} reports no samples of its sessions: it has just started, or its version is before 0.5.0"
+    return ""
+
+
+def _headline(cluster: Verdict, application: ApplicationVerdict, of_application: tuple[Finding, ...]) -> str:
+    if cluster == application and cluster in {"healthy", "stale"}:
+        return cluster
+    word: str = application
+    if application == "critical":
+        codes = {finding.code for finding in of_application if finding.severity == "critical"}
+        word = "blocked" if codes & _BLOCKING else "failing"
+    return f"application {word}; cluster {cluster}"
