@@ -24,6 +24,7 @@ from appliance.ha.model.load import Load
 from appliance.node.health.server_log import ServerLog
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.util.cgroups import usable_cores
 from appliance.postgres.util.errors import PostgresError
 
 PERIOD_S = 10.0
@@ -88,6 +89,7 @@ class Sampler:
         self.databases: tuple[str, ...] = ()
         self.sampled_s = -math.inf
         self.load = Load()
+        self._cores = usable_cores()
 
     def step(self, major: int, policy: ActivityPolicy, router_waiters: int) -> float:
         """Take a sample, and return the pause. Raises PostgresError."""
@@ -159,6 +161,7 @@ class Sampler:
         return Load(
             sessions=counts if any(counts) else (),
             alerts=alerts,
+            cores=self._cores,
             blockers=tuple(words.tree_lines(rows[:_LINES_REPORTED])) if has_lasted else (),
             holders=words.describe_holders(totals.holders) if totals is not None and is_scarce else "",
             lock_waiters=len(waits),

@@ -120,6 +120,8 @@ class Alert:
     """without numbers that keep changing: a changed report wakes every member"""
     hint: str
     critical: bool = False
+    terminate: tuple[int, int] | None = None
+    """the process ID and the transaction's start, only if the hint advises terminating that session"""
 
 
 @frozen
