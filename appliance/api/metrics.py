@@ -1,9 +1,9 @@
 """`/metrics`: Patroni's metrics, so that its dashboards keep working, and ours. All come from the status snapshot."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import Any
+from typing import Any, get_args
 
 from appliance.api.http.prometheus import Page
 from appliance.api.patroni.documents import EMULATED_VERSION, failsafe_document, patroni_document
@@ -15,8 +15,9 @@ from appliance.ha.model.stalls import KEPT_DAYS, Stalls
 from appliance.status.cluster import members_view
 from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
-from appliance.status.findings import findings
-from appliance.status.snapshot import NodeSnapshot, RaftSeen
+from appliance.status.findings import Verdict, findings
+from appliance.status.snapshot import Finding, NodeSnapshot, RaftSeen
+from appliance.status.verdicts import ApplicationVerdict, judge
 
 _STATES = {
     "initializing new cluster": 0,
@@ -144,12 +145,23 @@ def _node(page: Page, present: CurrentStatus, features: FeatureCalls) -> None:
         page.gauge("appliance_multixact_age", "Age of the oldest multixact ID.", health.multixact_age)
     problems = {severity: found[severity] for severity in _SEVERITIES}
     page.gauges("appliance_problems", "Problems reported by `appliance status`.", "severity", problems)
-    kinds = Counter((finding.code, finding.member, finding.severity) for finding in current)
-    rows = [
+    help_text = "Problems reported by `appliance status`, by reason code."
+    page.rows("appliance_finding", "gauge", help_text, _finding_rows(current))
+    rows = _finding_rows(finding for finding in current if finding.application)
+    page.rows("appliance_application_finding", "gauge", "The part of appliance_finding about applications.", rows)
+    judged = judge(present, current)
+    cluster = {state: state == judged.cluster for state in get_args(Verdict)}
+    page.gauges("appliance_cluster_health", "1 for the current health of the cluster itself.", "state", cluster)
+    application = {state: state == judged.application for state in get_args(ApplicationVerdict)}
+    page.gauges("appliance_application_health", "1 for the current health of the applications.", "state", application)
+
+
+def _finding_rows(found: Iterable[Finding]) -> list[dict[str, object]]:
+    kinds = Counter((finding.code, finding.member, finding.severity) for finding in found)
+    return [
         {"code": code, "member": member, "severity": severity, "value": count}
         for (code, member, severity), count in kinds.items()
     ]
-    page.rows("appliance_finding", "gauge", "Problems reported by `appliance status`, by reason code.", rows)
 
 
 def _storage(page: Page, published: NodeSnapshot) -> None:

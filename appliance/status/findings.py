@@ -32,6 +32,8 @@ from appliance.words import span
 _LET_IT_FINISH = "wait for it to finish; killing or restarting PostgreSQL would only take longer"
 _BACK = "the other nodes do not recognize {0} as a member; to add it again, run `appliance members add {0}` on a member"
 
+_APPLICATION_ALERTS = frozenset({UNCHECKED_CODE, "subscription.restored"})
+
 
 Verdict = Literal["healthy", "degraded", "critical", "stale"]
 
@@ -256,7 +258,7 @@ def _alerts(present: CurrentStatus) -> Iterator[Finding]:
         for alert in seen.report.alerts:
             severity: Literal["critical", "degraded"] = "critical" if alert.critical else "degraded"
             message = f"{name}: {alert.message}"
-            finding = Finding(alert.code, severity, name, message, alert.hint, application=alert.code == UNCHECKED_CODE)
+            finding = Finding(alert.code, severity, name, message, alert.hint, alert.code in _APPLICATION_ALERTS)
             yield _with_holders(finding, seen.report.load) if alert.code in CONNECTION_CODES else finding
 
 

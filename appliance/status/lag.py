@@ -3,14 +3,18 @@
 from collections.abc import Iterator
 
 from appliance.ha.model.lag import KEEPS_UP_S, LAG_LIMIT_S, describe_replay, replays_slowly
+from appliance.ha.model.observation import Lag
 from appliance.ha.model.reports import NOT_ARCHIVED_BYTES, Report
 from appliance.ha.model.storage import places
+from appliance.postgres.client.replay_blocker import PAUSED
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 from appliance.words import size, span
 
 ARCHIVE_LAG_S = 60.0
 _ARCHIVE_SHARE = 0.1
+_QUERY_DELAY_S = 60.0
+"""Twice the default max_standby_streaming_delay. A longer wait for a query also delays a failover noticeably."""
 
 
 def receive_lag(present: CurrentStatus, name: str, report: Report) -> Finding | None:
@@ -45,7 +49,14 @@ def replay_lag(present: CurrentStatus, name: str, report: Report) -> Iterator[Fi
         late = not lag.delaying and lag.replay.waited_s > lag.delay_s + LAG_LIMIT_S
         message = f"{name} {describe_replay(report)}; its data are {span(lag.replay_s or lag.replay.waited_s)} old"
     if late:
-        yield Finding("member.replay_lag", "degraded", name, message, hint)
+        yield Finding("member.replay_lag", "degraded", name, message, hint, application=_waits_for_query(lag))
+
+
+def _waits_for_query(lag: Lag | None) -> bool:
+    """Return whether replay gives a query on the standby the time that PostgreSQL normally allows it."""
+    if lag is None or lag.blocker in {"", PAUSED}:
+        return False
+    return lag.replay.waited_s <= lag.delay_s + _QUERY_DELAY_S
 
 
 def archive_lag(present: CurrentStatus) -> Iterator[Finding]:

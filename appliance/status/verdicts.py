@@ -51,7 +51,7 @@ def _why_unknown(present: CurrentStatus, of_cluster: tuple[Finding, ...]) -> str
             return f"the cluster may not be serving requests ({finding.code})"
     seen = present.heard().get(leader)
     if seen is None or seen.report.load is None:
-        return f"{leader} reports no samples of its sessions: it has just started, or its version is before 0.5.0"
+        return f"{leader} has not reported a recent sample of its sessions"
     return ""
 
 

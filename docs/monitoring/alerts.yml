@@ -1,6 +1,8 @@
 ---
 # Prometheus alert rules (`rule_files`). A test checks that the nodes export every metric used here.
 # When an alert fires, run `appliance status` and `appliance explain` for details and suggested fixes.
+# A rule on appliance_finding follows the cluster's own thresholds, exemptions and maintenance windows. A rule with the
+# label `code` reports that finding in place of the general rules.
 groups:
   - name: pg-appliance
     rules:
@@ -25,36 +27,67 @@ groups:
         annotations:
           summary: "{{ $labels.name }} has no contact with a Raft quorum"
           description: "Start the missing nodes or repair the network. If all nodes alert, failover is impossible."
+      # The cluster's verdict. These two rules leave out the findings that another rule reports, and the outdated view
+      # of a node that has lost the quorum which the others have.
       - alert: ApplianceCritical
-        expr: appliance_problems{severity="critical"} > 0
+        expr: max by (scope) (appliance_finding{severity="critical"}
+          unless on (scope, code, member) appliance_application_finding
+          unless on (scope, code) ALERTS{severity="critical"}
+          unless on (scope, name) (appliance_quorum == 0 and on (scope) appliance_quorum == 1)) > 0
+          unless on (scope) ALERTS{alertname="ApplianceNoPrimary"}
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.name }}: `appliance status` reports a critical problem"
+          summary: "{{ $labels.scope }}: the cluster has a critical problem"
           description: "Run `appliance status` to see each problem and its suggested fix."
       - alert: ApplianceDegraded
-        expr: appliance_problems{severity="degraded"} > 0
+        expr: max by (scope) (appliance_finding{severity="degraded"}
+          unless on (scope, code, member) appliance_application_finding
+          unless on (scope, code) ALERTS{severity=~"critical|warning"}
+          unless on (scope, name) (appliance_quorum == 0 and on (scope) appliance_quorum == 1)) > 0
+          unless on (scope) ALERTS{alertname="ApplianceNoPrimary"}
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.name }}: the cluster has been degraded for ten minutes"
+          summary: "{{ $labels.scope }}: the cluster has been degraded for ten minutes"
+          description: "Run `appliance status` to see each problem and its suggested fix."
+      # The applications' verdict. It does not page while the cluster pages for a cause that stops requests.
+      - alert: ApplianceApplicationCritical
+        expr: max by (scope) (appliance_application_health{state="critical"}) == 1
+          unless on (scope) appliance_finding{severity="critical",
+          code=~"sync.blocked|sync.checkpoint|storage.full|storage.stalled|database.unusable|sessions.module_missing"}
+          unless on (scope) ALERTS{alertname=~"ApplianceNoPrimary|ApplianceCitusGroupUnavailable"}
+        for: 1m
+        labels: {severity: critical, subject: application}
+        annotations:
+          summary: "{{ $labels.scope }}: the application is blocked or failing"
+          description: "Run `appliance status` to see the database, and `appliance activity` to see its sessions."
+      - alert: ApplianceApplicationDegraded
+        expr: max by (scope, code, member) (appliance_application_finding{severity="degraded"}) > 0
+          unless on (scope, code) ALERTS{alertname!="ApplianceApplicationDegraded"}
+          unless on (scope) appliance_application_health{state="critical"} == 1
+        for: 10m
+        labels: {severity: warning, subject: application}
+        annotations:
+          summary: "{{ $labels.scope }}: {{ $labels.code }} on {{ $labels.member }}"
           description: "Run `appliance status` to see each problem and its suggested fix."
       - alert: ApplianceApplicationHangs
-        expr: max by (scope, code, member) (appliance_finding{code=~"locks.queue|transactions.failing"}) > 0
+        expr: max by (scope, code, member)
+          (appliance_finding{code=~"locks.queue|transactions.failing", severity="degraded"}) > 0
         for: 30s
-        labels: {severity: warning}
+        labels: {severity: warning, subject: application}
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.code }} on {{ $labels.member }}"
           description: "Run `appliance activity` to see the cause, and the command that ends it."
       - alert: ApplianceSequenceNearLimit
-        expr: max by (scope) (appliance_sequence_used_ratio) > 0.75
+        expr: max by (scope, code, member) (appliance_finding{code="sequence.near_limit"}) > 0
         for: 15m
-        labels: {severity: warning}
+        labels: {severity: warning, subject: application}
         annotations:
-          summary: "{{ $labels.scope }}: a sequence has used {{ $value | humanizePercentage }} of its range"
-          description: "Lower `activity.sequence_used` so that `appliance status` names it. Plan the change to bigint."
+          summary: "{{ $labels.scope }}: a sequence has reached activity.sequence_used"
+          description: "Run `appliance status` to see the sequence. Plan the change to bigint."
       - alert: ApplianceMemberUnfit
-        expr: appliance_faults > 0
+        expr: appliance_faults > 0 unless on (scope, name, code) appliance_finding{severity="critical"}
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -63,7 +96,7 @@ groups:
       - alert: ApplianceDamagedPages
         expr: appliance_damaged_pages > 0
         for: 5m
-        labels: {severity: critical}
+        labels: {severity: critical, code: data.damaged}
         annotations:
           summary: "{{ $labels.name }} has damaged pages: {{ $value }}"
           description: "Check the host's storage, then run `appliance repair`."
@@ -74,42 +107,36 @@ groups:
         annotations:
           summary: "{{ $labels.name }} was damaged three times in 30 days, so its disk is probably failing"
           description: "Replace the disk, then run `appliance reinit MEMBER`. It is not repaired automatically."
+      # This pages before the finding is critical, because a vacuum of a large table can take days.
       - alert: ApplianceWraparound
-        expr: appliance_xid_age > 1500000000 or appliance_multixact_age > 1500000000
+        expr: max by (scope, code) (appliance_finding{code="wraparound.near"}) > 0
+          and on (scope) (appliance_xid_age > 1500000000 or appliance_multixact_age > 1500000000)
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.name }}: transaction or multixact IDs are running out"
+          summary: "{{ $labels.scope }}: transaction or multixact IDs are running out"
           description: "Run `appliance status` to see what holds them back."
       - alert: ApplianceOneDiskOnly
-        expr: max by (scope) (appliance_synchronous_members) == 0 and on (scope) sum by (scope)
-          (appliance_members{role="data"}) > 1 unless on (scope) appliance_standby_cluster == 1
+        expr: max by (scope) (appliance_synchronous_members) == 0 and on (scope) appliance_finding{code="sync.alone"}
+          unless on (scope) appliance_standby_cluster == 1
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, code: sync.alone}
         annotations:
           summary: "{{ $labels.scope }}: the primary has no synchronous standby"
-          description: "Acknowledged commits may be on one disk only. Silence this alert if synchronous_mode is off."
+          description: "Acknowledged commits may be on one disk only. Run `appliance status` to see why."
       - alert: ApplianceStandbyLags
-        expr: appliance_member_lag_bytes > 128 * 1024 * 1024 unless appliance_member_lag_seconds < 10
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.member }}: replication lag is {{ $value | humanize1024 }}B"
-          description: "Check for a slow disk or network, or a query that blocks WAL replay."
-      - alert: ApplianceStandbyReceivesLate
-        expr: appliance_member_lag_seconds > 30
+        expr: max by (scope, code, member) (appliance_finding{code="member.lagging"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member }}: WAL from {{ $value }} s ago has not arrived"
-          description: "Check its disk and the network. Silence this alert for a member that is tagged nostream."
+          summary: "{{ $labels.member }} receives WAL too late"
+          description: "Check its disk and the network. `appliance status` shows the lag."
       - alert: ApplianceStandbyReplaysLate
-        expr: appliance_member_replay_lag_seconds - appliance_member_apply_delay_seconds > 60
-          unless appliance_member_lag_seconds > 30
-        for: 1m
+        expr: max by (scope, code, member) (appliance_finding{code="member.replay_lag"}) > 0
+        for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member }}: replay is {{ $value }} s late"
+          summary: "{{ $labels.member }} replays WAL too late"
           description: "Its reads are outdated. `appliance status` names a session that blocks replay."
       - alert: ApplianceManyFailovers
         expr: changes(appliance_epoch[1h]) > 3
@@ -119,11 +146,12 @@ groups:
           description: "Run `appliance history` to see the reason for each change, or `appliance events` in a standby
             cluster."
       - alert: ApplianceDiskFillsUp
-        expr: appliance_storage_free_bytes / appliance_storage_size_bytes < 0.1
-        for: 5m
+        expr: max by (scope, code, member)
+          (appliance_finding{code=~"storage.filling|storage.full", severity="degraded"}) > 0
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.name }}: less than 10% of the {{ $labels.directory }} disk is free"
+          summary: "{{ $labels.member }} is running out of disk space"
           description: "Writes are refused before the disk is full. `appliance status` shows which slots retain WAL."
       - alert: ApplianceDiskFullSoon
         expr: predict_linear(appliance_storage_free_bytes[30m], 4 * 3600) < 0
@@ -133,10 +161,10 @@ groups:
           summary: "{{ $labels.name }}: the {{ $labels.directory }} disk will be full within four hours at this rate"
           description: "Look for a bulk load, a slow archive, or slots that retain WAL."
       - alert: ApplianceDiskStalls
-        expr: appliance_storage_stalled_seconds > 2
-        labels: {severity: critical}
+        expr: max by (scope, code, member) (appliance_finding{code="storage.stalled", severity="degraded"}) > 0
+        labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.name }}: the {{ $labels.directory }} disk has not completed a write for {{ $value }} s"
+          summary: "{{ $labels.member }}: a disk does not complete writes"
           description: "Check the kernel log. A stalled primary releases its lease if another member can take over."
       - alert: AppliancePausedForLong
         expr: max by (scope) (patroni_is_paused) == 1
@@ -153,11 +181,11 @@ groups:
           summary: "{{ $labels.name }}: a restart has been pending for a day"
           description: "Run `appliance restart --pending --rolling` to apply the changed settings."
       - alert: ApplianceCertificateExpires
-        expr: appliance_raft_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: max by (scope, code, member) (appliance_finding{code="certificate.due"}) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.name }}: the certificate expires within two weeks and has not been renewed"
+          summary: "{{ $labels.member }}: the certificate must be renewed or fixed"
           description: "Run `appliance certs show` to see why."
       - alert: ApplianceSlowJournal
         expr: rate(appliance_raft_fsync_seconds_sum[5m]) / rate(appliance_raft_fsync_seconds_count[5m]) > 0.1
@@ -185,7 +213,7 @@ groups:
       - alert: ApplianceSourceNotReceiving
         expr: max by (scope) (appliance_source_receiving) == 0
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: critical, code: standby.not_following}
         annotations:
           summary: "{{ $labels.scope }}: the standby cluster is not receiving WAL from its source"
           description: "Run `appliance status` to see why. If the source is lost, see `appliance promote-cluster`, or
@@ -195,7 +223,7 @@ groups:
       - alert: ApplianceLinkDown
         expr: max by (scope, peer, kind) (appliance_link_up) == 0
         for: 1m
-        labels: {severity: warning}
+        labels: {severity: warning, code: link.down}
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.kind }} {{ $labels.peer }} does not answer"
           description: "Run `appliance link status` to see the last error. Check the peer and the network."
@@ -203,7 +231,7 @@ groups:
         expr: max by (scope) (appliance_site_peer_ready) == 0 and on (scope) appliance_site_primary == 1
           and on (scope) appliance_link_up{kind="site"} == 1
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, code: site.not_following}
         annotations:
           summary: "{{ $labels.scope }}: the standby site is not following, or could not take over"
           description: "Run `appliance status` in the standby site to see why."
@@ -217,7 +245,7 @@ groups:
       - alert: ApplianceSiteFailoverNotReady
         expr: max by (scope) (appliance_site_failover_ready) == 0
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, code: site.failover_not_ready}
         annotations:
           summary: "{{ $labels.scope }}: site_failover is set, but there would be no automatic site failover"
           description: "Run `appliance link status` in both sites to see why."
@@ -226,7 +254,7 @@ groups:
         expr: max by (scope, peer) (appliance_link_up{kind="site"}) and on (scope) appliance_primary == 1
           and on (peer) label_replace(appliance_primary == 1, "peer", "$1", "scope", "(.*)")
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: critical, code: site.two_primaries}
         annotations:
           summary: "{{ $labels.scope }}: split brain: the linked site {{ $labels.peer }} also accepts writes"
           description: "Stop the site with the lower term in `appliance link status`. It gives up its commits when the
@@ -250,18 +278,22 @@ groups:
         expr: >-
           min by (scope) (appliance_session_module) == 0
           and max by (scope) (appliance_routers{state="connected"}) > 0
+          unless on (scope) appliance_finding{code="sessions.module_missing", severity="critical"}
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }}: a member lacks the session module, and refuses or mixes pooled clients"
           description: "Run `appliance status`, and follow the hint of sessions.module_missing or sessions.unprotected."
       # The Citus rules use the coordinator's metrics. A group with shards and an unknown state counts as unavailable.
+      # A critical group whose own metrics are in this Prometheus pages by itself.
       - alert: ApplianceCitusGroupUnavailable
         expr: max by (scope, group, group_name) (appliance_citus_shards) > 0
           and on (scope) appliance_citus_group == 0
           unless on (scope, group) appliance_citus_group_available == 1
+          unless on (group_name)
+          label_replace(appliance_cluster_health{state="critical"} == 1, "group_name", "$1", "scope", "(.*)")
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: critical, code: citus.unavailable}
         annotations:
           summary: "{{ $labels.scope }}: group {{ $labels.group_name }} has shards, but is unavailable or unreachable"
           description: "Queries on these shards may fail. Run `appliance status` in that group."
@@ -269,7 +301,7 @@ groups:
         expr: max by (scope, group, group_name) (appliance_citus_rows_current) == 0
           and on (scope) appliance_citus_group == 0
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, code: citus.rows}
         annotations:
           summary: "{{ $labels.scope }}: the rows of {{ $labels.group_name }} in pg_dist_node are not current"
           description: "Queries or schema changes may fail. Run `appliance citus status` at the coordinator."
@@ -277,7 +309,7 @@ groups:
         expr: max by (scope, group, group_name) (appliance_citus_oldest_prepared_seconds) > 60
           and on (scope) appliance_citus_group == 0
         for: 2m
-        labels: {severity: warning}
+        labels: {severity: warning, code: citus.prepared}
         annotations:
           summary: "{{ $labels.scope }}: a distributed transaction stays prepared on {{ $labels.group_name }}"
           description: "It holds its locks until the group that started it reaches this one. See pg_prepared_xacts."
@@ -292,7 +324,7 @@ groups:
       # zone although prefer_remote is set.
       - alert: ApplianceZoneFailoverLostWal
         expr: max by (scope) (appliance_zone_lost_kept) == 1
-        labels: {severity: critical}
+        labels: {severity: critical, code: zone.lost_kept}
         annotations:
           summary: "{{ $labels.scope }}: a zone or site failover may have lost commits, and the next is suspended"
           description: "Recover what you need from the directories in `appliance lost`, then run `appliance lost drop`."
@@ -317,23 +349,23 @@ groups:
       - alert: ApplianceLogicalSlotNotReady
         expr: appliance_logical_slot_ready == 0 unless on (scope, slot) appliance_logical_slot_lost == 1
         for: 10m
-        labels: {severity: warning}
+        labels: {severity: warning, code: slot.not_ready}
         annotations:
           summary: "{{ $labels.name }}: the consumer of slot {{ $labels.slot }} could not continue on this member"
           description: "Run `appliance slots` to see the reason, and `appliance status` for the suggested fix."
       - alert: ApplianceLogicalSlotLost
         expr: max by (scope, slot) (appliance_logical_slot_lost) == 1
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: critical, code: slot.lost}
         annotations:
           summary: "{{ $labels.scope }}: no member has a valid copy of logical slot {{ $labels.slot }}"
           description: "Run `appliance slots reset NAME` and give the consumer a new initial copy, or drop the slot."
       - alert: ApplianceLogicalSlotUnread
-        expr: max by (scope, slot) (appliance_logical_slot_lag_bytes) > 128 * 1024 * 1024
-          and max by (scope, slot) (delta(appliance_logical_slot_lag_bytes[15m])) > 0
+        expr: max by (scope, slot) (appliance_logical_slot_lag_bytes) > 0
+          and on (scope) appliance_finding{code="slot.unused"}
           and max by (scope, slot) (appliance_logical_slot_read) == 0
         for: 15m
-        labels: {severity: warning}
+        labels: {severity: warning, code: slot.unused}
         annotations:
           summary: "{{ $labels.scope }}: slot {{ $labels.slot }} is not read, and lags by {{ $value | humanize1024 }}B"
           description: "Start its consumer, or run `appliance slots drop NAME`. The members retain this WAL on disk."
@@ -361,7 +393,7 @@ groups:
         expr: max by (scope) (appliance_backup_last_backup_failed) == 1
           unless on (scope) appliance_standby_cluster == 1
         for: 15m
-        labels: {severity: warning}
+        labels: {severity: warning, code: backup.failed}
         annotations:
           summary: "{{ $labels.scope }}: the last backup failed, and no retry has succeeded yet"
           description: "Run `appliance status` to see the error, and `appliance backup check` to test the repository."
@@ -369,7 +401,7 @@ groups:
         expr: max by (scope) (appliance_backup_last_drill_failed) == 1
           unless on (scope) appliance_standby_cluster == 1
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, code: backup.drill_failed}
         annotations:
           summary: "{{ $labels.scope }}: the last restore drill failed, so the backups may be unusable"
           description: "Run `appliance status` to see the error. Fix the cause, then run `appliance backup drill`."
@@ -394,15 +426,14 @@ groups:
         expr: max by (scope) (appliance_archive_open_gap) == 1
           unless on (scope) appliance_standby_cluster == 1
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: critical, code: backup.gap}
         annotations:
           summary: "{{ $labels.scope }}: WAL is missing from the archive, so later commits cannot be restored"
           description: "A backup starts automatically and opens a new recovery window. Run `appliance backup check`."
       - alert: ApplianceArchiveLags
-        expr: max by (scope) (appliance_archive_lag_bytes) > 128 * 1024 * 1024
-          unless max by (scope) (appliance_archive_lag_seconds) < 60
+        expr: max by (scope, code, member) (appliance_finding{code=~"archive.lagging|archive.failing"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: {{ $value | humanize1024 }}B of WAL is not archived yet"
+          summary: "{{ $labels.scope }}: WAL is not archived in time"
           description: "The members retain this WAL on their disks. Run `appliance backup check`."
