@@ -2,10 +2,11 @@
 
 import psycopg
 import pytest
+from playwright.sync_api import expect
 
 from tests.harness.incidents import ORDERS, Sessions, pid_of
 from tests.harness.operating import do
-from tests.ui.browser import PHONE, looked_at, says
+from tests.ui.browser import DESK, PHONE, looked_at, says, token_of, unlock
 from tests.ui.test_terminal import terminal  # noqa: F401  # pytest finds it here
 
 
@@ -16,6 +17,9 @@ def test_the_blocker_and_the_new_primary_are_shown(cluster, visit, terminal):  #
     primary.sql(ORDERS)
     dsn = f"postgresql://app:{primary.password()}@127.0.0.1:{primary.place.postgres_port}/app?application_name=secret"
     page = visit(viewer)
+    says(page, "#load .cores", "core")
+    says(page, "#load .axis", "15 min")
+    expect(page.get_by_role("button", name="Terminate the blocker")).to_have_count(0)
     with Sessions(lambda: psycopg.connect(dsn, autocommit=True)) as sessions:
         pid = pid_of(sessions.open("BEGIN", "SELECT * FROM orders"))
         sessions.send("ALTER TABLE orders ADD note text")
@@ -24,6 +28,9 @@ def test_the_blocker_and_the_new_primary_are_shown(cluster, visit, terminal):  #
             sessions.send("INSERT INTO orders (n) VALUES (1)")
         cluster.wait_until(lambda: viewer.view()["verdict"] == "critical", 40, "the queue is reported")
         says(page, "#problems", "locks.queue")
+        says(page, "#verdict", "✗ application blocked; cluster healthy · can lose 1 node")
+        assert "application blocked; cluster healthy" in page.title()
+        expect(page.locator("#actions button").first).to_have_text("Terminate the blocker…")
         says(page, "#blockers", f"{primary.name}: process {pid} (role app, idle in transaction")
         says(page, "#blockers", "for AccessExclusiveLock on public.orders, and blocks 12")
         says(page, "#waits .wait-2", "Lock13")
@@ -32,8 +39,41 @@ def test_the_blocker_and_the_new_primary_are_shown(cluster, visit, terminal):  #
         assert "secret" not in page.content()
         looked_at(page, "lock-queue")
         page.set_viewport_size(PHONE)
-        looked_at(page, None)
+        looked_at(page, "lock-queue-phone")
+        offer = page.locator("#problems button")
+        tops = [each.bounding_box()["y"] for each in (offer, page.locator("#blockers"), page.locator("#topology"))]
+        assert tops == sorted(tops)
+        assert tops[0] < PHONE["height"]
+        page.set_viewport_size(DESK)
         terminal.run(viewer, "top")
-        print(terminal.shows(f"process {pid} (role app", "Sessions Lock", "New primary"))
+        print(terminal.shows("application blocked; cluster healthy", f"process {pid} (role app", "New primary"))
+        terminal.shows("Sessions Lock")
+
+        offer.click()
+        expect(page.get_by_label("Token")).to_be_focused()
+        unlock(page, token_of(viewer, "onlooker", "read"))
+        says(page, "#said", "Unlocked")
+        offer.click()
+        says(page, "#answer", "Refused")
+        expect(page.locator("#confirm")).to_be_disabled()
+        page.locator("#cancel").click()
+        page.locator("#lock").click()
+
+        unlock(page, token_of(viewer, "on-call", "operate"))
+        says(page, "#said", "Unlocked")
+        offer.click()
+        says(page, "#answer", f"process {pid} (role app, idle in transaction")
+        is_connected = f"SELECT 1 FROM pg_stat_activity WHERE pid = {pid}"
+        assert primary.order(is_connected)
+        with page.expect_request("**/activity/terminate?*dry_run=false*") as sent:
+            page.locator("#confirm").click()
+        assert sent.value.post_data_json["began"] > 0
+        says(page, "#said", f"terminated process {pid}")
+        assert not primary.order(is_connected)
+        expect(page.get_by_role("button", name="Terminate the blocker")).to_have_count(0)
     cluster.wait_until(lambda: viewer.view()["verdict"] == "healthy", 40, "the queue has ended")
+    says(page, "#verdict", "✓ healthy")
+    looked_at(page, "after-queue")
+    page.set_viewport_size(PHONE)
+    looked_at(page, "after-queue-phone")
     primary.sql("DROP TABLE orders")

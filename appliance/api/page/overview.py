@@ -82,6 +82,8 @@ class Overview:
     applied: Applied
     verdict: Verdict
     summary: str
+    subjects: str
+    """the health of the application and of the cluster, unless `summary` already says it"""
     notice: str
     """a note on stale data, a pause, or what a primary election is waiting for; usually empty"""
     paused: bool
@@ -136,6 +138,7 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
         applied=view.applied,
         verdict=view.verdict,
         summary=view.summary,
+        subjects=_subjects(view),
         notice=_notice(view) or (published.leader_says if state.election else ""),
         paused=view.pause is not None,
         problems=view.problems,
@@ -161,6 +164,12 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
 
 def _moment(unix_s: float) -> str:
     return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%d %H:%M:%SZ}"
+
+
+def _subjects(view: ClusterView) -> str:
+    if view.application_health == "unknown":
+        return f"application unknown ({view.application_unknown}); cluster {view.cluster_health}"
+    return view.headline if view.application_health == "healthy" and view.cluster_health != "healthy" else ""
 
 
 def _notice(view: ClusterView) -> str:

@@ -4,6 +4,7 @@ import sys
 from collections.abc import Mapping
 
 from appliance.cli.client.api import connect, leader_of
+from appliance.cli.client.verdicts import Subject, application_headline, narrowed, why_unknown
 from appliance.cli.term.exits import CommandError
 from appliance.cli.term.output import say
 from appliance.words import counted, escaped
@@ -13,15 +14,17 @@ CODES = {"OK": 0, "WARNING": 1, "CRITICAL": 2, "UNKNOWN": 3}
 STATES = {"healthy": "OK", "degraded": "WARNING", "critical": "CRITICAL", "stale": "CRITICAL"}
 
 
-def check(member: str, warning_lag_bytes: int, critical_lag_bytes: int) -> int:
+def check(member: str, warning_lag_bytes: int, critical_lag_bytes: int, only: Subject | None = None) -> int:
     """Check the whole cluster or one member. A lag threshold of 0 is disabled."""
     try:
-        view = connect().cluster()
+        view = narrowed(connect().cluster(), only)
     except CommandError as error:
         return report("UNKNOWN", str(error), {})
     members = [m for m in view["members"] if not member or m["name"] == member]
     if not members:
         return report("UNKNOWN", f"{member} is not a member of the cluster", {})
+    if view["verdict"] == "unknown":
+        return report("UNKNOWN", f"{view['name']}: application unknown: {why_unknown(view)}", {})
     problems = [p for p in view["problems"] if not member or p["member"] == member or p["severity"] == "stale"]
     lags = [m["lag_bytes"] for m in members if m["role"] not in {"primary", "witness"}]
     lag_bytes, unknown = max(filter(None, lags), default=0), set(lags) == {None}
@@ -33,6 +36,8 @@ def check(member: str, warning_lag_bytes: int, critical_lag_bytes: int) -> int:
         "; ".join(p["message"] for p in problems)
         or f"{'primary' if view['primary'] else 'standby leader'} {leader_of(view)}, {counted(len(members), 'member')}"
     )
+    if not member and (headline := application_headline(view)):
+        message = f"{headline}: {message}"
     if (
         unknown
         and member

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from appliance.cli.client.api import Client, Document, connect, leader_of
+from appliance.cli.client.verdicts import application_headline
 from appliance.cli.handlers.standby_lines import standby_lines
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, redraw, rendered, say
@@ -106,7 +107,9 @@ def topology(view: Document) -> list[str]:
 
 def _headline(view: Document) -> str:
     mark, colour = MARKS[view["verdict"]]
-    verdict = painted(f"{mark} {view['verdict'].upper()}", colour)
+    headline = view.get("headline") or application_headline(view) or view["verdict"]
+    subjects = "" if headline == view["verdict"] else f": {headline}"
+    verdict = painted(f"{mark} {view['verdict'].upper()}{subjects}", colour)
     system = f" · system {view['system_identifier']}" if view["system_identifier"] else " · not initialized"
     age_s = view["applied"]["age_s"]
     age = "from before its last start" if age_s is None else f"{_age(age_s)} old"
@@ -167,7 +170,9 @@ def _raft(member: Mapping[str, Any], raft: Mapping[str, Any]) -> str:
         return f"leader, term {raft['term']}"
     if member["raft"]["connected"] and member["raft"]["role"] in {"learner", "joining"}:
         return str(member["raft"]["role"])
-    return {True: "follower", False: "not connected"}.get(member["raft"]["connected"], "?")
+    # Next to the role `primary`, a bare "follower" reads as a contradiction.
+    follower = "Raft follower" if member["role"] in {"primary", "standby_leader"} else "follower"
+    return {True: follower, False: "not connected"}.get(member["raft"]["connected"], "?")
 
 
 def _certificates(members: Sequence[Mapping[str, Any]]) -> Iterator[str]:
@@ -258,6 +263,8 @@ def _facts(view: Document) -> Iterator[str]:
         yield f"Primary     {view['primary'] or 'none'} · epoch {view['epoch']} · lease {lease['status']}{left}"
         yield f"Durability  {_durability(view['sync'])}{_vouching(view)}"
     yield f"Health      {view['summary']}"
+    if why := view.get("application_unknown"):
+        yield f"Application unknown: {why}"
     change = view["last_change"]
     if change is not None:
         # Release 0.1.0 wrote reasons that name neither the kind of change nor the new primary.

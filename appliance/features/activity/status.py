@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Literal
 
 from appliance.api.http.prometheus import Page
-from appliance.api.page.panels import ActivityPanel, LeaderChange
+from appliance.api.page.panels import ActivityPanel, Blocker, LeaderChange
 from appliance.ha.model.load import WAITS
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import SAMPLES_KEPT, Finding
@@ -51,8 +51,11 @@ def panel(present: CurrentStatus) -> ActivityPanel:
     loads = {name: seen.report.load for name, seen in heard.items() if seen.report.load is not None}
     load = loads.get(present.state.leader or "")
     blockers = list[str]()
+    to_terminate = list[Blocker]()
     for name in sorted(loads, key=lambda name: (name != present.state.leader, name)):
         blockers += (line if line.lstrip().startswith("└") else f"{name}: {line}" for line in loads[name].blockers)
+        queues = (alert for alert in loads[name].alerts if alert.code == "locks.queue")
+        to_terminate += (Blocker(name, *alert.terminate) for alert in queues if alert.terminate is not None)
     return ActivityPanel(
         member=present.state.leader or "",
         waits=WAITS,
@@ -60,4 +63,6 @@ def panel(present: CurrentStatus) -> ActivityPanel:
         values=values,
         changes=tuple(changes),
         blockers=tuple(blockers),
+        cores=None if load is None else load.cores,
+        to_terminate=tuple(to_terminate),
     )

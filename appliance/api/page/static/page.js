@@ -9,6 +9,7 @@ const LEADERSHIP_MS = 30 * 86400e3;
 const SIGNS = { healthy: "✓", degraded: "!", critical: "✗", stale: "?", paused: "‖" };
 const MARKS = { failover: "▲", switchover: "△", reappointed: "◆", bootstrap: "●", restore: "↺", upgrade: "↑", rollback: "↓" };
 const PERIODS = { window: "▬", gap: "┅", full: "■", incremental: "□", abandoned: "×" };
+const TERMINATE = "Terminate the blocker";
 const HOME = new URL("..", location).href.slice(0, -1);
 
 const view = {}; // the overview fields received so far
@@ -69,19 +70,27 @@ function drawHead() {
   const others = view.verdict === "stale" ? view.members.filter((m) => m.name !== view.node) : [];
   const links = others.flatMap((m) => [" ", html("a", { href: `${m.url}/ui/` }, m.name)]);
   document.querySelector("header").className = tone;
-  document.body.className = classes({ told: view.node, old: tone === "stale" });
+  const queued = view.problems?.some(({ code }) => code === "locks.queue");
+  document.body.className = classes({ told: view.node, old: tone === "stale", queued });
   fill(document.querySelector("title"), `${view.name ?? "pg-appliance"} ${verdict}`);
   fill($("verdict"), verdict);
+  fill($("subjects"), !trouble && view.subjects);
   fill($("notice"), trouble ? view.node && `Last update from ${view.node}: ${age} ago.` : view.notice);
   fill($("source"), !trouble && `● ${view.quorum ? "live" : "last known"} from ${view.node}`);
   fill($("elsewhere"), links.length > 0 && ["View from", ...links]);
 }
 
+/** The sessions that a finding advises terminating. A node before 0.6.0 names none. */
+const blockers = () => (view.verdict !== "stale" && view.activity?.to_terminate) || [];
+
 function drawProblems() {
-  fill($("problems"), view.problems.map(({ severity, message, code, hint }) =>
+  const offer = (member) => blockers().some((blocker) => blocker.member === member)
+    && html("button", { "data-action": TERMINATE, "data-member": member }, `${TERMINATE}…`);
+  fill($("problems"), view.problems.map(({ severity, message, code, hint, member }) =>
     html("li", { class: severity },
       html("div", { class: "spread" }, html("b", { class: "toned" }, `${SIGNS[severity]} ${message}`), quiet(code)),
-      html("p", {}, withCode(hint)))));
+      html("p", {}, withCode(hint)),
+      code === "locks.queue" && offer(member))));
 }
 
 function drawOperations() {
@@ -258,14 +267,43 @@ function drawTrends() {
   }));
 }
 
+/** Returns 4, 10, 20, 40, 100 and so on, whose halves are whole numbers too. */
+function axisTop(value) {
+  for (let unit = 1; ; unit *= 10) for (const step of [4, 10, 20]) if (step * unit >= value) return step * unit;
+}
+
+function axes(top) {
+  const count = (share) => {
+    const y = `${100 - 100 * share}%`;
+    return svg("g", { class: "count" }, svg("line", { x1: -4, x2: 0, y1: y, y2: y }), svg("text", { x: -7, y, dy: 4 }, `${share * top}`));
+  };
+  const time = (words, index, all) => {
+    const x = `${100 * index / (all.length - 1)}%`;
+    return svg("g", { class: "time" }, svg("line", { x1: x, x2: x, y1: "100%", y2: "104%" }), svg("text", { x, y: "100%", dy: 17 }, words));
+  };
+  return svg("g", { class: "axis" },
+    svg("line", { y2: "100%" }),
+    svg("line", { x2: "100%", y1: "100%", y2: "100%" }),
+    [0, 0.5, 1].map(count),
+    svg("g", {}, ["−15 min", "−10 min", "−5 min", "now"].map(time)));
+}
+
+function coresLine(cores, top) {
+  const y = `${100 - 100 * cores / top}%`;
+  return svg("g", { class: "cores" },
+    svg("line", { x2: "100%", y1: y, y2: y }),
+    svg("text", { x: 4, y, dy: -4 }, `${cores} ${cores === 1 ? "core" : "cores"}`));
+}
+
 /** One column for each sample, stacked by wait. A shaded column has no sample. */
 function drawActivity() {
   $("activity").hidden = !view.activity;
   if (!view.activity) return;
-  const { member, waits, now, values, changes, blockers } = view.activity;
+  const { member, waits, now, values, changes, cores, blockers: lines } = view.activity;
   const sum = (counts) => counts.reduce((total, count) => total + count, 0);
   const peak = Math.max(...values.map((counts) => sum(counts ?? [])));
-  const scale = 85 / Math.max(peak, 4);
+  const top = axisTop(1.1 * Math.max(peak, cores ?? 0)); // the rest is for the labels
+  const scale = 100 / top;
   const column = (wait) => (counts, x) => (counts?.[wait]
     ? `M${x} ${(100 - scale * sum(counts.slice(0, wait))).toFixed(1)}v${(-scale * counts[wait]).toFixed(1)}h1v${(scale * counts[wait]).toFixed(1)}z`
     : "");
@@ -281,13 +319,15 @@ function drawActivity() {
     svg("svg", { viewBox: `0 0 ${values.length} 100`, preserveAspectRatio: "none" },
       svg("path", { class: "gap", d: values.map((counts, x) => (counts ? "" : `M${x} 0h1v100h-1z`)).join("") }),
       waits.map((_, wait) => svg("path", { class: `wait-${wait}`, d: values.map(column(wait)).join("") }))),
+    axes(top),
+    cores && coresLine(cores, top),
     changes.flatMap(mark)));
   fill($("waits"), waits.map((name, wait) =>
     html("li", { class: `wait-${wait}` },
       svg("svg", { width: 10, height: 10, "aria-hidden": "true" }, svg("rect", { width: 10, height: 10 })),
       name, html("b", {}, now ? `${now[wait]}` : "-"))));
-  $("blockers").hidden = !blockers.length;
-  fill($("blockers"), blockers.join("\n"));
+  $("blockers").hidden = !lines.length;
+  fill($("blockers"), lines.join("\n"));
 }
 
 function drawLeadership() {
@@ -369,7 +409,8 @@ function drawEvents() {
 
 function drawActions() {
   $("unlock").hidden = Boolean(token);
-  const offered = Object.keys(ACTIONS).filter((name) => name !== (view.paused ? "Pause" : "Resume"));
+  const omitted = [view.paused ? "Pause" : "Resume", !blockers().length && TERMINATE];
+  const offered = Object.keys(ACTIONS).filter((name) => !omitted.includes(name));
   fill($("actions"),
     offered.map((name) => html("button", { "data-action": name, disabled: !(token && view.node) && "" }, `${name}…`)),
     token && html("button", { id: "lock" }, "Lock"));
@@ -384,7 +425,8 @@ const DRAWN = {
   members: [drawTopology, drawMembers],
   connections: [drawConnections],
   trends: [drawTrends, drawLeadership, drawBackups],
-  activity: [drawActivity],
+  activity: [drawActivity, drawProblems, drawActions, withdraw],
+  verdict: [drawProblems, drawActions, withdraw],
   leadership: [drawLeadership],
   backups: [drawBackups],
   slots: [drawSlots],
@@ -484,6 +526,14 @@ const standby = (title, name, ...first) => field(title, html("select", { id: `fi
   view.members.filter((m) => m.source).map((m) => html("option", {}, m.name))));
 
 const ACTIONS = {
+  [TERMINATE]: {
+    request: ["POST", "activity/terminate"],
+    meaning: "Ends this session and rolls back its transaction. The other sessions continue.",
+    fields: () => [reason()],
+    // With `began`, the member refuses if the process has started another transaction, or its ID was reused.
+    fixed: (member) => blockers().find((blocker) => !member || blocker.member === member),
+    isImmediate: true,
+  },
   "Switch over": {
     request: ["POST", "switchovers"],
     meaning: "Writes stop briefly, and connections to the primary are closed. No commit is lost.",
@@ -517,9 +567,13 @@ const ACTIONS = {
 
 let order = null; // the dialog's request: { name, fixed, body }; replaced for each check
 
-function begin(name) {
+function begin(name, member) {
+  if (!token) {
+    fill($("said"), `${name}: enter a token with the scope operate first.`);
+    return $("token").focus();
+  }
   const { meaning, inStandbyCluster, fields, fixed } = ACTIONS[name];
-  order = { name, fixed: fixed?.() };
+  order = { name, fixed: fixed?.(member) };
   fill($("question"), `${name}: ${view.name}`);
   fill($("meaning"), (view.standby && inStandbyCluster) || meaning);
   fill($("confirm"), name);
@@ -527,6 +581,17 @@ function begin(name) {
   $("fields").replaceChildren(...fields());
   $("dialog").showModal();
   check();
+}
+
+const isWithdrawn = ({ name, fixed }) =>
+  name === TERMINATE && !blockers().some(({ member, pid, began }) => member === fixed.member && pid === fixed.pid && began === fixed.began);
+const WITHDRAWN = { outcome: "no", words: "this session is no longer reported as the blocker", checks: [] };
+
+/** A dialog can stay open for longer than the queue lasts. */
+function withdraw() {
+  if (!$("dialog").open || $("confirm").disabled || !isWithdrawn(order)) return;
+  $("confirm").disabled = true;
+  drawAnswer(WITHDRAWN);
 }
 
 /** Sends the request; the outcome is yes, no or unknown. It is never retried, on this node or another. */
@@ -562,6 +627,7 @@ async function check(afterMs = 0) {
   if (order !== asked) return;
   drawAnswer(answer);
   $("confirm").disabled = answer.outcome !== "yes";
+  withdraw();
 }
 
 async function carryOut() {
@@ -570,7 +636,7 @@ async function carryOut() {
   fill($("answer"), "submitting…");
   const answer = await send(asked, false);
   const accepted = answer.outcome === "yes";
-  fill($("said"), `${asked.name}: ${accepted ? "accepted" : answer.words}`);
+  fill($("said"), `${asked.name}: ${accepted && !ACTIONS[asked.name].isImmediate ? "accepted" : answer.words}`);
   followed = answer.id;
   if (order !== asked) return;
   if (accepted) $("dialog").close();
@@ -605,7 +671,7 @@ function copy(title, button) {
 const BUTTONS = { lock, cancel: () => $("dialog").close(), again: check, confirm: carryOut };
 
 document.addEventListener("click", ({ target }) => {
-  if (target.dataset.action) begin(target.dataset.action);
+  if (target.dataset.action) begin(target.dataset.action, target.dataset.member);
   else if (target.dataset.copy) copy(target.dataset.copy, target);
   else BUTTONS[target.id]?.();
 });
