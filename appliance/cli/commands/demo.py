@@ -5,6 +5,7 @@ from typing import Annotated
 import typer
 
 from appliance.cli.options import Output, Timeout, seconds
+from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Run a demo cluster on this machine.", no_args_is_help=True)
@@ -87,16 +88,32 @@ def load(
     duration: Annotated[
         str, typer.Option("--seconds", metavar="DURATION", help="Stop after this time. Default: run until Ctrl-C.")
     ] = "",
+    dsn: Annotated[
+        str | None,
+        typer.Option(
+            "--dsn",
+            metavar="STRING",
+            help="Write to this connection string instead of the demo. Use PGPASSWORD or ~/.pgpass for the password.",
+        ),
+    ] = None,
     output: Output = Format.TABLE,
 ) -> int:
     """Run a write load and check for lost commits.
 
     Inserts one row per transaction, then reports the longest write interruption. Fails with exit code 1 if an
-    acknowledged row is missing.
+    acknowledged row is missing, and with exit code 3 or 5 if that cannot be checked.
+
+    With --dsn it works on any PostgreSQL, to rehearse a failover. It creates one table there, and removes it at the
+    end.
     """
     from appliance.cli.demo import load
 
-    return load.load(directory, seconds("--seconds", duration) if duration else None, output)
+    limit_s = seconds("--seconds", duration) if duration else None
+    if dsn is None:
+        return load.load(directory, limit_s, output)
+    if directory:
+        raise CommandError(Code.USAGE, "--dsn and --dir exclude each other")
+    return load.load_own(dsn, limit_s, output)
 
 
 @app.command()

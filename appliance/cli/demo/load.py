@@ -1,177 +1,146 @@
 """`demo load`: commit one row per transaction, then verify that every acknowledged row exists."""
 
-import contextlib
-import secrets
-import sys
+import signal
 import time
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 
 import psycopg
-from psycopg.rows import TupleRow
 
 from appliance.cli.client.demo_layout import Layout, chosen
+from appliance.cli.demo import drill, target
+from appliance.cli.demo.audit import PRIMARY_LIMIT_S, RETRY_S, Checked, Unchecked, audit
+from appliance.cli.demo.session import Session
 from appliance.cli.demo.status import demo_uri
+from appliance.cli.demo.table import LoadTable
+from appliance.cli.demo.target import Parameters
+from appliance.cli.demo.writer import Ledger, Writer
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import Format, Table, emit, say
+from appliance.cli.term.output import Format, Table, emit
 
-BETWEEN_ROWS_S = 0.005
-RETRY_S = 0.02
-STATEMENT_RETRY_S = 0.5
-TELL_EVERY_S = 1.0
-TELL_GAP_S = 0.2
-CONNECT_LIMIT_S = 30.0
-_CREATE = "create table if not exists demo_load (run text, n bigint, primary key (run, n))"
 _DISTRIBUTE = """
 select create_distributed_table('demo_load', 'n')
 where not exists (select from pg_dist_partition where logicalrelid = 'demo_load'::regclass)
 """
-_INSERT = "insert into demo_load (run, n) values (%s, %s)"
-
-
-@dataclass(slots=True)
-class Ledger:
-    """The acknowledged rows and the longest gap between two acknowledgements."""
-
-    began_s: float
-    acknowledged: list[int] = field(default_factory=list)
-    last_s: float | None = None
-    longest_gap_s: float = 0.0
-    errors: int = 0
-
-    def note(self, number: int, now_s: float) -> float:
-        """Record an acknowledgement and return the seconds since the previous one."""
-        gap_s = now_s - self.last_s if self.last_s is not None else 0.0
-        self.acknowledged.append(number)
-        self.last_s = now_s
-        self.longest_gap_s = max(self.longest_gap_s, gap_s)
-        return gap_s
+_COLUMNS = ("seconds", "acknowledged", "lost", "longest_gap_s", "errors")
+_ERRORS_SHOWN = 5
+_ONGOING_S = 1.0
 
 
 def load(directory: str, seconds: float | None, output: Format) -> int:
-    """Run the load. Return exit code 1 if an acknowledged row is missing at the end."""
+    """Run the load on the demo, which keeps its table."""
     layout = Layout.load(chosen(directory))
-    dsn = demo_uri(layout)
-    _execute(dsn, _CREATE)
-    if layout.workers:
-        _execute(dsn, _DISTRIBUTE)
-    writer = Writer(dsn, secrets.token_hex(4), Ledger(time.monotonic()))
-    with contextlib.suppress(KeyboardInterrupt), contextlib.closing(writer):
-        while seconds is None or time.monotonic() < writer.ledger.began_s + seconds:
-            writer.write()
-    return _conclude(writer.ledger, _present(dsn, writer.run), output)
+    parameters, table = target.parse(demo_uri(layout)), LoadTable("demo_load")
+    with _signals_interrupt():
+        _prepare_demo(parameters, table.create_if_missing())
+        if layout.workers:
+            _prepare_demo(parameters, _DISTRIBUTE)
+        ledger = _write(parameters, table, seconds)
+        outcome = _check(parameters, table, ledger)
+    return _conclude(ledger, outcome, output, {}, [])
 
 
-class Writer:
-    """Inserts rows one at a time, and reconnects with the multi-host connection string after an error."""
-
-    def __init__(self, dsn: str, run: str, ledger: Ledger) -> None:
-        self.dsn = dsn
-        self.run = run
-        self.ledger = ledger
-        self._number = 0
-        self._reported_s = ledger.began_s
-        self._connection: psycopg.Connection | None = None
-
-    def write(self) -> None:
-        # Do not retry a row with an unknown outcome: it may exist although it was not acknowledged.
-        self._number += 1
+def load_own(dsn: str, seconds: float | None, output: Format) -> int:
+    """Run the load on any PostgreSQL, in a table that exists only meanwhile."""
+    parameters = target.parse(dsn)
+    outcome: Checked | Unchecked | None = None
+    with _signals_interrupt(), closing(drill.connect(parameters)) as session:
+        table = drill.announce(session)
+        drill.create(session, table)
         try:
-            self._connection = self._connection or _connect(self.dsn)
-            self._connection.execute(_INSERT, (self.run, self._number))
-        except psycopg.Error as error:
-            self.ledger.errors += 1
-            self.close()
-            self._report(f"{time.monotonic() - self.ledger.began_s:6.1f} s  write failed: {_reason(error)}")
-            time.sleep(RETRY_S)
-            return
-        now_s = time.monotonic()
-        gap_s = self.ledger.note(self._number, now_s)
-        if gap_s >= TELL_GAP_S:
-            say(sys.stderr, f"{now_s - self.ledger.began_s:6.1f} s  no acknowledged write for {gap_s:.2f} s")
-        self._report(_line(self.ledger, now_s))
-        time.sleep(BETWEEN_ROWS_S)
-
-    def _report(self, line: str) -> None:
-        now_s = time.monotonic()
-        if now_s - self._reported_s >= TELL_EVERY_S:
-            self._reported_s = now_s
-            say(sys.stderr, line)
-
-    def close(self) -> None:
-        if self._connection is not None:
-            with contextlib.suppress(psycopg.Error):
-                self._connection.close()
-        self._connection = None
+            drill.commit(session, table)
+            session.close()
+            ledger = _write(parameters, table, seconds)
+            outcome = _check(parameters, table, ledger)
+        finally:
+            session.close()
+            server = outcome.server if isinstance(outcome, Checked) else parameters
+            is_removed = drill.remove(server, table, is_current=isinstance(outcome, Checked))
+    fields = {"table": table.name, "table_removed": is_removed}
+    return _conclude(ledger, outcome, output, fields, list(_details(ledger, outcome)))
 
 
-def _line(ledger: Ledger, now_s: float) -> str:
-    rows = len(ledger.acknowledged)
-    return f"{now_s - ledger.began_s:6.1f} s  {rows} rows, longest gap {ledger.longest_gap_s:.2f} s"
+@contextmanager
+def _signals_interrupt() -> Iterator[None]:
+    """Treat SIGTERM and a closed terminal like Ctrl-C. A signal that is ignored, as under `nohup`, stays so."""
+    numbers = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is signal.SIG_DFL]
+    for number in numbers:
+        signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.SIG_DFL)
 
 
-def _reason(error: psycopg.Error) -> str:
-    """Return the error from the last server tried, without libpq's host and address prefix."""
-    lines = str(error).strip().splitlines() or [type(error).__name__]
-    return lines[-1].rpartition("failed: ")[2].strip()
-
-
-def _connect(dsn: str) -> psycopg.Connection:
-    return psycopg.connect(
-        dsn,
-        autocommit=True,
-        connect_timeout=2,
-        tcp_user_timeout=2000,
-        application_name="appliance demo load",
-    )
-
-
-def _connected(dsn: str, limit_s: float) -> psycopg.Connection:
-    """Connect to the primary, retrying for up to `limit_s`."""
-    deadline_s = time.monotonic() + limit_s
-    while True:
-        try:
-            return _connect(dsn)
-        except psycopg.Error as error:
-            if time.monotonic() > deadline_s:
-                why = " ".join(str(error).split())
-                message = f"could not connect to a primary within {limit_s:g} s: {why}"
-                raise CommandError(Code.UNREACHABLE, message) from None
-            time.sleep(RETRY_S)
-
-
-def _execute(dsn: str, statement: str, *values: str) -> list[TupleRow]:
+def _prepare_demo(parameters: Parameters, statement: str) -> None:
     """Run a repeatable statement. Retry it, because a coordinator accepts connections while a worker fails over."""
-    deadline_s = time.monotonic() + CONNECT_LIMIT_S
+    deadline_s = time.monotonic() + PRIMARY_LIMIT_S
     while True:
         try:
-            with contextlib.closing(_connected(dsn, CONNECT_LIMIT_S)) as connection:
-                cursor = connection.execute(statement, values)
-                return cursor.fetchall() if cursor.description else []
+            with closing(Session(parameters)) as session:
+                session.run(statement)
+                return
         except psycopg.Error as error:
             if time.monotonic() > deadline_s:
                 message = f"cannot use the table demo_load: {' '.join(str(error).split())}; see `appliance status`"
                 raise CommandError(Code.UNREACHABLE, message) from None
-            time.sleep(STATEMENT_RETRY_S)
+            time.sleep(RETRY_S)
 
 
-def _present(dsn: str, run: str) -> set[int]:
-    return {row[0] for row in _execute(dsn, "select n from demo_load where run = %s", run)}
+def _write(parameters: Parameters, table: LoadTable, seconds: float | None) -> Ledger:
+    began_s = time.monotonic()
+    ledger = Ledger(began_s, last_s=began_s)  # the wait for the first row counts too
+    with suppress(KeyboardInterrupt), closing(Writer(parameters, table, ledger)) as writer:
+        while seconds is None or time.monotonic() < began_s + seconds:
+            writer.write()
+    ledger.end(time.monotonic())
+    return ledger
 
 
-def _conclude(ledger: Ledger, present: set[int], output: Format) -> int:
-    lost = len(set(ledger.acknowledged) - present)
+def _check(parameters: Parameters, table: LoadTable, ledger: Ledger) -> Checked | Unchecked:
+    try:
+        return audit(parameters, table, ledger)
+    except KeyboardInterrupt:
+        return Unchecked(Code.INTERRUPTED, "the check was interrupted")
+
+
+def _details(ledger: Ledger, outcome: Checked | Unchecked) -> Iterator[str]:
+    yield f"errors             {ledger.errors.total()}"
+    for message, times in ledger.errors.most_common(_ERRORS_SHOWN):
+        yield f"  {times:>5}  {message}"
+    yield f"primary changes    {max(0, len(ledger.timelines) - 1)}"
+    if isinstance(outcome, Checked):
+        yield f"checked on         {outcome.address}, timeline {outcome.timeline.number}"
+
+
+def _conclude(
+    ledger: Ledger, outcome: Checked | Unchecked, output: Format, fields: dict[str, object], details: list[str]
+) -> int:
+    lost = outcome.lost if isinstance(outcome, Checked) else None
+    is_ongoing = ledger.open_gap_s >= _ONGOING_S
     document = {
-        "seconds": round(time.monotonic() - ledger.began_s, 3),
+        "seconds": round(ledger.ended_s - ledger.began_s, 3),
         "acknowledged": len(ledger.acknowledged),
         "lost": lost,
         "longest_gap_s": round(ledger.longest_gap_s, 3),
-        "errors": ledger.errors,
+        "errors": ledger.errors.total(),
+        "error_messages": dict(ledger.errors.most_common()),
+        "writes_resumed": not is_ongoing,
+        "timelines": [timeline.number for timeline in ledger.timelines],
+        "checked_on": outcome.address if isinstance(outcome, Checked) else None,
+        **fields,
     }
     text = [
         f"rows acknowledged  {document['acknowledged']}",
-        f"longest gap        {ledger.longest_gap_s:.2f} s",
-        f"acknowledged rows lost  {lost}",
+        f"longest gap        {ledger.longest_gap_s:.2f} s{' or more: writes had not resumed' if is_ongoing else ''}",
+        *details,
+        f"acknowledged rows lost  {'unknown' if lost is None else lost}",
     ]
-    table = Table([key.upper() for key in document], [[str(value) for value in document.values()]])
-    emit(document, table, output, text=text)
+    cells = ["unknown" if document[key] is None else str(document[key]) for key in _COLUMNS]
+    emit(document, Table([key.upper() for key in _COLUMNS], [cells]), output, text=text)
+    if isinstance(outcome, Unchecked):
+        raise CommandError(outcome.code, f"cannot tell whether rows were lost: {outcome.reason}")
+    if not ledger.acknowledged:
+        raise CommandError(Code.UNKNOWN, "no write was acknowledged, so nothing was tested")
     return Code.FAILED if lost else Code.DONE

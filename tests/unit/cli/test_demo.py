@@ -19,11 +19,11 @@ from appliance.cli.client import demo_layout as layout_module
 from appliance.cli.client.demo_layout import HOST, Layout
 from appliance.cli.demo import processes
 from appliance.cli.demo.backups import obstacle
-from appliance.cli.demo.load import Ledger
 from appliance.cli.demo.place import closed_to, prepare
 from appliance.cli.demo.ports import Ports
 from appliance.cli.demo.supervisor import Supervisor, last_line
 from appliance.cli.demo.up import banner
+from appliance.cli.demo.writer import Ledger
 from appliance.cli.term.exits import CommandError
 from appliance.config.model import NodeConfig
 from appliance.postgres.util.binaries import TOOLS

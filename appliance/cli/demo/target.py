@@ -1,0 +1,72 @@
+"""The servers that `demo load` writes to: a connection string, and the timeouts that are added to it."""
+
+import os
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+
+import psycopg
+from psycopg import pq
+from psycopg.conninfo import conninfo_attempts, conninfo_to_dict, make_conninfo
+
+from appliance.cli.term.exits import Code, CommandError
+
+Parameters = Mapping[str, str]
+_DEFAULTS = {
+    "application_name": "appliance demo load",
+    # A host without power sends no reset. These notice it within 2 s, also while a reply is awaited.
+    "connect_timeout": "2",
+    "tcp_user_timeout": "2000",
+    "keepalives_idle": "1",
+    "keepalives_interval": "1",
+}
+_ADDRESS = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT"}
+_PORTS = re.compile(r"[0-9, ]*")
+_INVALID = (
+    "--dsn: not a valid connection string; write postgresql://USER@HOST:PORT/DATABASE or 'host=HOST user=USER',"
+    " and put the password into PGPASSWORD or ~/.pgpass"
+)
+
+
+def parse(dsn: str) -> Parameters:
+    """Return the parameters with the defaults of the load. No error quotes the string, which may hold a password."""
+    if not dsn.strip():
+        raise CommandError(Code.USAGE, "--dsn: is empty; give a connection string, or omit the option for the demo")
+    try:
+        given = {key: str(value) for key, value in conninfo_to_dict(dsn).items()}
+    except (psycopg.Error, UnicodeError):
+        raise CommandError(Code.USAGE, _INVALID) from None
+    if "\0" in dsn or _splits_password(dsn) or not _PORTS.fullmatch(given.get("port", "")):
+        raise CommandError(Code.USAGE, _INVALID)
+    parameters = {**_DEFAULTS, **_from_environment(given), **given}
+    has_several_hosts = any("," in parameters.get(key, "") for key in ("host", "hostaddr"))
+    if has_several_hosts:
+        parameters.setdefault("target_session_attrs", "read-write")
+    return parameters
+
+
+def _splits_password(dsn: str) -> bool:
+    """With an unescaped @ or / in a URI's password, libpq takes its end for a host or a database, and prints that."""
+    uri = re.match(r"postgres(?:ql)?://(?:[^@/]*@)?([^?]*)", dsn)
+    return uri is not None and "@" in uri[1]
+
+
+def _from_environment(given: Parameters) -> Parameters:
+    """Return the addresses from the environment or a service file. psycopg would try a service's hosts as one."""
+    if "service" not in given and "PGSERVICE" not in os.environ:
+        return {key: os.environ[name] for key, name in _ADDRESS.items() if name in os.environ}
+    # Only a connection object reads the service file. It is closed before it logs in.
+    connection = pq.PGconn.connect_start(make_conninfo(**given).encode())
+    try:
+        found = {each.keyword.decode(): each.val.decode(errors="replace") for each in connection.info if each.val}
+    finally:
+        connection.finish()
+    return {key: value for key, value in found.items() if key in _ADDRESS or key in _DEFAULTS}
+
+
+def each_server(parameters: Parameters) -> list[Parameters]:
+    """Return the parameters for each address, whatever its role. Names that do not resolve are left out."""
+    with suppress(psycopg.Error):
+        attempts = conninfo_attempts({**parameters, "target_session_attrs": "any"})
+        return [{key: str(value) for key, value in attempt.items()} for attempt in attempts]
+    return [parameters]

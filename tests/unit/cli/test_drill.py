@@ -1,0 +1,64 @@
+"""The connection string of `demo load --dsn`."""
+
+import random
+
+import pytest
+
+from appliance.cli.demo import target
+from appliance.cli.demo.writer import Ledger
+from appliance.cli.main import run
+from appliance.cli.term.exits import CommandError
+
+
+@pytest.mark.parametrize(
+    "dsn",
+    [
+        "",
+        " ",
+        "host=a password=top secret",
+        "postgresql://app:secret@[::1/app",
+        "postgresql://app:top@secret@a/app",
+        "postgresql://app:secret/1@a/app",
+        "postgresql://app:1/secret@a/app",
+        "postgresql://app:secret%zz@a/app",
+        "postgresql://app:secret",
+        "jdbc:postgresql://a/app?password=secret",
+        "host=a\0 password=secret",
+        "password=secret\udc80",
+    ],
+)
+def test_a_bad_string_is_refused_and_not_printed(dsn, capsys):
+    assert run(["demo", "load", "--dsn", dsn]) == 2
+    assert "secret" not in "".join(capsys.readouterr())
+
+
+def test_no_end_of_a_password_becomes_an_address_or_a_name():
+    chance = random.Random(1)
+    for _ in range(2000):
+        password = "".join(chance.choices(["@", "/", ":", "%", "?", "#", ",", "=", "&", "1", "zz"], k=4))
+        try:
+            parameters = target.parse(f"postgresql://app:{password}secret@a/app")
+        except CommandError as error:
+            parameters = {"error": str(error)}
+        assert not [key for key, value in parameters.items() if "secret" in value and key != "password"], password
+
+
+def test_the_string_overrides_the_defaults():
+    assert "target_session_attrs" not in target.parse("host=a")
+    assert target.parse("postgresql://a,b/app")["target_session_attrs"] == "read-write"
+    own = target.parse("host=a,b target_session_attrs=primary connect_timeout=9")
+    assert (own["target_session_attrs"], own["connect_timeout"]) == ("primary", "9")
+
+
+def test_every_host_of_a_service_is_known(tmp_path, monkeypatch):
+    (file := tmp_path / "services").write_text(f"[shop]\nhost={tmp_path}/a,{tmp_path}/b\nport=1,2\n")
+    monkeypatch.setenv("PGSERVICEFILE", str(file))
+    servers = target.each_server(target.parse("service=shop"))
+    assert [(each["host"], each["port"]) for each in servers] == [(f"{tmp_path}/a", "1"), (f"{tmp_path}/b", "2")]
+
+
+def test_an_interruption_counts_although_it_is_not_over():
+    ledger = Ledger(began_s=100.0)
+    ledger.note(1, 101.0)
+    ledger.end(108.0)
+    assert (ledger.longest_gap_s, ledger.open_gap_s) == (7.0, 7.0)
