@@ -159,6 +159,8 @@ class Status:
     client_sslmode: str = ""
     """its PgBouncers' client_tls_sslmode; empty: unknown"""
     pinned: int | None = None
+    pgbouncer_update: str = "unknown"
+    """a value of `pgbouncer_updates.Update`"""
 
 
 @frozen
@@ -188,6 +190,8 @@ class RouterView:
     """its PgBouncers' client_tls_sslmode; empty: unknown"""
     pinned: int | None = None
     """its clients that have been pinned for a few seconds; null if the router or the member is older than 0.6.0"""
+    pgbouncer_update: str = "unknown"
+    """restart: its program file was replaced; offered: apt has an update; none: apt has none; or unknown"""
 
 
 _KINDS: Mapping[str, type] = {kind.__name__: kind for kind in (Directory, View, Grant, Pinned, Refusal, Hello, Status)}

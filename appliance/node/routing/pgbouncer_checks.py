@@ -1,25 +1,20 @@
-"""Check the running PgBouncer for prepared statements and for the advisories in https://www.pgbouncer.org/changelog.html.
+"""Check a running PgBouncer for what drivers need, and for updates that it lacks."""
 
-Distributions fix advisories without raising the version, so one that the package's changelog names counts as fixed.
-"""
-
-import gzip
-import os
 import re
-import zlib
 from collections.abc import Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
+from typing import assert_never
 
 from appliance.node.routing.console import Console
-from appliance.node.routing.pgbouncer_version import why_untested
+from appliance.node.routing.pgbouncer_updates import Update, update_for
+from appliance.node.routing.pgbouncer_version import PREPARED_STATEMENTS, Version, parse_version, why_untested
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.subprocesses import run
 from appliance.status.snapshot import HostCheck
 
-_LIMIT_S = 1.0
-_PACKAGED = ("/usr/sbin/pgbouncer", "/usr/bin/pgbouncer")
-_CHANGELOG = Path("/usr/share/doc/pgbouncer/changelog.Debian.gz")
+_CHANGELOG = "https://www.pgbouncer.org/changelog.html"
+_RESTART_MEMBER = "restart PgBouncer on one host at a time"
+_RESTART_ROUTER = "stop and start one router at a time; a restart or reload keeps its PgBouncers"
 
 
 def pgbouncer_checks(socket_dir: Path, port: int) -> tuple[HostCheck, ...]:
@@ -27,19 +22,17 @@ def pgbouncer_checks(socket_dir: Path, port: int) -> tuple[HostCheck, ...]:
         with closing(Console(socket_dir, port)) as console:
             banner = "".join(row["version"] for row in console.run("SHOW VERSION"))
             settings = {row["key"]: row["value"] for row in console.run("SHOW CONFIG")}
-            return tuple(evaluate(banner, settings, _package_changelog(console.pid)))
+            return tuple(evaluate(banner, settings, update_for(console.pid)))
     except PostgresError as error:
         return (_unknown(str(error)),)
 
 
-def evaluate(banner: str, settings: Mapping[str, str], changelog: str) -> Iterator[HostCheck]:
+def evaluate(banner: str, settings: Mapping[str, str], update: Update) -> Iterator[HostCheck]:
     if (found := re.search(r"(\d+)\.(\d+)\.(\d+)", banner)) is None:
         yield _unknown(f"it reports {banner!r}")
         return
     name, version = f"PgBouncer {found[0]}", tuple(map(int, found.groups()))
-    if detail := why_untested(version):
-        remedy = "test a switchover under load before production, or upgrade pg-appliance"
-        yield HostCheck("host.pgbouncer_untested", False, detail, remedy, advice=True)
+    yield from _untested(version)
     if settings.get("pool_mode") != "session" and settings.get("max_prepared_statements", "0") == "0":
         detail = f"{name} does not track prepared statements, so drivers that use them get errors"
         fix = "set max_prepared_statements = 200 in pgbouncer.ini" if version >= (1, 21) else "install 1.21 or newer"
@@ -49,46 +42,49 @@ def evaluate(banner: str, settings: Mapping[str, str], changelog: str) -> Iterat
         detail = f"{name} refuses clients that send extra_float_digits, such as PgJDBC"
         remedy = "keep it in pgbouncer.ini as `appliance config pgbouncer` prints it, and restart PgBouncer"
         yield HostCheck("host.pgbouncer_startup", False, detail, f"{remedy}; a reload is not enough", advice=True)
-    fixed = set(re.findall(r"CVE-\d+-\d+", changelog))
-    if left := [each for each in _advisories(version, settings) if each not in fixed]:
-        backports = "its package's changelog names no fix" if changelog else "backported fixes could not be checked"
-        detail = f"{name} has the security advisories {', '.join(left)}; {backports}"
-        remedy = "install your distribution's update, or 1.26.1 or newer, and restart PgBouncer on one host at a time"
-        yield HostCheck("host.pgbouncer_advisories", False, detail, remedy, advice=True)
+    yield _update_check(name, update, _RESTART_MEMBER)
+
+
+def router_checks(pgbouncer: str, update: str) -> Iterator[HostCheck]:
+    """Check what a router has reported. It writes its PgBouncers' settings itself, so only their version matters."""
+    if not (version := parse_version(f"PgBouncer {pgbouncer}")):
+        yield _unknown("the router has not reported it")
+        return
+    name = f"PgBouncer {pgbouncer}"
+    yield from _untested(version)
+    if version < PREPARED_STATEMENTS:
+        detail = f"{name} does not track prepared statements, so drivers that use them get errors"
+        remedy = "install 1.21 or newer or use the router's image, or turn them off in the driver"
+        yield HostCheck("host.pgbouncer_prepared", False, detail, remedy, advice=True)
+    known = Update(update) if update in list(Update) else Update.UNKNOWN
+    yield _update_check(name, known, _RESTART_ROUTER)
+
+
+def _untested(version: Version) -> Iterator[HostCheck]:
+    if detail := why_untested(version):
+        remedy = "test a switchover under load before production, or upgrade pg-appliance"
+        yield HostCheck("host.pgbouncer_untested", False, detail, remedy, advice=True)
+
+
+def _update_check(name: str, update: Update, restart: str) -> HostCheck:
+    match update:
+        case Update.RESTART:
+            detail = f"{name} runs a program file that has since been replaced or removed"
+            remedy = restart
+        case Update.OFFERED:
+            detail = f"{name} has an update in the host's package lists, which may fix vulnerabilities"
+            remedy = f"run `apt-get install pgbouncer`, then {restart}"
+        case Update.UNKNOWN:
+            detail = f"updates for {name} cannot be checked; that needs apt's package and package lists"
+            remedy = f"compare it with your distribution's updates or {_CHANGELOG}; rebuild an image regularly"
+        case Update.NONE:
+            detail = f"{name} had no update at the last `apt-get update`; security advisories are not checked"
+            remedy = ""
+        case _:
+            assert_never(update)
+    return HostCheck("host.pgbouncer_advisories", update is Update.NONE, detail, remedy, advice=True)
 
 
 def _unknown(reason: str) -> HostCheck:
     detail = f"cannot read PgBouncer's version: {reason}"
     return HostCheck("host.pgbouncer_advisories", False, detail, "check that PgBouncer is running", advice=True)
-
-
-def _advisories(version: tuple[int, ...], settings: Mapping[str, str]) -> Iterator[str]:
-    ignored = re.findall(r"\w+", settings.get("ignore_startup_parameters", ""))
-    queries, size = bool(settings.get("auth_user")), settings.get("max_packet_size", "")
-    for number, since, fixed, applies in (
-        ("2021-3935", (1, 0), (1, 16, 1), True),
-        ("2025-2291", (1, 0), (1, 24, 1), queries and "valuntil" not in settings.get("auth_query", "")),
-        ("2025-12819", (1, 20), (1, 25, 1), queries and "search_path" in settings.get("track_extra_parameters", "")),
-        ("2026-6664", (1, 0), (1, 25, 2), True),
-        ("2026-6665", (1, 11), (1, 25, 2), True),
-        ("2026-6666", (1, 21), (1, 25, 2), True),
-        ("2026-6667", (1, 24), (1, 25, 2), bool(settings.get("stats_users"))),
-        ("2026-6668", (1, 0), (1, 26, 0), True),
-        ("2026-6669", (1, 11), (1, 26, 0), True),
-        ("2026-19888", (1, 11), (1, 26, 0), True),
-        ("2026-107348", (1, 21), (1, 26, 1), size.isdecimal() and int(size) > 2**31),
-        ("2026-107349", (1, 20), (1, 26, 1), bool(ignored) and "options" not in ignored),
-        ("2026-107350", (1, 17), (1, 26, 1), True),
-    ):
-        if applies and since <= version < fixed:
-            yield f"CVE-{number}"
-
-
-def _package_changelog(pid: int) -> str:
-    """Return nothing unless the process runs the installed package's file. After an update, it runs a deleted one."""
-    with suppress(OSError, EOFError, zlib.error, PostgresError):
-        if (program := os.readlink(f"/proc/{pid}/exe")) in _PACKAGED:
-            if _CHANGELOG.exists():
-                return gzip.decompress(_CHANGELOG.read_bytes()).decode(errors="replace")
-            return run(["rpm", "--query", "--changelog", "--file", program], limit_s=_LIMIT_S)
-    return ""

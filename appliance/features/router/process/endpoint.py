@@ -78,6 +78,11 @@ class Endpoint:
         self.thread.start()
 
     @property
+    def pid(self) -> int:
+        """0 until its PgBouncer has answered."""
+        return self._pid
+
+    @property
     def version(self) -> Version:
         return self._process.version
 

@@ -12,6 +12,7 @@ from appliance.features.router.process.channel import Channel
 from appliance.features.router.process.config import Route
 from appliance.features.router.process.endpoint import Endpoint
 from appliance.features.router.process.store import Options, Stored, log
+from appliance.features.router.process.updates import UpdateWatch
 from appliance.features.router.rules import offers, routing
 from appliance.features.router.rules.pause import Pause
 from appliance.features.router.rules.routing import READS, SESSIONS, WRITES, Heard
@@ -39,6 +40,7 @@ class Follower:
         )
         self.channels: dict[tuple[str, str], Channel] = {}
         self._pause = Pause(options.pause_timeout_s)
+        self._updates = UpdateWatch()
         self._reader = ""
         self._has_heard = False
         self._outdated: tuple[object, str] = (None, "")
@@ -208,6 +210,7 @@ class Follower:
 
     def _report(self, heard: Sequence[Heard], routes: Mapping[str, Route]) -> None:
         endpoints = self._endpoints
+        self._updates.step(tuple(each.pid for each in endpoints))
         status = Status(
             state=self._state(routes[WRITES]),
             primary=self.stored.primary,
@@ -219,6 +222,7 @@ class Follower:
             unprotected=next(filter(None, (each.unprotected for each in endpoints)), ""),
             client_sslmode=endpoints[0].client_sslmode,
             pinned=sum(each.usage.pinned for each in endpoints),
+            pgbouncer_update=self._updates.update.value,
         )
         drained = routes[WRITES].draining if all(each.has_applied(routes[each.name]) for each in endpoints) else ()
         for each in heard:

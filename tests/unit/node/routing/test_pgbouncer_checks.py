@@ -1,30 +1,70 @@
-"""`doctor` names only the advisories that apply to PgBouncer's version, settings and package."""
+"""`doctor` names what a PgBouncer lacks, and never takes an unknown state for a current one."""
 
-import re
+import random
+import shutil
+import subprocess
 
 import pytest
 
 from appliance.features.router.process import main as router
-from appliance.node.routing.pgbouncer_checks import evaluate, pgbouncer_checks
+from appliance.node.routing.pgbouncer_checks import evaluate, pgbouncer_checks, router_checks
+from appliance.node.routing.pgbouncer_updates import Update, read_apt_policy, update_for
 
-BACKPORTS = "* CVE-2026-6664, CVE-2026-6665, CVE-2026-6668, CVE-2026-6669 and CVE-2026-19888"
+POLICY = """pgbouncer:
+  Installed: {}
+  Candidate: {}
+  Version table:
+ *** 1.18.0-1+deb12u1 500
+        100 /var/lib/dpkg/status
+"""
+REPOSITORY = "        500 file:/mirror bookworm/main amd64 Packages\n"
 
 
 @pytest.mark.parametrize(
-    ("version", "settings", "changelog", "expected"),
+    ("printed", "expected"),
     [
-        ("1.26.1", {"ignore_startup_parameters": "geqo"}, "", []),
-        ("1.26.0", {"ignore_startup_parameters": "geqo"}, "", ["107349", "107350"]),
-        ("1.26.0", {"ignore_startup_parameters": "geqo, options", "max_packet_size": "2147483647"}, "", ["107350"]),
-        ("1.26.0", {"max_packet_size": "2147483649"}, "CVE-2026-1073480", ["107348", "107350"]),
-        ("1.18.0", {}, f"{BACKPORTS}; CVE-2026-107350", []),
-        ("1.18.0", {"auth_user": "a"}, BACKPORTS, ["2291", "107350"]),
-        ("1.24.1", {"stats_users": "a"}, BACKPORTS, ["6666", "6667", "107350"]),
+        (POLICY.format("1.18.0-1+deb12u1", "1.18.0-1+deb12u2") + REPOSITORY, Update.OFFERED),
+        (POLICY.format("1.18.0-1+deb12u1", "1.18.0-1+deb12u1") + REPOSITORY, Update.NONE),
+        (POLICY.format("1.18.0-1+deb12u1", "1.18.0-1+deb12u1"), Update.UNKNOWN),
+        (POLICY.format("(none)", "1.18.0-1+deb12u1") + REPOSITORY, Update.UNKNOWN),
+        ("", Update.UNKNOWN),
     ],
 )
-def test_advisories(version, settings, changelog, expected):
-    details = " ".join(check.detail for check in evaluate(f"PgBouncer {version}", settings, changelog))
-    assert re.findall(r"CVE-\d+-(\d+)", details) == expected
+def test_what_apt_offers(printed, expected):
+    assert read_apt_policy(printed) is expected
+
+
+def test_incomplete_output_never_hides_an_update():
+    chance, lines = random.Random(1), (POLICY.format("1.0", "1.1") + REPOSITORY).splitlines()
+    for _ in range(500):
+        assert read_apt_policy("\n".join(line for line in lines if chance.random() < 0.8)) is not Update.NONE
+
+
+def test_a_process_whose_program_was_replaced_needs_a_restart(tmp_path):
+    program = shutil.copy("/bin/cat", tmp_path)
+    with subprocess.Popen([program], stdin=subprocess.PIPE) as process:
+        assert update_for(process.pid) is Update.UNKNOWN
+        shutil.move(shutil.copy("/bin/cat", tmp_path / "new"), program)
+        assert update_for(process.pid) is Update.RESTART
+    assert update_for(0) is Update.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    ("version", "update", "failed"),
+    [
+        ("1.24.1", "none", []),
+        ("1.24.1", "offered", ["advisories"]),
+        ("1.24.1", "restart", ["advisories"]),
+        ("1.24.1", "", ["advisories"]),
+        ("1.24.1", "of a later release", ["advisories"]),
+        ("", "none", ["advisories"]),
+        ("1.18.0", "none", ["prepared"]),
+        ("2.0.0", "none", ["untested"]),
+    ],
+)
+def test_a_router_is_checked_by_its_report(version, update, failed):
+    codes = [check.code for check in router_checks(version, update) if not check.ok]
+    assert codes == [f"host.pgbouncer_{name}" for name in failed]
 
 
 @pytest.mark.parametrize(
@@ -37,19 +77,19 @@ def test_advisories(version, settings, changelog, expected):
     ],
 )
 def test_prepared_statements(version, settings, remedies):
-    checks = evaluate(f"PgBouncer {version}", settings, "")
+    checks = evaluate(f"PgBouncer {version}", settings, Update.NONE)
     assert [check.remedy.split()[0] for check in checks if check.code == "host.pgbouncer_prepared"] == remedies
 
 
 def test_an_unknown_version_does_not_pass(tmp_path):
-    for (check,) in (pgbouncer_checks(tmp_path, 6432), evaluate("something else", {}, "")):
+    for (check,) in (pgbouncer_checks(tmp_path, 6432), evaluate("something else", {}, Update.NONE)):
         assert not check.ok
         assert "cannot read PgBouncer's version" in check.detail
 
 
 @pytest.mark.parametrize("setting", ["ignore_startup_parameters", "track_extra_parameters", "neither"])
 def test_extra_float_digits_must_be_in_one_of_the_lists(setting):
-    codes = {check.code for check in evaluate("PgBouncer 1.24.1", {setting: "extra_float_digits"}, "")}
+    codes = {check.code for check in evaluate("PgBouncer 1.24.1", {setting: "extra_float_digits"}, Update.NONE)}
     assert ("host.pgbouncer_startup" in codes) == (setting == "neither")
 
 
@@ -57,7 +97,7 @@ def test_extra_float_digits_must_be_in_one_of_the_lists(setting):
     ("version", "warns"), [("1.26.1", False), ("1.26.9", False), ("1.27.0", True), ("2.0.0", True)]
 )
 def test_doctor_and_the_router_warn_of_a_newer_release_series(version, warns, tmp_path, capfd):
-    codes = {check.code for check in evaluate(f"PgBouncer {version}", {}, "")}
+    codes = {check.code for check in evaluate(f"PgBouncer {version}", {}, Update.NONE)}
     assert ("host.pgbouncer_untested" in codes) == warns
     (program := tmp_path / "pgbouncer").write_text(f"#!/bin/sh\necho PgBouncer {version}\n")
     program.chmod(0o755)
