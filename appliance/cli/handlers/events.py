@@ -13,7 +13,7 @@ def events(follow: bool, limit: int, output: Format) -> int:
     """Print events. `follow` continues until interrupted, on any node: event numbers are the same on all."""
     client = connect()
     found = _since(client, 0)[-limit:]
-    emit(found, _table(found), output)
+    emit(found, _table(found, whole=follow), output)
     after = found[-1]["number"] if found else 0
     while follow:
         time.sleep(LOOK_S)
@@ -23,7 +23,7 @@ def events(follow: bool, limit: int, output: Format) -> int:
             continue  # no node is reachable at the moment
         for event in news:
             after = event["number"]
-            table = _table([event])
+            table = _table([event], whole=True)
             emit(event, table, output, text=table.lines()[1:])
     return Code.DONE
 
@@ -33,9 +33,10 @@ def _since(client: Client, after: int) -> list[Document]:
     return found
 
 
-def _table(found: list[Document]) -> Table:
+def _table(found: list[Document], *, whole: bool) -> Table:
+    """Rows that are printed one by one must be `whole`, or each would have other columns."""
     rows = [
         [str(e["number"]), e["at"] or "-", e["kind"], e["text"], e["requester"] or "-", e["reason"] or "-"]
         for e in found
     ]
-    return Table(["NO", "WHEN", "KIND", "WHAT", "BY", "REASON"], rows)
+    return Table(["NO", "WHEN", "KIND", "WHAT", "BY", "REASON"], rows, whole=whole)

@@ -120,7 +120,7 @@ def _run(target: Target, asked: Query, login: Login, password: str) -> None:
 
 
 def _show(asked: Query, names: Sequence[str], rows: Sequence[Sequence[str | None]]) -> None:
-    table = Table(names, [[cell or "" for cell in row] for row in rows])
+    table = Table(names, [[cell or "" for cell in row] for row in rows], whole=True)
     if asked.output is Format.TSV:
         say(sys.stdout, *(asked.delimiter.join(map(escaped, row)) for row in (names, *table.rows)))
     else:

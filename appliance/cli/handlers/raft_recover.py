@@ -215,6 +215,7 @@ def _table(copies: Sequence[SurvivorCopy]) -> Table:
         [*log, "EPOCH", "PRIMARY", "POSITION", "AS OF"],
         [_row(copy) for copy in copies],
         {"MEMBER": "COPY OF", "GENERATION": "INCARNATION"},
+        whole=True,
     )
 
 

@@ -8,6 +8,7 @@ from dataclasses import field
 from enum import StrEnum
 from typing import TextIO
 
+from appliance.cli.term.columns import Layout, arranged, terminal_width
 from appliance.frozen import frozen
 from appliance.words import CONTROLS, escaped
 
@@ -28,12 +29,18 @@ class Table:
     rows: Sequence[Sequence[str]]
     tsv_names: Mapping[str, str] = field(default_factory=dict)
     """Columns that keep an earlier name in `-o tsv`, because scripts select them by it."""
+    whole: bool = False
+    """Keep every column on a narrow terminal too, for example because a confirmation depends on them."""
 
-    def lines(self) -> list[str]:
-        rows = [[escaped(cell) for cell in row] for row in (self.header, *self.rows)]
-        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-        padded = [[cell.ljust(width) for cell, width in zip(row, widths, strict=True)] for row in rows]
-        return ["  ".join(row).rstrip() for row in padded]
+    def lines(self, indent: int = 0) -> list[str]:
+        """Format the table so that it fits the terminal, if stdout is one. The caller indents it by `indent`."""
+        layout = self.layout(indent)
+        return [layout.header, *(line for row in layout.rows for line in row), *layout.note]
+
+    def layout(self, indent: int = 0) -> Layout:
+        header, *rows = ([escaped(cell) for cell in row] for row in (self.header, *self.rows))
+        width = None if self.whole else terminal_width()
+        return arranged(header, rows, None if width is None else max(1, width - indent))
 
 
 def emit(document: object, table: Table, wanted: Format, *, text: Sequence[str] | None = None) -> None:

@@ -123,7 +123,7 @@ def _members(members: Sequence[Document]) -> Iterator[Text]:
 
 def _table(members: Sequence[Document], names: Sequence[str], *keys: str) -> list[str]:
     rows = [[name, *(member[key] or "-" for key in keys)] for name, member in zip(names, members, strict=True)]
-    return Table(["MEMBER", *("DISK FREE" if key == "disk" else key.upper() for key in keys)], rows).lines()
+    return Table(["MEMBER", *("DISK FREE" if key == "disk" else key.upper() for key in keys)], rows, whole=True).lines()
 
 
 def _branch(member: Document) -> str:

@@ -44,7 +44,7 @@ def top(command: typer.Context, interval_s: float) -> int:
     from appliance.cli.top.screens import live_table
 
     survey = _survey(command)
-    return live_table(lambda: screen(survey.rows()), interval_s)
+    return live_table(lambda: screen(survey.rows(), scrolls=True), interval_s)
 
 
 def doctor(command: typer.Context, output: Format) -> int:

@@ -85,18 +85,23 @@ def table(rows: Sequence[Row]) -> Table:
 
 
 def table_lines(rows: Sequence[Row]) -> list[str]:
-    """Format the table for a terminal. Long cells are cut, because one of them would widen every row."""
+    return _short_table(rows).lines()
+
+
+def _short_table(rows: Sequence[Row], *, whole: bool = False) -> Table:
+    """Cut long cells, because one of them would widen every row."""
     cut = [[*(_cut(c, _CELL_WIDTH) for c in cells), _cut(last, _DETAIL_WIDTH)] for *cells, last in table(rows).rows]
-    return Table(_HEADER, cut).lines()
+    return Table(_HEADER, cut, whole=whole)
 
 
-def screen(rows: Sequence[Row]) -> list[str]:
-    header, *lines = table_lines(rows)
+def screen(rows: Sequence[Row], *, scrolls: bool = False) -> list[str]:
+    layout = _short_table(rows, whole=scrolls).layout()
     coloured = (
         line if row.health == "healthy" else painted(line, MARKS.get(row.health, MARKS["critical"])[1])
-        for row, line in zip(rows, lines, strict=True)
+        for row, lines in zip(rows, layout.rows, strict=True)
+        for line in lines
     )
-    return [f"{summary(rows)} · {datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", "", header, *coloured]
+    return [f"{summary(rows)} · {datetime.now(UTC):%Y-%m-%d %H:%M:%SZ}", "", layout.header, *coloured, *layout.note]
 
 
 def _cells(row: Row) -> list[str]:

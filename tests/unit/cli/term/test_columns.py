@@ -1,0 +1,68 @@
+"""A table fits the terminal without a cut or split word, and stays whole in a pipe."""
+
+import random
+import sys
+from itertools import chain
+
+import pytest
+
+from appliance.cli.term.columns import arranged
+from appliance.cli.term.output import Table
+
+HEADER = ["MEMBER", "HOST", "ROLE", "STATE", "TL", "LAG", "AGE", "RAFT", "DOING"]
+ROWS = [
+    ["database-1", "database-1.example.com:5432", "primary", "running", "4", "-", "0.1 s", "leader", "-"],
+    ["database-2", "database-2.example.com:5432", "standby", "streaming", "4", "0 B", "0.2 s", "voter", "-"],
+]
+
+
+@pytest.fixture
+def terminal(monkeypatch):
+    def of(columns):
+        monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+        monkeypatch.setenv("COLUMNS", str(columns))
+
+    return of
+
+
+def test_a_narrow_terminal_loses_the_least_important_columns_and_says_so(terminal):
+    terminal(50)
+    header, *rows, first, second = Table(HEADER, ROWS).lines()
+    assert header.split()[:3] == ["MEMBER", "ROLE", "STATE"]
+    assert "LAG" in header
+    assert [row.split()[0] for row in rows] == ["database-1", "database-2"]
+    assert f"{first} {second}" == "Not shown: HOST, TL, DOING. Add `| cat` to see all."
+
+
+def test_a_pipe_a_wide_terminal_and_a_whole_table_keep_every_column(terminal, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "30")
+    piped = Table(HEADER, ROWS).lines()
+    assert (piped[0].split(), len(piped)) == (HEADER, 3)
+    terminal(30)
+    assert Table(HEADER, ROWS, whole=True).lines() == piped
+    terminal(max(map(len, piped)))
+    assert Table(HEADER, ROWS).lines() == piped
+    assert Table(HEADER, ROWS).lines(indent=2) != piped
+
+
+@pytest.mark.parametrize("seed", range(100))
+def test_every_word_of_a_column_that_stays_is_intact(seed):
+    rng = random.Random(seed)
+    header = ["ID", *rng.sample([*HEADER[:-1], "BY", "OTHER", "REASON"], rng.randint(0, 9)), "DETAIL"]
+
+    def cell(row, title):
+        count = rng.randint(1, 30) if title in {"DETAIL", "REASON"} else 1
+        return " ".join(f"{title[:2]}-{row}.{n}{'x' * rng.randint(0, 8)}" for n in range(count))
+
+    rows = [[cell(row, title) for title in header] for row in range(rng.randint(1, 4))]
+    width = rng.randint(45, 160)
+    layout = arranged(header, rows, width)
+    kept = layout.header.split()
+
+    assert max(map(len, [layout.header, *chain(*layout.rows), *layout.note])) <= width
+    assert {"ID", "DETAIL"} <= set(kept)
+    for row, lines in zip(rows, layout.rows, strict=True):
+        expected = " ".join(text for title, text in zip(header, row, strict=True) if title in kept)
+        assert sorted(" ".join(lines).split()) == sorted(expected.split())
+    assert all(title in " ".join(layout.note) for title in header if title not in kept)
+    assert bool(layout.note) == (kept != header)
