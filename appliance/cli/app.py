@@ -130,5 +130,7 @@ def _usage(error: TyperException) -> int:
         say(sys.stderr, message)
     else:
         first = message[:1].lower() + message[1:].rstrip(".")
-        say(sys.stderr, f"appliance: {first}; see `appliance --help`")
+        context = getattr(error, "ctx", None)
+        command = "appliance" if context is None else context.command_path
+        say(sys.stderr, f"appliance: {first}; see `{command} --help`")
     return Code.USAGE

@@ -1,13 +1,16 @@
 """The top-level commands by help group. A command is imported and built only when it is run or listed."""
 
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
 import typer
-from typer.core import TyperGroup
+from typer.core import TyperCommand, TyperGroup
 from typer.main import get_group
 
+from appliance.cli import completion, tasks
+from appliance.cli.options import hoisted
 from appliance.cli.term.exits import Code, CommandError
 from appliance.features.declaration import Feature, Reference
 from appliance.features.registry import FEATURES
@@ -66,10 +69,20 @@ def _command(name: str, target: Any, **options: Any) -> Any:
     return get_group(holder).commands[name]
 
 
+class _PassesOptionsOn(TyperCommand):
+    def parse_args(self, context: Any, arguments: list[str]) -> list[str]:
+        from appliance.cli.psql_arguments import separated
+
+        is_completing = context.resilient_parsing
+        return super().parse_args(context, arguments if is_completing else separated(arguments))
+
+
 def _load(name: str, entry: _Entry) -> Any:
     if entry.feature is None:
         module, _, attribute = entry.reference.partition(":")
         target = getattr(import_module(f"appliance.cli.commands.{module}"), attribute)
+        if name == "psql":
+            return _command(name, target, cls=_PassesOptionsOn)
         return _command(name, target, hidden=entry.group == _HIDDEN)
     try:
         return _command(name, entry.feature.load(entry.reference))
@@ -81,6 +94,16 @@ def _load(name: str, entry: _Entry) -> Any:
         raise CommandError(Code.FAILED, problem)
 
     return _command(name, unavailable, context_settings={"allow_extra_args": True, "ignore_unknown_options": True})
+
+
+def _add_guidance(name: str, command: Any) -> None:
+    """Give a command and those below it their examples and their completion."""
+    if examples := tasks.examples_of(name):
+        command.epilog = "\n".join(["\b", *examples])  # \b keeps the line breaks
+    for parameter in command.params:
+        completion.attach(name, parameter)
+    for word, below in getattr(command, "commands", {}).items():
+        _add_guidance(f"{name} {word}", below)
 
 
 class _Commands(Mapping[str, Any]):
@@ -95,6 +118,7 @@ class _Commands(Mapping[str, Any]):
             for words, entry in ENTRIES.items():
                 if words.startswith(f"{name} "):
                     command.add_command(_load(words.split()[1], entry))
+            _add_guidance(name, command)
         return self._built[name]
 
     def __iter__(self) -> Iterator[str]:
@@ -109,6 +133,29 @@ class Root(TyperGroup):
         options["commands"] = _Commands()
         super().__init__(**options)
 
+    def parse_args(self, context: Any, arguments: list[str]) -> list[str]:
+        if not context.resilient_parsing:
+            return super().parse_args(context, arguments)
+        # Completion gets the words from the shell and runs no callback, but must ask the cluster that they select.
+        with suppress(CommandError):
+            arguments = hoisted(arguments)
+        rest = super().parse_args(context, arguments)
+        if self.callback is not None:
+            with suppress(CommandError):
+                context.invoke(self.callback, **context.params)
+        return rest
+
+    def resolve_command(self, context: Any, arguments: list[str]) -> Any:
+        if not context.resilient_parsing:
+            name = arguments[0]
+            if name not in self.commands:
+                tasks.refuse_guess([name])
+            elif arguments[1:]:
+                below = getattr(self.commands[name], "commands", None)
+                if below and arguments[1] not in below:
+                    tasks.refuse_guess(arguments[:2])
+        return super().resolve_command(context, arguments)
+
     def help_groups(self) -> dict[str, list[str]]:
         groups: dict[str, list[str]] = {}
         for name in self.commands:
@@ -122,3 +169,5 @@ class Root(TyperGroup):
         for title, names in self.help_groups().items():
             with formatter.section(title):
                 formatter.write_dl([(n.ljust(width), self.commands[n].get_short_help_str(limit)) for n in names])
+        with formatter.section("Everyday tasks, by example"):
+            formatter.write("".join(f"  {line}\n" for line in tasks.overview()))

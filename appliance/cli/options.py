@@ -137,12 +137,27 @@ def run_options(
     return decorate
 
 
-def _expect_cluster(name: str) -> str:
-    if name:
+_FOR_A_MEMBER = {
+    "dsn": "run `appliance dsn --member {}`",
+    "query": "add --member {}",
+    "pause": "to take one member out of service, run `appliance maintenance on {}`",
+    "resume": "to put one member back, run `appliance maintenance off {}`",
+}
+
+
+def _expect_cluster(context: typer.Context, name: str) -> str:
+    is_completing = context.resilient_parsing
+    if name and not is_completing:
         from appliance.cli.client.api import connect
 
-        if name != (ours := connect().cluster()["name"]):
-            raise CommandError(Code.USAGE, f"this cluster is named {ours}, not {name!r}; omit the name, or see --help")
+        view = connect().cluster()
+        if name != view["name"]:
+            advice = "omit the name, or see --help"
+            if any(member["name"] == name for member in view["members"]):
+                advice = _FOR_A_MEMBER.get(context.info_name or "", advice).format(name)
+            elif context.info_name == "dsn":
+                advice = "select a login with --user, or a database with --dbname"
+            raise CommandError(Code.USAGE, f"this cluster is named {view['name']}, not {name!r}; {advice}")
     return name
 
 

@@ -5,7 +5,9 @@ A change that may have reached one node is never sent to another. Its outcome is
 
 import os
 import ssl
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Literal
@@ -25,7 +27,7 @@ CHANGE_LIMIT_S = 25.0
 REPOSITORY_LIMIT_S = 200.0
 """For requests that list the backup repository. The node waits for 185 s."""
 _PING_S = 60.0
-QUICK_LIMIT_S = 0.5
+QUICK_LIMIT_S = 1.0
 AWAKE_LIMIT_S = 1.0
 """The timeout for /liveness, which a node answers from memory."""
 
@@ -157,14 +159,29 @@ def connect() -> Client:
     return Client(find_target().endpoints)
 
 
-def quick_view() -> list[str]:
-    """Return the member names if the first node answers quickly, or else an empty list."""
-    try:
-        (endpoint, *_) = find_target().endpoints
-        answer = call(endpoint, "GET", "/api/v1/members", limit_s=QUICK_LIMIT_S)
-        return [member["name"] for member in answer.body["members"]]
-    except (CommandError, NoAnswerError, KeyError, TypeError):
-        return []
+def quick_read(path: str) -> Document:
+    """Return the first answer of any node, or an empty document. Never fail, and never make a shell wait."""
+    import queue
+    import threading
+
+    answers: queue.SimpleQueue[Document] = queue.SimpleQueue()
+
+    def ask(endpoint: Endpoint) -> None:
+        body: Document = {}
+        with suppress(CommandError, NoAnswerError):
+            answer = call(endpoint, "GET", path, limit_s=QUICK_LIMIT_S)
+            body = answer.body if answer.ok else {}
+        answers.put(body)
+
+    with suppress(CommandError, OSError, queue.Empty):
+        endpoints = find_target().endpoints
+        for endpoint in endpoints:  # in threads, because a name lookup has no timeout
+            threading.Thread(target=ask, args=(endpoint,), daemon=True).start()
+        until_s = time.monotonic() + QUICK_LIMIT_S
+        for _ in endpoints:
+            if body := answers.get(timeout=max(0.0, until_s - time.monotonic())):
+                return body
+    return {}
 
 
 def _while_awake(endpoint: Endpoint, send: Callable[[], Answer]) -> Answer:

@@ -33,6 +33,11 @@ from appliance.cli.options import (
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 
+_Candidate = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="MEMBER", help="Promote this member, like --to. The cluster's name can precede it."),
+]
+
 
 def node(
     check: Annotated[
@@ -204,7 +209,7 @@ def top(command: typer.Context, interval: Interval = "1s", all_contexts: AllCont
 @run_options("60s", wait=Wait)
 def switchover(
     manner: RunOptions,
-    _cluster: Cluster = "",
+    names: _Candidate = None,
     source: Annotated[
         str | None,
         typer.Option("--from", metavar="MEMBER", help="Fail with exit code 7 unless MEMBER is the current primary."),
@@ -234,9 +239,11 @@ def switchover(
     Use this while the primary is running. Writes are interrupted briefly, and the old primary becomes a standby.
     """
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
+    from appliance.cli.handlers.restart import candidate
 
     if zone == "":
         raise CommandError(Code.USAGE, "--zone needs a zone name; see `appliance zones`")
+    to = candidate(names or (), to)
     body = {"to": named("--to", to), "from": named("--from", source), "reason": reason, "at": moment("--at", at)}
     newer = targets.accepted(allow_slot_loss=allow_slot_loss, zone=zone, no_hold=no_hold, allow_unfit=allow_unfit)
     newer = {**newer, **max_stop_field(max_stop)}
@@ -337,8 +344,8 @@ def reinit(
 @run_options("60s", wait=Wait)
 def failover(
     manner: RunOptions,
-    to: Annotated[str, typer.Option(metavar="MEMBER", help="Promote this member.")],
-    _cluster: Cluster = "",
+    names: _Candidate = None,
+    to: Annotated[str | None, typer.Option(metavar="MEMBER", help="Promote this member.")] = None,
     allow_data_loss: Annotated[
         bool,
         typer.Option("--allow-data-loss", help="Promote the member even if it lacks acknowledged commits."),
@@ -382,7 +389,11 @@ def failover(
     by typing its name or with --stopped. If it is still running, the result is split brain.
     """
     from appliance.cli.handlers.failover import Stated, failover, failover_with_loss
+    from appliance.cli.handlers.restart import candidate
 
+    to = candidate(names or (), to)
+    if to is None:
+        raise CommandError(Code.USAGE, "missing option '--to'; name the member to promote, see `appliance explain`")
     if allow_data_loss:
         return failover_with_loss(
             named("--to", to), reason, Stated(cluster, stopped), manner, skip_archive=skip_archive
@@ -555,7 +566,10 @@ def dsn(  # noqa: C901
     dbname: Annotated[
         str | None,
         typer.Option(
-            metavar="NAME", help="Connect to this database. Default: the one that --user owns, or the application's."
+            "--dbname",
+            "--database",
+            metavar="NAME",
+            help="Connect to this database. Default: the one that --user owns, or the application's.",
         ),
     ] = None,
     all_sites: Annotated[
@@ -600,7 +614,7 @@ def dsn(  # noqa: C901
         if way is not dsn.Via.MEMBERS:
             raise CommandError(Code.USAGE, f"--via {way} cannot be combined with a single member")
         return dsn.one_member(named("--member", member), role, syntax, output, ca, login)
-    wanted = one_of("--role", dsn.Role, "rw" if role is None else role)
+    wanted = dsn.role_option("rw" if role is None else role)
     if not all_sites:
         return dsn.dsn(wanted, syntax or dsn.Form.URI, output, ca, way, login)
     if way is not dsn.Via.MEMBERS:

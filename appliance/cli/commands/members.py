@@ -34,6 +34,8 @@ def add(
     """Create a join token for a new or replacement member.
 
     Prints the `appliance join` command to run on the new host. The token works once. Keep it as secret as a password.
+
+    Every standby is a read replica: see `appliance dsn --role ro`. A learner adds one without changing the Raft quorum.
     """
     from appliance.cli.handlers import join
 

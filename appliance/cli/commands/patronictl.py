@@ -163,7 +163,7 @@ def query(
         typer.Option("--role", "-r", metavar="ROLE", help="Use a member with this role: primary, standby or any."),
     ] = None,
     member: Annotated[str | None, typer.Option("--member", "-m", metavar="MEMBER", help="Use this member.")] = None,
-    user: Annotated[str, typer.Option("--username", "-U", metavar="USER", help="Connect as this user.")] = "",
+    user: Annotated[str, typer.Option("--user", "--username", "-U", metavar="USER", help="Connect as this user.")] = "",
     password: Annotated[bool, typer.Option("--password", help="Prompt for the password.")] = False,
     database: Annotated[str, typer.Option("--dbname", "-d", metavar="NAME", help="Connect to this database.")] = "",
     form: Annotated[

@@ -25,6 +25,9 @@ def status(output: Output = Format.TABLE) -> int:
 @run_options()
 def transfer_leader(
     manner: RunOptions,
+    names: Annotated[
+        list[str] | None, typer.Argument(metavar="MEMBER", help="Make this member the Raft leader, like --to.")
+    ] = None,
     to: Annotated[
         str | None,
         typer.Option(
@@ -41,8 +44,9 @@ def transfer_leader(
     you transfer leadership to that node, it stays there for at least 60 seconds.
     """
     from appliance.cli.handlers import raft
+    from appliance.cli.handlers.restart import candidate
 
-    return raft.transfer_leader(named("--to", to), manner)
+    return raft.transfer_leader(named("--to", candidate(names or (), to)), manner)
 
 
 @app.command()

@@ -4,8 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.completion import members as known_members
-from appliance.cli.options import AllContexts, Output, bytes_of, named, one_of, seconds_ago
+from appliance.cli.options import AllContexts, Output, bytes_of, named, seconds_ago
 from appliance.cli.term.output import Format
 
 
@@ -16,7 +15,6 @@ def logs(
             "--member",
             metavar="MEMBER",
             help="Show only this member's lines. Can be repeated.",
-            autocompletion=known_members,
         ),
     ] = None,
     level: Annotated[
@@ -41,12 +39,25 @@ def logs(
 def psql(
     arguments: Annotated[
         list[str] | None,
-        typer.Argument(metavar="-- ARGS", help="Pass these arguments to psql, for example: -- -c 'SELECT 1'."),
+        typer.Argument(
+            metavar="PSQL_ARGS", help="Pass these to psql, such as -c SQL, -f FILE, -At, -d NAME or a database name."
+        ),
+    ] = None,
+    user: Annotated[
+        str | None,
+        typer.Option(
+            "--user",
+            "-U",
+            metavar="ROLE",
+            help="Log in as this role. A declared role's generated password is supplied.",
+        ),
     ] = None,
     role: Annotated[
         str,
         typer.Option(
-            metavar="ROLE", help="Connect to the primary (rw), preferably to a standby (ro), or to any member (any)."
+            metavar="ROLE",
+            help="Connect to the primary (rw), preferably to a standby (ro), only to a standby (standby), or to any "
+            "member (any).",
         ),
     ] = "rw",
     superuser: Annotated[
@@ -58,12 +69,12 @@ def psql(
 ) -> int:
     """Open psql on the primary or a standby.
 
-    Connects as the application user from `bootstrap.application` in node.yml. Run this on a member's host.
+    Connects as the application user from `bootstrap.application` in node.yml, unless you name another. Run this on a
+    member's host. Every other option goes to psql, and so does everything after `--`. The exit code is psql's.
     """
-    from appliance.cli.handlers import dsn
     from appliance.cli.handlers.psql import psql
 
-    return psql(one_of("--role", dsn.Role, role), superuser, arguments or [])
+    return psql(role, superuser, user, arguments or [])
 
 
 def report(
@@ -95,9 +106,7 @@ def check(
     command: typer.Context,
     member: Annotated[
         str,
-        typer.Argument(
-            metavar="MEMBER", help="Check only this member. Default: the whole cluster.", autocompletion=known_members
-        ),
+        typer.Argument(metavar="MEMBER", help="Check only this member. Default: the whole cluster."),
     ] = "",
     warning_lag: Annotated[
         str,

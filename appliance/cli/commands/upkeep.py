@@ -48,7 +48,7 @@ def rotate(
     """Generate new passwords for replication and rewind, or for a role.
 
     Run this on the primary's host. Existing connections stay open. Offline members fetch the new passwords when they
-    reconnect.
+    reconnect. `appliance dsn --user ROLE` prints a role's new password.
     """
     from appliance.cli.handlers.passwords import rotate
 

@@ -105,6 +105,14 @@ class Login:
     bulk: bool = False
 
 
+def role_option(text: str) -> Role:
+    try:
+        return Role(text.lower())
+    except ValueError:
+        problem = f"--role: {text!r} is not one of {', '.join(Role)}"
+        raise CommandError(Code.USAGE, f"{problem}; select a database user with --user") from None
+
+
 def dsn(role: Role, form: Form, output: Format, ca: str, via: Via, login: Login) -> int:
     """Print a connection string. `ca` is a path on the client."""
     target = find_target()
@@ -179,7 +187,7 @@ def all_sites(role: Role, form: Form, output: Format, ca: str, bundle: str, logi
     """Print a connection string for both sites, the primary site first. `bundle` is a file to write their CAs to."""
     target = find_target()
     view = Client(target.endpoints).cluster()
-    link, application = site_link(view), _chosen(target, view, login)
+    link, application = site_link(view), chosen_login(target, view, login)
     own, theirs = member_hosts(view), peer_hosts(link)
     if bundle:
         write_bundle(Path(bundle), own_file("--write-ca"), link)
@@ -220,7 +228,7 @@ def find_member(view: Document, name: str, role: str | None) -> Document:
     return min(found, key=lambda member: (member["maintenance"] is not None, member["state"] != "streaming"))
 
 
-def _chosen(target: Target, view: Document, login: Login) -> Application:
+def chosen_login(target: Target, view: Document, login: Login) -> Application:
     """Return the login of `bootstrap.application`, or that of a declared role."""
     first = replace(read_application(target.configs), options=_BULK if login.bulk else {})
     is_known = not login.user or (login.user == first.user and first.password)
@@ -259,7 +267,7 @@ def _chosen(target: Target, view: Document, login: Login) -> Application:
 
 def _printable(target: Target, view: Document, form: Form, via: Via, login: Login) -> Application:
     """Return the login for applications. Only a demo's has the node's key, which is superuser in all Citus groups."""
-    application = current_login(_chosen(target, view, login), view)
+    application = current_login(chosen_login(target, view, login), view)
     if via in {Via.PGBOUNCER, Via.ROUTER} or not is_citus_database(view, application.database):
         return application
     if target.demo is None:

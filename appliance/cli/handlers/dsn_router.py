@@ -80,8 +80,8 @@ def why_not_admitted(listed: Document | None, host: str, port: int, role: str) -
         return ""
     in_use = {each["token"] for each in routers}
     kept = {name for token in listed["tokens"] if token["id"] in in_use for name in token["roles"]}
-    roles = " --role ".join(map(shlex.quote, sorted({role, *kept})))
+    roles = " --user ".join(map(shlex.quote, sorted({role, *kept})))
     return (
         f'{cause}, so this login fails with "SASL authentication failed";'
-        f" run `appliance router invite --role {roles}`, and start the router with the new token"
+        f" run `appliance router invite --user {roles}`, and start the router with the new token"
     )

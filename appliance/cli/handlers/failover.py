@@ -40,7 +40,7 @@ class Stated:
 
 def failover(to: str, reason: str, manner: RunOptions) -> int:
     question = f"Promote {to} now? (The failover is refused if it could lose more data than the configuration allows.)"
-    return carry_out(ChangeRequest("failover", _PATH, {"to": to, "reason": reason}, question), manner)
+    return carry_out(ChangeRequest("failover", _PATH, {"to": to, "reason": reason}, question, is_risky=True), manner)
 
 
 def failover_with_loss(to: str, reason: str, stated: Stated, manner: RunOptions, *, skip_archive: bool = False) -> int:
@@ -164,7 +164,8 @@ def _may_write(prospect: Document) -> str:
 
 def _table(prospect: Document) -> Table:
     header = ["CANDIDATE", "TL", "LSN", "BEHIND (BYTES)", "STREAMING", "AGE", "BLOCKED BY"]
-    return Table(header, [_row(candidate) for candidate in prospect["candidates"]], {"BLOCKED BY": "IN ITS WAY"})
+    rows = [_row(candidate) for candidate in prospect["candidates"]]
+    return Table(header, rows, {"BLOCKED BY": "IN ITS WAY"}, whole=True)
 
 
 def _row(candidate: Document) -> list[str]:

@@ -22,7 +22,7 @@ from appliance.cli.client.api import (
 )
 from appliance.cli.client.deadline import Deadline, StallLimit
 from appliance.cli.client.http import Answer
-from appliance.cli.handlers.check_table import check_lines, refused
+from appliance.cli.handlers.check_table import check_lines, prompt_lines, refused
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
@@ -49,6 +49,13 @@ class ChangeRequest:
     """The ETag of the version that the change is based on."""
     method: Method = "POST"
     limit_s: float = CHANGE_LIMIT_S
+    is_risky: bool = False
+    """The prompt lists every check, because even those that pass measure a risk."""
+
+    @property
+    def overrides_checks(self) -> bool:
+        """An overridden check counts as passed, and its detail names the accepted fault."""
+        return any(value is True for key, value in self.body.items() if key == "force" or key.startswith("allow_"))
 
     def send(self, client: Client, operation: str | None = None, *, dry_run: bool = False) -> Answer:
         return client.change(
@@ -156,8 +163,10 @@ def _show_plan(client: Client, change: ChangeRequest, manner: RunOptions) -> Non
         emit_checks(change.what, answer, manner.output)
     elif not answer.ok:
         raise refused(change.what, answer)
-    else:
+    elif change.is_risky or change.overrides_checks:
         say(sys.stderr, *_verdict(answer))
+    else:
+        say(sys.stderr, *prompt_lines(answer.body.get("checks", [])), escaped(answer.text("message")))
 
 
 def emit_checks(what: str, answer: Answer, output: Format) -> None:

@@ -1,38 +1,48 @@
-"""`appliance psql`: open psql on a member as the application user, or locally as the superuser."""
+"""`appliance psql`: open psql on a member as the application user or another role, or locally as the superuser."""
 
-import getopt
 import os
 import shutil
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from appliance.cli.client.api import Client
+from appliance.cli import psql_arguments
+from appliance.cli.client.api import Client, Document
 from appliance.cli.client.node_file import load
-from appliance.cli.client.target import expect_local_group, find_target
+from appliance.cli.client.target import Target, expect_local_group, find_target
 from appliance.cli.handlers import dsn
+from appliance.cli.handlers.declared import read_declarations
+from appliance.cli.psql_arguments import Arguments
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
 from appliance.frozen import replace
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.util.binaries import installed_directories
 
-_SHORT_OPTIONS = "aAbc:d:eEf:F:h:HlL:no:p:P:qR:sStT:U:v:VwWxXz?01"
+_SUPERUSER = "postgres"
+_STANDBY_ONLY = frozenset({"standby", "replica"})
 
 
-def psql(role: dsn.Role, superuser: bool, arguments: Sequence[str]) -> int:
+def psql(role_name: str, superuser: bool, user: str | None, words: Sequence[str]) -> int:
     """Replace this process with psql. The password is passed in the environment, not on the command line."""
+    role, session = _wanted_member(role_name)
+    arguments = psql_arguments.read(words)
+    _expect_this_cluster(arguments)
+    user = _one_user(user, arguments.user, _SUPERUSER if superuser else None)
+    database = "" if _is_connection_string(arguments) else arguments.database or ""
     program = shutil.which("psql") or _installed()
     expect_local_group("psql")
     target = find_target()
-    if superuser:
-        os.execv(program, command_line(_socket(Client(target.endpoints), target.configs, role), arguments))  # noqa: S606
+    if user == _SUPERUSER:
+        local = _socket(Client(target.endpoints), target.configs, role)
+        place = keywords({**local, "user": _SUPERUSER, "dbname": database or "postgres", **session})
+        os.execv(program, command_line(place, arguments))  # noqa: S606
     view = Client(target.endpoints).cluster()
     hosts = dsn.member_hosts(view)
-    application = dsn.current_login(dsn.read_application(target.configs), view)
+    application = dsn.current_login(_login(target, view, dsn.Login(user, database)), view)
     if not application.user:
         raise CommandError(Code.FAILED, f"{application.hint}; use --superuser on a member's host")
-    application = replace(application, certificate=dsn.own_certificate(view, target.configs))
+    application = replace(application, certificate=dsn.own_certificate(view, target.configs), options=session)
     if dsn.is_citus_database(view, application.database) and not dsn.node_certificate(target.configs):
         say(sys.stderr, f"appliance: {dsn.UNREADABLE_KEY}")
     secret = {"PGPASSWORD": application.password} if application.password else {}
@@ -40,27 +50,60 @@ def psql(role: dsn.Role, superuser: bool, arguments: Sequence[str]) -> int:
     os.execve(program, command_line(place, arguments), {**os.environ, **secret})  # noqa: S606
 
 
-def command_line(place: str, arguments: Sequence[str]) -> list[str]:
-    """Merge `-d NAME` into the connection string. psql would use it instead, and connect to its default server."""
-    words = ["" if word.startswith("--") and not word.startswith("--d") else word for word in arguments]
-    try:
-        options, _ = getopt.gnu_getopt(words, _SHORT_OPTIONS, ["dbname="])
-    except getopt.GetoptError:  # psql reports it
-        options = []
-    name = next((value for option, value in reversed(options) if option in {"-d", "--dbname"}), None)
-    if name is None or "=" in name or "://" in name:
-        return ["psql", place, *arguments]
-    return ["psql", *arguments, f"--dbname={place} {keywords({'dbname': name})}"]
+def _wanted_member(name: str) -> tuple[dsn.Role, Mapping[str, str]]:
+    """Return the role, and the connection options that narrow it."""
+    if name in _STANDBY_ONLY:
+        return dsn.Role.RO, {"target_session_attrs": "standby"}
+    return dsn.role_option("rw" if name == "primary" else name), {}
 
 
-def _socket(client: Client, configs: Sequence[Path], role: dsn.Role) -> str:
-    """Build a local connection string. The superuser has no password and connects only over the Unix socket."""
+def _is_connection_string(arguments: Arguments) -> bool:
+    name = arguments.database or ""
+    return "=" in name or name.startswith(("postgres://", "postgresql://"))
+
+
+def _expect_this_cluster(arguments: Arguments) -> None:
+    """Our connection string would override these, and the statements would run on another server than the named one.
+
+    A connection string in -d replaces ours instead.
+    """
+    names_server = not arguments.has_dbname_option if _is_connection_string(arguments) else arguments.names_server
+    if names_server:
+        problem = "psql: the cluster determines the host and port"
+        raise CommandError(Code.USAGE, f"{problem}; use --role, or run psql itself with `appliance dsn --member NAME`")
+
+
+def _one_user(*given: str | None) -> str:
+    names = list(dict.fromkeys(name for name in given if name is not None))
+    if len(names) > 1:
+        raise CommandError(Code.USAGE, f"psql: both {names[0]!r} and {names[1]!r} are named as the user; name one")
+    if names and not (names[0].strip() and names[0].isprintable()):
+        raise CommandError(Code.USAGE, f"--user: {names[0]!r} is not a name")
+    return names[0] if names else ""
+
+
+def _login(target: Target, view: Document, login: dsn.Login) -> dsn.Application:
+    """For a role that is not declared, psql finds the password itself: in PGPASSWORD or ~/.pgpass, or at a prompt."""
+    first = dsn.read_application(target.configs)
+    if login.user in {"", first.user} or login.user in read_declarations(Client(target.endpoints)).roles:
+        return dsn.chosen_login(target, view, login)
+    return dsn.Application(login.user, login.database or first.database, ca=first.ca)
+
+
+def command_line(place: str, arguments: Arguments) -> list[str]:
+    """`place` includes the database and the user. It overrides -U, but -d would replace it unless it comes last."""
+    if arguments.has_dbname_option and not _is_connection_string(arguments):
+        return ["psql", *arguments.options, f"--dbname={place}"]
+    return ["psql", place, *arguments.options]
+
+
+def _socket(client: Client, configs: Sequence[Path], role: dsn.Role) -> dict[str, str]:
+    """Return the local host and port. The superuser has no password and connects only over the Unix socket."""
     view = client.cluster()
     primary = role is dsn.Role.RW
     for config in map(load, configs):
         if not primary or config.name == view["primary"]:
-            place = {"host": str(config.postgresql.socket_dir), "port": str(config.postgresql.port)}
-            return keywords({**place, "user": "postgres", "dbname": "postgres"})
+            return {"host": str(config.postgresql.socket_dir), "port": str(config.postgresql.port)}
     where = view["primary"] if primary else "a member's host"
     raise CommandError(Code.FAILED, f"--superuser connects only locally; run this on {where}, or add --role any")
 

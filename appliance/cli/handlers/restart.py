@@ -114,6 +114,28 @@ def without_cluster(names: Sequence[str]) -> Sequence[str]:
     return names[1:] if named else names
 
 
+def candidate(names: Sequence[str], to: str | None) -> str | None:
+    """Return the member to promote, from `[CLUSTER] [MEMBER]` or from --to.
+
+    A name of both the cluster and a member means the cluster, as it does for patronictl.
+    """
+    if not names:
+        return to
+    view = connect().cluster()
+    members = [member["name"] for member in view["members"]]
+    # A blank is an unset variable in a script. Beside --to it can only stand for the cluster's name.
+    if names[0] == "" and to is None:
+        raise CommandError(Code.USAGE, "MEMBER: '' is blank; specify a member name")
+    rest = names[1:] if names[0] in {view["name"], ""} else names
+    if unknown := [name for name in rest if name not in members]:
+        known = f"its members are {', '.join(members)}"
+        raise CommandError(Code.USAGE, f"this cluster is named {view['name']}, not {unknown[0]!r}, and {known}")
+    wanted = list(dict.fromkeys(rest if to is None else [*rest, to]))
+    if len(wanted) > 1:
+        raise CommandError(Code.USAGE, f"both {wanted[0]} and {wanted[1]} are named; name only the member to promote")
+    return wanted[0] if wanted else None
+
+
 def cancel(operation: str, manner: RunOptions) -> int:
     client, path = connect(), f"/api/v1/operations/{operation}"
     change = ChangeRequest("cancel", path, {}, f"Cancel {operation}?", method="DELETE")

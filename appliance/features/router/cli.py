@@ -42,7 +42,7 @@ def list_routers(output: Format) -> int:
         for router in [each for each in found["routers"] if each["token"] == token["id"]] or [{}]
     ]
     table = Table(["TOKEN", "ROLES", "ROUTER", *map(str.upper, _COLUMNS[1:]), "BY", "EXPIRES", "PINNED"], rows)
-    lines = [*table.lines()] if rows else ["no router token exists; see `appliance router invite --role ROLE`"]
+    lines = [*table.lines()] if rows else ["no router token exists; see `appliance router invite --user ROLE`"]
     if clients := list(client_lines(found.get("pooled_clients", {}), _GROUPS_SHOWN)):
         lines += ["", *clients]
     emit(found, table, output, text=lines)

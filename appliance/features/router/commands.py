@@ -13,7 +13,8 @@ app = typer.Typer(help="Give applications one local address.", no_args_is_help=T
 @app.command()
 def invite(
     roles: Annotated[
-        list[str], typer.Option("--role", metavar="ROLE", help="Let this PostgreSQL role log in. Repeat it for more.")
+        list[str],
+        typer.Option("--user", "--role", metavar="ROLE", help="Let this PostgreSQL role log in. Repeat it for more."),
     ],
     name: Annotated[str, typer.Argument(metavar="[NAME]", help="Give the token this name.")] = "",
     valid_for: Annotated[

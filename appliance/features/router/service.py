@@ -54,7 +54,7 @@ from appliance.status.snapshot import NodeSnapshot
 _ROLES_S = 2.0
 _GRANT_S = 0.1
 _EXPIRY_S = 5.0
-_INVITE = "run `appliance router invite --role ROLE`"
+_INVITE = "run `appliance router invite --user ROLE`"
 _ALL_CLOSED = "clients wait on all its ports, because PostgreSQL lacks the session module; upgrade the router"
 _RECONNECT_S = 1.0
 """Routers connect to a new node process within this time."""

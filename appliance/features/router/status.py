@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from appliance.api.http.prometheus import Page
 
 _LIST = "see `appliance router list`"
-_REPLACE = "run `appliance router invite --role ROLE`, start the routers with that token, and revoke this one"
+_REPLACE = "run `appliance router invite --user ROLE`, start the routers with that token, and revoke this one"
 _WARNING_S = 14 * 86400
 
 

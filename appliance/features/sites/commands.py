@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from appliance.cli.options import Reason, RunOptions, named, run_options
+from appliance.cli.term.exits import Code, CommandError
 
 app = typer.Typer(help="Move the primary between two linked sites.", no_args_is_help=True)
 _STOPPED = "State that this site is powered off. The cluster cannot verify that."
@@ -16,7 +17,10 @@ _STOPPED = "State that this site is powered off. The cluster cannot verify that.
 @run_options("300s")
 def switchover(
     manner: RunOptions,
-    to: Annotated[str, typer.Option(metavar="SITE", help="Make this site the primary site.")],
+    site: Annotated[
+        str | None, typer.Argument(metavar="SITE", help="Make this site the primary site, like --to.")
+    ] = None,
+    to: Annotated[str | None, typer.Option(metavar="SITE", help="Make this site the primary site.")] = None,
     allow_unfit: Annotated[bool, typer.Option("--allow-unfit", help="Accept that no member there is fit.")] = False,
     allow_slot_loss: Annotated[
         bool, typer.Option("--allow-slot-loss", help="Accept that logical slots are not ready there.")
@@ -29,7 +33,12 @@ def switchover(
     """
     from appliance.features.sites import cli
 
-    return cli.switchover(named("--to", to), reason, manner, allow_unfit=allow_unfit, allow_slot_loss=allow_slot_loss)
+    names = {name for name in (site, to) if name is not None}
+    if len(names) != 1:
+        raise CommandError(Code.USAGE, "name one site to become the primary site, with --to SITE")
+    return cli.switchover(
+        named("--to", names.pop()), reason, manner, allow_unfit=allow_unfit, allow_slot_loss=allow_slot_loss
+    )
 
 
 @app.command()

@@ -89,7 +89,7 @@ def test_every_printed_command_is_accepted():
 
 
 @pytest.mark.parametrize(
-    "line", ["statos", "backup", "reinit", "restart --roling", "config set ttll=9s", "site switchover"]
+    "line", ["statos", "backup", "reinit", "restart --roling", "config set ttll=9s", "site resume"]
 )
 def test_a_wrong_command_is_found(line):
     assert problem(line)

@@ -43,7 +43,7 @@ def find(
 @run_options("24h", wait=Wait, asks=False)
 def extract(
     manner: RunOptions,
-    database: Annotated[str, typer.Option("--database", metavar="NAME", help="Read from this database.")],
+    database: Annotated[str, typer.Option("--dbname", "--database", metavar="NAME", help="Read from this database.")],
     tables: Annotated[
         list[str] | None,
         typer.Option("--table", metavar="NAME", help="Take only this table, with its partitions. Repeatable."),
@@ -67,6 +67,8 @@ def extract(
 
     A member restores that database beside its data directory, runs pg_dump and removes the copy. Nothing is
     overwritten. Write a table as NAME or SCHEMA.NAME, exactly as it is spelled; patterns are not expanded.
+
+    `appliance backup find` prints the target just before a drop. Load the file with `pg_restore --dbname DSN FILE`.
     """
     from appliance.features.backup.recovery import cli
 
@@ -97,7 +99,7 @@ def open_copy(
     timeline: Timeline = None,
     backup: BackupLabel = "",
     database: Annotated[
-        str | None, typer.Option("--database", metavar="NAME", help="Restore only this database.")
+        str | None, typer.Option("--dbname", "--database", metavar="NAME", help="Restore only this database.")
     ] = None,
     keep: Annotated[str, typer.Option(metavar="DURATION", help="Close the copy after this time.")] = "24h",
     member: _Member = None,

@@ -143,7 +143,7 @@ class _Router:
             found = (
                 f"{each.member} at {each.place.raft}: {each.problem or 'no quorum or no data'}" for each in channels
             )
-            hint = "if the CA or all members were replaced, run `appliance router invite --role ROLE`"
+            hint = "if the CA or all members were replaced, run `appliance router invite --user ROLE`"
             raise RouterError(f"no member has sent the configuration: {'; '.join(found)}; {hint}", _UNREACHABLE)
 
     def _drain(self) -> list[Endpoint]:

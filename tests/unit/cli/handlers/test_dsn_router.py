@@ -69,7 +69,7 @@ def test_a_role_that_no_token_has_gets_the_fix(dsn):
     assert "no router token has the role 'app'" in dsn([], tokens=[]).err
     said = dsn([router("disable", token="j")], tokens=[WEB, JOBS]).err
     assert "the token of the router at 127.0.0.1:6543 lacks the role 'app'" in said
-    assert """`appliance router invite --role app --role 'job'"'"'s'`""" in said, "the router keeps its other roles"
+    assert """`appliance router invite --user app --user 'job'"'"'s'`""" in said, "the router keeps its other roles"
 
 
 def test_only_a_terminal_is_told_of_the_other_port(dsn, monkeypatch):
