@@ -15,12 +15,14 @@ from appliance.api.http import problem
 from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.http.problem import ProblemError
 from appliance.api.page import feed
-from appliance.api.v1 import audit, cluster, docs, errors, maintenance, operations, reads, tokens
+from appliance.api.v1 import audit, cluster, docs, errors, local_servers, maintenance, operations, reads, tokens
 from appliance.features.declaration import Feature
 from appliance.features.registry import FEATURES
 from appliance.status.features import FeatureCalls
 
-_ROUTERS = tuple(module.router for module in (feed, reads, operations, maintenance, tokens, audit, cluster, docs))
+_ROUTERS = tuple(
+    module.router for module in (feed, reads, operations, maintenance, tokens, audit, local_servers, cluster, docs)
+)
 _WITH_ROUTES = tuple(feature for feature in FEATURES if feature.routes)
 
 

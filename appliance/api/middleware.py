@@ -41,7 +41,15 @@ BODY_LIMIT_BYTES = 64 << 10
 BODY_LIMIT_S = 5.0
 
 _READS = {"GET", "HEAD", "OPTIONS"}
-_CLOSED = {"/api/v1/logs", "/api/v1/tokens", "/api/v1/audit", "/api/v1/activity"}
+_CLOSED = {
+    "/api/v1/logs",
+    "/api/v1/tokens",
+    "/api/v1/audit",
+    "/api/v1/activity",
+    "/api/v1/activity/queries",
+    "/api/v1/logs/postgres",
+    "/api/v1/config/overrides",
+}
 """Reads that always need authentication."""
 _DOCUMENTS = {"api", "openapi.json", "metrics", "patroni", "cluster", "history", "config", "failsafe"}
 """A read of any other path is a health check, as in Patroni."""
@@ -163,7 +171,7 @@ class Middleware:
             body = await _body(scope, receive)
         except ProblemError as error:
             return error.problem, b""
-        scope["state"]["audit"].begin_change(body)
+        scope["state"]["audit"].begin_change(body, self._dispatcher.gateway.published().state.config.document)
         return None, body
 
     async def _patroni(self, scope: Scope, receive: Receive, path: str) -> Response:

@@ -41,6 +41,7 @@ from appliance.node.agent.reporter import ANSWER_LIMIT_S, Reporter
 from appliance.node.agent.site_lease import SiteLease
 from appliance.node.api_loader import ApiLoader
 from appliance.node.audit.log import AuditLog
+from appliance.node.diagnostics import local_server
 from appliance.node.diagnostics.config_validator import ConfigValidator
 from appliance.node.diagnostics.metrics_role import MetricsRole
 from appliance.node.diagnostics.stall_history import StallHistory
@@ -284,6 +285,7 @@ class _Node:
             self._metrics_role.answer,
             self._audit.read,
             self._session_drain.close,
+            lambda asked: local_server.answer(local, asked),
         )
         self._gateway = NodeGateway(config, self._replica, self._join_server, self._binaries)
         self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, self._events)

@@ -51,6 +51,7 @@ from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.audit import AskAudit, Audit
+from appliance.status.local_server import AskOverrides, AskServerLog
 from appliance.status.raft import RaftView
 from appliance.status.snapshot import (
     HostCheck,
@@ -117,7 +118,9 @@ class PeerHandler:
         prepare_metrics: Callable[[str], bytes] | None = None,
         read_audit: Callable[[AskAudit], Audit] = lambda _: Audit(),
         close_backends: Callable[[tuple[int, ...]], bytes] | None = None,
+        read_server: Callable[[AskServerLog | AskOverrides], bytes] | None = None,
     ) -> None:
+        self._read_server = read_server
         self._close_backends = close_backends
         self._read_audit = read_audit
         self._prepare_metrics = prepare_metrics
@@ -150,6 +153,8 @@ class PeerHandler:
                 return lambda: encode(LogAnswer(self._events.recent(after)))
             case AskAudit() as wanted:
                 return lambda: encode(self._read_audit(wanted))
+            case AskServerLog() | AskOverrides() as about_server if (read := self._read_server) is not None:
+                return lambda: read(about_server)
             case PausePooler() | PauseForRestart() as pause:
                 return lambda: self._pause_pooler(pause)
             case CloseBackends(pids) if (close := self._close_backends) is not None:

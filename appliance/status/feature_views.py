@@ -75,6 +75,8 @@ class DeclaredView:
     """the first ten"""
     kept: tuple[str, ...] = ()
     """the first ten keys with `absent: true` whose object is not dropped, because the entry was not set for it"""
+    not_preloaded: tuple[str, ...] = ()
+    """the declared extensions whose library is not loaded, with the commands that load it"""
 
 
 @frozen

@@ -11,7 +11,9 @@ from starlette.datastructures import Headers
 from starlette.types import Message, Scope, Send
 
 from appliance.api.http.body import read_body
-from appliance.cluster.redaction import HIDDEN, redacted
+from appliance.cluster import config_input
+from appliance.cluster.config_changes import changes
+from appliance.cluster.redaction import HIDDEN, redacted, restored
 from appliance.frozen import replace
 from appliance.input import InputError
 from appliance.status.audit import AuditRecord, Outcome
@@ -48,13 +50,20 @@ class AuditedRequest:
         self._ignored_token = ignored_token
         action = f"{scope['method'][:16]} {_text(scope['path'])}"
         self._entry = AuditRecord(requester, action, "started", identified=identified)
+        self._changes = ""
         self._status = 0
         self._ended = False
 
-    def begin_change(self, body: bytes) -> None:
-        """Record an authorized change before it is carried out, so that a crash cannot hide it."""
+    def begin_change(self, body: bytes, config: Mapping[str, object]) -> None:
+        """Record an authorized change before it is carried out, so that a crash cannot hide it.
+
+        `config` is the current cluster configuration.
+        """
         query = parse_qs(self._scope["query_string"].decode("ascii", "replace"))
         details = dict(_fitting(_details(self._scope["path"], body)))
+        if self._scope["path"] in _SETTINGS and (changed := _changed(self._scope["method"], body, config)) is not None:
+            details["settings"] = _listed([_text(key) for key, _, _ in changed], ", ") or "none changed"
+            self._changes = _listed([f"{_text(key)}: {_text(old)} -> {_text(new)}" for key, old, new in changed], "; ")
         if "reason" in query:
             details["reason"] = _text(query["reason"][-1])
         self._entry = replace(self._entry, details=details)
@@ -82,6 +91,9 @@ class AuditedRequest:
         self._ended = True
         status = self._status
         code = _reason_code(body) if status >= 400 else ""
+        if self._changes and _outcome(status, code) == "accepted":
+            # Only now is it known that each value is in a valid place, where a secret is recognized.
+            self._entry = replace(self._entry, details={**self._entry.details, "changes": self._changes})
         if self._entry.id:
             self._record(replace(self._entry, outcome=_outcome(status, code), status=status, code=code))
         elif status in {401, 403} or self._ignored_token:
@@ -109,16 +121,32 @@ def _details(path: str, body: bytes) -> Iterator[tuple[str, str]]:
         return
     if not isinstance(document, Mapping):
         return
-    if path in _SETTINGS:  # `config history` has the values
-        keys = [_text(key) for key in _keys(document)]
-        more = f" and {len(keys) - _FIELDS_LIMIT} more" if len(keys) > _FIELDS_LIMIT else ""
-        yield "settings", ", ".join(keys[:_FIELDS_LIMIT]) + more
+    if path in _SETTINGS:
+        yield "settings", _listed([_text(key) for key in _keys(document)], ", ")
         return
     for name, value in list(document.items())[:_FIELDS_LIMIT]:
         if value not in ("", None, [], {}) and value is not False:
             is_public = name in _PUBLIC_FIELDS or isinstance(value, bool | int | float)
             written = value if isinstance(value, str) else json.dumps(value)
             yield _text(name), (_text(written) if is_public else HIDDEN)
+
+
+def _changed(method: str, body: bytes, config: Mapping[str, object]) -> list[list[str]] | None:
+    """Return the differences, without secrets: a PUT repeats every setting. Return None for a malformed request."""
+    with suppress(InputError, ValueError, TypeError, AttributeError, LookupError, RecursionError):
+        if isinstance(document := read_body(body), Mapping):
+            given = restored(config_input.unwrapped(document), config)
+            wanted = config_input.changed(config, given, whole=method == "PUT").document
+            return changes(config, wanted, hide_secrets=True)
+    return None
+
+
+def _listed(items: list[str], separator: str) -> str:
+    kept = items[:_FIELDS_LIMIT]
+    while len(json.dumps(kept)) > _DETAILS_LIMIT_BYTES - 20:
+        kept.pop()
+    more = f" and {len(items) - len(kept)} more" if len(kept) < len(items) else ""
+    return separator.join(kept) + more
 
 
 def _fitting(details: Iterator[tuple[str, str]]) -> Iterator[tuple[str, str]]:

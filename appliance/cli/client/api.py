@@ -48,11 +48,11 @@ class Client:
     def __init__(self, endpoints: Sequence[Endpoint]) -> None:
         self.endpoints = endpoints
 
-    def get(self, path: str) -> Answer:
+    def get(self, path: str, *, limit_s: float = READ_LIMIT_S) -> Answer:
         """Return the first successful response, or else the last one. Fail with exit code 3 if no node answers."""
         failures: list[_Failure] = []
         last: Answer | None = None
-        for answer in self._answers(path, failures):
+        for answer in self._answers(path, failures, limit_s):
             if answer.ok:
                 return answer
             last = answer
@@ -138,15 +138,15 @@ class Client:
             return _passed(answer, operation)
         raise _unreachable(failures)
 
-    def _answers(self, path: str, failures: list[_Failure]) -> Iterator[Answer]:
+    def _answers(self, path: str, failures: list[_Failure], limit_s: float = READ_LIMIT_S) -> Iterator[Answer]:
         for endpoint in self.endpoints:
             try:
-                answer = _get(endpoint, path)
+                answer = _get(endpoint, path, limit_s)
             except NoAnswerError as error:
                 failures.append(_failure(endpoint, error))
                 if error.denied and endpoint.socket is not None and _has_usable_url(endpoint):
                     # A local user without access to the socket can still read over TCP, like any remote client.
-                    yield from Client([replace(endpoint, socket=None)])._answers(path, [])
+                    yield from Client([replace(endpoint, socket=None)])._answers(path, [], limit_s)
                 continue
             if answer.status == HTTPStatus.UNAUTHORIZED:
                 failures.append(_Failure(f"{endpoint.shown}: {answer.text('detail')}", "denied"))
@@ -204,10 +204,10 @@ def _knowledge(view: Answer) -> tuple[int, bool, int]:
     return int(body.get("epoch", 0)), is_primary, int(body["applied"]["index"])
 
 
-def _get(endpoint: Endpoint, path: str) -> Answer:
+def _get(endpoint: Endpoint, path: str, limit_s: float) -> Answer:
     """Send a GET. After a timeout, repeat it with more time if the node still answers its health checks."""
     try:
-        return call(endpoint, "GET", path, READ_LIMIT_S)
+        return call(endpoint, "GET", path, limit_s)
     except NoAnswerError as error:
         if not (error.sent and isinstance(error.cause, TimeoutError)):
             raise

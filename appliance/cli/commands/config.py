@@ -64,7 +64,8 @@ def change(
 ) -> int:
     """Change one or more settings atomically.
 
-    Example: `appliance config set synchronous_mode=on postgresql.parameters.work_mem=64MB`.
+    Example: `appliance config set synchronous_mode=on postgresql.parameters.work_mem=64MB`. The result names what
+    does not apply yet, such as a parameter that needs a restart or that ALTER SYSTEM overrides.
     """
     from appliance.cli.handlers import config
 
@@ -139,7 +140,7 @@ def diff(
 
 @app.command()
 def history(output: Output = Format.TABLE) -> int:
-    """List recent versions with their time, author and reason."""
+    """Show who changed which settings, when and why."""
     from appliance.cli.handlers import config
 
     return config.history(output)

@@ -23,17 +23,21 @@ def logs(
     since: Annotated[
         str, typer.Option(metavar="TIME", help="Show lines since this time, or no older than this duration.")
     ] = "1h",
+    postgres: Annotated[
+        bool, typer.Option("--postgres", help="Show PostgreSQL's log instead. It needs the scope admin.")
+    ] = False,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Print new lines until interrupted.")] = False,
     output: Output = Format.TABLE,
 ) -> int:
-    """Show the merged logs of all node processes.
+    """Show the logs of all nodes, or of PostgreSQL.
 
-    Each node keeps its last 2000 lines in memory. PostgreSQL's own log is not included.
+    Each node keeps its last 2000 lines in memory. For PostgreSQL's errors, run
+    `appliance logs --postgres --level error`.
     """
     from appliance.cli.handlers.logs import logs
 
     names = [named("--member", name) for name in members or ()]
-    return logs(names, level, seconds_ago("--since", since), follow, output)
+    return logs(names, level, seconds_ago("--since", since), follow, output, postgres=postgres)
 
 
 def psql(

@@ -35,7 +35,10 @@ def _row(record: Document) -> list[str]:
         outcome += f" ({record['code']})"
     if record["count"] > 1:
         outcome += f", {record['count']} times"
-    details = " ".join(f"{name}={value}" for name, value in record["details"].items())
+    fields = dict(record["details"])
+    if "changes" in fields:
+        fields.pop("settings", None)  # the same keys, without their values
+    details = " ".join(f"{name}={value}" for name, value in fields.items())
     return [record["at"], record["node"], record["requester"], record["action"], outcome, details or "-"]
 
 

@@ -1,14 +1,11 @@
 """`appliance config`: show, compare and change the cluster configuration."""
 
-import difflib
 import json
 import os
-import re
 import shlex
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Any
@@ -16,17 +13,17 @@ from urllib.parse import urlencode
 
 import yaml
 
-from appliance.cli.client.api import Client, connect
-from appliance.cli.handlers import declared
+from appliance.cli.client.api import connect
+from appliance.cli.handlers import config_outcome, declared
 from appliance.cli.handlers.operation import ChangeRequest, emit_checks, request
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cluster import config_input
-from appliance.cluster.config import KNOWN_KEYS, OF_A_LEASE, PARAMETER_SECTIONS, flat, unknown_setting
+from appliance.cluster.config import KNOWN_KEYS, PARAMETER_SECTIONS, unknown_setting
+from appliance.cluster.config_changes import as_typed, changes, leaves
 from appliance.cluster.config_defaults import with_defaults
 from appliance.cluster.config_parsers import ConfigError
-from appliance.cluster.declared.policy import SETTINGS as DECLARED
 from appliance.cluster.declared.values import ROLLBACK_REASON
 from appliance.cluster.redaction import is_redacted, restored
 from appliance.cluster.standby.policy import SECTION
@@ -34,7 +31,7 @@ from appliance.input import InputError, read_file, read_single, read_stream, rea
 from appliance.words import escaped
 
 _PATH = "/api/v1/config"
-_WORD = re.compile(r"[\w.:+-]+")
+_CHANGES_LISTED = 8
 
 
 def show(version: int | None, output: Format, *, defaults: bool = False) -> int:
@@ -87,10 +84,39 @@ def _with_defaults(document: Mapping[str, object]) -> Mapping[str, object]:
 
 
 def history(output: Format) -> int:
-    listed = list(reversed(_history()))
+    """Print who changed what, newest first. Secrets are hidden from every scope; `config diff` shows them."""
+    versions = _history()
+    documents = {0: {}} | {entry["version"]: entry["document"] for entry in versions}
+    listed = [{**entry, "changes": _changes_in(entry["version"], documents)} for entry in reversed(versions)]
     rows = [[str(v["version"]), v["at"] or "-", v["requester"] or "-", v["reason"] or "-"] for v in listed]
-    emit(listed, Table(["VERSION", "SINCE", "BY", "REASON"], rows), output)
+    header = ["VERSION", "SINCE", "BY", "REASON"]
+    # The changes get lines of their own, where a narrow terminal does not drop them.
+    title, *lines = Table(header, rows).lines()
+    text = [title]
+    for line, entry in zip(lines, listed, strict=False):
+        described = _described(entry)
+        text += [line, *(f"    {change}" for change in described[:_CHANGES_LISTED])]
+        if more := len(described[_CHANGES_LISTED:]):
+            text.append(f"    and {more} more; see `appliance config history -o yaml`")
+    wide = [[*row, "; ".join(_described(entry))] for row, entry in zip(rows, listed, strict=True)]
+    emit(listed, Table([*header, "CHANGES"], wide), output, text=[*text, *lines[len(rows) :]])
     return Code.DONE
+
+
+def _changes_in(version: int, documents: Mapping[int, Mapping[str, object]]) -> list[dict[str, str]] | None:
+    """Return None if the version before it is no longer kept."""
+    if (before := documents.get(max(0, version - 1))) is None:
+        return None
+    changed = changes(before, documents[version], hide_secrets=True)
+    return [dict(zip(("setting", "old", "new"), row, strict=True)) for row in changed]
+
+
+def _described(entry: Mapping[str, Any]) -> list[str]:
+    if entry["changes"] is None:
+        return ["the version before it is no longer kept; see `appliance audit`"]
+    if not entry["changes"] and is_redacted(entry["document"]):
+        return ["only hidden values; scope admin shows their keys"]
+    return [f"{each['setting']}: {each['old']} -> {each['new']}" for each in entry["changes"]]
 
 
 def diff(old: int | None, new: int | None, output: Format) -> int:
@@ -98,7 +124,7 @@ def diff(old: int | None, new: int | None, output: Format) -> int:
     versions = [entry["version"] for entry in _history()]
     to = _version(new if new is not None else versions[-1])
     before = _version(old if old is not None else max(versions[0], to["version"] - 1))
-    changed = _changes(before["document"], to["document"])
+    changed = changes(before["document"], to["document"])
     names = [f"VERSION {before['version']}", f"VERSION {to['version']}"]
     emit(
         [dict(zip(("setting", "old", "new"), row, strict=True)) for row in changed],
@@ -203,9 +229,10 @@ def _propose(
     what: str, held: Mapping[str, Any], document: Mapping[str, object], reason: str, manner: RunOptions
 ) -> int:
     """Show the differences, ask for confirmation, and replace the configuration if it is still at version `held`."""
-    changed = _changes(held["document"], document)
+    changed = changes(held["document"], document)
     if not changed:
-        emit(held, _table(held["document"]), manner.output, text=[f"nothing to change in version {held['version']}"])
+        text = [f"nothing to change in version {held['version']}", *config_outcome.still_waiting(connect())]
+        emit(held, _table(held["document"]), manner.output, text=text)
         return Code.DONE
     if not manner.quiet:
         say(sys.stderr, *(escaped(f"  {key}: {old} -> {new}") for key, old, new in changed))
@@ -219,25 +246,13 @@ def _propose(
     wanted = ChangeRequest(what, path, document, question, _etag(held), "PUT")
     answer = request(client := connect(), wanted, manner)
     if answer is not None:
-        done = [f"✓ version {held['version'] + 1} is in effect", *_later([key for key, _, _ in changed])]
-        done += _not_loaded(client)
-        done += declared.outcome(client, held["document"], document, held["version"] + 1)
+        version = held["version"] + 1
+        applied = declared.outcome(client, held["document"], document, version)
+        done = [*config_outcome.lines(client, version, held["document"], document), *applied]
+        if manner.output is not Format.TABLE and len(done) > 1 and not manner.quiet:
+            say(sys.stderr, *map(escaped, done))
         emit(answer.body, _table(answer.body["document"]), manner.output, text=done)
     return Code.DONE
-
-
-def _not_loaded(client: Client) -> Iterator[str]:
-    with suppress(CommandError):
-        for member in client.cluster()["members"]:
-            if member.get("config_loaded") is False or (member["state"] == "unknown" and member["role"] != "witness"):
-                yield f"  {member['name']} has not confirmed it yet; see `appliance status`"
-
-
-def _later(changed: Sequence[str]) -> Iterator[str]:
-    """Warn about changes that do not apply yet: a lease keeps the settings that it was granted with (R3)."""
-    timing = [key for key in changed if key in OF_A_LEASE]
-    if timing:
-        yield f"  {', '.join(timing)}: effective at the next primary election; `appliance switchover` starts one"
 
 
 def _get() -> Mapping[str, Any]:
@@ -275,7 +290,7 @@ def _read(file: str, *, whole: bool) -> Mapping[str, object]:
     if settings is not given:
         if given.get("version", held["version"]) != held["version"]:
             say(sys.stderr, escaped(f"note: {file} shows version {given['version']}, but {held['version']} is current"))
-        if not whole and (kept := dict(_leaves(held["document"])).keys() - dict(_leaves(settings)).keys()):
+        if not whole and (kept := dict(leaves(held["document"])).keys() - dict(leaves(settings)).keys()):
             say(sys.stderr, escaped(f"note: not in {file}, but kept without --replace: {', '.join(sorted(kept))}"))
     return _as_stored(restored(settings, held["document"]), held["document"])
 
@@ -307,45 +322,7 @@ def _document(read: Callable[[], bytes], where: str, *, may_be_empty: bool = Fal
 
 
 def _table(document: Mapping[str, object]) -> Table:
-    return Table(["SETTING", "VALUE"], [[key, as_typed(value)] for key, value in sorted(_leaves(document))])
-
-
-def _leaves(document: Mapping[str, object]) -> Iterator[tuple[str, object]]:
-    """Yield every setting under its dotted key, with one entry for each parameter, role and database."""
-    for key, value in flat(document).items():
-        if (key.startswith("postgresql.parameters") or key in DECLARED) and isinstance(value, Mapping) and value:
-            yield from ((f"{key}.{name}", setting) for name, setting in value.items())
-        else:
-            yield key, value
-
-
-def _changes(old: Mapping[str, object], new: Mapping[str, object]) -> list[list[str]]:
-    """Return rows of setting, old value and new value. For lists, show only the removed and added items."""
-    before, after = dict(_leaves(old)), dict(_leaves(new))
-    changed = sorted(key for key in before.keys() | after.keys() if not _same(before.get(key), after.get(key)))
-    return [[key, *_sides(before.get(key), after.get(key))] for key in changed]
-
-
-def _same(old: object, new: object) -> bool:
-    is_switch = isinstance(old, bool) or isinstance(new, bool)
-    return as_typed(old) == as_typed(new) if is_switch else old == new
-
-
-def _sides(old: object, new: object) -> tuple[str, str]:
-    if isinstance(old, list) and isinstance(new, list):
-        lines = list(difflib.ndiff([str(line) for line in old], [str(line) for line in new]))
-        gone, came = ([line[2:] for line in lines if line.startswith(sign)] for sign in ("- ", "+ "))
-        return as_typed(gone), as_typed(came)
-    return tuple("(default)" if side is None else as_typed(side) for side in (old, new))  # type: ignore[return-value]  # two
-
-
-def as_typed(value: object) -> str:
-    """Format a value as it would be typed. Booleans become PostgreSQL's on and off, which are read too."""
-    if isinstance(value, bool):
-        return "on" if value else "off"
-    if isinstance(value, str) and _WORD.fullmatch(value) and read_single(value, booleans=False) == value:
-        return value
-    return yaml.safe_dump(value, default_flow_style=True, width=10**6).removesuffix("\n").removesuffix("\n...")
+    return Table(["SETTING", "VALUE"], [[key, as_typed(value)] for key, value in sorted(leaves(document))])
 
 
 def patch_of(settings: Sequence[str]) -> dict[str, object]:

@@ -86,6 +86,7 @@ def outcome(client: Client, old: Mapping[str, object], new: Mapping[str, object]
                 return [f"  the roles and databases are not applied for now: {detail}"]
             case {"state": "failed", "failures": failures}:
                 lines = [f"{each['key']}: {each['error']}" for each in failures]
+                lines += (view or {})["declared"].get("not_preloaded", ())
                 raise CommandError(Code.FAILED, f"{stored}, but the primary cannot apply all of it, and retries", lines)
             case {"detail": detail}:
                 why = detail

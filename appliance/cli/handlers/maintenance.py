@@ -6,12 +6,12 @@ from contextlib import suppress
 
 from appliance.cli.client.api import Client, Document, connect
 from appliance.cli.client.deadline import Deadline
-from appliance.cli.handlers.config import as_typed
 from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, show_work, submit
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, emit
 from appliance.cli.term.progress import waiting
+from appliance.cluster.config_changes import as_typed
 from appliance.input import InputError, read_single
 
 

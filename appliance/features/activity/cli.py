@@ -1,7 +1,9 @@
 """Carry out the `appliance activity` commands."""
 
 import sys
+import time
 from collections.abc import Sequence
+from http import HTTPStatus
 from urllib.parse import urlencode
 
 from appliance.cli.client.api import Client, Document, connect
@@ -10,10 +12,12 @@ from appliance.cli.handlers.operation import confirm, expect_terminal
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
-from appliance.features.activity import text
+from appliance.features.activity import slow_text, text
 from appliance.words import escaped
 
 _PATH = "/api/v1/activity"
+_RANKING_LIMIT_S = 50.0
+"""The node asks the members in several rounds, and one that hangs uses up each."""
 
 
 def expect_no_options(command: str, at: str | None, member: str | None) -> int:
@@ -30,6 +34,30 @@ def show(at_s: float | None, member: str, output: Format) -> int:
     found = connect().read(f"{_PATH}?{urlencode(query)}")
     emit(found, text.load_table(found), output, text=list(text.screen(found, is_past=at_s is not None)))
     return Code.DONE if any(each["summary"] for each in found["members"]) or at_s is not None else Code.UNREACHABLE
+
+
+def rank(since_s: float, until_s: float, filters: dict[str, str], output: Format) -> int:
+    """Print the slowest queries. Both times are seconds before now."""
+    if since_s <= max(0.0, until_s):
+        raise CommandError(Code.USAGE, "--since must be in the past, and before --until")
+    now_s = time.time()
+    query = {"since": f"{max(0.0, now_s - since_s):.1f}", **filters}
+    if until_s > 0:
+        query["until"] = f"{max(0.0, now_s - until_s):.1f}"
+    answer = connect().get(f"{_PATH}/queries?{urlencode(query)}", limit_s=_RANKING_LIMIT_S)
+    if answer.status == HTTPStatus.NOT_FOUND and answer.code not in {"activity.outside_history", "member.unknown"}:
+        message = "this node runs 0.5.0 or older, and cannot rank queries; use an upgraded node, or `activity --at`"
+        raise CommandError(Code.FAILED, message)
+    if not answer.ok:
+        code = Code.NOT_ALLOWED if answer.status == HTTPStatus.FORBIDDEN else Code.FAILED
+        raise CommandError(
+            code, answer.text("detail") or f"HTTP {answer.status}", [*filter(None, [answer.text("hint")])]
+        )
+    found = answer.body
+    emit(found, slow_text.table(found), output, text=list(slow_text.screen(found)))
+    if output in {Format.TSV, Format.NAME}:
+        say(sys.stderr, *map(escaped, slow_text.caveats(found)))
+    return Code.DONE
 
 
 def signal(verb: str, body: Document, manner: RunOptions) -> int:

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.cli.options import Output, Reason, RunOptions, named, run_options, time_of
+from appliance.cli.options import Output, Reason, RunOptions, named, run_options, seconds_ago, time_of
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format
 
@@ -25,18 +25,54 @@ def show(
     at: Annotated[
         str | None, typer.Option(metavar="TIME", help="Show a time of the last 24 hours, such as -10min or 14:05Z.")
     ] = None,
+    since: Annotated[
+        str | None,
+        typer.Option(
+            metavar="TIME", help="Rank the slowest queries since this time or duration, such as 1h or 14:05Z."
+        ),
+    ] = None,
+    until: Annotated[
+        str | None, typer.Option(metavar="TIME", help="With --since: end the range at this time. Default: now.")
+    ] = None,
+    user: Annotated[
+        str | None, typer.Option("--user", metavar="ROLE", help="With --since: rank only this database user's queries.")
+    ] = None,
+    database: Annotated[
+        str | None,
+        typer.Option("--dbname", "--database", metavar="NAME", help="With --since: rank only this database's queries."),
+    ] = None,
+    limit: Annotated[
+        int | None, typer.Option(metavar="N", min=1, max=100, help="With --since: show this many queries. Default: 10.")
+    ] = None,
     member: Annotated[str | None, typer.Option(metavar="NAME", help="Show only this member.")] = None,
     output: Output = Format.TABLE,
 ) -> int:
-    """Show what the sessions do, and who blocks whom.
+    """Show sessions, locks and the slowest queries.
 
-    This shows the load by wait, the blocker trees, the old transactions and who holds the connections. It needs a
-    token. Statements are shown only for the present, and only with scope admin.
+    This shows the load by wait, the blocker trees, the old transactions and who holds the connections. For the
+    slowest queries of the last hour, run `appliance activity --since 1h`. It needs a token. Statements are shown only
+    with scope admin, and those of the past only with --since and pg_stat_statements.
     """
     from appliance.features.activity import cli
 
+    ranking = {"--since": since, "--until": until, "--user": user, "--dbname": database, "--limit": limit}
+    given = [option for option, value in ranking.items() if value is not None]
     if context.invoked_subcommand is not None:
+        if given:  # an ignored --user would widen a termination
+            raise CommandError(Code.USAGE, f"{given[0]} does not apply before `{context.invoked_subcommand}`")
         return cli.expect_no_options(context.invoked_subcommand, at, member)
+    if given and since is None:
+        raise CommandError(Code.USAGE, f"{given[0]} needs --since, as in `appliance activity --since 1h`")
+    if since is not None:
+        if at is not None:
+            raise CommandError(Code.USAGE, "give either --at for one moment, or --since for a range")
+        filters = {
+            **cli.selectors(user, database, None),
+            "member": named("--member", member),
+            "limit": str(limit or 10),
+        }
+        until_s = 0.0 if until is None else seconds_ago("--until", until)
+        return cli.rank(seconds_ago("--since", since), until_s, filters, output)
     at_s = None if at is None else time_of("--at", at, sign="-").timestamp()
     return cli.show(at_s, named("--member", member), output)
 

@@ -16,6 +16,8 @@ FEATURE = Feature(
     questions=(
         ".messages:AskActivity",
         ".messages:AskPastActivity",
+        ".messages:AskRanking",
+        ".messages:AskStatements",
         ".messages:KeepSummary",
         ".messages:Signal",
         ".messages:TerminateSelected",

@@ -11,6 +11,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 from appliance.cluster.json_values import from_json, shallow_json
 from appliance.features.activity.rules.summary import Summary
@@ -63,6 +64,11 @@ class History:
         for hour in range(int(start_s // HOUR_S), int(end_s // HOUR_S) + 1):
             yield from self._read(self._file(hour * HOUR_S), start_s, end_s)
 
+    def read_json(self, start_s: float, end_s: float) -> Iterator[dict[str, Any]]:
+        """Yield the same as `read`, in JSON form, which is several times quicker."""
+        for hour in range(int(start_s // HOUR_S), int(end_s // HOUR_S) + 1):
+            yield from _documents(self._lines(self._file(hour * HOUR_S)), start_s, end_s)
+
     def first_s(self) -> float | None:
         for name in sorted(self._names()):
             for summary in self._read(self._directory / name, 0, float("inf")):
@@ -70,8 +76,12 @@ class History:
         return None
 
     def _read(self, file: Path, start_s: float, end_s: float) -> Iterator[Summary]:
+        return decode(self._lines(file), start_s, end_s)
+
+    def _lines(self, file: Path) -> list[bytes]:
         with suppress(OSError), file.open("rb") as opened:
-            yield from decode(opened.read(2 * FILE_LIMIT_BYTES).split(b"\n"), start_s, end_s)
+            return opened.read(2 * FILE_LIMIT_BYTES).split(b"\n")
+        return []
 
     def _names(self) -> list[str]:
         with suppress(OSError):
@@ -105,6 +115,12 @@ def _shortened(summary: Summary) -> Summary:
 
 
 def decode(lines: Iterable[bytes], start_s: float, end_s: float) -> Iterator[Summary]:
+    for document in _documents(lines, start_s, end_s):
+        with suppress(ValueError, RecursionError):
+            yield from_json(Summary, document)
+
+
+def _documents(lines: Iterable[bytes], start_s: float, end_s: float) -> Iterator[dict[str, Any]]:
     for line in lines:
         with suppress(ValueError, zlib.error, RecursionError):
             version, began, body = line.rstrip(b"\0").split(b" ")  # a crash can leave zeros
@@ -112,4 +128,4 @@ def decode(lines: Iterable[bytes], start_s: float, end_s: float) -> Iterator[Sum
                 inflater = zlib.decompressobj()
                 text = inflater.decompress(b64decode(body), _INFLATED_LIMIT_BYTES)
                 if inflater.eof:  # only then was the checksum verified
-                    yield from_json(Summary, json.loads(text))
+                    yield json.loads(text)

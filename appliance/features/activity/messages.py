@@ -1,6 +1,7 @@
 """The questions that members ask each other about their sessions, and the answers."""
 
 from appliance.cluster.records import Order
+from appliance.features.activity.rules.ranking import MemberTime, Selection
 from appliance.features.activity.rules.summary import Process, Summary
 from appliance.frozen import frozen
 
@@ -44,6 +45,53 @@ class Past:
     first_s: float | None = None
     """the beginning of the history"""
     history_problem: str = ""
+
+
+@frozen
+class AskRanking:
+    """Is answered with a `Ranking`."""
+
+    selection: Selection
+    copies: tuple[MemberTime, ...] = ()
+    """count the copies of these members outside their spans, instead of the member's own summaries"""
+
+
+@frozen
+class Ranking:
+    counted: tuple[MemberTime, ...] = ()
+    copies: tuple[MemberTime, ...] = ()
+    """only the spans of the other members' summaries that it keeps"""
+    history_problem: str = ""
+
+
+@frozen
+class AskStatements:
+    """Is answered with `Statements`. It is sent only for a requester with scope `admin`."""
+
+    query_ids: tuple[str, ...]
+    databases: tuple[str, ...]
+
+
+@frozen
+class Statement:
+    database: str
+    user: str
+    query_id: str
+    text: str
+    calls: int | None = None
+    mean_ms: float | None = None
+    """both None if the text is from a session, and not from pg_stat_statements"""
+
+
+@frozen
+class Statements:
+    state: str
+    """of pg_stat_statements: available, not_loaded, not_created or unknown"""
+    statements: tuple[Statement, ...] = ()
+    preloaded: str = ""
+    compute_query_id: str = ""
+    problem: str = ""
+    """why the state is unknown"""
 
 
 @frozen

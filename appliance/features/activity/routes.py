@@ -5,6 +5,7 @@ import json
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Annotated, Any
 
 from fastapi import Query
@@ -24,7 +25,7 @@ from appliance.cluster.json_values import from_json
 from appliance.cluster.records import Event, Order
 from appliance.cluster.redaction import hidden_event
 from appliance.cluster.values import NodeRole
-from appliance.features.activity.history import KEPT_S
+from appliance.features.activity.history import HOUR_S, KEPT_S
 from appliance.features.activity.messages import (
     AskActivity,
     AskPastActivity,
@@ -35,7 +36,9 @@ from appliance.features.activity.messages import (
     Signalled,
     TerminateSelected,
 )
+from appliance.features.activity.rules.ranking import Selection
 from appliance.features.activity.rules.summary import Process, Summary
+from appliance.features.activity.slow_queries import SlowQueries, slow_queries
 from appliance.features.activity.store import AROUND_S
 from appliance.frozen import frozen
 from appliance.ha.model.load import WAITS
@@ -48,6 +51,7 @@ _ASK_LIMIT_S = 4.0
 """A member that takes longer is shown with its last summary, which needs no answer of PostgreSQL."""
 _FALLBACK_LIMIT_S = 2.0
 _SIGNAL_LIMIT_S = 8.0
+_RANKING_LIMIT_S = 8.0
 _UNSUMMARIZED_S = 12.0
 _LARGEST_PID = 2**31 - 1
 _MOST_SESSIONS = 2000
@@ -153,6 +157,38 @@ async def activity(
         for name, each in zip(names, answers, strict=True)
     )
     return answer(ActivityView(round(time.time(), 1), WAITS, tuple(members), dispatcher.cluster().problems))
+
+
+_Time = Annotated[float, Query(ge=0, le=2**40, description="A Unix time.")]
+_Filter = Annotated[str, Query(max_length=NAME_LIMIT, description="Default: all.")]
+
+
+@router.get("/queries", response_model=SlowQueries, responses=_ERRORS)
+async def queries(
+    dispatcher: AtDesk,
+    is_admin: SeesSecrets,
+    since: Annotated[float | None, Query(ge=0, le=2**40, description="A Unix time. Default: an hour before.")] = None,
+    until: _Time = 2**40,
+    member: _Filter = "",
+    user: _Filter = "",
+    database: _Filter = "",
+    limit: Annotated[int, Query(ge=1, le=100)] = 10,
+) -> JSONResponse:
+    """Rank the statements of a range of the history by their sampled time. Their text needs scope `admin`."""
+    now_s = time.time()
+    end_s = min(until, now_s)
+    start_s = end_s - HOUR_S if since is None else since
+    if start_s >= end_s:
+        raise _outside(f"the range from {utc(start_s)} to {utc(end_s)} is empty")
+    if end_s <= now_s - KEPT_S:
+        raise _outside(f"{utc(end_s)} is before the history")
+    if member:
+        _data_member(dispatcher, member)
+    published = dispatcher.gateway.published()
+    members = {name: each.role is not NodeRole.WITNESS for name, each in sorted(published.state.members.items())}
+    ask = partial(_ask, dispatcher, limit_s=_RANKING_LIMIT_S)
+    selection = Selection(start_s, end_s, member, user, database)
+    return answer(await slow_queries(ask, members, published.policy, selection, limit, is_admin=is_admin))
 
 
 def _data_members(dispatcher: Dispatcher) -> list[str]:

@@ -15,6 +15,8 @@ from appliance.features.activity.history import HOUR_S
 from appliance.features.activity.messages import (
     AskActivity,
     AskPastActivity,
+    AskRanking,
+    AskStatements,
     KeepSummary,
     Present,
     Signal,
@@ -25,6 +27,7 @@ from appliance.features.activity.rules.findings import sequence_alerts
 from appliance.features.activity.rules.summary import Summary
 from appliance.features.activity.sampler import BUSY_PAUSE_S, Sampler
 from appliance.features.activity.sequences import SequenceWatch
+from appliance.features.activity.statements import read_statements
 from appliance.features.activity.store import Store
 from appliance.frozen import replace
 from appliance.ha.model.load import UNCHECKED_CODE
@@ -192,13 +195,19 @@ class ActivityService(Service):
         return self._sequences.step(self._sampler.databases, snapshot.report.lsn, is_current)
 
     def answer(
-        self, peer: str, question: AskActivity | AskPastActivity | KeepSummary | Signal | TerminateSelected
+        self,
+        peer: str,
+        question: AskActivity | AskPastActivity | AskRanking | AskStatements | KeepSummary | Signal | TerminateSelected,
     ) -> bytes:
         match question:
             case AskActivity():
                 return _encoded(self._present(statements=question.statements))
             case AskPastActivity():
                 return _encoded(self._store.past(question.at_s, time.time()))
+            case AskRanking():
+                return _encoded(self._store.rank(self._name, question, self._sampler.recent, time.time()))
+            case AskStatements():
+                return _encoded(read_statements(self._new_monitor(), question.query_ids, question.databases))
             case KeepSummary():
                 self._store.add(replace(question.summary, member=peer))
                 self.runtime.run_soon("history")

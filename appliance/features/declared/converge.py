@@ -55,6 +55,7 @@ class Round:
     password_removed: set[str] = field(default_factory=set)
     """the roles whose stored password the caller has to forget"""
     awaits_passwords: bool = False
+    preloaded: str | None = None
 
     def run(self, own_database: str) -> None:
         """Raises OutdatedError. Citus sends a change of a role to the workers only from one of its databases."""
@@ -63,6 +64,7 @@ class Round:
             with self._connect(citus.databases[0] if citus and not citus.group else own_database) as session:
                 if pids := catalog.earlier_statements(session):
                     raise PostgresError(f"an earlier statement is still running in process {pids[0]}")
+                self.preloaded = session.column("SHOW shared_preload_libraries")[0]
                 self._identify(session)
                 self._withdraw(session)
                 self._in_cluster(session)

@@ -8,6 +8,7 @@ from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import DROPS_SINCE_FORMAT, Drop, ObjectPath
 from appliance.features.declared import catalog
+from appliance.features.declared.preloading import configured_libraries, declared_extensions
 from appliance.features.declared.rules import suspended
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
@@ -16,6 +17,7 @@ from appliance.ha.model.checks import Check, runs_owner_code
 from appliance.ha.model.declared import AskObjects, FoundObject, FoundObjects
 from appliance.node.runtime.cluster_access import ClusterAccess, Unanswered
 from appliance.postgres.client.primary_session import PrimarySession, reason
+from appliance.postgres.config.preload import commands_to_load, missing_libraries
 from appliance.postgres.util.errors import PostgresError
 
 _ASK_LIMIT_S = 10.0
@@ -31,7 +33,16 @@ def examine(
     before = context.state.config.document
     scripts = _extension_scripts(read_policy(before), read_policy(request.document(before)))
     request, checks = _examine_drops(request, context, cluster)
-    return request, (*checks, *scripts)
+    return request, (*checks, *scripts, *_preloading(read_policy(before), read_policy(request.document(before))))
+
+
+def _preloading(before: Policy, after: Policy) -> tuple[Check, ...]:
+    added = [name for name in declared_extensions(after) if name not in declared_extensions(before)]
+    configured = configured_libraries(after)
+    if not (lacking := [name for name in added if missing_libraries([name], configured)]):
+        return ()
+    detail = f"{', '.join(lacking)}: needs preloading; run {commands_to_load(lacking, configured)}"
+    return (Check("declared.preload", "", True, detail),)
 
 
 def _extension_scripts(before: Policy, after: Policy) -> tuple[Check, ...]:

@@ -166,7 +166,9 @@ class DeclaredService(Service):
             if self._report is None or failure not in self._report.failures:
                 self._events.emit("declared.failed", "warning", setting=failure.key, error=failure.error)
         kept = tuple(sorted(work.kept))[:_FAILURES_REPORTED]
-        self._report = DeclaredReport(inputs.epoch, inputs.config_version, len(work.failures), failures, kept)
+        self._report = DeclaredReport(
+            inputs.epoch, inputs.config_version, len(work.failures), failures, kept, work.preloaded
+        )
         self._read_s = boottime_s()
 
     def _store_passwords(self, work: Round) -> None:

@@ -1,10 +1,14 @@
 """The declared roles and databases in the status."""
 
 from collections.abc import Iterator
+from typing import Literal
 
 from appliance.cluster.declared.policy import absent_keys
 from appliance.cluster.declared.values import ACTS_ONCE, DROPS_SINCE_FORMAT, REDECLARE
+from appliance.features.declared.preloading import configured_libraries, not_preloaded
 from appliance.features.declared.rules import suspended
+from appliance.ha.model.reports import lacks_config
+from appliance.postgres.config.preload import PARAMETER
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import DeclaredView
 from appliance.status.snapshot import Finding
@@ -21,7 +25,23 @@ def declared_view(present: CurrentStatus) -> DeclaredView | None:
     if report is None or (report.epoch, report.config_version) != (state.epoch, state.config.version):
         why = f"{state.primary} has not verified them yet" if state.primary else "there is no primary"
         return DeclaredView("pending", why)
-    return DeclaredView("failed" if report.failed else "current", "", report.failed, report.failures, report.kept)
+    outcome: Literal["failed", "current"] = "failed" if report.failed else "current"
+    waiting = _not_preloaded(present, report.preloaded)
+    return DeclaredView(outcome, "", report.failed, report.failures, report.kept, waiting)
+
+
+def _not_preloaded(present: CurrentStatus, on_primary: str | None) -> tuple[str, ...]:
+    """A standby reports its value only while a change of it awaits a restart. A primary on 0.5.0 does the same."""
+    configured = configured_libraries(present.policy)
+    running = {present.state.primary or "": configured if on_primary is None else on_primary}
+    after_restart = {}
+    for name, seen in present.heard().items():
+        if (pending := seen.report.pending.get(PARAMETER)) is not None:
+            running[name] = pending.old_value
+            after_restart[name] = pending.new_value
+        elif lacks_config(present.state, seen.report):
+            after_restart[name] = configured
+    return tuple(not_preloaded(present.policy, running, after_restart))
 
 
 def declared_findings(present: CurrentStatus) -> Iterator[Finding]:
@@ -40,6 +60,9 @@ def declared_notices(present: CurrentStatus) -> Iterator[Finding]:
     view = declared_view(present)
     for key in view.kept if view is not None else ():
         yield Finding("declared.kept", "advice", "", f"{key}: exists and is kept, because {ACTS_ONCE}", REDECLARE)
+    for line in view.not_preloaded if view is not None else ():
+        message, _, hint = line.partition("; ")
+        yield Finding("declared.preload", "advice", "", message, hint)
     if view is not None and view.detail and present.state.standby is None:
         message = f"the roles and databases may differ from the configuration: {view.detail}"
         yield Finding("declared.pending", "advice", "", message, "if this lasts, see the primary's log")

@@ -5,6 +5,7 @@ from http import HTTPStatus
 from urllib.parse import urlencode
 
 from appliance.cli.client.api import Document, connect
+from appliance.cli.handlers import config_outcome
 from appliance.cli.handlers.check_table import refused
 from appliance.cli.handlers.operation import ChangeRequest, request
 from appliance.cli.options import RunOptions
@@ -50,7 +51,11 @@ def tune(reason: str, manner: RunOptions) -> int:
         tests = (check["detail"] for check in tried.body["checks"] if check["code"] == "config.parameters")
         result = [*dict.fromkeys(tests), tried.text("message")]
     elif tuning["patch"]:
-        request(client, change, manner)
-        result = [f"✓ version {version + 1} is in effect; `appliance restart --pending` applies what needs a restart"]
+        before = client.read("/api/v1/config")["document"]
+        stored = request(client, change, manner)
+        assert stored is not None
+        result = config_outcome.lines(client, version + 1, before, stored.body["document"])
+    else:
+        result += config_outcome.still_waiting(client)
     emit(tuning, table, manner.output, text=[*result, *_suggestions(tuning)])
     return Code.DONE

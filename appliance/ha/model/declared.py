@@ -22,6 +22,8 @@ class DeclaredReport:
     """the first few"""
     kept: tuple[str, ...] = ()
     """the first few keys with `absent: true` whose object exists, and is not one that the entry may drop"""
+    preloaded: str | None = None
+    """the running value of shared_preload_libraries; None if unknown"""
 
 
 @frozen

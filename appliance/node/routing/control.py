@@ -54,12 +54,25 @@ class Control(Console):
             timer.wait()
 
     def resume(self) -> None:
+        """End a pause, also one of an earlier process. PgBouncer logs a RESUME without a pause as an error."""
         try:
-            self.run("RESUME")
+            if self.paused or self._needs_resume():
+                self.run("RESUME")
         except PostgresError as error:
             if "not paused" not in str(error):
                 raise
         self.drop_timer()
+
+    def _needs_resume(self) -> bool:
+        if parse_version(self.run("SHOW VERSION")[0]["version"]) >= (1, 19):
+            return {row["key"]: row["value"] for row in self.run("SHOW STATE")}.get("active") != "yes"
+        # 1.18 cannot show a pause. Its signal ends one too, and is no error without one.
+        if self.pid:
+            with suppress(OSError):
+                os.kill(self.pid, signal.SIGUSR2)
+                self.run("SHOW VERSION")  # PgBouncer handles the signal before any later command
+                return False
+        return True
 
     def await_logins(self) -> None:
         """Call this before PAUSE, RELOAD and RECONNECT, which abort the logins to a server.

@@ -15,6 +15,7 @@ from appliance.features.registry import MESSAGES
 from appliance.frozen import frozen
 from appliance.ha.model.reports import ClockReading, Report, ReportSeen
 from appliance.status.audit import AskAudit, Audit
+from appliance.status.local_server import AskOverrides, AskServerLog
 from appliance.status.snapshot import LogLine, OperatorAnswer, OperatorRequest
 
 
@@ -278,6 +279,8 @@ KINDS: Mapping[str, type] = {
         IndexAnswer,
         AskLog,
         LogAnswer,
+        AskServerLog,
+        AskOverrides,
         AskAudit,
         Audit,
         AskCredentials,

@@ -39,7 +39,7 @@ def test_a_change_says_what_it_changes_and_asks_with_the_version_that_was_shown(
         "  ttl: 6s -> (default)",
     ]
     assert said.out.splitlines() == [
-        "✓ version 4 is in effect",
+        "✓ version 4 is stored, but not all of it applies yet:",
         "  ttl: effective at the next primary election; `appliance switchover` starts one",
     ]
     (request,) = node.requests
@@ -107,7 +107,10 @@ def test_one_setting_is_read_by_its_name(appliance, node, config):
 
 def test_the_versions_are_listed_compared_and_gone_back_to(appliance, node, config, versions):
     listed = appliance("config", "history", "-o", "tsv", "--config", config).out.splitlines()
-    assert listed[1:] == ["3\t-\t-\t-", "2\t-\t-\t-", "1\t2026-11-01T00:00:00+00:00\tanna\tfirst"]
+    versions, changes = zip(*(line.rsplit("\t", 1) for line in listed[1:]), strict=True)
+    assert versions == ("3\t-\t-\t-", "2\t-\t-\t-", "1\t2026-11-01T00:00:00+00:00\tanna\tfirst")
+    assert changes[0].startswith("postgresql.parameters.work_mem: (default) -> 8MB; ")
+    assert changes[0].endswith("; ttl: 9s -> 6s")
     changed = appliance("config", "diff", "-o", "tsv", "--config", config).out.splitlines()
     lines = "[local all all peer, host all all 10.0.0.0/8 scram]"
     assert changed == [
