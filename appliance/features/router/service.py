@@ -391,4 +391,5 @@ def _describe(peer: Peer, *, lacks_module: bool) -> RouterView:
         unprotected=text(status.unprotected, 300),
         client_sslmode=text(status.client_sslmode),
         pinned=None if status.pinned is None else _count(status.pinned),
+        pgbouncer_update=text(status.pgbouncer_update),
     )
