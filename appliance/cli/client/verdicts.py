@@ -42,6 +42,6 @@ def narrowed(view: Document, subject: Subject | None) -> Document:
 
 
 def why_unknown(view: Document) -> str:
-    if "application_health" not in view:
+    if "application_unknown" not in view:
         return f"{view['node']} runs a version before 0.6.0"
     return str(view["application_unknown"] or f"the status of {view['node']} is stale")

@@ -1,6 +1,6 @@
 """Top-level commands for diagnostics and integration: logs, psql, report, check and completion."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import typer
 
@@ -124,6 +124,12 @@ def check(
             metavar="SIZE", help="Report CRITICAL at this replication lag, such as 1GB. 0 disables the threshold."
         ),
     ] = "0",
+    only: Annotated[
+        Literal["cluster", "application"] | None,
+        typer.Option(
+            metavar="SUBJECT", help="Check only the `cluster` or the `application`. Default: the worse of the two."
+        ),
+    ] = None,
     all_contexts: AllContexts = False,
 ) -> int:
     """Check the cluster as a Nagios plugin.
@@ -131,14 +137,16 @@ def check(
     Prints one line with performance data. The exit codes follow the Nagios convention: 0 OK, 1 WARNING, 2 CRITICAL, 3
     UNKNOWN.
     """
-    from appliance.cli.handlers.nagios import check
+    from appliance.cli.handlers.nagios import check, report
 
     limits = bytes_of("--warning-lag", warning_lag), bytes_of("--critical-lag", critical_lag)
+    if only == "application" and any(limits):
+        return report("UNKNOWN", "replication lag belongs to the cluster; omit its thresholds or --only", {})
     if all_contexts:
         from appliance.features.fleet import cli as fleet
 
-        return fleet.check(command, member, *limits)
-    return check(member, *limits)
+        return fleet.check(command, member, *limits, only)
+    return check(member, *limits, only)
 
 
 def completion(

@@ -37,6 +37,8 @@ def joined(lines: Iterable[Text]) -> Text:
 def head(view: Document) -> Iterator[Text]:
     mark, tone = MARKS[view["verdict"]]
     yield Text.assemble(text(f"{view['name']} ", "bold"), text(f"{mark} {view['summary']}", f"bold {_STYLES[tone]}"))
+    if view["verdict"] != "stale" and view.get("subjects"):  # a node before 0.6.0 does not send the field
+        yield text(view["subjects"])
     if view["notice"]:
         yield text(view["notice"], "yellow")
 

@@ -6,6 +6,7 @@ from dataclasses import asdict
 
 import typer
 
+from appliance.cli.client.verdicts import Subject
 from appliance.cli.handlers import nagios
 from appliance.cli.handlers.doctor import finding_lines, is_problem
 from appliance.cli.handlers.status import repeat
@@ -54,7 +55,9 @@ def doctor(command: typer.Context, output: Format) -> int:
     return {**_UNHEALTHY, "stale": Code.CRITICAL}.get(rows[0].health, Code.DONE)
 
 
-def check(command: typer.Context, member: str, warning_lag_bytes: int, critical_lag_bytes: int) -> int:
+def check(
+    command: typer.Context, member: str, warning_lag_bytes: int, critical_lag_bytes: int, only: Subject | None = None
+) -> int:
     """Print one line with performance data, and the table as the plugin's long output."""
 
     def with_lag(row: Row) -> Row:
@@ -67,10 +70,11 @@ def check(command: typer.Context, member: str, warning_lag_bytes: int, critical_
     if member:
         return nagios.report("UNKNOWN", f"--all-contexts checks whole clusters; omit the member {member!r}", {})
     try:
-        rows = _survey(command).rows(with_lag)
+        rows = _survey(command, only=only).rows(with_lag)
     except CommandError as error:
         return nagios.report("UNKNOWN", str(error), {})
-    states = [nagios.STATES.get(row.health, "UNKNOWN") for row in rows]
+    known = {**nagios.STATES, "stale": "UNKNOWN"} if only == "application" else nagios.STATES
+    states = [known.get(row.health, "UNKNOWN") for row in rows]
     names = [row.context for row in rows if row.health != "healthy"]
     affected = f"; see {', '.join(names[:_NAMES_SHOWN])}{' and others' * (len(names) > _NAMES_SHOWN)}" if names else ""
     counts = {state.lower(): str(states.count(state)) for state in nagios.CODES}
@@ -79,13 +83,13 @@ def check(command: typer.Context, member: str, warning_lag_bytes: int, critical_
     return code
 
 
-def _survey(command: typer.Context, *, check_hosts: bool = False) -> Survey:
+def _survey(command: typer.Context, *, check_hosts: bool = False, only: Subject | None = None) -> Survey:
     """Refuse the global options, because each of them belongs to one cluster."""
     root = command.find_root()
     if given := [option.opts[0] for option in root.command.params if root.params.get(option.name or "")]:
         message = f"--all-contexts uses the URLs and the token of each saved context; omit {' and '.join(given)}"
         raise CommandError(Code.USAGE, message)
-    return Survey(check_hosts=check_hosts)
+    return Survey(check_hosts=check_hosts, only=only)
 
 
 def _rendered(rows: Sequence[Row], output: Format, *below: str) -> Sequence[str]:

@@ -5,13 +5,17 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from appliance.cli.client.api import Document, leader_of, view_failure
+from appliance.cli.client.verdicts import application_headline, health_of, why_unknown
 from appliance.cli.handlers.status import MARKS
 from appliance.cli.term.output import Table, painted
 from appliance.frozen import frozen
 from appliance.words import counted, escaped, size, span
 
-HEALTH = ("critical", "stale", "unreachable", "denied", "invalid", "degraded", "healthy")
-"""Worst first. A cluster that cannot be read may be down, so it ranks above one that is known to be degraded."""
+HEALTH = ("critical", "stale", "unreachable", "denied", "invalid", "degraded", "unknown", "healthy")
+"""Worst first. A cluster that cannot be read may be down, so it ranks above one that is known to be degraded.
+
+Only `check --only application` gives `unknown`.
+"""
 _HEADER = ("CONTEXT", "HEALTH", "PRIMARY", "POSTGRESQL", "VERSION", "LAG", "BACKUP", "DRILL", "DETAIL")
 _CELL_WIDTH = 63
 _DETAIL_WIDTH = 500
@@ -35,6 +39,8 @@ class Row:
     last_drill_at: str | None = None
     last_drill_ok: bool | None = None
     findings: tuple[Document, ...] = ()
+    cluster_health: str | None = None
+    application_health: str | None = None
 
 
 def row_of(context: str, view: Document) -> Row:
@@ -43,12 +49,17 @@ def row_of(context: str, view: Document) -> Row:
     backup = view.get("backup") or {}  # a node of 0.1.0 does not send the field
     drill = backup.get("last_drill")
     releases = sorted({int(member["server_version"]) for member in members if member["server_version"]})
-    if view["verdict"] not in {"healthy", "degraded", "critical", "stale"}:
+    if view["verdict"] not in {"healthy", "degraded", "critical", "stale", "unknown"}:
         raise ValueError(f"unknown health {view['verdict']}")
+    problem = first_of([str(each["message"]) for each in sorted(view["problems"], key=severity)])
+    if view["verdict"] == "unknown":
+        problem = why_unknown(view)
     return Row(
         context=context,
         health=view["verdict"] if view["quorum"] else "stale",
-        detail=first_of([str(problem["message"]) for problem in sorted(view["problems"], key=severity)]),
+        detail=": ".join(filter(None, (application_headline(view), problem))),
+        cluster_health=health_of(view, "cluster"),
+        application_health=health_of(view, "application"),
         cluster=str(view["name"]),
         primary=str(leader) if view["primary"] else None,
         standby_leader=str(leader) if leader and not view["primary"] else None,

@@ -11,6 +11,7 @@ from appliance.cli.client import contexts
 from appliance.cli.client.api import Document
 from appliance.cli.client.background import in_background
 from appliance.cli.client.target import Endpoint, context_target, node_url
+from appliance.cli.client.verdicts import Subject, narrowed
 from appliance.cli.handlers import doctor
 from appliance.cli.term.exits import Code, CommandError
 from appliance.features.fleet.client import FleetClient
@@ -28,10 +29,11 @@ class _Status:
 
 
 class Survey:
-    def __init__(self, *, check_hosts: bool = False) -> None:
+    def __init__(self, *, check_hosts: bool = False, only: Subject | None = None) -> None:
         """Fail with exit code 2 if the contexts file is unreadable or has no context."""
         self._contexts = contexts.unvalidated()
         self._check_hosts = check_hosts
+        self._only = only
         self._client = FleetClient()
 
     def rows(self, adjust: Callable[[Row], Row] = lambda row: row) -> list[Row]:
@@ -71,7 +73,7 @@ class Survey:
     def _parse(self, name: str, view: Document, source: Endpoint) -> _Status:
         found = doctor.cluster_findings(view) if self._check_hosts else doctor.reported_findings(view)
         urls = {str(m["name"]): source.url if m["name"] == view["node"] else str(m["api_url"]) for m in view["members"]}
-        row = replace(row_of(name, view), findings=tuple(map(_as_text, found)))
+        row = replace(row_of(name, narrowed(view, self._only)), findings=tuple(map(_as_text, found)))
         return _Status(row, int(view["applied"]["index"]), urls)
 
     def _host(self, member: str, url: str, endpoints: Sequence[Endpoint]) -> list[Document]:
