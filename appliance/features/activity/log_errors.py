@@ -1,39 +1,57 @@
-"""Count the errors in PostgreSQL's log by database."""
+"""Collect the errors in PostgreSQL's log, without their texts."""
 
-import math
 import re
 from collections import Counter
+from collections.abc import Collection, Iterator
 
-from appliance.features.activity.rules.sample import Errors
-from appliance.node.health.server_log import READ_LIMIT_BYTES, ServerLog
+from appliance.features.activity.log_formats import csv_entries, json_entries, stderr_entries
+from appliance.features.activity.rules.error_kinds import Entry, classify
+from appliance.features.activity.rules.sample import Failure, Logging
+from appliance.node.health.server_log import ServerLog
 
-_FORMATS = {
-    "stderr": ("ERROR:  ", re.compile(r"(?:@|db=)([^\s,]+)")),
-    "csvlog": (",ERROR,", re.compile(r'^[^,]*,"[^"]*","([^"]*)"')),
-    "jsonlog": ('"error_severity":"ERROR"', re.compile(r'"dbname":"([^"]*)"')),
-}
-"""The mark of an error, and the place of the database before it. A log_line_prefix may have none."""
-_PREFIX_LIMIT = 500
-_FLOOD = 500
-_TIMEOUT = "canceling statement due to statement timeout"
+_PREFERRED = ("jsonlog", "csvlog", "stderr")
+"""Each format has all errors, but stderr may lack the SQLSTATE and the database."""
+_LEAST_TO_SCALE = 3
+_LOGIN_DATABASE = re.compile(r'\bdatabase "(.{1,63}?)"(?:$|[ ,])')
+_LOGIN_ROLE = re.compile(r'\b(?:user|role) "(.{1,63}?)"(?:$|[ ,])')
 
 
-def count_errors(log: ServerLog) -> Errors:
-    """Count those since the last call. Of a flood only the end is read, so its size is unknown.
+def read_failures(log: ServerLog, logging: Logging, databases: Collection[str], now_s: float) -> list[Failure]:
+    """Return those since the last call. Of a flood only the end is read, and stands for the rest."""
+    news = list(log.news())
+    best = next((form for form in _PREFERRED if any(form == each for _, each in news)), "")
+    counts = Counter[Failure]()
+    for text, form in news:
+        for entry, count in Counter(_entries(text, form, logging, databases) if form == best else ()).items():
+            if (failure := _failure(entry, logging, now_s)) is not None:
+                counts[failure] += count
+    scale = log.written_per_read.get(best, 1.0)
+    by_source = Counter[object]()
+    for failure, count in counts.items():
+        by_source[failure.database, failure.kind] += count
+    # One stray error that happens to be at the end of a flood must not stand for hundreds.
+    return [
+        failure._replace(times=count * scale if by_source[failure.database, failure.kind] >= _LEAST_TO_SCALE else count)
+        for failure, count in counts.items()
+    ]
 
-    Each format of the log has all errors.
-    """
-    by_format = dict[str, Errors]()
-    for text, form in log.news():
-        mark, place = _FORMATS.get(form, _FORMATS["stderr"])
-        errors = by_format.setdefault(form, Errors({}, {}))
-        databases = Counter[str]()
-        for line in (line for line in text.split("\n") if mark in line):
-            found = place.search(line.partition(mark)[0][:_PREFIX_LIMIT])
-            databases[name := found[1] if found else ""] += 1
-            if _TIMEOUT in line:
-                errors.timeouts[name] = errors.timeouts.get(name, 0) + 1
-        is_cut = len(text) > 0.9 * READ_LIMIT_BYTES
-        for name, count in databases.items():
-            errors.all[name] = errors.all.get(name, 0) + (math.inf if is_cut and count >= _FLOOD else count)
-    return max(by_format.values(), key=lambda each: sum(each.all.values()), default=Errors({}, {}))
+
+def _entries(text: str, form: str, logging: Logging, databases: Collection[str]) -> Iterator[Entry]:
+    if form == "jsonlog":
+        return json_entries(text)
+    if form == "csvlog":
+        return csv_entries(text)
+    return stderr_entries(text, logging.prefix, databases)
+
+
+def _failure(entry: Entry, logging: Logging, now_s: float) -> Failure | None:
+    kind = classify(entry, has_context=logging.verbosity != "terse")
+    if kind is None or entry.database == "[unknown]":  # a replication connection, or no startup packet
+        return None
+    database = entry.database
+    role = entry.role
+    if entry.is_fatal and not database and (found := _LOGIN_DATABASE.search(entry.message)):
+        database = found[1]
+    if entry.is_fatal and not role and (found := _LOGIN_ROLE.search(entry.message)):
+        role = found[1]
+    return Failure(database, role, entry.pid, kind, hash(entry.message), now_s)

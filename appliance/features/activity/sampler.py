@@ -7,10 +7,12 @@ from contextlib import suppress
 
 from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.features.activity import catalogs, sql
-from appliance.features.activity.log_errors import count_errors
+from appliance.features.activity.blind_spots import blind_spots
+from appliance.features.activity.log_errors import read_failures
 from appliance.features.activity.rules import failures, findings, words
+from appliance.features.activity.rules.error_kinds import Nature
 from appliance.features.activity.rules.locks import Tree, blocker_trees, waits_on_purpose
-from appliance.features.activity.rules.sample import FIRST_USER_OID, Sample, Totals
+from appliance.features.activity.rules.sample import FIRST_USER_OID, Failure, Sample, Totals
 from appliance.features.activity.rules.summary import (
     Blocked,
     Period,
@@ -82,6 +84,8 @@ class Sampler:
         self._costs_s = deque[float](maxlen=3)
         self._queues = findings.LockQueues()
         self._subscriptions = findings.Subscriptions()
+        self._failures = list[Failure]()
+        """those in the log since the last totals"""
         self.transactions = failures.Transactions()
         self.names = Names(monitor)
         self.recent: tuple[tuple[Sample, float], ...] = ()
@@ -108,9 +112,10 @@ class Sampler:
         if sample.totals is not None:
             self._monitor.release_reserve()
             self._totals = sample.totals
-            self.databases = tuple(each.database for each in sample.totals.counters)
-            self.transactions.observe(sample.totals.counters, count_errors(self._log), began_s)
+            closed = sample.totals.closed_databases
+            self.databases = tuple(each.database for each in sample.totals.counters if each.database not in closed)
             self._subscriptions.observe(sample.totals.subscriptions, began_s)
+        self._follow_failures(sample, policy, began_s)
         self._summarize(sample, seconds, rows, router_waiters)
         self.load = self._load(sample, trees, names, rows, policy)
         self.sampled_s = began_s
@@ -122,6 +127,26 @@ class Sampler:
             pause_s = min(max(BUSY_PAUSE_S, min(self._costs_s) * _WAIT_FACTOR), IDLE_PAUSE_S)
         assert self._period is not None
         return min(pause_s, max(BUSY_PAUSE_S, PERIOD_S - self._period.seconds))
+
+    def _follow_failures(self, sample: Sample, policy: ActivityPolicy, now_s: float) -> None:
+        """Read the log with every sample, so that a flood in one database leaves some of another's errors in view."""
+        if self._totals is not None and policy.failed_transactions_share is not None:
+            databases = {*self.databases, *self._totals.closed_databases}
+            self._failures += read_failures(self._log, self._totals.logging, databases, now_s)
+        if (totals := sample.totals) is None:
+            return
+        found = self._failures
+        self._failures = []
+        refused = {each.role for each in found if each.kind.nature is Nature.LOGIN}
+        self.transactions.observe(
+            totals.counters,
+            found,
+            now_s,
+            clients=totals.clients,
+            closed_databases=totals.closed_databases,
+            roles=sql.existing_roles(self._monitor, refused),
+            home=self._monitor.database,
+        )
 
     def interrupt(self) -> None:
         """Keep what was sampled. The time until the next sample is a gap."""
@@ -148,7 +173,7 @@ class Sampler:
     ) -> Load:
         alerts = (
             *self._queues.alerts(self._member, sample, trees, names, policy),
-            *self.transactions.alerts(self._monitor.database, policy, in_recovery=sample.in_recovery),
+            *self.transactions.alerts(self._member, policy, in_recovery=sample.in_recovery),
             *findings.old_transaction_alerts(self._member, sample, policy),
             *self._subscriptions.alerts(policy),
         )
@@ -161,6 +186,7 @@ class Sampler:
         return Load(
             sessions=counts if any(counts) else (),
             alerts=alerts,
+            blind_spots=tuple(blind_spots(totals.logging, self._log.problem, policy)) if totals is not None else (),
             cores=self._cores,
             blockers=tuple(words.tree_lines(rows[:_LINES_REPORTED])) if has_lasted else (),
             holders=words.describe_holders(totals.holders) if totals is not None and is_scarce else "",

@@ -7,9 +7,11 @@ from typing import Any
 from appliance.features.activity.rules.sample import (
     PREPARED,
     STARTING,
+    Client,
     Counters,
     Holder,
     Lock,
+    Logging,
     Sample,
     Session,
     Subscription,
@@ -22,7 +24,8 @@ LIMIT_S = 10.0
 _SAMPLE = f"""
 WITH sessions AS MATERIALIZED (
   SELECT pid, backend_type, datname, usename, application_name, client_addr, state, wait_event_type, wait_event,
-    query_id, xact_start, backend_xid, backend_xmin, leader_pid
+    query_id, xact_start, backend_xid, backend_xmin, leader_pid, backend_start, state_change,
+    CASE WHEN $1::bool THEN left(query, 12) END AS command
   FROM pg_stat_activity WHERE pid <> pg_backend_pid()
 ), prepared AS MATERIALIZED (
   SELECT -(transaction::text::int8) AS pid, * FROM pg_prepared_xacts WHERE NOT pg_is_in_recovery()
@@ -83,8 +86,26 @@ SELECT json_build_object(
         GROUP BY 1, 2 ORDER BY 3 DESC, 1, 2 LIMIT 5) AS holders),
     'counters', (
       SELECT json_agg(json_build_array(datname, pg_stat_get_db_xact_commit(oid), pg_stat_get_db_xact_rollback(oid),
-        pg_stat_get_db_deadlocks(oid)))
-      FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2),
+        pg_stat_get_db_deadlocks(oid), pg_stat_get_db_sessions(oid),
+        pg_stat_get_db_tuples_inserted(oid) + pg_stat_get_db_tuples_updated(oid) + pg_stat_get_db_tuples_deleted(oid)))
+      FROM pg_database),
+    'closed_databases', (
+      SELECT json_agg(datname) FROM pg_database WHERE NOT datallowconn OR datistemplate OR datconnlimit = -2),
+    'clients', (
+      SELECT json_agg(json_build_array(pid, datname, usename,
+        (backend_start < now() - interval '2s' AND (state = 'active' OR state_change > now() - interval '10s')) IS TRUE,
+        (upper(command COLLATE "C") ^@ 'COMMIT' OR upper(command COLLATE "C") IN ('END', 'END;')
+          OR upper(command COLLATE "C") LIKE ANY (ARRAY['SAVEPOINT %', 'RELEASE %', 'ROLLBACK TO %'])) IS TRUE))
+      FROM sessions WHERE backend_type = 'client backend' AND datname IS NOT NULL AND usename IS NOT NULL
+        AND NOT (client_addr IS NULL AND usename = '{SUPERUSER}' AND starts_with(application_name, 'appliance'))),
+    'logging', json_build_array(current_setting('log_line_prefix'), current_setting('log_destination'),
+      current_setting('logging_collector')::bool, current_setting('log_error_verbosity'),
+      current_setting('log_min_messages'), current_setting('lc_messages'), current_setting('track_counts')::bool,
+      current_setting('track_activities')::bool, (
+        SELECT coalesce(string_agg(DISTINCT split_part(setting, '=', 1), ', '), '')
+        FROM pg_db_role_setting, unnest(setconfig) AS setting
+        WHERE setting ~* '^(log_min_messages=(log|fatal|panic)|track_(counts|activities)=(of|f|n|0))'
+          OR setting ~ '^lc_messages=(?!(C|POSIX|en)([._]|$)|$)')),
     'subscriptions', (
       SELECT json_agg(json_build_array(subname, datname, subenabled,
         EXISTS (SELECT FROM pg_stat_get_subscription(s.oid) WHERE relid IS NULL AND received_lsn IS NOT NULL),
@@ -144,6 +165,9 @@ def _totals(
     holders: list[list[Any]] | None,
     counters: list[list[Any]] | None,
     subscriptions: list[list[Any]] | None,
+    closed_databases: list[str] | None,
+    clients: list[list[Any]] | None,
+    logging: list[Any],
 ) -> Totals:
     return Totals(
         connections=connections,
@@ -151,7 +175,18 @@ def _totals(
         holders=tuple(Holder(*row) for row in holders or ()),
         counters=tuple(map(Counters._make, counters or ())),
         subscriptions=tuple(map(Subscription._make, subscriptions or ())),
+        clients=tuple(map(Client._make, clients or ())),
+        closed_databases=tuple(closed_databases or ()),
+        logging=Logging._make(logging),
     )
+
+
+def existing_roles(monitor: Monitor, names: Collection[str]) -> set[str]:
+    """The names come from refused logins, and so can be any text."""
+    if not names:
+        return set()
+    rows = monitor.execute("SELECT rolname FROM pg_roles", limit_s=LIMIT_S)
+    return {name for (name,) in rows if name is not None and name in names}
 
 
 def read_examples(monitor: Monitor, query_ids: Collection[int]) -> dict[tuple[str, str], str]:

@@ -23,5 +23,7 @@ class Load:
     prepared_age_s: int = 0
     sequence_used: float | None = None
     """the highest share of any sequence; None: not checked here"""
+    blind_spots: tuple[Alert, ...] = ()
+    """the settings that keep a finding from being checked, for `doctor`"""
     cores: int | None = None
     """of the host, within the node's CPU quota; None from releases before 0.6.0"""

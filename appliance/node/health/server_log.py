@@ -20,6 +20,10 @@ class ServerLog:
     def __init__(self, data_dir: Path, log_file: Path) -> None:
         self._data_dir, self._log_file = data_dir, log_file
         self._read_to: dict[tuple[Path, str], int] = {}
+        self.written_per_read: dict[str, float] = {}
+        """by format, after `news`: more than 1 if only the end of a flood was read"""
+        self.problem = ""
+        """after `news`: why a current file could not be read"""
 
     def news(self) -> Iterator[tuple[str, str]]:
         """Yield the text and format of what was logged since the last call, also before a rotation."""
@@ -28,16 +32,25 @@ class ServerLog:
             (self._data_dir / line.partition(" ")[2], line.partition(" ")[0]) for line in listed if "\0" not in line
         ]
         current, before, self._read_to = files or [(self._log_file, "stderr")], self._read_to, {}
+        self.written_per_read = {}
+        self.problem = ""
         for file, form in dict.fromkeys((*before, *current)):
-            with suppress(OSError), file.open("rb") as log:
-                size = log.seek(0, 2)
+            try:
+                with file.open("rb") as log:
+                    size = log.seek(0, 2)
+                    if (file, form) in current:
+                        self._read_to[file, form] = size
+                    start = before.get((file, form), 0 if before else size)
+                    start = start if start <= size else 0
+                    is_cut = log.seek(max(start, size - READ_LIMIT_BYTES)) > start
+                    text = log.read(size - log.tell()).decode(errors="replace")
+            except OSError as error:
                 if (file, form) in current:
-                    self._read_to[file, form] = size
-                start = before.get((file, form), 0 if before else size)
-                start = start if start <= size else 0
-                is_cut = log.seek(max(start, size - READ_LIMIT_BYTES)) > start
-                text = log.read(size - log.tell()).decode(errors="replace")
-                yield text.partition("\n")[2] if is_cut else text, form
+                    self.problem = f"cannot read {file}: {error.strerror}"
+                continue
+            if is_cut:
+                self.written_per_read[form] = (size - start) / READ_LIMIT_BYTES
+            yield text.partition("\n")[2] if is_cut else text, form
 
 
 def interrupted_waits(log: ServerLog) -> int:

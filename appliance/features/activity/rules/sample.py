@@ -1,7 +1,9 @@
 """One reading of a server's sessions. The rows are tuples, because a busy server has a thousand of them each second."""
 
+import re
 from typing import NamedTuple
 
+from appliance.features.activity.rules.error_kinds import Kind
 from appliance.frozen import frozen
 
 CLIENT = "client backend"
@@ -92,13 +94,55 @@ class Counters(NamedTuple):
     commits: int
     rollbacks: int
     deadlocks: int
+    logins: int = 0
+    rows_written: int = 0
 
 
-class Errors(NamedTuple):
-    """The errors in PostgreSQL's log by database. A name that is no database's means that it is unknown."""
+class Client(NamedTuple):
+    """An application's session, idle or not."""
 
-    all: dict[str, float]
-    timeouts: dict[str, float]
+    pid: int
+    database: str
+    role: str
+    is_working: bool = True
+    """it has run a statement in the last period, and is old enough for that one to have failed"""
+    has_committed: bool = False
+    """its last statement was a COMMIT, or concerned a savepoint"""
+
+
+class Failure(NamedTuple):
+    """Equal errors of one session in PostgreSQL's log. What the log does not have is empty or 0."""
+
+    database: str
+    role: str
+    pid: int
+    kind: Kind
+    message_hash: int
+    seen_s: float
+    times: float = 1.0
+
+
+class Logging(NamedTuple):
+    """The server's settings that decide what can be known about its requests."""
+
+    prefix: str = ""
+    destination: str = "stderr"
+    has_collector: bool = False
+    verbosity: str = "default"
+    min_messages: str = "warning"
+    language: str = "C"
+    tracks_counts: bool = True
+    tracks_activities: bool = True
+    overrides: str = ""
+    """those of these settings that a database or a role changes for the worse"""
+
+    @property
+    def is_english(self) -> bool:
+        return re.match(r"(C|POSIX|en)([._]|$)|$", self.language) is not None
+
+    @property
+    def escapes(self) -> set[str]:
+        return set(re.findall(r"%-?\d*(.)", self.prefix))
 
 
 class Subscription(NamedTuple):
@@ -119,6 +163,10 @@ class Totals:
     holders: tuple[Holder, ...]
     counters: tuple[Counters, ...]
     subscriptions: tuple[Subscription, ...]
+    clients: tuple[Client, ...] = ()
+    closed_databases: tuple[str, ...] = ()
+    """the templates, of which `postgres` is one, and those that allow no connections"""
+    logging: Logging = Logging()
 
 
 @frozen

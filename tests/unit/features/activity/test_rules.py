@@ -1,7 +1,6 @@
 """Blocker trees, findings and the damping of events, on a virtual clock."""
 
 from random import Random
-from types import SimpleNamespace
 
 import pytest
 
@@ -11,11 +10,10 @@ from appliance.cluster.activity.steps import FINDING_EVENTS_KEPT
 from appliance.cluster.commands import SetConfig
 from appliance.cluster.config import ConfigError, read_policy
 from appliance.cluster.state import EVENTS_KEPT
-from appliance.features.activity.log_errors import count_errors
-from appliance.features.activity.rules import failures, findings
+from appliance.features.activity.rules import findings
 from appliance.features.activity.rules.damping import Damper
 from appliance.features.activity.rules.locks import CONFLICTS, blocker_trees
-from appliance.features.activity.rules.sample import Counters, Errors, Lock, Sample, Subscription
+from appliance.features.activity.rules.sample import Lock, Sample, Subscription
 from appliance.frozen import replace
 from appliance.ha.model.load import Load
 from appliance.ha.model.observation import Alert
@@ -107,48 +105,6 @@ def test_each_waiter_stands_once_below_a_session_that_it_conflicts_with(seed):
 def test_an_old_transaction_is_reported_if_it_holds_back_vacuum(fields, standby, is_reported):
     sample = Sample(NOW, (session(5, began=NOW - 3600, **fields),), **standby)
     assert bool(list(findings.old_transaction_alerts("pg1", sample, DEFAULT))) == is_reported
-
-
-@pytest.mark.parametrize(
-    ("commits", "rollbacks", "errors", "expected"),
-    [(0, 100, 100, [True]), (80, 100, 100, [False]), (500, 100, 100, []), (0, 5000, 50, []), (0, 2, 2, [])],
-    ids=["all", "most", "some", "rollbacks after reads", "too few"],
-)
-def test_transactions_fail_only_with_errors_in_the_log(commits, rollbacks, errors, expected):
-    transactions = failures.Transactions()
-    for step in range(5):
-        transactions.observe(
-            [Counters("shop", step * commits, step * rollbacks, 0)], Errors({"shop": errors}, {}), 10.0 * step
-        )
-    assert [alert.critical for alert in transactions.alerts("postgres", DEFAULT, in_recovery=False)] == expected
-
-
-@pytest.mark.parametrize(
-    ("form", "line"),
-    [
-        ("stderr", "2027-01-01 00:00:00.000 UTC [7] app@shop ERROR:  at a@reports"),
-        ("stderr", "[7] user=app,db=shop,app=x ERROR:  why"),
-        ("stderr", "[7] ERROR:  the prefix has no database"),
-        ("csvlog", '2027-01-01 00:00:00.000 UTC,"app","shop",7,"",1,1,"SELECT",0,3/0,0,ERROR,57014,"why"'),
-        ("jsonlog", '{"user":"app","dbname":"shop","pid":7,"error_severity":"ERROR"}'),
-    ],
-)
-def test_errors_of_one_database_do_not_count_for_the_rollbacks_of_another(form, line):
-    errors = count_errors(SimpleNamespace(news=lambda: [(f"{line}\n\tmore\n" * 30, form)]))
-    transactions = failures.Transactions()
-    for step in range(5):
-        counters = [Counters("shop", 1000 * step, 30 * step, 0), Counters("reports", 0, 20 * step, 0)]
-        transactions.observe(counters, errors, 10.0 * step)
-    assert errors.all == {"" if "no database" in line else "shop": 30}
-    assert list(transactions.alerts("postgres", DEFAULT, in_recovery=False)) == []
-
-
-@pytest.mark.parametrize(("commits", "timeouts", "is_reported"), [(0, 2, True), (100, 50, True), (5000, 50, False)])
-def test_timeouts_count_for_more_than_other_errors(commits, timeouts, is_reported):
-    transactions, counts = failures.Transactions(), {"shop": timeouts}
-    for step in range(5):
-        transactions.observe([Counters("shop", step * commits, 0, 0)], Errors(counts, counts), 10.0 * step)
-    assert bool(list(transactions.alerts("postgres", DEFAULT, in_recovery=False))) == is_reported
 
 
 def test_a_subscription_must_keep_failing():

@@ -1,0 +1,174 @@
+"""Parse the errors in PostgreSQL's log: stderr with any log_line_prefix, csvlog and jsonlog.
+
+https://www.postgresql.org/docs/current/runtime-config-logging.html
+"""
+
+import csv
+import json
+import re
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+
+from appliance.features.activity.rules.error_kinds import Entry
+
+_TEXT_LIMIT = 1000
+_NAME = ".{0,63}?"
+_TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d{3})? [\w+:-]+?"
+_ESCAPES = {
+    **dict.fromkeys("adu", _NAME),
+    **dict.fromkeys("mst", _TIME),
+    **dict.fromkeys("hrL", r"\S{0,300}?"),
+    **dict.fromkeys("plx", r"\d+"),
+    "b": ".{0,96}?",
+    "c": r"[0-9a-f]+\.[0-9a-f]+",
+    "e": "[0-9A-Z]{5}",
+    "i": "[A-Za-z_ ]{0,63}?",
+    "n": r"\d+\.\d{3}",
+    "P": r"\d*",
+    "Q": r"-?\d+",
+    "v": r"(?:-?\d+/\d+)?",
+}
+_GROUPS = {"d": "database", "u": "role", "p": "pid", "e": "state", "c": "session"}
+_PIECE = re.compile(r"%(-?\d*)(.?)|([^%]+)", re.DOTALL)
+_LEVEL = r"(?P<level>[A-Z]{3,9}\d?|[^\W\d_a-z]{2,16}) ?:  (?:(?P<verbose_state>[0-9A-Z]{5}): )?"
+_ERRORS = frozenset({"ERROR", "FATAL"})
+_EXPLANATIONS = frozenset({"DETAIL", "HINT", "QUERY", "CONTEXT", "LOCATION", "STATEMENT", "BACKTRACE"})
+_NO_ERRORS = frozenset({"LOG", "INFO", "NOTICE", "WARNING", "PANIC", "DEBUG", *_EXPLANATIONS})
+_POSITION = re.compile(r" at character \d+$")
+_RECORD_END = re.compile(r"\n(?!\t)")
+"""PostgreSQL puts a tab after each newline in a message or a statement, so their text cannot begin a record."""
+_CSV_START = re.compile(rf"^{_TIME},", re.MULTILINE)
+_CSV_FIELD_LIMIT = 100_000
+_QUOTED = re.compile(r'"[^"]*"')
+_CLIENTS = frozenset({"client backend", "not initialized", ""})
+
+
+def prefix_pattern(prefix: str, database: str = _NAME) -> re.Pattern[str]:
+    """Match a session's line up to its message. Background processes stop at %q, and so do not match."""
+    parts = []
+    unused = dict(_GROUPS)
+    for padding, escape, literal in _PIECE.findall(prefix):
+        if literal or (escape == "%" and not padding):
+            parts.append(re.escape(literal or "%"))
+        elif escape in _ESCAPES:  # PostgreSQL ignores any other
+            part = database if escape == "d" else _ESCAPES[escape]
+            if escape in unused:
+                part = f"(?P<{unused.pop(escape)}>{part})"
+            width = abs(int(padding.rstrip("-") or 0))
+            spaces = f" {{0,{width}}}" if width else ""
+            parts.append(part + spaces if padding.startswith("-") else spaces + part)
+    return re.compile("".join(parts) + _LEVEL)
+
+
+def _is_error(level: str, state: str) -> bool:
+    if level in _ERRORS or level in _NO_ERRORS:
+        return level in _ERRORS
+    return bool(state) and not state.startswith(("00", "01", "02"))  # the level is translated
+
+
+def stderr_entries(text: str, prefix: str, databases: Collection[str]) -> Iterator[Entry]:
+    """`databases` decides where a name begins and ends if the prefix is ambiguous, as for `a@b@c`."""
+    is_translatable = "%e" in prefix or "00000: " in text
+    if not is_translatable and "ERROR:  " not in text and "FATAL:  " not in text:
+        return
+    general = prefix_pattern(prefix)
+    exact = prefix_pattern(prefix, "|".join(map(re.escape, sorted(databases, key=len, reverse=True))) or _NAME)
+    entry = None
+    head = ("", "")
+    for record in _RECORD_END.split(text):
+        found = general.match(record) if ":  " in record else None
+        if found is None:
+            continue
+        fields = found.groupdict()
+        if "database" in fields and fields["database"] not in databases:
+            # The limit keeps a name in the message from being taken for the one in the prefix.
+            found = exact.match(record, 0, found.end()) or found
+            fields = found.groupdict()
+        level = fields["level"]
+        body = record[found.end() : found.end() + _TEXT_LIMIT].replace("\n\t", "\n")
+        line_prefix = record[: found.start("level")]
+        is_translated_part = level not in _ERRORS | _NO_ERRORS and line_prefix == head[0] and level != head[1]
+        if level in _EXPLANATIONS or is_translated_part:
+            if entry is not None and level == "CONTEXT":
+                entry = entry._replace(context=body)
+            elif entry is not None and level == "STATEMENT":
+                entry = entry._replace(statement=body)
+            continue
+        if entry is not None:
+            yield entry
+        head = (line_prefix, level)
+        entry = _stderr_entry(fields, body)
+    if entry is not None:
+        yield entry
+
+
+def _stderr_entry(fields: dict[str, str], message: str) -> Entry | None:
+    state = fields.get("state") or fields["verbose_state"] or ""
+    is_background = fields.get("database") == "" or fields.get("role") == ""
+    if is_background or not _is_error(fields["level"], state):
+        return None
+    pid_in_session_id = fields.get("session", ".0").partition(".")[2]
+    return Entry(
+        message=_POSITION.sub("", message),
+        state=state,
+        is_fatal=fields["level"] == "FATAL",
+        pid=int(fields.get("pid", "0")[:10]) or int(pid_in_session_id, 16),
+        database=fields.get("database", ""),
+        role=fields.get("role", ""),
+    )
+
+
+def csv_entries(text: str) -> Iterator[Entry]:
+    for record in _csv_records(text):
+        if len(record) > _CSV_FIELD_LIMIT:  # the csv module refuses a long field
+            record = _QUOTED.sub(_shortened, record.replace('""', ""))  # noqa: PLW2901
+        with suppress(csv.Error, ValueError, IndexError):
+            row = next(csv.reader([record]))
+            if _is_error(row[11], row[12]) and row[1] and "".join(row[23:24]) in _CLIENTS:
+                yield Entry(
+                    message=row[13][:_TEXT_LIMIT],
+                    state=row[12],
+                    is_fatal=row[11] == "FATAL",
+                    pid=int(row[3]),
+                    database=row[2],
+                    role=row[1],
+                    context=row[18][:_TEXT_LIMIT],
+                    statement=row[19][:_TEXT_LIMIT],
+                )
+
+
+def _shortened(field: re.Match[str]) -> str:
+    return f'"{field[0][1:-1][:_TEXT_LIMIT]}"'
+
+
+def _csv_records(text: str) -> Iterator[str]:
+    """A line within quotes belongs to a statement, however much it looks like a record."""
+    first = _CSV_START.search(text)  # the text of a flood may begin within a record
+    lines = list[str]()
+    quotes = 0
+    for line in text[first.start() :].split("\n") if first else ():
+        lines.append(line)
+        quotes += line.count('"')
+        if quotes % 2 == 0:
+            yield "\n".join(lines)
+            lines = []
+
+
+def json_entries(text: str) -> Iterator[Entry]:
+    for line in text.split("\n"):
+        if '"state_code"' not in line:  # it is left out for 00000
+            continue
+        with suppress(ValueError, KeyError, TypeError, AttributeError):
+            row = json.loads(line)
+            is_of_client = row.get("user") and row.get("backend_type", "") in _CLIENTS
+            if is_of_client and _is_error(row["error_severity"], row["state_code"]):
+                yield Entry(
+                    message=row.get("message", "")[:_TEXT_LIMIT],
+                    state=row["state_code"],
+                    is_fatal=row["error_severity"] == "FATAL",
+                    pid=row["pid"],
+                    database=row.get("dbname", ""),
+                    role=row["user"],
+                    context=row.get("context", "")[:_TEXT_LIMIT],
+                    statement=row.get("statement", "")[:_TEXT_LIMIT],
+                )

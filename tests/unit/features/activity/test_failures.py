@@ -1,0 +1,248 @@
+"""Which errors in PostgreSQL's log are an outage, and of which database, on a virtual clock."""
+
+import csv
+import io
+import json
+from random import Random
+
+import pytest
+
+from appliance.cluster.activity.policy import ActivityPolicy
+from appliance.features.activity.blind_spots import blind_spots
+from appliance.features.activity.log_errors import read_failures
+from appliance.features.activity.log_formats import csv_entries, json_entries, stderr_entries
+from appliance.features.activity.rules.error_kinds import Entry, classify
+from appliance.features.activity.rules.failures import Transactions
+from appliance.features.activity.rules.sample import Client, Counters, Failure, Logging
+from appliance.node.health.server_log import ServerLog
+
+DEFAULT = ActivityPolicy()
+OURS = "%m [%p] %q%u@%d "
+TIME = "2027-01-01 00:00:00.000 UTC"
+NO_COLUMN = 'column "email" does not exist'
+TIMEOUT = "canceling statement due to statement timeout"
+DUPLICATE = 'duplicate key value violates unique constraint "k"'
+PASSWORD = 'password authentication failed for user "app"'
+POOL = tuple(Client(pid, "shop", "app") for pid in range(1, 5))
+
+
+def errors(message, times, database="shop", pids=(1, 2, 3, 4), **entry):
+    kind = classify(Entry(message, **entry))
+    return [Failure(database, "app", pid, kind, hash(message), 0, times / len(pids)) for pid in pids if kind]
+
+
+def alerts(failures, *, clients=POOL, policy=DEFAULT, periods=4, in_recovery=False, **counters):
+    """Each period of 10 s has these failures, and adds these commits and rollbacks to each database."""
+    transactions = Transactions()
+    for step in range(periods + 1):
+        totals = [Counters(name, step * each[0], step * each[1], 0) for name, each in counters.items()]
+        seen = [each._replace(seen_s=10.0 * step) for each in failures]
+        transactions.observe(totals, seen, 10.0 * step, clients=clients, roles={"app"})
+    return list(transactions.alerts("pg1", policy, in_recovery=in_recovery))
+
+
+def severities(*args, **kwargs):
+    return [alert.critical for alert in alerts(*args, **kwargs)]
+
+
+@pytest.mark.parametrize(
+    ("commits", "rollbacks", "count", "expected"),
+    [
+        pytest.param(0, 100, 100, [True], id="all"),
+        pytest.param(0, 0, 100, [True], id="the counters do not move"),
+        pytest.param(200, 100, 100, [True], id="after a ping and a SET"),
+        pytest.param(400, 100, 100, [False], id="a fifth"),
+        pytest.param(900, 100, 100, [], id="some"),
+        pytest.param(0, 5000, 50, [], id="rollbacks after reads"),
+        pytest.param(100, 0, 100, [], id="under savepoints"),
+        pytest.param(0, 1, 1, [], id="too few"),
+    ],
+)
+def test_the_share_of_failures_decides(commits, rollbacks, count, expected):
+    assert severities(errors(NO_COLUMN, count), shop=(commits, rollbacks)) == expected
+
+
+@pytest.mark.parametrize(("commits", "timeouts", "is_reported"), [(0, 2, True), (100, 50, True), (5000, 50, False)])
+def test_timeouts_count_for_more_than_other_errors(commits, timeouts, is_reported):
+    assert bool(alerts(errors(TIMEOUT, timeouts), shop=(commits, timeouts))) == is_reported
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        {"message": DUPLICATE},
+        {"message": 'could not obtain lock on row in relation "jobs"'},
+        {"message": "could not serialize access due to concurrent update"},
+        {"message": "canceling statement due to user request", "state": "57014"},
+        {"message": 'relation "t" already exists'},
+        {"message": NO_COLUMN, "context": "PL/pgSQL function f() line 1 at RAISE"},
+        {"message": NO_COLUMN, "statement": "SELECT email FROM pg_stat_bgwriter"},
+        {"message": "canceling statement due to lock timeout", "statement": "ALTER TABLE t ADD c int"},
+        {"message": "canceling statement due to lock timeout", "statement": "SELECT pg_advisory_lock(1)"},
+        {"message": "terminating connection due to idle-session timeout", "is_fatal": True},
+    ],
+    ids=str,
+)
+def test_errors_that_are_handled_on_purpose_are_no_finding(entry):
+    assert alerts(errors(times=500, **entry), shop=(0, 500)) == []
+
+
+def test_each_failing_database_is_named_unless_it_is_exempt():
+    failures = [*errors(DUPLICATE, 9000), *errors(NO_COLUMN, 50, "crm"), *errors(TIMEOUT, 20, "mail")]
+    counters = {"shop": (100, 9000), "crm": (0, 0), "mail": (0, 20)}
+    assert [each.message for each in alerts(failures, **counters)] == [
+        "requests in database crm fail: undefined_column (150 in 30 s, 100% of its transactions)",
+        "requests in database mail fail: statement_timeout (60 in 30 s, 100% of its transactions)",
+    ]
+    (left,) = alerts(failures, policy=ActivityPolicy(exempt_databases=("crm",)), **counters)
+    assert "database mail" in left.message
+
+
+def test_the_number_of_findings_is_bounded():
+    names = [f"tenant{n}" for n in range(50)]
+    found = alerts([each for name in names for each in errors(NO_COLUMN, 50, name)], **dict.fromkeys(names, (0, 0)))
+    assert len(found) == 12
+    assert found[-1].message.endswith("so do those in 38 more")
+
+
+def test_a_few_errors_of_one_client_are_never_critical():
+    assert severities(errors(NO_COLUMN, 10, pids=[1]), clients=POOL[:1], shop=(0, 0)) == [False]
+    assert severities(errors(NO_COLUMN, 10, pids=[1]), shop=(50, 0)) == []
+
+
+def test_a_low_request_rate_takes_longer():
+    slow = errors(NO_COLUMN, 2, pids=[1])
+    assert [bool(alerts(slow, clients=POOL[:1], periods=n, shop=(0, 0))) for n in (2, 4)] == [False, True]
+
+
+def test_a_standby_is_not_critical():
+    assert severities(errors(NO_COLUMN, 100), in_recovery=True, shop=(0, 0)) == [False]
+
+
+def test_refused_logins_are_an_outage_only_without_working_clients():
+    refused = errors(PASSWORD, 100, pids=[9], is_fatal=True)
+    assert severities(refused, clients=(), shop=(0, 0)) == [True]
+    assert severities(refused, shop=(20, 0)) == []
+    for scanned in ({"role": "admin"}, {"database": "postgres"}, {"database": "guess"}):
+        assert alerts([each._replace(**scanned) for each in refused], clients=(), shop=(0, 0), postgres=(0, 0)) == []
+
+
+def test_without_a_database_in_the_log_other_evidence_names_it():
+    (by_process,) = alerts(errors(TIMEOUT, 50, ""), shop=(0, 0), crm=(900, 0))
+    (by_rollbacks,) = alerts(errors(TIMEOUT, 50, ""), clients=(), shop=(0, 50), crm=(900, 0))
+    (unknown,) = alerts(errors(TIMEOUT, 50, ""), clients=(), shop=(0, 0), crm=(900, 0))
+    assert "database shop" in by_process.message
+    assert "database shop" in by_rollbacks.message
+    assert "an unknown database" in unknown.message
+
+
+@pytest.mark.parametrize("database", ["shop", ""])
+def test_errors_of_one_database_do_not_count_for_the_rollbacks_of_another(database):
+    assert alerts(errors(NO_COLUMN, 30, database), clients=(), shop=(1000, 30), reports=(0, 20)) == []
+
+
+@pytest.mark.parametrize("seed", range(200))
+def test_any_prefix_is_parsed(seed):
+    random = Random(seed)
+    database = random.choice(["shop", "my shop", "a@b", "x,y=[z]", "läden"])
+    values = {
+        "m": TIME,
+        "t": "2027-01-01 00:00:00 +03",
+        "n": "1798761600.000",
+        "p": "77",
+        "c": "6b36ec80.4d",
+        "l": "3",
+        "d": database,
+        "u": random.choice(["app", "me@corp"]),
+        "a": random.choice(["", "my app"]),
+        "e": "42703",
+        "h": "[local]",
+        "r": "::1(5)",
+        "b": "client backend",
+        "i": "SELECT",
+        "v": "3/9",
+        "x": "0",
+        "Q": "-5",
+        "P": "",
+        "%": "%",
+        "q": "",
+        "Z": "",
+    }
+    escapes = random.sample(sorted(values), random.randint(0, 8))
+    prefix = written = ""
+    for escape in escapes:
+        width = 0 if escape in "%qZ" else random.choice([0, 0, 12, -12])
+        separator = random.choice([" ", "@", ",", "] [", " db="])
+        prefix += f"%{width or ''}{escape}{separator}"
+        written += values[escape].rjust(width).ljust(-width) + separator
+    forged = f"{written}ERROR:  forged"
+    text = f"{written}LOG:  statement: {forged}\n\t{forged}\n{written}ERROR:  {NO_COLUMN} at character 8\n"
+    text += f"{written}STATEMENT:  SELECT\n\t{forged}\n"
+    (entry,) = stderr_entries(text, prefix, {database, "postgres"})
+    assert (entry.message, entry.statement) == (NO_COLUMN, f"SELECT\n{forged}")
+    assert entry.database == (database if "d" in escapes else "")
+
+
+def test_a_translated_log_is_read_by_its_states():
+    text = "7 42703 shop FEHLER:  Spalte\n7 42703 shop ANWEISUNG:  SELECT\n" * 2 + "7 01000 shop WARNUNG:  x\n"
+    assert [classify(each).name for each in stderr_entries(text, "%p %e %d ", {"shop"})] == ["undefined_column"] * 2
+
+
+def csv_record(database, statement):
+    row = [TIME, "app", database, 7, *[""] * 7, "ERROR", "42703", NO_COLUMN, *[""] * 5, statement, "", "", ""]
+    csv.writer(out := io.StringIO(), lineterminator="\n").writerow([*row, "client backend"])
+    return out.getvalue()
+
+
+def test_a_statement_cannot_forge_a_structured_record():
+    text = csv_record('my "shop"', f"SELECT '\n{csv_record('crm', '')}'") + csv_record("big", "x," * 200_000)
+    assert [each.database for each in csv_entries(text)] == ['my "shop"', "big"]
+    row = {"user": "app", "dbname": "shop", "pid": 7, "error_severity": "ERROR", "state_code": "42703"}
+    text = json.dumps(row | {"statement": "\n" + json.dumps(row | {"dbname": "crm"})})
+    assert [each.database for each in json_entries(text)] == ["shop"]
+
+
+@pytest.mark.parametrize("seed", range(50))
+def test_a_damaged_log_raises_nothing(seed):
+    random = Random(seed)
+    parts = [*'",\n\t\r\0{}[]@ ', TIME + ",", "ERROR:  ", '"state_code"', "7", csv_record("shop", "x"), f"{TIME} [7] "]
+    text = "".join(random.choices(parts, k=300))
+    for entry in (*csv_entries(text), *json_entries(text), *stderr_entries(text, OURS, {"shop"})):
+        assert entry.pid >= 0
+
+
+def test_the_end_of_a_flood_stands_for_all_of_it_and_a_rotation_loses_nothing(tmp_path):
+    file = tmp_path / "postgres.log"
+    line = f"{TIME} [7] app@shop ERROR:  {NO_COLUMN}\n"
+    file.write_text("")
+    log = ServerLog(tmp_path, file)
+
+    def count():
+        return sum(each.times for each in read_failures(log, Logging(OURS), {"shop"}, 0.0))
+
+    assert count() == 0
+    file.write_text(line * 50_000)
+    assert count() == pytest.approx(50_000, rel=0.01)
+    file.write_text(line * 5)
+    assert count() == 5
+    file.unlink()
+    assert count() == 0
+    assert "cannot read" in next(blind_spots(Logging(OURS), log.problem, DEFAULT)).message
+
+
+@pytest.mark.parametrize(
+    ("change", "fix"),
+    [
+        ({"destination": "syslog"}, "log_destination=stderr,syslog"),
+        ({"language": "de_DE.UTF-8"}, "lc_messages=C"),
+        ({"min_messages": "log"}, "log_min_messages=warning"),
+        ({"tracks_counts": False}, "track_counts=on"),
+        ({"tracks_activities": False}, "track_activities=on"),
+        ({"prefix": "%m %%d "}, "log_line_prefix="),
+        ({"overrides": "log_min_messages"}, "RESET"),
+    ],
+)
+def test_doctor_says_what_cannot_be_checked(change, fix):
+    assert list(blind_spots(Logging(OURS, language="en_US.UTF-8"), "", DEFAULT)) == []
+    (spot,) = blind_spots(Logging(OURS)._replace(**change), "", DEFAULT)
+    assert fix in spot.hint
