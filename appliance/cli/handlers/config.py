@@ -236,6 +236,7 @@ def _propose(
         return Code.DONE
     if not manner.quiet:
         say(sys.stderr, *(escaped(f"  {key}: {old} -> {new}") for key, old, new in changed))
+    say(sys.stderr, *map(escaped, declared.new_warnings(held["document"], document)))
     question = f"Apply these changes to version {held['version']} of the cluster configuration?"
     if (SECTION in document) != (SECTION in held["document"]):
         demotes = "This makes the cluster read-only, and discards the commits that the source lacks."

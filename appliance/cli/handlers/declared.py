@@ -11,6 +11,7 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.progress import waiting
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.declared import secret_access
 from appliance.cluster.declared.policy import SETTINGS, absent_in, newly_absent
 from appliance.cluster.declared.values import ACTS_ONCE, REDECLARE, Role
 
@@ -34,6 +35,12 @@ def read_declarations(client: Client) -> Policy:
 
 def dropped_by(old: Mapping[str, object], new: Mapping[str, object]) -> list[str]:
     return sorted(map(".".join, newly_absent(old, new)))
+
+
+def new_warnings(old: Mapping[str, object], new: Mapping[str, object]) -> list[str]:
+    known = secret_access.warnings(_declarations(old).roles)
+    found = secret_access.warnings(_declarations(new).roles)
+    return [f"Warning: {each}; {secret_access.REMEDY}." for each in found if each not in known]
 
 
 def without_old_drops(present: Mapping[str, object], earlier: Mapping[str, object]) -> Mapping[str, object]:

@@ -16,6 +16,7 @@ FEATURE = Feature(
     used=lambda status: status.policy.roles or status.policy.databases,
     findings=(".status:declared_findings",),
     notices=(".status:declared_notices",),
+    checks=(".status:declared_checks",),
     views={"declared": ".status:declared_view"},
     metrics=(".metrics:declared_metrics",),
 )

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import Literal
 
+from appliance.cluster.declared import secret_access
 from appliance.cluster.declared.policy import absent_keys
 from appliance.cluster.declared.values import ACTS_ONCE, DROPS_SINCE_FORMAT, REDECLARE
 from appliance.features.declared.preloading import configured_libraries, not_preloaded
@@ -66,3 +67,9 @@ def declared_notices(present: CurrentStatus) -> Iterator[Finding]:
     if view is not None and view.detail and present.state.standby is None:
         message = f"the roles and databases may differ from the configuration: {view.detail}"
         yield Finding("declared.pending", "advice", "", message, "if this lasts, see the primary's log")
+
+
+def declared_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    """Repeat the warning of `config`, which roles from the bootstrap or the HTTP API do not get."""
+    for warning in secret_access.warnings(present.policy.roles):
+        yield "declared.secret_access", False, warning, secret_access.REMEDY

@@ -245,3 +245,14 @@ def test_an_outdated_round_or_one_on_a_standby_changes_nothing(one):
     one.start(standby=True)
     assert "not an open primary" in converge(one, SHOP)[0].failures[EVERYTHING]
     assert one.value("SELECT to_regrole('readers')") is None
+
+
+def test_pg_read_all_data_reads_the_credentials_that_the_warning_names(one):
+    settled(one, {"roles": {"readers": {"member_of": ["pg_read_all_data"]}, "shop": {"password": "generated"}}})
+    one.sql("CREATE FOREIGN DATA WRAPPER wrapper")
+    one.sql("CREATE SERVER other FOREIGN DATA WRAPPER wrapper")
+    one.sql("CREATE USER MAPPING FOR shop SERVER other OPTIONS (password 'clear')")
+    one.sql("SET ROLE readers")
+    assert one.value("SELECT current_user") == "readers"
+    assert one.value("SELECT rolpassword FROM pg_authid WHERE rolname = 'shop'").startswith("SCRAM-SHA-256$")
+    assert one.value("SELECT umoptions FROM pg_user_mapping") == "{password=clear}"
