@@ -6,12 +6,13 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from appliance.cluster.activity.policy import ActivityPolicy
-from appliance.features.activity import catalogs, sql
+from appliance.features.activity import catalogs, sql, waiters
 from appliance.features.activity.blind_spots import blind_spots
 from appliance.features.activity.log_errors import read_failures
 from appliance.features.activity.rules import failures, findings, words
 from appliance.features.activity.rules.error_kinds import Nature
-from appliance.features.activity.rules.locks import Tree, blocker_trees, waits_on_purpose
+from appliance.features.activity.rules.locks import Tree, blocker_trees
+from appliance.features.activity.rules.queues import LockQueues
 from appliance.features.activity.rules.sample import FIRST_USER_OID, Failure, Sample, Totals
 from appliance.features.activity.rules.summary import (
     Blocked,
@@ -82,8 +83,8 @@ class Sampler:
         self._totals: Totals | None = None
         self._busy_s = -math.inf
         self._costs_s = deque[float](maxlen=3)
-        self._queues = findings.LockQueues()
-        self._subscriptions = findings.Subscriptions()
+        self._queues = LockQueues()
+        self.subscriptions = findings.Subscriptions()
         self._failures = list[Failure]()
         """those in the log since the last totals"""
         self.transactions = failures.Transactions()
@@ -92,6 +93,8 @@ class Sampler:
         """the samples of the last period, each with the seconds that it stands for"""
         self.databases: tuple[str, ...] = ()
         self.sampled_s = -math.inf
+        self.primary_since_s = math.inf
+        """the time of the first complete sample outside recovery"""
         self.load = Load()
         self._cores = usable_cores()
 
@@ -105,19 +108,22 @@ class Sampler:
         trees = blocker_trees(sample)
         self._costs_s.append(boottime_s() - began_s)
         seconds = began_s - self.sampled_s
-        self._queues.observe(trees, began_s)
         is_lasting = any(self._queues.duration_s(tree) >= _NAME_AFTER_S for tree in trees)
         names = self.names.of(trees, 0.0 if is_lasting else _NAME_AFTER_S)
+        intents = waiters.read_intents(self._monitor, self._queues.unexplained(trees, policy))
+        self._queues.observe(sample, trees, intents, names, policy, began_s)
         rows = blocker_rows(sample, trees, names)
         if sample.totals is not None:
             self._monitor.release_reserve()
             self._totals = sample.totals
             closed = sample.totals.closed_databases
             self.databases = tuple(each.database for each in sample.totals.counters if each.database not in closed)
-            self._subscriptions.observe(sample.totals.subscriptions, began_s)
+            self.subscriptions.observe(sample.totals.subscriptions, began_s)
         self._follow_failures(sample, policy, began_s)
         self._summarize(sample, seconds, rows, router_waiters)
         self.load = self._load(sample, trees, names, rows, policy)
+        if sample.totals is not None and not sample.in_recovery:
+            self.primary_since_s = min(self.primary_since_s, began_s)
         self.sampled_s = began_s
         if any(self.load.sessions):
             self._busy_s = began_s
@@ -172,14 +178,14 @@ class Sampler:
         self, sample: Sample, trees: list[Tree], names: RelationNames, rows: tuple[Blocked, ...], policy: ActivityPolicy
     ) -> Load:
         alerts = (
-            *self._queues.alerts(self._member, sample, trees, names, policy),
+            *self._queues.alerts(self._member, sample, names, policy),
             *self.transactions.alerts(self._member, policy, in_recovery=sample.in_recovery),
             *findings.old_transaction_alerts(self._member, sample, policy),
-            *self._subscriptions.alerts(policy),
+            *self.subscriptions.alerts(self._member, policy),
         )
         totals = self._totals
         is_scarce = totals is not None and totals.connections + 5 >= _SCARCE_SHARE * totals.max_connections
-        waits = [lock.waited_s for lock in sample.locks if not lock.granted and not waits_on_purpose(lock)]
+        waits = self._queues.waits_s()
         counts = wait_counts(sample)
         # Waits of a moment are normal, and would only make the display flicker.
         has_lasted = any(row.waited_s for row in rows) or any(self._queues.duration_s(tree) >= 1 for tree in trees)
@@ -192,6 +198,6 @@ class Sampler:
             holders=words.describe_holders(totals.holders) if totals is not None and is_scarce else "",
             lock_waiters=len(waits),
             lock_wait_s=int(max(waits, default=0)),
-            snapshot_age_s=max(map(sample.age_s, findings.snapshot_holders(sample)), default=0),
-            prepared_age_s=max(map(sample.age_s, findings.prepared_transactions(sample)), default=0),
+            snapshot_age_s=max(map(sample.age_s, findings.snapshot_holders(sample, policy)), default=0),
+            prepared_age_s=max(map(sample.age_s, findings.prepared_transactions(sample, policy)), default=0),
         )

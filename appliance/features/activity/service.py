@@ -23,14 +23,16 @@ from appliance.features.activity.messages import (
     Signalled,
     TerminateSelected,
 )
-from appliance.features.activity.rules.findings import sequence_alerts
+from appliance.features.activity.rules import exempting
+from appliance.features.activity.rules.handover import SEQUENCE_CODES, Handover
+from appliance.features.activity.rules.sequences import checked, sequence_alerts
 from appliance.features.activity.rules.summary import Summary
 from appliance.features.activity.sampler import BUSY_PAUSE_S, Sampler
 from appliance.features.activity.sequences import SequenceWatch
 from appliance.features.activity.statements import read_statements
 from appliance.features.activity.store import Store
 from appliance.frozen import replace
-from appliance.ha.model.load import UNCHECKED_CODE
+from appliance.ha.model.load import UNCHECKED_CODE, Load
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report
 from appliance.node.features.majority_clock import MajorityClock
@@ -50,7 +52,11 @@ _COPY_LIMIT_S = 3.0
 _EVENT_LIMIT_S = 2.0
 _OWN_MISTAKES = ("22", "42601", "42703", "42883", "42P01")
 """These errors are a defect of the query. Any other only leaves a gap."""
-_UNCHECKED_HINT = "check postgres.log and the host's load; `appliance activity --at -1min` shows the last samples"
+_UNCHECKED_HINT = (
+    "check `appliance logs --postgres` and the host's load; `appliance activity --at -1min` shows the last samples"
+)
+_FAILURES_KNOWN_S = 45.0
+"""Failing requests show in the counts of 30 s, after the application has reconnected."""
 _SIGNALS_REMEMBERED = 100
 
 
@@ -64,6 +70,8 @@ class ActivityService(Service):
         self._sampler = self._new_sampler()
         self._sampled_server: object = None
         self._sequences = SequenceWatch(self._monitor)
+        self._sequences_epoch: int | None = None
+        self._handover = Handover()
         self._events = finding_events.FindingEvents(node.cluster)
         self._uncopied = deque[Summary](maxlen=6)
         self._expected_since_s = math.inf
@@ -82,6 +90,26 @@ class ActivityService(Service):
         # A server that the control loop cannot query has findings of its own.
         is_expected = self._is_sampled(snapshot) and snapshot.seen.instance is not None
         self._expected_since_s = min(self._expected_since_s, boottime_s()) if is_expected else math.inf
+        self._follow_primary(snapshot)
+
+    def _follow_primary(self, snapshot: NodeSnapshot) -> None:
+        state = snapshot.state
+        epoch = state.epoch if self._checks_sequences(snapshot) else None
+        if epoch != self._sequences_epoch:  # the readings of an earlier time as the primary are outdated
+            self._sequences_epoch = epoch
+            self._sequences = SequenceWatch(self._monitor)
+        if not snapshot.policy.activity.enabled:
+            self._handover = Handover()
+            return
+        now_s = boottime_s()
+        others = {
+            name: seen.report.load
+            for name, seen in CurrentStatus.at(snapshot, now_s).heard().items()
+            if name != self._name and seen.report.load is not None
+        }
+        self._handover.follow(others.get(state.primary or ""), others, now_s)
+        if state.primary != self._name:
+            self._handover.step_down()
 
     def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
         state = snapshot.state
@@ -119,15 +147,32 @@ class ActivityService(Service):
         snapshot = self.runtime.snapshot
         if snapshot is None or not self._is_sampled(snapshot) or boottime_s() - self._sampler.sampled_s > _FRESH_S:
             return report
-        load = self._sampler.load
-        if self._checks_sequences(snapshot) and (self._sequences.is_complete or self._sequences.fullest):
-            fullest = self._sequences.fullest
+        if snapshot.state.primary == self._name:
+            return replace(report, load=self._load_of_primary(snapshot))
+        return replace(report, load=replace(self._sampler.load, remembered=self._handover.remembered(boottime_s())))
+
+    def _load_of_primary(self, snapshot: NodeSnapshot) -> Load:
+        policy = snapshot.policy.activity
+        sampler, watch = self._sampler, self._sequences
+        checked_s = sampler.sampled_s - sampler.primary_since_s
+        load = sampler.load
+        if self._checks_sequences(snapshot) and (watch.rounds or watch.fullest):
             load = replace(
                 load,
-                alerts=(*load.alerts, *sequence_alerts(fullest, snapshot.policy.activity)),
-                sequence_used=round(max((each.share for each in fullest), default=0.0), 4),
+                alerts=(*load.alerts, *sequence_alerts(watch.fullest, policy)),
+                sequence_used=round(max((each.share for each in checked(watch.fullest, policy)), default=0.0), 4),
             )
-        return replace(report, load=load)
+        judged = set[str]()
+        if checked_s >= 0:
+            judged |= {"transaction.prepared", "subscription.failing"}
+            unmatched = exempting.unmatched(policy, sampler.databases, sampler.subscriptions.names, watch.missing)
+            load = replace(load, unmatched_exemptions=tuple(unmatched))
+        if checked_s >= _FAILURES_KNOWN_S or policy.failed_transactions_share is None:
+            judged.add("transactions.failing")
+        if watch.is_complete or policy.sequence_used_share is None:
+            judged |= SEQUENCE_CODES
+        server = (snapshot.state.epoch, sampler)
+        return replace(load, alerts=self._handover.as_primary(server, load.alerts, judged, boottime_s()))
 
     def _record_findings(self, _: IsCurrent) -> float:
         assert self.runtime.snapshot is not None
@@ -147,6 +192,8 @@ class ActivityService(Service):
             self._interrupt()
             self._sampler = self._new_sampler()
             self._sampled_server = server
+        remembered = self._handover.remembered(boottime_s())
+        self._sampler.subscriptions.inherited = {each.subject for each in remembered if each.subject}
         try:
             self._monitor.go_home()  # a session in a user's database would keep it from being dropped
             pause_s = self._sampler.step(self.node.local.binaries.major, snapshot.policy.activity, _waiters(snapshot))
@@ -192,7 +239,7 @@ class ActivityService(Service):
     def _check_sequences(self, is_current: IsCurrent) -> float:
         snapshot = self.runtime.snapshot
         assert snapshot is not None
-        return self._sequences.step(self._sampler.databases, snapshot.report.lsn, is_current)
+        return self._sequences.step(self._sampler.databases, snapshot.report.lsn, snapshot.policy.activity, is_current)
 
     def answer(
         self,

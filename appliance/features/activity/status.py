@@ -5,7 +5,9 @@ from typing import Literal
 
 from appliance.api.http.prometheus import Page
 from appliance.api.page.panels import ActivityPanel, Blocker, LeaderChange
+from appliance.features.activity.rules import exempting
 from appliance.ha.model.load import WAITS
+from appliance.ha.model.observation import Alert
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import SAMPLES_KEPT, Finding
 
@@ -13,10 +15,35 @@ _NONE = (0,) * len(WAITS)
 
 
 def activity_findings(present: CurrentStatus) -> Iterator[Finding]:
-    for name, seen in sorted(present.heard().items()):
-        for alert in seen.report.load.alerts if seen.report.load is not None else ():
-            severity: Literal["critical", "degraded"] = "critical" if alert.critical else "degraded"
-            yield Finding(alert.code, severity, name, f"{name}: {alert.message}", alert.hint, application=True)
+    loads = {name: seen.report.load for name, seen in sorted(present.heard().items()) if seen.report.load is not None}
+    for name, load in loads.items():
+        yield from (_finding(name, alert) for alert in load.alerts)
+    # Until a primary reports again, the standbys stand in for it. A new one first reports as a standby.
+    primary = present.state.primary or ""
+    sources = [loads[primary]] if primary in loads else loads.values()
+    remembered = max((load.remembered for load in sources), key=len, default=())
+    reported = {(alert.code, alert.message) for load in loads.values() for alert in load.alerts}
+    yield from (_finding(primary, alert) for alert in remembered if (alert.code, alert.message) not in reported)
+
+
+def _finding(member: str, alert: Alert) -> Finding:
+    severity: Literal["critical", "degraded"] = "critical" if alert.critical else "degraded"
+    message = f"{member}: {alert.message}" if member else alert.message
+    return Finding(alert.code, severity, member, message, alert.hint, application=True)
+
+
+def exemption_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    exempted = exempting.listed(present.policy.activity)
+    if not exempted or not present.policy.activity.enabled:
+        return
+    seen = present.heard().get(present.state.primary or "")
+    load = None if seen is None else seen.report.load
+    unmatched = [each for each in exempted if load is not None and each in load.unmatched_exemptions]
+    detail = f"exempt from the application's findings: {', '.join(exempted)}"
+    if unmatched:
+        detail += f"; not found on the primary: {', '.join(unmatched)}"
+    hint = "correct or remove the name under `activity` with `appliance config edit`; names are case-sensitive"
+    yield "activity.exemptions", not unmatched, detail, hint
 
 
 def metrics(page: Page, present: CurrentStatus) -> None:

@@ -27,3 +27,7 @@ class Load:
     """the settings that keep a finding from being checked, for `doctor`"""
     cores: int | None = None
     """of the host, within the node's CPU quota; None from releases before 0.6.0"""
+    remembered: tuple[Alert, ...] = ()
+    """on a standby, those of the primary's alerts whose cause outlives the primary"""
+    unmatched_exemptions: tuple[str, ...] = ()
+    """on the primary, the exempted objects that do not exist, each as its kind and its name"""

@@ -122,6 +122,8 @@ class Alert:
     critical: bool = False
     terminate: tuple[int, int] | None = None
     """the process ID and the transaction's start, only if the hint advises terminating that session"""
+    subject: str = ""
+    """the name of its object, if the next primary needs it to continue the finding"""
 
 
 @frozen

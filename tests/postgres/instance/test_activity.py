@@ -1,7 +1,7 @@
 """The queries of the activity feature on real PostgreSQL, with pg_blocking_pids() as the reference."""
 
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 
 import psycopg
@@ -11,8 +11,8 @@ from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.cluster.records import Order
 from appliance.features.activity import catalogs, live, selection, signals, sql
 from appliance.features.activity.messages import Signal, TerminateSelected
-from appliance.features.activity.rules import findings
 from appliance.features.activity.rules.locks import CONFLICTS, blocker_trees
+from appliance.features.activity.rules.sequences import sequence_alerts, with_use
 from appliance.features.activity.sampler import Sampler
 from appliance.node.health.server_log import ServerLog
 from appliance.postgres.client.monitor import Monitor
@@ -52,10 +52,14 @@ def await_waiters(pg, count):
         time.sleep(0.01)
 
 
-def sampled(pg):
+def sampled(pg, policy=AT_ONCE):
     sampler = Sampler("pg1", pg.monitor, ServerLog(pg.data_dir, pg.root / "none"), lambda _: None)
-    sampler.step(pg.binaries.major, AT_ONCE, 0)
+    sampler.step(pg.binaries.major, policy, 0)
     return sampler
+
+
+def fullest(pg):
+    return catalogs.read_sequences(pg.monitor, "shop", (), lambda: True).fullest
 
 
 def present(pg, *, statements=True):
@@ -152,6 +156,71 @@ def test_waits_on_purpose_are_shown_but_are_no_finding(pg, sessions):
     assert sorted(row.blocks for row in present(pg).blockers if not row.depth) == [2, 4]
 
 
+WORK = "SELECT pg_sleep(60)"
+XACT_LOCK = "SELECT pg_advisory_xact_lock(1)"
+SESSION_LOCK = "SELECT pg_advisory_lock(1)"
+DDL = "ALTER TABLE orders ADD note text"
+UPDATE = "UPDATE orders SET n = 3"
+LOCK_HISTORY = "SELECT * FROM flyway_schema_history FOR UPDATE"
+LOCK_STATE = "SELECT * FROM state FOR UPDATE"
+QUEUES = {
+    # the holder's statements, the last of which may still run; the waiters' statement; the finding
+    "an advisory lock, while the migration runs": ([XACT_LOCK, WORK], XACT_LOCK, None),
+    "an advisory lock, between two steps": ([XACT_LOCK, DDL, "SELECT 1"], XACT_LOCK, None),
+    "a leader whose driver began a transaction": ([SESSION_LOCK], SESSION_LOCK, "degraded"),
+    "the history's table": (["LOCK flyway_schema_history", WORK], "LOCK flyway_schema_history", None),
+    "the history's row, held by a second connection": ([LOCK_HISTORY], LOCK_HISTORY, None),
+    "any row, held by a migration": ([LOCK_STATE, DDL, WORK], LOCK_STATE, None),
+    "any row, held by a session that works": ([LOCK_STATE, WORK], LOCK_STATE, "wait"),
+    "any table, held by a session that works": (["LOCK state", WORK], "LOCK state", "wait"),
+    "the same DDL": ([DDL, WORK], DDL, None),
+    "the same new table": (["CREATE TABLE t ()", WORK], "CREATE TABLE IF NOT EXISTS t ()", None),
+    "DDL behind a report": (["SELECT FROM orders", WORK], DDL, None),
+    "DDL behind a forgotten transaction": (["SELECT FROM orders"], DDL, "degraded"),
+    "requests behind a migration": ([LOCK_HISTORY, DDL, WORK], "SELECT * FROM orders FOR UPDATE", "critical"),
+    "requests behind a backfill": (["ALTER TABLE state ADD m int", UPDATE, WORK], UPDATE, "critical"),
+    "requests behind a forgotten advisory lock": ([XACT_LOCK], XACT_LOCK, "critical"),
+    "requests behind a forgotten row": ([LOCK_STATE], LOCK_STATE, "critical"),
+    "requests behind a forgotten table lock": (["LOCK state"], "LOCK state", "critical"),
+}
+
+
+@pytest.mark.parametrize(("held", "waiting", "expected"), QUEUES.values(), ids=QUEUES)
+def test_a_deployment_is_told_from_an_outage(pg, sessions, held, waiting, expected):
+    sessions.open("CREATE TABLE state AS SELECT 1 AS n", "CREATE TABLE flyway_schema_history AS SELECT 1 AS n")
+    if held[-1] == WORK:
+        sessions.send(WORK, "BEGIN", *held[:-1])
+        await_wait(pg, "PgSleep")
+    else:
+        sessions.open("BEGIN", *held)
+    for _ in range(4):
+        sessions.send(waiting, "BEGIN")
+    await_waiters(pg, 4)
+    found = [alert for alert in sampled(pg).load.alerts if alert.code == "locks.queue"]
+    outcomes = {None: [], "wait": [(False, False)], "degraded": [(False, True)], "critical": [(True, True)]}
+    assert [(alert.critical, "activity terminate" in alert.hint) for alert in found] == outcomes[expected]
+    assert all(("activity terminate" in alert.hint) == bool(alert.terminate) for alert in found)
+
+
+def test_a_migration_in_a_second_connection_explains_an_idle_holder(pg, sessions):
+    sessions.open("BEGIN", XACT_LOCK)
+    sessions.send("CREATE TABLE slow AS SELECT pg_sleep(60)::text")
+    await_wait(pg, "PgSleep")
+    for _ in range(4):
+        sessions.send(XACT_LOCK)
+    await_waiters(pg, 4)
+    assert [alert for alert in sampled(pg).load.alerts if alert.code == "locks.queue"] == []
+
+
+def test_an_exempted_database_has_no_finding_and_no_metric(pg, sessions):
+    sessions.open("BEGIN", UPDATE, "PREPARE TRANSACTION 'x'")
+    sessions.send(UPDATE)
+    await_waiters(pg, 1)
+    assert sampled(pg).load.lock_waiters == 1
+    load = sampled(pg, replace(AT_ONCE, exempt_databases=("shop",))).load
+    assert (load.alerts, load.lock_waiters) == ((), 0)
+
+
 @pytest.mark.parametrize(
     ("statements", "column", "limit", "exhausted"),
     [
@@ -200,14 +269,102 @@ def test_waits_on_purpose_are_shown_but_are_no_finding(pg, sessions):
             False,
         ),
         (["CREATE SEQUENCE s MAXVALUE 100", "SELECT setval('s', 95)"], "", 100, False),
+        (
+            [
+                "CREATE TABLE t (tenant int2, id bigserial, PRIMARY KEY (tenant, id))",
+                "CREATE TABLE u (t int8, tenant int2, UNIQUE (t, tenant), FOREIGN KEY (tenant, t) REFERENCES t)",
+                "CREATE TABLE v (tenant int2, u int, FOREIGN KEY (u, tenant) REFERENCES u (t, tenant))",
+                "ALTER TABLE t ADD FOREIGN KEY (id, tenant) REFERENCES u (t, tenant)",
+                "SELECT setval('t_id_seq', 2110000000)",
+            ],
+            "public.v.u",
+            2**31 - 1,
+            False,
+        ),
+        (
+            [
+                "CREATE TABLE t (id int8 GENERATED ALWAYS AS IDENTITY (CACHE 100) PRIMARY KEY) PARTITION BY RANGE (id)",
+                "CREATE TABLE part PARTITION OF t DEFAULT",
+                "CREATE TABLE u (part int REFERENCES part)",
+                "SELECT setval('t_id_seq', 2110000000)",
+            ],
+            "public.u.part",
+            2**31 - 1,
+            False,
+        ),
+        (
+            [
+                "CREATE SEQUENCE s",
+                "CREATE DOMAIN d AS numeric(8, 2)",
+                "CREATE DOMAIN e AS d",
+                "CREATE TABLE t (i e DEFAULT nextval('s'), j numeric DEFAULT nextval('s'))",
+                "ALTER TABLE t ADD k numeric(40) DEFAULT nextval('s')",
+                "SELECT setval('s', 990000)",
+            ],
+            "public.t.i",
+            999999,
+            False,
+        ),
+        (
+            [
+                "CREATE SEQUENCE s INCREMENT -1 CYCLE",
+                "CREATE TABLE t (i int2 DEFAULT nextval('s'))",
+                "SELECT setval('s', -32000)",
+            ],
+            "public.t.i",
+            -32768,
+            False,
+        ),
     ],
 )
 def test_a_sequence_ends_with_its_narrowest_column(pg, sessions, statements, column, limit, exhausted):
     sessions.open(*statements)
-    found = max(catalogs.fullest_sequences(pg.monitor, "shop", lambda: True))
+    found = max(fullest(pg))
     assert (found.column, found.limit, found.exhausted) == (column, limit, exhausted)
-    (alert,) = findings.sequence_alerts([found], ActivityPolicy())
-    assert alert.critical == exhausted
+    (alert,) = sequence_alerts([found], ActivityPolicy())
+    assert alert.code == ("sequence.exhausted" if exhausted else "sequence.near_limit")
+
+
+@pytest.mark.parametrize(
+    ("before", "statement", "critical"),
+    [
+        ("SELECT setval('orders_id_seq', 2147483647)", "INSERT INTO orders (n) VALUES (1)", True),
+        ("SELECT setval('orders_id_seq', 2147483646)", "INSERT INTO orders (n) VALUES (1)", True),
+        ("SELECT setval('orders_id_seq', 2147483647)", "SELECT count(*) FROM orders", False),
+        ("CREATE SEQUENCE s MAXVALUE 5; SELECT setval('s', 5)", "SELECT nextval('s')", False),
+        (
+            "CREATE SEQUENCE s MAXVALUE 11; CREATE TABLE t (i int DEFAULT nextval('s')); SELECT nextval('s')",
+            "INSERT INTO t DEFAULT VALUES",
+            False,
+        ),
+    ],
+    ids=["inserts fail", "it has just ended", "abandoned", "tickets are sold out", "used up as planned"],
+)
+def test_an_exhausted_sequence_is_critical_only_while_it_is_needed(pg, sessions, before, statement, critical):
+    def run(*statements):
+        """A backend reports its statistics before it leaves pg_stat_activity."""
+        with sessions.open() as connection:
+            for each in statements:
+                with suppress(psycopg.errors.SequenceGeneratorLimitExceeded):
+                    connection.execute(each)
+        busy = "SELECT 1 FROM pg_stat_activity WHERE datname = 'shop'"
+        wait_until(lambda: not pg.monitor.execute(busy), 20, "the sessions have ended")
+
+    run(before)
+    first = list(with_use(fullest(pg), (), 0.0))
+    run(*[statement] * 10)
+    (alert,) = sequence_alerts(with_use(fullest(pg), first, 20.0), ActivityPolicy())
+    assert (alert.code, alert.critical) == ("sequence.exhausted", critical)
+
+
+def test_an_exempted_sequence_is_not_read_and_a_wrong_name_is_reported(pg, sessions):
+    sessions.open(
+        'CREATE SCHEMA "a.b"', 'CREATE SEQUENCE "a.b"."S""é" MAXVALUE 2', """SELECT setval('"a.b"."S""é"', 2)"""
+    )
+    name, wrong = ("shop", "a.b", 'S"é'), [("shop", "public", "orders"), ("shop", "none", "s")]
+    assert max(fullest(pg)).name == name
+    found = catalogs.read_sequences(pg.monitor, "shop", [name, *wrong, ("other", "public", "s")], lambda: True)
+    assert ([each.sequence for each in found.fullest], found.missing) == (["public.orders_id_seq"], wrong)
 
 
 def test_unusual_sequences_hide_no_other(pg, sessions):
@@ -217,8 +374,8 @@ def test_unusual_sequences_hide_no_other(pg, sessions):
     sessions.open("BEGIN", "ALTER SEQUENCE orders_id_seq RESTART")
     sessions.open("CREATE SEQUENCE r START 40000", "CREATE TABLE jobs (n int2 DEFAULT nextval('r') % 16)")
     sessions.open("INSERT INTO jobs DEFAULT VALUES", "SELECT setval('s449', 100)")
-    found = catalogs.fullest_sequences(pg.monitor, "shop", lambda: True)
-    assert [(each.sequence, each.exhausted) for each in found] == [("public.s450", False), ("public.s449", True)]
+    used = [each for each in fullest(pg) if each.share]
+    assert [(each.sequence, each.exhausted) for each in used] == [("public.s450", False), ("public.s449", True)]
 
 
 def test_logins_that_wait_for_a_catalog_are_a_queue(pg, sessions):

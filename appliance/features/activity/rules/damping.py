@@ -1,9 +1,11 @@
 """Decide when a finding's beginning and end become events, so that one that flaps causes few of them."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 
 from appliance.cluster.activity.commands import OpenFinding
+from appliance.features.activity.rules.handover import LASTING_CODES
+from appliance.frozen import replace
 from appliance.ha.model.load import UNCHECKED_CODE
 from appliance.status.snapshot import Finding
 
@@ -13,8 +15,11 @@ END_AFTER_S = 30.0
 """This doubles with each return of the finding."""
 _LONGEST_S = 3600.0
 _STEP_LIMIT_S = 5.0
+_REDISCOVERY_S = 45.0
 _SAMPLED = ("locks.", "transaction.", "transactions.", "subscription.", "sequence.")
 """The codes of the findings that are unknown while a member's sampling fails."""
+_MOVING = LASTING_CODES | {"locks.queue"}
+"""The queue behind a prepared transaction forms again on the next primary."""
 Key = tuple[str, str]
 
 
@@ -50,13 +55,17 @@ class Damper:
         self._observed_s = now_s
         opened = {(each.code, each.member): each for each in open_findings}
         self._count_ends(set(opened), now_s)
-        current = {(each.code, each.member): each for each in sorted(findings, key=lambda f: f.severity == "critical")}
+        # Of several with one key, such as those of several databases, the first critical one stands for all.
+        ranked = sorted(_continued(list(findings), opened), key=lambda each: each.severity != "critical")
+        current = {(each.code, each.member): each for each in reversed(ranked)}
         for key, finding in current.items():
             track = self._tracks.setdefault(key, Track(finding, unix_s, unix_s, now_s, present_s=-step_s))
             track.finding = finding
             track.present_s += step_s
         for key, each in opened.items():  # from an earlier Raft leader
-            self._tracks.setdefault(key, Track(Finding(each.code, "degraded", each.member, "", ""), 0, unix_s, now_s))
+            # After a restart of every member, none remembers the finding, and the primary needs time to find it again.
+            last_s = now_s + (_REDISCOVERY_S if each.code in LASTING_CODES else 0.0)
+            self._tracks.setdefault(key, Track(Finding(each.code, "degraded", each.member, "", ""), 0, unix_s, last_s))
         began = list[Track]()
         ended = list[Track]()
         for key, track in list(self._tracks.items()):
@@ -83,6 +92,15 @@ class Damper:
     def _end_after_s(self, key: Key) -> float:
         count, _ = self._ends.get(key, (0, 0.0))
         return min(END_AFTER_S * 2.0 ** min(count, 10), _LONGEST_S)
+
+
+def _continued(findings: list[Finding], opened: Collection[Key]) -> Iterator[Finding]:
+    """Let a finding that has moved with the primary continue the open one of the previous primary."""
+    present = {(each.code, each.member) for each in findings}
+    left = {code: member for code, member in opened if code in _MOVING and (code, member) not in present}
+    for each in findings:
+        has_moved = each.code in left and (each.code, each.member) not in opened
+        yield replace(each, member=left[each.code]) if has_moved else each
 
 
 def _is_news(track: Track, opened: OpenFinding | None) -> bool:

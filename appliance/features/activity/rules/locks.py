@@ -35,6 +35,13 @@ class Branch(NamedTuple):
     """the sessions that wait behind it, directly or not"""
 
 
+class Wait(NamedTuple):
+    session: Session
+    lock: Lock
+    blocker: int
+    """the process directly ahead of it"""
+
+
 @frozen
 class Tree:
     branches: tuple[Branch, ...]
@@ -43,6 +50,8 @@ class Tree:
     """the application's waiters that do not wait on purpose"""
     longest: Lock | None
     """the longest wait among those"""
+    waits: tuple[Wait, ...]
+    """of all waiters, each after that of its blocker"""
 
     @property
     def root(self) -> Session:
@@ -114,4 +123,5 @@ def _tree(
         ]
         pending += sorted(below, key=lambda each: each.count + each.blocks)
     stuck = [waits[pid] for pid in members[1:] if not (waits_on_purpose(waits[pid]) or sessions[pid].is_own)]
-    return Tree(tuple(branches), len(stuck), max(stuck, key=lambda lock: lock.waited_s, default=None))
+    every = tuple(Wait(sessions[pid], waits[pid], blocker) for blocker in members for pid in children.get(blocker, ()))
+    return Tree(tuple(branches), len(stuck), max(stuck, key=lambda lock: lock.waited_s, default=None), every)

@@ -4,7 +4,21 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from appliance.features.activity.rules.sample import CLIENT, Holder
 from appliance.features.activity.rules.summary import Blocked, Process
+from appliance.frozen import replace
+from appliance.ha.model.observation import Alert
 from appliance.words import counted, span
+
+NAMED = 5
+"""So many findings of one kind are reported, because every member receives them in each report."""
+
+
+def worst(alerts: Iterable[Alert]) -> list[Alert]:
+    """Return the critical ones first, and otherwise keep the order. The last one counts those that are left out."""
+    ranked = sorted(alerts, key=lambda alert: not alert.critical)
+    if len(ranked) <= NAMED:
+        return ranked
+    last = ranked[NAMED - 1]
+    return [*ranked[: NAMED - 1], replace(last, message=f"{last.message}; {len(ranked) - NAMED} more are not listed")]
 
 
 def name_of(process: Process) -> str:

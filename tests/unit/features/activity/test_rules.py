@@ -22,46 +22,9 @@ from appliance.status.snapshot import Finding
 from tests.unit.api.building import published
 from tests.unit.cluster.backups import after, refusal
 from tests.unit.cluster.building import state
-from tests.unit.features.activity.building import NOW, row_queue, session
+from tests.unit.features.activity.building import NOW, session
 
 DEFAULT = ActivityPolicy()
-
-
-def queue_alerts(samples, policy=DEFAULT):
-    queues = findings.LockQueues()
-    for now_s, sample in enumerate(samples):
-        queues.observe(trees := blocker_trees(sample), float(now_s))
-    return [(alert.code, alert.critical) for alert in queues.alerts("pg1", sample, trees, {}, policy)]
-
-
-@pytest.mark.parametrize(
-    ("samples", "expected"),
-    [
-        ([row_queue(500, 9.0)], []),
-        ([row_queue(1, 10.0)], [("locks.queue", False)]),
-        ([row_queue(3, 10.0)], [("locks.queue", True)]),
-        ([replace(row_queue(3, 10.0), in_recovery=True)], [("locks.queue", False)]),
-        ([row_queue(1), Sample(NOW), Sample(NOW)] * 4 + [row_queue(1)], [("locks.queue", False)]),
-        ([row_queue(50, 0.2, root) for root in range(1, 30)], []),
-    ],
-    ids=["brief", "one waiter", "most sessions", "standby", "waiters time out", "a hot row"],
-)
-def test_a_lock_queue_must_last(samples, expected):
-    assert queue_alerts(samples) == expected
-    assert queue_alerts(samples, ActivityPolicy(lock_wait_s=None)) == []
-
-
-@pytest.mark.parametrize(
-    ("kind", "expected"), [("client backend", "a row or a unique key"), ("walsender", "to create a replication slot")]
-)
-def test_a_lock_queue_says_why_the_first_session_waits_for_a_transaction(kind, expected):
-    sample = row_queue(1, 10.0)
-    holder, waiter = sample.sessions
-    sample = replace(sample, sessions=(holder, waiter._replace(kind=kind)))
-    queues = findings.LockQueues()
-    queues.observe(trees := blocker_trees(sample), 0.0)
-    (alert,) = queues.alerts("pg1", sample, trees, {}, DEFAULT)
-    assert expected in alert.message
 
 
 def test_a_chain_of_any_length_has_one_root_and_a_deadlock_has_none():
@@ -112,7 +75,7 @@ def test_a_subscription_must_keep_failing():
         subscriptions, well = findings.Subscriptions(), Subscription("s", "shop", True, True, 5, False)
         for step, change in enumerate(changes):
             subscriptions.observe([well._replace(**change)], 10.0 * step)
-        return bool(list(subscriptions.alerts(DEFAULT)))
+        return bool(list(subscriptions.alerts("pg1", DEFAULT)))
 
     assert is_reported(*({"errors": count} for count in range(5)))
     assert is_reported(*[{"receives": False}] * 4)

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from appliance.cli.handlers import passwords
+from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.cluster.backup.values import Backups
 from appliance.cluster.commands import SetConfig
 from appliance.cluster.links.card import card_of
@@ -306,16 +307,16 @@ def test_a_database_whose_sequences_cannot_be_checked_is_named(monkeypatch):
     now_s = [0.0]
     monkeypatch.setattr(sequences, "boottime_s", lambda: now_s[0])
 
-    def check(_, database, __):
+    def check(_, database, *__):
         if database == "shop" and now_s[0] < 700:
             raise PostgresError("a secret")
-        return []
+        return sequences.catalogs.Sequences([], [])
 
-    monkeypatch.setattr(sequences.catalogs, "fullest_sequences", check)
+    monkeypatch.setattr(sequences.catalogs, "read_sequences", check)
     watch = sequences.SequenceWatch(None)
     problems = {}
     while now_s[0] < 720:
-        now_s[0] += watch.step(["app", "shop"], 1, lambda: True)
+        now_s[0] += watch.step(["app", "shop"], 1, ActivityPolicy(), lambda: True)
         problems[now_s[0]] = watch.problem
     assert problems[600] == problems[720] == ""
     assert problems[650] == "the sequences of database shop cannot be checked (no answer)"
