@@ -167,7 +167,18 @@ def _connection(endpoint: Endpoint, tls: ssl.SSLContext | None) -> HTTPConnectio
     url = urlsplit(endpoint.url)
     if url.scheme == "http":
         return HTTPConnection(url.netloc, timeout=CONNECT_LIMIT_S)
-    return HTTPSConnection(url.netloc, timeout=CONNECT_LIMIT_S, context=tls or tls_context(endpoint.ca))
+    return HTTPSConnection(url.netloc, timeout=CONNECT_LIMIT_S, context=tls or _client_context(endpoint))
+
+
+def _client_context(endpoint: Endpoint) -> ssl.SSLContext:
+    context = tls_context(endpoint.ca)
+    if endpoint.certificate is not None:
+        try:
+            context.load_cert_chain(*endpoint.certificate, password="")  # without one, OpenSSL would prompt
+        except OSError as error:
+            files = " and ".join(endpoint.certificate)
+            raise CommandError(Code.USAGE, f"cannot load {files}: {error}; see `appliance certs show`") from None
+    return context
 
 
 def tls_context(ca: str) -> ssl.SSLContext:

@@ -29,6 +29,12 @@ class Endpoint:
     token: str = ""
     ca: str = ""
     """The CA file that verifies the node's certificate. If empty, the system's CAs are used."""
+    certificate: tuple[str, str] | None = None
+    """The files of this host's member certificate and its key, which other members accept in place of a token."""
+
+    def other_member(self, url: str) -> "Endpoint":
+        """Return the endpoint of another member of the same cluster, with the same credentials."""
+        return Endpoint(url, token=self.token, ca=self.ca, certificate=self.certificate)
 
     @property
     def shown(self) -> str:
@@ -170,13 +176,28 @@ def _endpoint(path: Path) -> Endpoint:
     with suppress(OSError, ValueError, AttributeError, TypeError):
         raw: Any = read_yaml(read_file(path))
         state_dir, tls = Path(raw.get("state_dir") or DEFAULT_STATE_DIR), raw.get("tls") or {}
-        socket = Path((raw.get("http") or {}).get("socket") or state_dir / SOCKET)
+        http = raw.get("http") or {}
+        socket = Path(http.get("socket") or state_dir / SOCKET)
         if "cluster" in raw and socket.is_socket():
-            return Endpoint("", socket, ca=str(state_dir / SERVER_CA if tls.get("server_ca") else tls.get("ca", "")))
+            ca = str(state_dir / SERVER_CA if tls.get("server_ca") else tls.get("ca", ""))
+            certificate = _member_certificate(http.get("open", "all"), tls.get("cert"), tls.get("key"))
+            return Endpoint("", socket, ca=ca, certificate=certificate)
     from appliance.cli.client.node_file import load
 
     config = load(path)
-    return Endpoint(config.api_url, config.http.socket, ca=str(config.server_tls.ca) if config.server_tls else "")
+    ca = str(config.server_tls.ca) if config.server_tls else ""
+    certificate = _member_certificate(config.http.open, config.tls.cert, config.tls.key) if config.tls else None
+    return Endpoint(config.api_url, config.http.socket, ca=ca, certificate=certificate)
+
+
+def _member_certificate(http_open: str, cert: str | Path | None, key: str | Path | None) -> tuple[str, str] | None:
+    """Return the node's certificate and key, if reads need a credential and this user can read the key.
+
+    An open API gets no certificate, because an expired one would fail a request that needs none.
+    """
+    if http_open == "all" or not cert or not key or not os.access(key, os.R_OK):
+        return None
+    return str(cert), str(key)
 
 
 def expect_local_group(command: str) -> None:

@@ -4,7 +4,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from appliance.cli.client.api import Client, connect
-from appliance.cli.client.target import Endpoint
 from appliance.cli.handlers.status import drift_words
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted
@@ -82,11 +81,12 @@ def _hosts(client: Client, view: Found) -> Iterator[Found]:
     first = client.endpoints[0]
     for member in view["members"]:
         own = member["name"] == view["node"]
-        asked = client if own else Client([Endpoint(url=member["api_url"], token=first.token, ca=first.ca)])
+        asked = client if own else Client([first.other_member(member["api_url"])])
         try:
             host = asked.read("/api/v1/checks")
         except CommandError as error:
-            yield unasked(member["name"], error, "pass --token; the node's http.open setting requires one")
+            hint = "pass --api URL and --token; the node's http.open setting requires a token"
+            yield unasked(member["name"], error, hint)
             continue
         yield from host_findings(member["name"], host["checks"])
 

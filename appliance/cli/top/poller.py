@@ -6,7 +6,6 @@ from typing import TypeVar
 
 from appliance.cli.client.api import Client, Document
 from appliance.cli.client.background import in_background
-from appliance.cli.client.target import Endpoint
 
 T = TypeVar("T")
 
@@ -29,7 +28,7 @@ class Poller:
         view: Document = answer.body
         if "members" in view:
             first = self._named[0]
-            members = (Endpoint(member["url"], token=first.token, ca=first.ca) for member in view["members"])
+            members = (first.other_member(member["url"]) for member in view["members"])
             self._readers = Client(list(dict.fromkeys([answer.endpoint, *self._named, *members])))
         return view
 

@@ -9,7 +9,7 @@ from appliance.api.http.tls import Encryption
 from appliance.api.lazy_app import LazyApp
 from appliance.api.server import ApiServer
 from appliance.cli.client import api
-from appliance.cli.client.target import Endpoint
+from appliance.cli.client.target import Endpoint, named_target
 from appliance.cli.term.exits import Code, CommandError
 from tests.harness.certificates import Certificates
 
@@ -55,3 +55,21 @@ def test_the_error_for_an_https_node_names_the_missing_setting(appliance, node, 
 
     assert found.code == 3
     assert hint in found.err
+
+
+@pytest.mark.parametrize(("http_open", "presents"), [("all", False), ("health", True), ("none", True)])
+def test_other_members_get_the_nodes_certificate_only_if_reads_need_one(tmp_path, monkeypatch, http_open, presents):
+    tls = Certificates(tmp_path / "tls").member("pg1")
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(tmp_path / "own.sock"))
+    (tmp_path / "node.yml").write_text(
+        f"cluster: shop\nhttp: {{open: {http_open}, socket: {tmp_path}/own.sock}}\n"
+        f"tls: {{ca: {tls.ca}, cert: {tls.cert}, key: {tls.key}}}\n"
+    )
+    monkeypatch.setenv("APPLIANCE_CONFIG", str(tmp_path / "node.yml"))
+
+    (own,) = named_target("").endpoints
+    other = own.other_member("https://pg2:8008")
+
+    assert (other.socket, other.ca) == (None, str(tls.ca))
+    assert other.certificate == ((str(tls.cert), str(tls.key)) if presents else None)
