@@ -1,6 +1,6 @@
 """Format the checks that accepted or refused a request as a table."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from appliance.cli.client.http import Answer
@@ -64,9 +64,11 @@ def _row(check: dict[str, Any]) -> list[str]:
     return ["✓", subject, "passed", check["detail"]]
 
 
-def refused(what: str, answer: Answer) -> CommandError:
+def refused(
+    what: str, answer: Answer, lines_of: Callable[[Sequence[dict[str, Any]]], list[str]] = check_lines
+) -> CommandError:
     """Build the error for a refused request, with its table of checks. Nothing was changed."""
     hint = f"; {answer.text('hint')}" if answer.text("hint") else ""
     checks = answer.body.get("checks", [])
     code = Code.CHANGED if answer.code in _CONFLICTS else Code.REFUSED
-    return CommandError(code, f"{what} refused: {answer.text('detail')} ({answer.code}){hint}", check_lines(checks))
+    return CommandError(code, f"{what} refused: {answer.text('detail')} ({answer.code}){hint}", lines_of(checks))

@@ -91,15 +91,15 @@ def history(output: Format) -> int:
     rows = [[str(v["version"]), v["at"] or "-", v["requester"] or "-", v["reason"] or "-"] for v in listed]
     header = ["VERSION", "SINCE", "BY", "REASON"]
     # The changes get lines of their own, where a narrow terminal does not drop them.
-    title, *lines = Table(header, rows).lines()
-    text = [title]
-    for line, entry in zip(lines, listed, strict=False):
+    layout = Table(header, rows).layout()
+    text = [layout.header]
+    for lines, entry in zip(layout.rows, listed, strict=True):
         described = _described(entry)
-        text += [line, *(f"    {change}" for change in described[:_CHANGES_LISTED])]
+        text += [*lines, *(f"    {change}" for change in described[:_CHANGES_LISTED])]
         if more := len(described[_CHANGES_LISTED:]):
             text.append(f"    and {more} more; see `appliance config history -o yaml`")
     wide = [[*row, "; ".join(_described(entry))] for row, entry in zip(rows, listed, strict=True)]
-    emit(listed, Table([*header, "CHANGES"], wide), output, text=[*text, *lines[len(rows) :]])
+    emit(listed, Table([*header, "CHANGES"], wide), output, text=[*text, *layout.note])
     return Code.DONE
 
 

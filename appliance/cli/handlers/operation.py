@@ -162,11 +162,12 @@ def _show_plan(client: Client, change: ChangeRequest, manner: RunOptions) -> Non
     if manner.dry_run:
         emit_checks(change.what, answer, manner.output)
     elif not answer.ok:
-        raise refused(change.what, answer)
+        raise refused(change.what, answer, prompt_lines)
     elif change.is_risky or change.overrides_checks:
         say(sys.stderr, *_verdict(answer))
     else:
-        say(sys.stderr, *prompt_lines(answer.body.get("checks", [])), escaped(answer.text("message")))
+        # With checks, the message only repeats that they have passed.
+        say(sys.stderr, *(prompt_lines(answer.body.get("checks", [])) or [escaped(answer.text("message"))]))
 
 
 def emit_checks(what: str, answer: Answer, output: Format) -> None:

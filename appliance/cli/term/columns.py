@@ -18,8 +18,8 @@ _DROPPED_FIRST = (
     *("DRILL", "VERSION", "SHARE", "WAITS", "REASON"),
 )
 _DROPPED_LAST = (
-    *("KIND", "ACTION", "DATABASE", "MEMBER", "WHEN", "SINCE", "UNTIL", "BY", "OUTCOME", "PHASE", "PRIMARY", "LAG"),
-    *("ROLE", "STATE", "HEALTH", "LOST"),
+    *("DATABASE", "USER", "MEMBER", "WHEN", "SINCE", "UNTIL", "FROM", "TO", "OUTCOME", "PHASE", "ACTION", "BY"),
+    *("PRIMARY", "LAG", "ROLE", "STATE", "HEALTH", "LOST"),
 )
 """Columns that are in neither list go between the two, from right to left."""
 _SENTENCES = frozenset(
@@ -29,6 +29,7 @@ _ANSWERS = (_SENTENCES - {"REASON"}) | {"TABLE", "RELATION", "TARGET BEFORE IT",
 """A table is of no use without these, or without its first column."""
 _SENTENCE_WIDTH = 24
 """Drop another column rather than make a column of sentences narrower than this."""
+_BELOW = "    "
 
 
 @frozen
@@ -53,10 +54,25 @@ def arranged(header: Sequence[str], rows: Sequence[Sequence[str]], width: int | 
     widths = {n: max(map(len, cells)) for n, cells in enumerate(columns)}
     if width is not None and _total(list(widths.values())) > width:
         widths = _fitted(columns, width)
+        is_lossy = any(
+            header[n] in _DROPPED_LAST and not _is_empty(columns[n]) for n in range(len(header)) if n not in widths
+        )
+        if is_lossy and header[-1] in _SENTENCES:
+            return _last_column_below(header, rows, width)
     (title,), *lines = (_row_lines(row, widths) for row in (header, *rows))
     dropped = ", ".join(name for n, name in enumerate(header) if n not in widths)
     note = textwrap.wrap(f"Not shown: {dropped}. Add `| cat` to see all.", width) if dropped and width else []
     return Layout(title, lines, note)
+
+
+def _last_column_below(header: Sequence[str], rows: Sequence[Sequence[str]], width: int) -> Layout:
+    """Put the sentence under its row, where it does not displace an important column."""
+    above = arranged(header[:-1], [row[:-1] for row in rows], width)
+    lines = []
+    for row, first in zip(rows, above.rows, strict=True):
+        sentence = [] if row[-1] in {"", "-"} else _folded(row[-1], max(1, width - len(_BELOW)))
+        lines.append([*first, *(_BELOW + line for line in sentence)])
+    return Layout(above.header, lines, above.note)
 
 
 def _total(widths: Sequence[int]) -> int:
@@ -86,6 +102,8 @@ def _fitted(columns: Sequence[Sequence[str]], width: int) -> dict[int, int]:
 
 def _least_width(cells: Sequence[str], width: int) -> int:
     whole = max(map(len, cells))
+    if cells[0] == "BY":  # such as "uid 0 on the unix socket"
+        return min(whole, max(_SENTENCE_WIDTH // 2, *(len(word) for cell in cells for word in cell.split())))
     if cells[0] not in _SENTENCES:
         return whole
     # A word that fills most of the line overflows instead. Otherwise it would cost every other column.

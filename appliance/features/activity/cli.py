@@ -111,7 +111,7 @@ def terminate_selected(body: Document, manner: RunOptions) -> int:
 def _table_of(processes: Sequence[Document], member: str) -> Table:
     keys = ("role", "database", "application", "address", "wait", "query_id")
     rows = [[str(each["pid"]), member, *(each[key] or "-" for key in keys)] for each in processes]
-    return Table(["PID", "MEMBER", "ROLE", "DATABASE", "APPLICATION", "CLIENT", "WAIT", "QUERY ID"], rows)
+    return Table(["PID", "MEMBER", "ROLE", "DATABASE", "APPLICATION", "CLIENT", "WAIT", "QUERY ID"], rows, whole=True)
 
 
 def _send(client: Client, verb: str, body: Document, *, dry_run: bool) -> Document:

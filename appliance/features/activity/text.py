@@ -147,7 +147,7 @@ def _groups(summary: Summary) -> list[str]:
         header.append("STATEMENT")
         for row, group in zip(rows, groups, strict=True):
             row.append(_statement(group.statement, _STATEMENT_COLUMN))
-    return Table(header, rows).lines() if rows else []
+    return Table(header, rows).lines(indent=2) if rows else []
 
 
 def _oldest(summary: Summary, hints: str | None) -> Iterator[str]:
@@ -170,7 +170,7 @@ def _holders(summary: Summary) -> list[str]:
         ]
         for each in summary.holders
     ]
-    return Table(header, rows).lines() if rows else []
+    return Table(header, rows).lines(indent=2) if rows else []
 
 
 def _timeline(member: str, activity: Document) -> Iterator[str]:

@@ -208,6 +208,11 @@ def restore(
     body = {**source, "member": named("--member", member), "delta": delta, "reason": reason, **repository(repo)}
     body |= accepted(allow_damage=allow_damage, allow_data_loss=allow_data_loss)
     change = ChangeRequest(
-        "restore", "/api/v1/restores", body, "Replace the data of the whole cluster?", limit_s=REPOSITORY_LIMIT_S
+        "restore",
+        "/api/v1/restores",
+        body,
+        "Replace the data of the whole cluster?",
+        limit_s=REPOSITORY_LIMIT_S,
+        is_risky=True,
     )
     return carry_out(change, manner)

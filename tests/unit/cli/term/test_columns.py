@@ -57,12 +57,20 @@ def test_every_word_of_a_column_that_stays_is_intact(seed):
     rows = [[cell(row, title) for title in header] for row in range(rng.randint(1, 4))]
     width = rng.randint(45, 160)
     layout = arranged(header, rows, width)
-    kept = layout.header.split()
+    dropped = " ".join(layout.note).partition(".")[0].removeprefix("Not shown: ").split(", ")
+    kept = [title for title in header if title not in dropped]
 
     assert max(map(len, [layout.header, *chain(*layout.rows), *layout.note])) <= width
     assert {"ID", "DETAIL"} <= set(kept)
     for row, lines in zip(rows, layout.rows, strict=True):
         expected = " ".join(text for title, text in zip(header, row, strict=True) if title in kept)
         assert sorted(" ".join(lines).split()) == sorted(expected.split())
-    assert all(title in " ".join(layout.note) for title in header if title not in kept)
-    assert bool(layout.note) == (kept != header)
+    assert kept[: len(layout.header.split())] == layout.header.split()
+
+
+def test_a_sentence_moves_below_its_row_before_an_important_column_is_dropped():
+    header = ["WHEN", "MEMBER", "BY", "ACTION", "OUTCOME", "DETAILS"]
+    change = "postgresql.parameters.work_mem: 4MB -> 64MB"
+    row = ["2027-01-05T06:24:54.822Z", "n1", "alice", "PATCH /api/v1/config", "accepted", change]
+    layout = arranged(header, [row], 80)
+    assert (layout.header.split(), layout.rows[0][1], layout.note) == (header[:-1], f"    {change}", [])
