@@ -80,7 +80,10 @@ appliance status
 Commands print data on stdout and everything else on stderr.
 The output formats are {formats}.
 
-Most changes ask for confirmation. Without a terminal and without `--yes`, they change nothing and return exit code 4.
+On a terminal, a table that is too wide loses its least important columns, and names them. In a pipe it has all columns.
+
+Most changes ask for confirmation. The prompt counts the passed checks, and `--dry-run` lists them.
+Without a terminal and without `--yes`, they change nothing and return exit code 4.
 
 The synopsis of each command shows which of these options it accepts, and its default `--timeout`.
 
@@ -97,7 +100,7 @@ These commands are hidden from `appliance --help`.
 {hidden}
 """
 
-_CODE = re.compile(r"(`[^`]*`)|(?<![\w-])(--[a-z][a-z-]*(?: --[a-z][a-z-]*)*|\$[A-Z_]+|-- -c '[^']*')")
+_CODE = re.compile(r"(`[^`]*`)|(?<![\w-])(--[a-z][a-z-]*(?: --[a-z][a-z-]*)*|\$[A-Z_]+)")
 
 
 def walk(command, name="appliance"):

@@ -255,6 +255,7 @@ AREAS = {
     "docs": (
         *("unit/docs", "unit/config/test_node_yml.py", "unit/cli/test_help.py"),
         *("nodes/test_tutorial.py", "nodes/test_plain_postgresql.py", "nodes/test_move_a_database.py"),
+        "nodes/test_everyday_tasks.py",
     ),
     "harness": ("unit/harness", "unit/chaos"),
     "releases": ("postgres/instance", "nodes/test_releases.py"),
