@@ -355,7 +355,8 @@ def _stalled(present: CurrentStatus, name: str, report: Report) -> Iterator[Find
     if storage.disk_stalled_s(report.storage) <= present.policy.failure_timeout_s:
         code, hint = "postmaster.stalled", f"check the load on {name}, and whether its postmaster is suspended"
         if report.storage is not None and report.storage.door_stalled_s <= present.policy.failure_timeout_s:
-            code, hint = "logins.failing", f"check postgres.log on {name}, and that logind.conf has RemoveIPC=no"
+            code = "logins.failing"
+            hint = f"check `appliance logs --postgres --member {name}`, and that logind.conf has RemoveIPC=no"
     if primary:
         alone = name == present.me and not present.published.seen.successors
         then = (
@@ -570,7 +571,7 @@ def _latent_faults(present: CurrentStatus) -> Iterator[Finding]:
         seen = present.report(name)
         if seen is not None and seen.report.trouble:
             message = f"PostgreSQL on {name}: {seen.report.trouble}"
-            hint = f"fix this on {name}; see `postgres.log` in its state directory for details"
+            hint = f"fix this on {name}; `appliance logs --postgres --member {name}` has the details"
             yield Finding("postgresql.trouble", "degraded", name, message, hint)
         if seen is not None and seen.report.routing_problem:
             hint = f"clients cannot connect through this route; check `vip` and `pgbouncer` in the node.yml of {name}"

@@ -26,7 +26,7 @@ def receive_lag(present: CurrentStatus, name: str, report: Report) -> Finding | 
         if behind <= limit + NOT_ARCHIVED_BYTES or (lag_s is not None and lag_s <= ARCHIVE_LAG_S):
             return None
         message = f"{name} is restoring from the archive and is {behind} bytes behind the primary"
-        hint = f"check the primary's log for archive_command errors, and the log of {name} for restore_command errors"
+        hint = f"check `appliance logs --postgres` for the primary's archive_command, and the restore_command of {name}"
     elif behind > limit and (lag_s is None or lag_s > KEEPS_UP_S):
         age = "" if lag_s is None else f" ({span(lag_s)})"
         message = f"replication lag of {name} is {behind} bytes{age}, above maximum_lag_on_failover ({limit})"

@@ -1,5 +1,6 @@
 """The output of `appliance activity --since`."""
 
+import math
 from collections.abc import Iterator
 
 from appliance.cli.client.api import Document
@@ -41,7 +42,7 @@ def screen(found: Document) -> Iterator[str]:
 
 
 def _coverage(found: Document) -> Iterator[str]:
-    range_s = found["end_s"] - found["start_s"]
+    range_s = math.ceil(found["end_s"] - found["start_s"] + 0.1)  # an hour must not read as 59 min
     shares = [
         f"{each['member']} {span(each['covered_s'])} ({each['covered_s'] / range_s:.0%})" for each in found["coverage"]
     ]

@@ -19,7 +19,7 @@ _SEARCH_LIMIT_S = 3.0
 _QUERY_LIMIT_S = 2.0
 _QUERY_ID = re.compile(r"-?[0-9]{1,19}")
 _SETTINGS = "SELECT current_setting('shared_preload_libraries'), current_setting('compute_query_id')"
-_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2"
+_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"  # `postgres` is a template
 _SCHEMA = "SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'pg_stat_statements'"
 _TEXTS = f"""
 SELECT coalesce(d.datname, ''), coalesce(r.rolname, ''), s.queryid, left(s.query, {TEXT_LIMIT}), s.calls,
@@ -45,7 +45,7 @@ def read_statements(monitor: Monitor, wanted: Collection[str], likely: Sequence[
     libraries = libraries_in(preloaded or "")
     state, problem, listed = "not_loaded", "", list[Statement]()
     if EXTENSION in libraries:
-        databases.sort(key=lambda name: (name != monitor.database, name not in likely))
+        databases.sort(key=lambda name: (name != monitor.database, name not in likely, name == "template1"))
         state, problem, listed = _search(monitor, databases, query_ids)
     return Statements(state, (*listed, *running[:100]), preloaded or "", computes or "", problem)
 

@@ -378,7 +378,7 @@ class Repository:
             if awaited and not archiver.progresses() and self._archiver_position(awaited)[1]:
                 raise PostgresError(
                     f"WAL segment {awaited} is not archived, and the archiver has made no progress for"
-                    f" {_ARCHIVER_STALL_S:g} s; see postgres.log on the primary",
+                    f" {_ARCHIVER_STALL_S:g} s; see `appliance logs --postgres`",
                     cause=Failure.ARCHIVER_STALLED,
                 )
             remote_checkpoint = step == "start" and spec.server is not None  # the primary's node watches its disk

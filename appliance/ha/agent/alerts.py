@@ -27,7 +27,9 @@ def _server(state: ClusterState, seen: Observation) -> Iterator[Alert]:
         yield Alert("member.unmanaged", message, "`appliance resume` restarts it under the guard")
     if crash_loop(seen) and may_resume(state, seen) is not None:
         message = "PostgreSQL crashed on several primaries in a row; it is now restarted in place, without a failover"
-        yield Alert("primary.crash_loop", message, "find the statement or extension that crashes in postgres.log")
+        yield Alert(
+            "primary.crash_loop", message, "`appliance logs --postgres` shows the statement or extension that crashes"
+        )
     activity = seen.activity
     if activity is not None and activity.work is Work.CHECKPOINT and not progresses(activity):
         message = f"its checkpoint has made no progress for over {STALL_LIMIT_S:g} s"

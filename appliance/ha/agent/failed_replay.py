@@ -40,7 +40,7 @@ def give_up_replay(state: ClusterState, seen: Observation, policy: Policy) -> De
         where = f"the record at {format_lsn(lsn)}" if failed.record_lsn else "a record"
         reason = (
             f"{replay.member} has replayed only a part of the archive, because PostgreSQL cannot apply {where}:"
-            f" {failed.error or 'see its log'}; the archive still has the WAL that follows"
+            f" {failed.error or 'see `appliance logs --postgres`'}; the archive still has the WAL that follows"
         )
     elif not is_running and replay.member not in replay.finished:
         # The fetched WAL may hold such a record, and after the pledge it could no longer be removed.

@@ -16,6 +16,7 @@ from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.remedies import Remedy
 from appliance.ha.model.restore_actions import RestoreStandby
 
+_SEE_LOG = "see `appliance logs --postgres`"
 ATTEMPTS = {Remedy.REWIND: 1, Remedy.RESTORE: 1, Remedy.CLONE: 3, Remedy.RESTART: 2, Remedy.DISCARD: 2}
 """A rewind and a restore have a next way, the base backup. The others are the last way, so they get another chance."""
 FIRST_PAUSE_S = 60.0
@@ -27,8 +28,8 @@ _EFFECT_S = 5.0
 _RESTART_RULES = frozenset({"start_larger", "leave_dead_timeline"})
 _DISCARD_RULES = frozenset({"discard_replaced", "discard_lost"})
 _REPORTS = {
-    Remedy.CLONE: ("several base backups have succeeded, but it has not streamed since", "check postgres.log"),
-    Remedy.RESTART: ("restarts of PostgreSQL have not made it replay more WAL", "check postgres.log"),
+    Remedy.CLONE: ("several base backups have succeeded, but it has not streamed since", _SEE_LOG),
+    Remedy.RESTART: ("restarts of PostgreSQL have not made it replay more WAL", _SEE_LOG),
     Remedy.DISCARD: ("a kept data directory still exists after its removal", "remove it by hand"),
 }
 

@@ -156,7 +156,7 @@ def wait_after_failed_start(seen: Observation) -> Decision | None:
         return None
     often = f", {failed.in_a_row} times in a row" if failed.in_a_row > 1 else ""
     what = "crashed" if failed.crashed else "did not start"
-    return Decision(f"PostgreSQL {what}{often}: {failed.error or 'see its log'}")
+    return Decision(f"PostgreSQL {what}{often}: {failed.error or 'see `appliance logs --postgres`'}")
 
 
 def restart_in_place(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

@@ -17,6 +17,7 @@ from appliance.ha.model.slow_disk import longest_wait_s, why_slow
 from appliance.ha.model.storage import NO_ROOM, disk_stalled_s, hung_after_s, lack, least_room, level, why_stalled
 from appliance.ha.model.voters import can_vote, is_replaced, keeps_data
 
+_SEE_LOG = "see `appliance logs --postgres`"
 NO_PRIMARY_CHANGE = "no switchover or failover is in progress"
 _TAGGED = "is tagged nofailover (or nostream, or failover_priority 0): choose another member, or remove the tag"
 _CHECK_NODE = "check that its node process is running and reachable"
@@ -119,7 +120,7 @@ def reachable(seen: ReportSeen | None, name: str) -> Check:
     if seen.report.ending:
         return Check("candidate.reachable", name, False, "its node is shutting down: choose another member")
     if not seen.report.running:
-        return Check("candidate.reachable", name, False, f"{detail}: {seen.report.doing or 'see its log'}")
+        return Check("candidate.reachable", name, False, f"{detail}: {seen.report.doing or _SEE_LOG}")
     return Check("candidate.reachable", name, True, detail)
 
 
@@ -127,7 +128,7 @@ def _streaming(state: ClusterState, seen: ReportSeen | None, name: str) -> Check
     held = state.appointment
     ok = seen is not None and held is not None and seen.report.streaming and seen.report.timeline == held.timeline
     doing = seen.report.doing if seen is not None else ""
-    detail = "is streaming from the primary" if ok else f"is not streaming from the primary: {doing or 'see its log'}"
+    detail = "is streaming from the primary" if ok else f"is not streaming from the primary: {doing or _SEE_LOG}"
     if state.primary is None:
         return Check("candidate.streaming", name, True, "there is no primary to stream from")
     return Check("candidate.streaming", name, ok, detail)

@@ -74,7 +74,7 @@ def advance_replay(now: Situation) -> Plan | None:
     found = replay.found
     if found is None:
         if stands_still:
-            return _end(now, replay, f"{replay.member} could not search the archive; see its log")
+            return _end(now, replay, f"{replay.member} could not search the archive; see `appliance logs`")
         return Plan(f"{replay.member} is searching the archive for WAL that it lacks")
     problems = "".join(f"; {problem}" for problem in found.problems)
     if found.position is None:

@@ -60,7 +60,7 @@ def _problem(now: Situation, joint: Joint, link: str, theirs: Standing | None) -
     if seen is None or not seen.up:
         return f"{name} does not answer" if seen is not None and seen.silent_s > _SILENCE_LIMIT_S else ""
     absent = theirs is None and now.leader.waits_s.get(own.id, 0.0) > _JOIN_LIMIT_S
-    return f"{name} does not take part; see the event joint.refused in its log" if absent else ""
+    return f"{name} does not take part; see the event joint.refused in `appliance logs`" if absent else ""
 
 
 def _overdue(now: Situation, joint: Joint) -> str:

@@ -71,4 +71,6 @@ def stalled_result(replay: ArchiveReplay, reached: Position) -> str:
     assert replay.found.position is not None
     stopped = f"the replay on {replay.member} has stopped at {data_loss.shown(reached)}"
     rest = f"the archive has WAL up to {data_loss.shown(replay.found.position)}"
-    return "; ".join((f"{stopped}, although {rest}", "postgres.log has the cause", *replay.found.problems))
+    return "; ".join(
+        (f"{stopped}, although {rest}", "`appliance logs --postgres` has the cause", *replay.found.problems)
+    )

@@ -247,7 +247,7 @@ class ControlLoop:
         view = signals.view
         seen = self._look(view.state, policy)
         if (failed := seen.failed_start) is not None and failed.crashed and not failed.seconds:
-            self._events.emit("postgres.crashed", "error", error=failed.error or "see PostgreSQL's log")
+            self._events.emit("postgres.crashed", "error", error=failed.error or "see `appliance logs --postgres`")
         self._failsafe.settle(view.state, seen, policy)
         left_s = self._failsafe.left_s(view.state)
         seen = replace(seen, notes=self._notes.value, promised_left_s=left_s, vouched_by=self._keeper.vouched_by)

@@ -27,6 +27,12 @@ _LEVEL_OF = {
     "WARNING": "warning",
 }
 """Any other severity counts as an error, so that no filter hides one that `lc_messages` has translated."""
+_AT_START_OR_STOP = re.compile(
+    r"terminating connection due to administrator command"
+    r"|the database system is (starting up|shutting down|not (yet )?accepting connections)"
+)
+_OWN_USER = re.compile(r"(?:^|\s)(?:postgres@postgres|appliance_\w+@)")
+_ROUTINE = re.compile(r"terminating (walreceiver|autovacuum) process due to administrator command")
 _SUFFIXES = {"jsonlog": ".json", "csvlog": ".csv", "stderr": ""}
 """In the order of preference. Each format has all entries."""
 _SETTING = re.compile(r"(?im)^[ \t]*(log_timezone|log_filename|log_destination)[ \t]*=?[ \t]*'?([^'#\n]*)")
@@ -118,6 +124,10 @@ class _Reader:
 
 
 def _level(entry: Entry) -> str:
+    """PostgreSQL logs the node's own checks as FATAL at every start and stop. They would bury the errors."""
+    is_own_check = _OWN_USER.search(entry.origin) and _AT_START_OR_STOP.match(entry.lines[0])
+    if entry.severity == "FATAL" and (is_own_check or _ROUTINE.match(entry.lines[0])):
+        return "info"
     return _LEVEL_OF.get(entry.severity, "error")
 
 

@@ -23,7 +23,10 @@ from appliance.node.runtime.defect_log import contained
 
 _UNCHECKED_LIMIT_S = 10.0
 _STEP_LIMIT_S = 45.0
-_HINT = "this ends when every database has been checked; if it lasts, look for locks, load or errors in postgres.log"
+_HINT = (
+    "this ends when every database has been checked;"
+    " if it lasts, look for locks, load, or errors in `appliance logs --postgres`"
+)
 
 
 class HealthWatch:

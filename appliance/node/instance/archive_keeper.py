@@ -355,7 +355,10 @@ class ArchiveKeeper:
 
 
 def _failing(message: str) -> Alert:
-    hint = "see postgres.log; archive_command must also succeed for a file that is already archived with equal content"
+    hint = (
+        "see `appliance logs --postgres`;"
+        " archive_command must also succeed for a file that is already archived with equal content"
+    )
     return Alert("archive.failing", message, hint)
 
 

@@ -155,6 +155,8 @@ class LastGood:
             self.fallback_error = ""
             return
         current = _Inputs.read(self._data_dir, parameters)
-        self.fallback_error = (record.error or "see postgres.log") if current.digest == record.rejected else ""
+        self.fallback_error = (
+            (record.error or "see `appliance logs --postgres`") if current.digest == record.rejected else ""
+        )
         if record.good is None and all_in_force:
             self._store(_Record(good=current))

@@ -65,7 +65,8 @@ def last_words(log_file: Path, begin: int = 0, data_dir: Path | None = None) -> 
     moved = [message for message in messages if message.text.startswith(_REDIRECTED)]
     text = "; ".join(dict.fromkeys(_complaints(messages)))
     if moved and not text:
-        text = f"the cause is in PostgreSQL's own log ({'; '.join(moved[-1].explained) or 'see log_destination'})"
+        where = "; ".join(moved[-1].explained) or "see log_destination"
+        text = f"the cause is in PostgreSQL's own log ({where}); see `appliance logs --postgres`"
     return text if len(text) <= _LIMIT_CHARACTERS else f"…{text[1 - _LIMIT_CHARACTERS :]}"
 
 

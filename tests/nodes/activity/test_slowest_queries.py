@@ -3,11 +3,13 @@
 import json
 import re
 import shlex
+import signal
 
 import psycopg
 import pytest
 
 from tests.harness.cluster import Cluster
+from tests.harness.router import WRITE, Router, current_pgbouncer
 from tests.lab.host import wait_until
 
 pytestmark = pytest.mark.timeout(600)
@@ -60,16 +62,17 @@ def test_the_time_of_a_lost_primary_counts_once(cluster):
     old = cluster.primary()
     run(cluster, "switchover", "--yes")
     counted = slowest(cluster)
-    old.stop()
+    old.end(signal.SIGTERM)
     assert slowest(cluster)["seconds"] == pytest.approx(counted["seconds"], abs=3.5)
     assert f"{old.name} has not confirmed it" in run(cluster, "config", "set", "postgresql.parameters.jit=off", "--yes")
     old.start()
+    cluster.wait_whole(60)
 
 
 def test_a_change_says_what_overrides_it_and_who_made_it(cluster):
     primary = cluster.primary()
-    primary.sql("ALTER SYSTEM SET work_mem = '5MB'")
-    primary.sql("ALTER ROLE app SET work_mem = '6MB'")
+    primary.order("ALTER SYSTEM SET work_mem = '5MB'")
+    primary.order("ALTER ROLE app SET work_mem = '6MB'")
     result = run(cluster, "config", "set", "postgresql.parameters.work_mem=7MB", "--yes")
     assert f"ALTER SYSTEM overrides it with 5MB on {primary.name}" in result
     assert ("ALTER ROLE app SET overrides it with 6MB" in result, "is in effect" in result) == (True, False)
@@ -103,3 +106,21 @@ def test_the_log_shows_an_error_with_its_statement(cluster, destination):
         return f'relation "missing_{destination}" does not exist' in errors and f"FROM missing_{destination}" in errors
 
     wait_until(is_logged, 30, "the error in the log")
+
+
+@pytest.mark.parametrize("pgbouncer", ["pgbouncer", "current"])
+def test_a_healthy_start_switchover_and_stop_log_no_problem(pgbouncer):
+    with Cluster() as cluster:
+        cluster.up()
+        with Router(cluster, pgbouncer=current_pgbouncer() if pgbouncer == "current" else pgbouncer) as router:
+            run(cluster, "switchover", "--yes")
+            cluster.wait_whole(60)
+            with router.connect() as session:
+                session.execute(WRITE)
+            assert router.end() == 0
+        postgres = run(cluster, "logs", "--postgres", "--level", "warning")
+        cluster.standbys()[0].end(signal.SIGTERM)
+        of_nodes = [line for node in cluster for line in node.log() if line["level"] in {"warning", "error"}]
+        of_router = re.findall(r"(?im)^.*\b(?:error|warning)\b.*", router.log())
+        print(*of_nodes, *of_router, sep="\n")
+        assert (of_nodes, of_router, re.findall(".*  (?:ERROR|WARNING)  .*", postgres)) == ([], [], [])

@@ -209,7 +209,9 @@ class ArchiveWatch:
         if not strict or done(name, segment_bytes):
             return name
         if not 0 < first_lsn < (lsn := self._archived_lsn()):
-            raise PostgresError(f"segment {name} was not archived within {FLUSH_LIMIT_S:g} s; see postgres.log")
+            raise PostgresError(
+                f"segment {name} was not archived within {FLUSH_LIMIT_S:g} s; see `appliance logs --postgres`"
+            )
         left_bytes = max(0, (segment_start(name, segment_bytes) or 0) - lsn) + segment_bytes
         left_s = FLUSH_LIMIT_S * left_bytes / (lsn - first_lsn)
         raise BacklogError(f"the archive is {words.size(left_bytes)} behind, which takes about {words.span(left_s)}")

@@ -83,7 +83,7 @@ class BackupService(Service):
             yield from self._archive.alerts
             yield from self._mirror.alerts if self._mirror is not None else ()
             for text in filter(None, self._failures.values()):
-                yield Alert("backup.service", f"cannot run backup tasks: {text}", "see its log")
+                yield Alert("backup.service", f"cannot run backup tasks: {text}", "see `appliance logs`")
 
     def amend(self, report: Report) -> Report:
         """Add the progress of a task."""

@@ -52,7 +52,7 @@ _RESOLVE_EVERY_S = 30.0
 _RESOLVE_LIMIT_S = 600.0
 _VIEW_LASTS_S = 0.5
 _POINT_ATTEMPTS, _POINT_RETRY_WITHIN_S = 5, 2.0
-_HINT = "the node keeps trying; PostgreSQL's log on that member has the details"
+_HINT = "the node keeps trying; `appliance logs --postgres` has the details"
 
 
 class CitusService(Service):

@@ -84,7 +84,7 @@ class SlotService(Service):
             if boottime_s() - self._worked_s > _TROUBLE_S and text != self._failure:  # PostgreSQL may just have stopped
                 self._failure = text
                 self._events.emit("slots.error", "error", error=text)
-                alert = Alert("slot.service", f"cannot keep its logical slots: {text}", "see its log")
+                alert = Alert("slot.service", f"cannot keep its logical slots: {text}", "see `appliance logs`")
                 self._result = (self._postmaster, None, (alert,))
         return ROUND_S
 

@@ -81,7 +81,7 @@ ENDED = "startup process (PID 9) exited with exit code 1"
         (False, KILLED, f"crashed: {KILLED}"),
         (True, ENDED, f"crashed: {ENDED}, after: no room"),
         (False, ENDED, "did not start: no room"),
-        (True, 'background worker "a" (PID 9) exited with exit code 1', "crashed: see its log"),
+        (True, 'background worker "a" (PID 9) exited with exit code 1', "crashed: see `appliance logs --postgres`"),
     ],
 )
 def test_a_crash_is_reported_with_its_own_cause(watch, tmp_path, ran, line, message):
