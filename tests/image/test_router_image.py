@@ -33,12 +33,11 @@ def buildah():
 
 
 @contextmanager
-def running(argv, token, log):
+def running(argv, log):
     """Yield buildah's process, and the container's first process, to which an engine sends its signals."""
-    environment = {**os.environ, "APPLIANCE_ROUTER_TOKEN": token}
     with (
         log.open("wb") as file,
-        subprocess.Popen(argv, env=environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file) as process,
+        subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=file, stderr=file) as process,
     ):
         started = []
         try:
@@ -57,7 +56,7 @@ def running(argv, token, log):
 
 def test_the_image_holds_no_private_key_and_no_state(buildah):
     root = Path(buildah("mount", buildah("from", IMAGE)))
-    search = ["grep", "-rlE", "^-----BEGIN .*PRIVATE KEY", *(root / each for each in ("etc", "opt", "root", "var"))]
+    search = ["grep", "-rlIE", "^-----BEGIN .*PRIVATE KEY", *(root / each for each in ("etc", "opt", "root", "var"))]
     assert subprocess.run(search, capture_output=True, text=True, check=False).stdout == ""
     assert list((root / STATE[1:]).iterdir()) == []
     assert [each.partition("=")[0] for each in buildah.configuration(IMAGE)["Env"]] == ["PATH"]
@@ -74,14 +73,14 @@ def test_clients_of_the_image_see_no_error_in_a_switchover(buildah):
         os.chown(state, UID, UID)
         volume = ("--volume", f"{state}:{STATE}")
         words = [*configuration["Entrypoint"], "--listen", f"127.0.0.1:{port}"]
-        start = buildah.run_command(container, words, *volume, "--env", "APPLIANCE_ROUTER_TOKEN")
+        start = buildah.run_command(container, words, *volume, "--env", f"APPLIANCE_ROUTER_TOKEN={invite(old)}")
 
         def is_healthy():
             argv = buildah.run_command(container, configuration["Healthcheck"]["Test"][1:], *volume)
             return subprocess.run(argv, stdin=subprocess.DEVNULL, check=False).returncode == 0
 
         assert not is_healthy()
-        with running(start, invite(old), cluster.directory / "router.log") as (process, first):
+        with running(start, cluster.directory / "router.log") as (process, first):
             inside = [first, *first.children(recursive=True)]
             assert {uid for each in inside for uid in each.uids()} == {UID}
             assert is_healthy()

@@ -20,7 +20,7 @@ def doctor(output: Format, *, everything: bool = False) -> int:
     client = connect()
     view = client.cluster()
     with waiting("checking every host"):
-        found = [*cluster_findings(view), *_hosts(client, view), *_tuning(client)]
+        found = [*cluster_findings(view), *_hosts(client, view), *_routers(client, view), *_tuning(client)]
     rows = [[f["member"] or "-", f["code"], f["severity"], f["detail"], f["remedy"]] for f in found]
     text = finding_lines(found, everything=everything)
     emit(found, Table(["MEMBER", "CODE", "SEVERITY", "FOUND", "REMEDY"], rows), output, text=text)
@@ -89,6 +89,24 @@ def _hosts(client: Client, view: Found) -> Iterator[Found]:
             yield unasked(member["name"], error, hint)
             continue
         yield from host_findings(member["name"], host["checks"])
+
+
+def _routers(client: Client, view: Found) -> Iterator[Found]:
+    """Routers are not trusted, so all findings about them are advice."""
+    if not (view.get("routers") or {}).get("connected"):
+        return
+    from appliance.node.routing.pgbouncer_checks import router_checks  # other commands import this module too
+
+    try:
+        routers = client.read("/api/v1/routers")["routers"]
+    except CommandError as error:
+        detail = f"the routers' PgBouncers could not be checked: {error}"
+        yield _finding("", "host.pgbouncer_advisories", "advice", detail, "run `appliance router list`")
+        return
+    for router in (each for each in routers if each["state"] != "lost"):
+        for check in router_checks(router["pgbouncer"], router.get("pgbouncer_update", "")):
+            severity = "ok" if check.ok else "advice"
+            yield _finding(f"router {router['name']}", check.code, severity, check.detail, check.remedy)
 
 
 def _tuning(client: Client) -> Iterator[Found]:
