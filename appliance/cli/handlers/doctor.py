@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from appliance.cli.client.api import Client, connect
+from appliance.cli.client.verdicts import application_headline
 from appliance.cli.handlers.status import drift_words
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted
@@ -21,8 +22,11 @@ def doctor(output: Format, *, everything: bool = False) -> int:
     view = client.cluster()
     with waiting("checking every host"):
         found = [*cluster_findings(view), *_hosts(client, view), *_routers(client, view), *_tuning(client)]
+    found.sort(key=lambda each: _ORDER.get(each["severity"], 0))
     rows = [[f["member"] or "-", f["code"], f["severity"], f["detail"], f["remedy"]] for f in found]
     text = finding_lines(found, everything=everything)
+    if headline := application_headline(view):
+        text.insert(0, f"Status: {headline}")
     emit(found, Table(["MEMBER", "CODE", "SEVERITY", "FOUND", "REMEDY"], rows), output, text=text)
     worst = {f["severity"] for f in found}
     if worst & {"critical", "stale"}:
