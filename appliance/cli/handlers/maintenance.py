@@ -55,8 +55,16 @@ def end_maintenance(member: str, manner: RunOptions) -> int:
     question = f"Put {member} back into service?"
     view = submit(ChangeRequest("maintenance", _path(member, "maintenance"), {}, question, method="DELETE"), manner)
     if view is not None:
-        _report(view, f"✓ {member} is in service again", manner)
+        state = next((each["state"] for each in view["members"] if each["name"] == member), "unknown")
+        line = f"✓ {member} is in service again"
+        if state not in {"running", "streaming"} and not _is_witness_up(view, member):
+            line = f"✓ the maintenance of {member} has ended, but its state is {state}; see `appliance status`"
+        _report(view, line, manner)
     return Code.DONE
+
+
+def _is_witness_up(view: Document, member: str) -> bool:
+    return any(m["name"] == member and m["role"] == "witness" and m["state"] != "unknown" for m in view["members"])
 
 
 def tag(member: str, settings: Sequence[str], reason: str, manner: RunOptions) -> int:

@@ -47,7 +47,10 @@ def remove(name: str, force: bool, reason: str, manner: RunOptions) -> int:
     if manner.wait and not _gone(client, name, manner.timeout_s):
         message = f"{name} was removed from the cluster but is still a Raft peer; see `appliance status`"
         raise CommandError(Code.UNKNOWN, message)
-    emit(answer.body, Table(["MEMBER"], [[name]]), manner.output, text=[f"✓ {name} was removed from the cluster"])
+    line = f"✓ {name} was removed from the cluster"
+    if not manner.wait:
+        line += "; it may still be a Raft voter, see `appliance members list`"
+    emit(answer.body, Table(["MEMBER"], [[name]]), manner.output, text=[line])
     return Code.DONE
 
 

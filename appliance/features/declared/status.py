@@ -66,7 +66,7 @@ def declared_notices(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("declared.preload", "advice", "", message, hint)
     if view is not None and view.detail and present.state.standby is None:
         message = f"the roles and databases may differ from the configuration: {view.detail}"
-        yield Finding("declared.pending", "advice", "", message, "if this lasts, see the primary's log")
+        yield Finding("declared.pending", "advice", "", message, "if this lasts, see `appliance logs`")
 
 
 def declared_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:

@@ -60,7 +60,8 @@ class LeaseKeeper:
         for event in self._guard.events():
             match event:
                 case Exited():
-                    self._events.emit("postgres.exited", "warning", code=event.code, signal=event.signal)
+                    level = "info" if event.code == 0 and event.clean else "warning"  # code 0 follows a requested stop
+                    self._events.emit("postgres.exited", level, code=event.code, signal=event.signal)
                 case Fenced():
                     self._events.emit("primary.fenced", "error", epoch=event.epoch, how=event.how, took_s=event.took_s)
         self.look_at_guard()

@@ -10,11 +10,11 @@ from appliance.postgres.config import modules
 
 OPTIONS = (
     "synchronous_commit=remote_apply",
-    "log_min_messages=error",
+    "log_min_messages=panic",
     "client_min_messages=error",
     f"{modules.COMMIT_WAIT_PARAMETER}=on",
 )
-"""For the committing session: the longest wait is the easiest to see, and its cancellation needs no warning."""
+"""For the committing session: the longest wait is the easiest to see, and its cancellation needs no message."""
 MARKER = "SELECT pg_logical_emit_message(true, 'appliance', '')"
 SAMPLING_S = 0.1
 COMMITS = 10

@@ -71,10 +71,15 @@ def test_the_time_of_a_lost_primary_counts_once(cluster):
 
 def test_a_change_says_what_overrides_it_and_who_made_it(cluster):
     primary = cluster.primary()
-    primary.order("ALTER SYSTEM SET work_mem = '5MB'")
+    primary.order("ALTER SYSTEM SET max_standby_archive_delay = '5s'")  # the node reverts it for most other parameters
+    result = run(cluster, "config", "set", "postgresql.parameters.max_standby_archive_delay=7s", "--yes")
+    assert (f"ALTER SYSTEM overrides it with 5s on {primary.name}" in result, "in effect" in result) == (True, False)
+    primary.config["postgresql"].setdefault("parameters", {})["work_mem"] = "5MB"
+    primary.config_file.write_text(json.dumps(primary.config))
+    run(cluster, "reload", primary.name, "--yes")
     primary.order("ALTER ROLE app SET work_mem = '6MB'")
     result = run(cluster, "config", "set", "postgresql.parameters.work_mem=7MB", "--yes")
-    assert f"ALTER SYSTEM overrides it with 5MB on {primary.name}" in result
+    assert f"node.yml overrides it with 5MB on {primary.name}" in result
     assert ("ALTER ROLE app SET overrides it with 6MB" in result, "is in effect" in result) == (True, False)
     change = "postgresql.parameters.work_mem: (default) -> 7MB"
     assert change in run(cluster, "config", "history")
@@ -122,5 +127,9 @@ def test_a_healthy_start_switchover_and_stop_log_no_problem(pgbouncer):
         cluster.standbys()[0].end(signal.SIGTERM)
         of_nodes = [line for node in cluster for line in node.log() if line["level"] in {"warning", "error"}]
         of_router = re.findall(r"(?im)^.*\b(?:error|warning)\b.*", router.log())
-        print(*of_nodes, *of_router, sep="\n")
-        assert (of_nodes, of_router, re.findall(".*  (?:ERROR|WARNING)  .*", postgres)) == ([], [], [])
+        of_router = [line for line in of_router if "lacks prepared statements" not in line]  # true of 1.18
+        assert (of_nodes, of_router, re.findall(".*  (?:ERROR|WARNING|FATAL.*postgres@postgres)  .*", postgres)) == (
+            [],
+            [],
+            [],
+        )

@@ -117,3 +117,16 @@ def test_a_stream_ends_with_its_token(api, path):
     with client.stream("GET", path, headers=bearer(Right.ADMIN)) as stream:
         change(node, DropApiToken(TOKENS[Right.ADMIN].id))
         assert b"was revoked" not in stream.read()
+
+
+def test_a_replaced_configuration_records_only_what_differs(api):
+    node, records, client = api
+    document = {**node.value.state.config.document, "loop_wait": "2s"}
+    client.put("/api/v1/config", json=document, headers={**bearer(Right.ADMIN), "if-match": "*"})
+    assert records[-1].details == {"settings": "loop_wait", "changes": "loop_wait: (default) -> 2s"}
+
+
+def test_the_values_of_a_refused_configuration_are_not_recorded(api):
+    _, records, client = api
+    client.patch("/api/v1/config", json={"pasword": "hunter2"}, headers={**bearer(Right.ADMIN), "if-match": "*"})
+    assert (records[-1].outcome, records[-1].details) == ("refused", {"settings": "pasword"})
