@@ -285,7 +285,7 @@ class _Node:
             self._metrics_role.answer,
             self._audit.read,
             self._session_drain.close,
-            lambda asked: local_server.answer(local, asked),
+            lambda asked: local_server.answer(config, local.log_file, local.desired.parameters, asked),
         )
         self._gateway = NodeGateway(config, self._replica, self._join_server, self._binaries)
         self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, self._events)

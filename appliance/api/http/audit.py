@@ -12,11 +12,11 @@ from starlette.types import Message, Scope, Send
 
 from appliance.api.http.body import read_body
 from appliance.cluster import config_input
-from appliance.cluster.config_changes import changes
 from appliance.cluster.redaction import HIDDEN, redacted, restored
 from appliance.frozen import replace
 from appliance.input import InputError
 from appliance.status.audit import AuditRecord, Outcome
+from appliance.status.config_changes import changes
 
 Recorder = Callable[[AuditRecord], None]
 """Never blocks."""

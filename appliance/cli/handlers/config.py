@@ -21,13 +21,13 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.cluster import config_input
 from appliance.cluster.config import KNOWN_KEYS, PARAMETER_SECTIONS, unknown_setting
-from appliance.cluster.config_changes import as_typed, changes, leaves
 from appliance.cluster.config_defaults import with_defaults
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.declared.values import ROLLBACK_REASON
 from appliance.cluster.redaction import is_redacted, restored
 from appliance.cluster.standby.policy import SECTION
 from appliance.input import InputError, read_file, read_single, read_stream, read_value, read_yaml
+from appliance.status.config_changes import as_typed, changes, leaves
 from appliance.words import escaped
 
 _PATH = "/api/v1/config"

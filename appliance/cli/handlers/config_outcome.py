@@ -9,9 +9,9 @@ from urllib.parse import urlencode
 from appliance.cli.client.api import Client, Document
 from appliance.cli.term.exits import CommandError
 from appliance.cluster.config import OF_A_LEASE, read_policy
-from appliance.cluster.config_changes import changes
 from appliance.cluster.config_parsers import ConfigError
 from appliance.postgres.config.preload import RESTART
+from appliance.status.config_changes import changes
 
 _LOAD_LIMIT_S = 3.0
 """The node has already waited for the members, but its own view of their reports can be a moment older."""

@@ -11,8 +11,8 @@ from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, emit
 from appliance.cli.term.progress import waiting
-from appliance.cluster.config_changes import as_typed
 from appliance.input import InputError, read_single
+from appliance.status.config_changes import as_typed
 
 
 def pause(for_: str, reason: str, manner: RunOptions) -> int:

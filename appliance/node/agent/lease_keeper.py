@@ -60,8 +60,10 @@ class LeaseKeeper:
         for event in self._guard.events():
             match event:
                 case Exited():
-                    level = "info" if event.code == 0 and event.clean else "warning"  # code 0 follows a requested stop
-                    self._events.emit("postgres.exited", level, code=event.code, signal=event.signal)
+                    is_requested = event.code == 0 and event.clean
+                    self._events.emit(
+                        "postgres.exited", "info" if is_requested else "warning", code=event.code, signal=event.signal
+                    )
                 case Fenced():
                     self._events.emit("primary.fenced", "error", epoch=event.epoch, how=event.how, took_s=event.took_s)
         self.look_at_guard()

@@ -6,8 +6,8 @@ import pytest
 
 from appliance.cli.handlers import config_outcome
 from appliance.cluster.config import read_policy
-from appliance.cluster.config_changes import changes
 from appliance.features.declared.preloading import not_preloaded
+from appliance.status.config_changes import changes
 
 NEW = {"postgresql": {"parameters": {"work_mem": "8MB"}}}
 OVERRIDE = {"member": "n1", "name": "work_mem", "value": "1MB", "source": "node.yml", "is_partial": False}

@@ -113,7 +113,8 @@ def test_the_cause_is_read_from_the_logging_collector(tmp_path, form):
 
 def test_a_log_that_cannot_be_read_is_named(tmp_path):
     assert last_words(written(tmp_path, REDIRECTED), 0, tmp_path) == (
-        'the cause is in PostgreSQL\'s own log (Future log output will appear in directory "log"); see `appliance logs --postgres`'
+        'the cause is in PostgreSQL\'s own log (Future log output will appear in directory "log");'
+        " see `appliance logs --postgres`"
     )
 
 

@@ -41,8 +41,11 @@ def _same(old: object, new: object) -> bool:
 
 def _differing(old: object, new: object) -> tuple[object, object]:
     if isinstance(old, list) and isinstance(new, list):
-        lines = list(difflib.ndiff([str(line) for line in old], [str(line) for line in new]))
-        gone, came = ([line[2:] for line in lines if line.startswith(sign)] for sign in ("- ", "+ "))
+        # Not ndiff, which takes cubic time for many similar lines. The audit log calls this on the API's event loop.
+        before, after = [str(line) for line in old], [str(line) for line in new]
+        edits = [each for each in difflib.SequenceMatcher(None, before, after).get_opcodes() if each[0] != "equal"]
+        gone = [line for _, start, end, _, _ in edits for line in before[start:end]]
+        came = [line for _, _, _, start, end in edits for line in after[start:end]]
         return gone, came
     return old, new
 
