@@ -77,6 +77,7 @@
           - /etc/systemd/system/{{ _appliance_unit }}.service.d
           - /etc/appliance-firewall{{ _appliance_suffix }}.nft
           - /etc/logrotate.d/{{ _appliance_unit }}
+          - /etc/sysctl.d/31-{{ _appliance_unit }}.conf
           - "{{ _appliance_update_rules | map(attribute='path') | list }}"
         rules: [/etc/udev/rules.d/60-appliance-watchdog.rules]
         shared: [/etc/sysctl.d/30-appliance.conf, /usr/local/bin/appliance, /usr/local/lib/pg-appliance,

@@ -77,3 +77,7 @@
 - name: Update the CA certificates that HAProxy trusts
   ansible.builtin.import_playbook: parts/balance.yml
   when: appliance_authority != 'keep'
+
+- name: Update the CA certificates that Prometheus trusts
+  ansible.builtin.import_playbook: parts/monitoring.yml
+  when: appliance_authority != 'keep' and appliance_prometheus | bool

@@ -41,5 +41,5 @@
           '' if listen == '127.0.0.1:6543' else ' --router ' ~ listen | quote }}
         listen: >-
           {{ appliance_router_listen
-             | regex_replace('^(0[.]0[.]0[.]0|[*]|[[]::[]]):', _appliance_router_addresses[inventory_hostname] ~ ':') }}
+             | regex_replace('^(0[.]0[.]0[.]0|[*]|.::.):', _appliance_router_addresses[inventory_hostname] ~ ':') }}
       when: router_present

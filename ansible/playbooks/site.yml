@@ -47,10 +47,7 @@
   ansible.builtin.import_playbook: parts/balance.yml
 
 - name: Set up monitoring
-  hosts: "{{ groups.monitoring | d(['!all']) }}"
-  become: true
-  gather_facts: false
-  roles: [pg_appliance.cluster.monitoring]
+  ansible.builtin.import_playbook: parts/monitoring.yml
 
 - name: Finish the deployment
   hosts: nodes

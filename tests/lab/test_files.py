@@ -62,7 +62,8 @@ def test_every_variable_is_specified_with_its_default_and_used():
         for f in ANSIBLE.glob("[!.]*/**/*")
         if f.suffix in {".yml", ".j2"} and f not in declaring and not f.is_symlink()
     ]
-    assert {name for file in files for name in re.findall(r"(?<!/)\bappliance_\w+", file.read_text())} == set(options)
+    variable = re.compile(r"(?<!/)\bappliance_\w+\b(?!{)")  # neither a path nor a metric with labels
+    assert {name for file in files for name in variable.findall(file.read_text())} == set(options)
 
 
 PLAYBOOKS = sorted(file.name for file in ANSIBLE.glob("playbooks/*.yml"))

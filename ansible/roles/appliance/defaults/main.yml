@@ -19,6 +19,7 @@ appliance_node: {}
 appliance_state_dir: /var/lib/{{ _appliance_unit }}
 appliance_data_dir: /var/lib/postgresql/{{ _appliance_unit }}/data
 appliance_free_mb: 1024
+appliance_sysctl: {}
 appliance_watchdog: "{{ 'off' if appliance_instance | bool else 'automatic' }}"
 appliance_watchdog_softdog: false
 
@@ -88,6 +89,8 @@ appliance_citus_packages: []
 appliance_firewall: false
 appliance_firewall_clients: [0.0.0.0/0, "::/0"]
 appliance_monitoring_dir: /etc/prometheus/appliance
+appliance_prometheus: false
+appliance_prometheus_config: {}
 
 # Adoption of running servers
 appliance_adopt_from: none

@@ -103,6 +103,10 @@ argument_specs:
         description: Free space in MB that a new node needs on each of its disks.
         type: int
         default: 1024
+      appliance_sysctl:
+        description: Kernel parameters for hosts with PostgreSQL. One that you remove keeps its value until a reboot.
+        type: dict
+        default: {}
       appliance_watchdog:
         description: Watchdog mode. With automatic, /dev/watchdog is used if it exists. It serves one cluster only.
         type: str
@@ -328,6 +332,16 @@ argument_specs:
         description: Directory for Prometheus targets, alert rules and the dashboard on hosts in the group monitoring.
         type: str
         default: /etc/prometheus/appliance
+      appliance_prometheus:
+        description: >-
+          Install and run Prometheus on the hosts in the group monitoring, with the cluster's CA and a token.
+          It needs Debian or Ubuntu, and listens on 127.0.0.1:9090. Set it for the group all.
+        type: bool
+        default: false
+      appliance_prometheus_config:
+        description: Settings to merge into that Prometheus's configuration, such as alerting. Lists are appended.
+        type: dict
+        default: {}
       appliance_guard:
         description: Change a member only if the cluster is healthy. Set to false to repair an unhealthy cluster.
         type: bool

@@ -1,4 +1,4 @@
 ---
-# Write the files for Prometheus and Grafana.
+# Write the files for Prometheus and Grafana. With appliance_prometheus, also run Prometheus.
 dependencies:
   - role: pg_appliance.cluster.appliance

@@ -24,3 +24,7 @@
          if own.appliance_citus_group is defined or own.appliance_port_offset is defined
             or _appliance_groups | length > 1
          else {'cluster': appliance_cluster, 'port': appliance_http_port} }}
+
+- name: Run Prometheus
+  ansible.builtin.include_tasks: prometheus.yml
+  when: appliance_prometheus | bool

@@ -36,3 +36,16 @@
     mode: "0644"
   notify: Load sysctl.d
   throttle: "{{ _appliance_throttle }}"
+
+# This file sorts after 30-appliance.conf, so it can override vm.swappiness.
+- name: Set the kernel parameters of appliance_sysctl
+  ansible.builtin.blockinfile:
+    path: /etc/sysctl.d/31-{{ _appliance_unit }}.conf
+    block: |
+      {% for name, value in appliance_sysctl | dictsort %}
+      {{ name }} = {{ value }}
+      {% endfor %}
+    state: "{{ 'present' if appliance_sysctl else 'absent' }}"
+    create: "{{ appliance_sysctl | length > 0 }}"
+    mode: "0644"
+  notify: Load sysctl.d
