@@ -11,6 +11,7 @@ from tests.lab.lab import built
 ORDER = (
     *(
         "test_files",
+        "test_monitoring_files",
         "test_secrets",
         "test_installs",
         "test_site",
@@ -22,7 +23,7 @@ ORDER = (
     ),
     *("test_adopt", "test_major_upgrade", "test_sites", "test_instances", "test_release_upgrade"),
     *("test_features_upgrade", "test_second_repository", "test_slow_shutdown", "test_routers", "test_restore"),
-    "test_router_upgrade",
+    *("test_router_upgrade", "test_production"),
 )
 
 
@@ -41,10 +42,14 @@ def pytest_deselected(items):
 
 
 @pytest.fixture(scope="session")
-def hosts(pytestconfig):
-    """With the long tests, these are the one set of plain hosts, on which the playbook installs everything."""
+def can_run_hosts():
     if os.geteuid() != 0 or not all(map(shutil.which, ("mmdebstrap", "systemd-nspawn"))):
         pytest.skip("the lab needs root, and the packages of tests/packages.txt")
+
+
+@pytest.fixture(scope="session")
+def hosts(pytestconfig, can_run_hosts):
+    """With the long tests, these are plain hosts, on which the playbook installs everything."""
     with built(prepared="not long" in pytestconfig.option.markexpr) as lab:
         lab.variables = {
             "appliance_vip": VIP,

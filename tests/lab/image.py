@@ -21,18 +21,18 @@ USER = "vagrant"
 _TRUSTED = "etc/ssl/certs/ca-certificates.crt"
 
 
-def _system() -> list[str]:
-    """A suite and its sources: this machine's, or the Debian that APPLIANCE_TEST_SUITE names, like trixie."""
-    if suite := os.environ.get("APPLIANCE_TEST_SUITE"):
+def _system(wanted: str) -> list[str]:
+    """A suite and its sources: the wanted one, the Debian that APPLIANCE_TEST_SUITE names, or this machine's."""
+    if suite := wanted or os.environ.get("APPLIANCE_TEST_SUITE"):
         return [suite]
     apt = Path("/etc/apt")
     lists = [*apt.glob("sources.list"), *apt.glob("sources.list.d/*.list"), *apt.glob("sources.list.d/*.sources")]
     return [platform.freedesktop_os_release()["VERSION_CODENAME"], *(str(f) for f in lists if f.stat().st_size)]
 
 
-def make_image(root: Path, public_key: str, proxy: str, more: tuple[str, ...]) -> None:
+def make_image(root: Path, public_key: str, proxy: str, more: tuple[str, ...], wanted_suite: str = "") -> None:
     """With the packages of BOX, and `more`. Each set of packages is installed only once, in .venv/real."""
-    suite, *sources = _system()
+    suite, *sources = _system(wanted_suite)
 
     @cached
     def lab_image(directory: Path, _name: str) -> None:

@@ -40,11 +40,12 @@ class Played:
 
 
 class Lab:
-    """n1 to n3 run and are in the inventory; n4 is off."""
+    """n1 to n3 run and are in the inventory; the others are off."""
 
-    def __init__(self, directory, network):
+    def __init__(self, directory, network, size=4):
         self.directory, self.network = directory, network
-        self.hosts = {name: Host(name, directory / name, network) for name in ("n1", "n2", "n3", "n4")}
+        names = [f"n{number}" for number in range(1, size + 1)]
+        self.hosts = {name: Host(name, directory / name, network) for name in names}
         self.nodes = {"n1": {}, "n2": {}, "n3": {}}
         """the inventory's, with their own variables"""
         self.variables, self.groups = {}, {}
@@ -109,7 +110,7 @@ class Lab:
 
 
 @contextmanager
-def ground(size, packages, name="lab"):
+def ground(size, packages, name="lab", suite=""):
     """A network with a proxy, and a directory with `image` and the key `id` that opens it; nothing of it is left."""
     directory, network = fresh_directory(on_disk=True), Network(size, name)
     with ExitStack() as stack:
@@ -120,7 +121,7 @@ def ground(size, packages, name="lab"):
         stack.callback(proxy.shutdown)
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", directory / "id"], check=True)
         key, url = (directory / "id.pub").read_text(), f"http://{network.address(CLIENT)}:{PORT}"
-        make_image(directory / "image", key, url, packages)
+        make_image(directory / "image", key, url, packages, suite)
         yield directory, network
 
 
@@ -150,12 +151,17 @@ def built(*, prepared, name="lab"):
     return _running((), name)
 
 
+def plain(name, *, size, suite):
+    """Return the context of a lab whose hosts have only a vendor's image of that Debian suite."""
+    return _running((), name, size=size, suite=suite)
+
+
 @contextmanager
-def _running(packages, name, release=None):
-    with ground(4, packages, name) as (directory, network), ExitStack() as stack:
+def _running(packages, name, release=None, *, size=4, suite=""):
+    with ground(size, packages, name, suite) as (directory, network), ExitStack() as stack:
         if release is not None:
             subprocess.run(["cp", "--archive", "--reflink=auto", release, directory / "image/opt"], check=True)
-        lab = Lab(directory, network)
+        lab = Lab(directory, network, size)
         for host in lab.hosts.values():
             stack.callback(host.cut_power)
         for host in lab:

@@ -71,7 +71,7 @@ _BY_CLASS = ("-n", "2", "--dist", "loadscope")
 _SERIAL = ("-n", "0")
 _RULES = ("unit/cluster", "unit/ha", "unit/raft/consensus")
 _OPERATIONS = ("nodes/test_killed_operations.py",)
-_PLAYBOOKS = ("lab/test_files.py", "lab/test_secrets.py", "lab/test_installs.py")
+_PLAYBOOKS = ("lab/test_files.py", "lab/test_monitoring_files.py", "lab/test_secrets.py", "lab/test_installs.py")
 _CHAOS = ("nodes/test_load.py", "netns/test_chaos.py")
 
 STAGES = (
