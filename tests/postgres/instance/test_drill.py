@@ -175,6 +175,7 @@ def test_a_standby_alone_proves_nothing(pair):
 
     assert (code, result["lost"], result["writes_resumed"], result["table_removed"]) == (3, None, False, False)
     assert result["longest_gap_s"] >= 1
+    assert f"{standby.port}: cannot execute CREATE TABLE in a read-only transaction" in errors
     primary.start()
     sql(primary, errors.partition("run on the primary: ")[2].splitlines()[0])
     assert sql(primary, TABLES) == []
