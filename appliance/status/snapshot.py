@@ -291,6 +291,15 @@ SEVERITIES = ("stale", "critical", "degraded", "advice")
 
 
 @frozen
+class Blocker:
+    """The body of the request that terminates a session."""
+
+    member: str
+    pid: int
+    began: int
+
+
+@frozen
 class Finding:
     code: str
     severity: Literal["advice", "degraded", "critical", "stale"]
@@ -300,3 +309,5 @@ class Finding:
     hint: str
     application: bool = False
     """It concerns the application's sessions or data. A failover still works, and no operation waits for it."""
+    terminate: Blocker | None = None
+    """the session that the hint advises terminating"""

@@ -79,15 +79,6 @@ class LeaderChange:
 
 
 @frozen
-class Blocker:
-    """The body of the request that terminates it."""
-
-    member: str
-    pid: int
-    began: int
-
-
-@frozen
 class ActivityPanel:
     member: str
     """the primary or the standby leader"""
@@ -101,5 +92,3 @@ class ActivityPanel:
     """the lines of the blocker trees of all members"""
     cores: int | None
     """of `member`; null if unknown"""
-    to_terminate: tuple[Blocker, ...]
-    """the sessions that a `locks.queue` finding advises terminating, that of `member` first"""

@@ -4,12 +4,12 @@ from collections.abc import Iterator
 from typing import Literal
 
 from appliance.api.http.prometheus import Page
-from appliance.api.page.panels import ActivityPanel, Blocker, LeaderChange
+from appliance.api.page.panels import ActivityPanel, LeaderChange
 from appliance.features.activity.rules import exempting
 from appliance.ha.model.load import WAITS
 from appliance.ha.model.observation import Alert
 from appliance.status.current import CurrentStatus
-from appliance.status.snapshot import SAMPLES_KEPT, Finding
+from appliance.status.snapshot import SAMPLES_KEPT, Blocker, Finding
 
 _NONE = (0,) * len(WAITS)
 
@@ -29,7 +29,8 @@ def activity_findings(present: CurrentStatus) -> Iterator[Finding]:
 def _finding(member: str, alert: Alert) -> Finding:
     severity: Literal["critical", "degraded"] = "critical" if alert.critical else "degraded"
     message = f"{member}: {alert.message}" if member else alert.message
-    return Finding(alert.code, severity, member, message, alert.hint, application=True)
+    blocker = None if alert.terminate is None else Blocker(member, *alert.terminate)
+    return Finding(alert.code, severity, member, message, alert.hint, application=True, terminate=blocker)
 
 
 def exemption_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
@@ -78,11 +79,8 @@ def panel(present: CurrentStatus) -> ActivityPanel:
     loads = {name: seen.report.load for name, seen in heard.items() if seen.report.load is not None}
     load = loads.get(present.state.leader or "")
     blockers = list[str]()
-    to_terminate = list[Blocker]()
     for name in sorted(loads, key=lambda name: (name != present.state.leader, name)):
         blockers += (line if line.lstrip().startswith("└") else f"{name}: {line}" for line in loads[name].blockers)
-        queues = (alert for alert in loads[name].alerts if alert.code == "locks.queue")
-        to_terminate += (Blocker(name, *alert.terminate) for alert in queues if alert.terminate is not None)
     return ActivityPanel(
         member=present.state.leader or "",
         waits=WAITS,
@@ -91,5 +89,4 @@ def panel(present: CurrentStatus) -> ActivityPanel:
         changes=tuple(changes),
         blockers=tuple(blockers),
         cores=None if load is None else load.cores,
-        to_terminate=tuple(to_terminate),
     )

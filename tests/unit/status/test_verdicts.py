@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 
 from appliance.api.page.overview import overview
-from appliance.api.page.panels import Blocker
 from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.cluster.config import Policy
 from appliance.ha.model.load import Load
 from appliance.ha.model.observation import Alert, Backlog, Lag
 from appliance.postgres.client.replay_blocker import PAUSED
 from appliance.status.cluster import cluster_view
+from appliance.status.snapshot import Blocker
 from tests.unit.api.building import TAKEN_S, published
 from tests.unit.api.test_metrics import families
 from tests.unit.status.test_cluster import with_report
@@ -98,7 +98,8 @@ def test_a_report_on_a_standby_concerns_the_cluster_only_if_it_delays_replay_for
     assert verdicts(value)[:2] == ("degraded", cluster)
 
 
-def test_the_page_offers_only_a_termination_that_the_finding_advises():
-    panel = overview(sampled(QUEUE), TAKEN_S).activity
-    assert (panel.to_terminate, panel.cores) == ((Blocker("pg1", 41, 1798761500),), 8)
-    assert overview(sampled(replace(QUEUE, terminate=None)), TAKEN_S).activity.to_terminate == ()
+def test_each_queue_names_only_the_session_that_its_own_hint_would_terminate():
+    migration = replace(QUEUE, message="a migration blocks 12 sessions", terminate=None)
+    page = overview(sampled(migration, QUEUE), TAKEN_S)
+    assert [each.terminate for each in page.problems] == [None, Blocker("pg1", 41, 1798761500)]
+    assert page.activity.cores == 8

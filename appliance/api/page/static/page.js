@@ -81,16 +81,17 @@ function drawHead() {
 }
 
 /** The sessions that a finding advises terminating. A node before 0.6.0 names none. */
-const blockers = () => (view.verdict !== "stale" && view.activity?.to_terminate) || [];
+const blockers = () => (view.verdict === "stale" ? [] : (view.problems ?? []).flatMap(({ terminate }) => terminate ?? []));
+const keyOf = ({ member, pid, began }) => `${member} ${pid} ${began}`;
 
 function drawProblems() {
-  const offer = (member) => blockers().some((blocker) => blocker.member === member)
-    && html("button", { "data-action": TERMINATE, "data-member": member }, `${TERMINATE}…`);
-  fill($("problems"), view.problems.map(({ severity, message, code, hint, member }) =>
+  const offer = (blocker) => blockers().includes(blocker)
+    && html("button", { "data-action": TERMINATE, "data-blocker": keyOf(blocker) }, `${TERMINATE}…`);
+  fill($("problems"), view.problems.map(({ severity, message, code, hint, terminate }) =>
     html("li", { class: severity },
       html("div", { class: "spread" }, html("b", { class: "toned" }, `${SIGNS[severity]} ${message}`), quiet(code)),
       html("p", {}, withCode(hint)),
-      code === "locks.queue" && offer(member))));
+      offer(terminate))));
 }
 
 function drawOperations() {
@@ -235,7 +236,7 @@ function drawCitus() {
   const fact = ({ tone, text, detail }) => [tone ? signed(tone, text) : text, html("p", { class: "quiet" }, detail)];
   fill($("databases"), `${databases.length > 1 ? "databases" : "database"} ${databases.join(", ")}`);
   fillTable($("groups"), [
-    ["Group", "Health", "Members", "Link", "Rows in pg_dist_node", "Shards", "Oldest prepared transaction"],
+    ["Group", "Cluster health", "Members", "Link", "Rows in pg_dist_node", "Shards", "Oldest prepared transaction"],
     ...groups.map((group) => [
       fact({ text: group.name, detail: group.here ? `${group.role}, this group` : group.role }),
       fact(group.health),
@@ -420,12 +421,12 @@ function drawActions() {
 const DRAWN = {
   name: [() => fill($("name"), view.name)],
   raft: [() => fill($("raft"), view.raft)],
-  problems: [drawProblems],
+  problems: [drawProblems, drawActions, withdraw],
   operations: [drawOperations],
   members: [drawTopology, drawMembers],
   connections: [drawConnections],
   trends: [drawTrends, drawLeadership, drawBackups],
-  activity: [drawActivity, drawProblems, drawActions, withdraw],
+  activity: [drawActivity],
   verdict: [drawProblems, drawActions, withdraw],
   leadership: [drawLeadership],
   backups: [drawBackups],
@@ -531,7 +532,7 @@ const ACTIONS = {
     meaning: "Ends this session and rolls back its transaction. The other sessions continue.",
     fields: () => [reason()],
     // With `began`, the member refuses if the process has started another transaction, or its ID was reused.
-    fixed: (member) => blockers().find((blocker) => !member || blocker.member === member),
+    fixed: (key) => blockers().find((blocker) => !key || keyOf(blocker) === key),
     isImmediate: true,
   },
   "Switch over": {
@@ -567,13 +568,13 @@ const ACTIONS = {
 
 let order = null; // the dialog's request: { name, fixed, body }; replaced for each check
 
-function begin(name, member) {
+function begin(name, blocker) {
   if (!token) {
     fill($("said"), `${name}: enter a token with the scope operate first.`);
     return $("token").focus();
   }
   const { meaning, inStandbyCluster, fields, fixed } = ACTIONS[name];
-  order = { name, fixed: fixed?.(member) };
+  order = { name, fixed: fixed?.(blocker) };
   fill($("question"), `${name}: ${view.name}`);
   fill($("meaning"), (view.standby && inStandbyCluster) || meaning);
   fill($("confirm"), name);
@@ -583,8 +584,7 @@ function begin(name, member) {
   check();
 }
 
-const isWithdrawn = ({ name, fixed }) =>
-  name === TERMINATE && !blockers().some(({ member, pid, began }) => member === fixed.member && pid === fixed.pid && began === fixed.began);
+const isWithdrawn = ({ name, fixed }) => name === TERMINATE && !blockers().map(keyOf).includes(keyOf(fixed));
 const WITHDRAWN = { outcome: "no", words: "this session is no longer reported as the blocker", checks: [] };
 
 /** A dialog can stay open for longer than the queue lasts. */
@@ -671,7 +671,7 @@ function copy(title, button) {
 const BUTTONS = { lock, cancel: () => $("dialog").close(), again: check, confirm: carryOut };
 
 document.addEventListener("click", ({ target }) => {
-  if (target.dataset.action) begin(target.dataset.action, target.dataset.member);
+  if (target.dataset.action) begin(target.dataset.action, target.dataset.blocker);
   else if (target.dataset.copy) copy(target.dataset.copy, target);
   else BUTTONS[target.id]?.();
 });

@@ -31,6 +31,7 @@ def test_the_headline_is_in_every_command(fleet, appliance):
     for command in ("status", "check"):
         assert "application blocked; cluster healthy" in appliance(command, "--api", url).out.splitlines()[0]
         assert "application blocked; cluster healthy" in appliance(command, "--all-contexts").out
+    assert "application blocked; cluster healthy" in appliance("doctor", "--api", url).out
 
 
 def test_an_older_node_is_judged_by_its_problems(fleet, appliance):
