@@ -62,10 +62,12 @@ def test_the_time_of_a_lost_primary_counts_once(cluster):
     old = cluster.primary()
     run(cluster, "switchover", "--yes")
     counted = slowest(cluster)
+    run(cluster, "maintenance", "on", old.name, "--yes")  # otherwise a change is refused just after its stop
     old.end(signal.SIGTERM)
     assert slowest(cluster)["seconds"] == pytest.approx(counted["seconds"], abs=3.5)
     assert f"{old.name} has not confirmed it" in run(cluster, "config", "set", "postgresql.parameters.jit=off", "--yes")
     old.start()
+    run(cluster, "maintenance", "off", old.name, "--yes")
     cluster.wait_whole(60)
 
 
