@@ -52,6 +52,8 @@ def _why_unknown(present: CurrentStatus, of_cluster: tuple[Finding, ...]) -> str
     seen = present.heard().get(leader)
     if seen is None or seen.report.load is None:
         return f"{leader} has not reported a recent sample of its sessions"
+    if spots := seen.report.load.blind_spots:
+        return f"{leader}: {spots[0].message}"
     return ""
 
 

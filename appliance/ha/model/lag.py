@@ -13,6 +13,8 @@ LAG_LIMIT_S = 10.0
 """A standby that is further behind is not healthy."""
 KEEPS_UP_S = 2.0
 """A standby that is at most this far behind keeps up, however many bytes that is."""
+PAUSED = "pg_wal_replay_resume(), because it is paused"
+"""The `Lag.blocker` that is not a session."""
 _SMALL_BYTES = 1 << 20
 _ASSUMED_BYTES_PER_S = REPLAY_LIMIT_BYTES / CATCH_UP_LIMIT_S
 

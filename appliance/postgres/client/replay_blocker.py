@@ -2,7 +2,6 @@
 
 from appliance.postgres.client.monitor import ASIDE_LIMIT_S, Monitor
 
-PAUSED = "pg_wal_replay_resume(), because it is paused"
 _BLOCKER = """
 WITH startup AS MATERIALIZED (
   SELECT wait_event, CASE WHEN wait_event_type = 'Lock' THEN ARRAY(

@@ -7,9 +7,9 @@ import pytest
 from appliance.api.page.overview import overview
 from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.cluster.config import Policy
+from appliance.ha.model.lag import PAUSED
 from appliance.ha.model.load import Load
 from appliance.ha.model.observation import Alert, Backlog, Lag
-from appliance.postgres.client.replay_blocker import PAUSED
 from appliance.status.cluster import cluster_view
 from appliance.status.snapshot import Blocker
 from tests.unit.api.building import TAKEN_S, published
@@ -65,6 +65,7 @@ def test_an_alert_about_the_application_leaves_the_cluster_healthy(code):
         (published(), "healthy", "pg1 has not reported a recent sample"),
         (replace(sampled(), policy=Policy(activity=ActivityPolicy(enabled=False))), "healthy", "activity.enabled"),
         (sampled(alerts=(Alert("sync.checkpoint", "", "", critical=True),)), "critical", "sync.checkpoint"),
+        (with_report("pg1", me="pg2", load=Load(blind_spots=(Alert("", "no log", ""),))), "healthy", "pg1: no log"),
         (with_report("pg1", age_s=60.0, me="pg2", load=Load()), "critical", "primary.silent"),
     ],
 )

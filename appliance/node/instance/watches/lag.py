@@ -11,11 +11,11 @@ from contextlib import suppress
 
 from appliance.cluster.progress import is_record_end
 from appliance.cluster.state import ClusterState
-from appliance.ha.model.lag import KEEPS_UP_S, LAG_LIMIT_S
+from appliance.ha.model.lag import KEEPS_UP_S, LAG_LIMIT_S, PAUSED
 from appliance.ha.model.observation import Backlog, Lag, Observation
 from appliance.ha.model.reports import ReportSeen
 from appliance.postgres.client.monitor import Monitor
-from appliance.postgres.client.replay_blocker import PAUSED, replay_blocker
+from appliance.postgres.client.replay_blocker import replay_blocker
 from appliance.postgres.client.status_query import ServerStatus
 from appliance.postgres.util.errors import PostgresError
 
