@@ -48,6 +48,10 @@ def _failure(entry: Entry, logging: Logging, now_s: float) -> Failure | None:
     kind = classify(entry, has_context=logging.verbosity != "terse")
     if kind is None or entry.database == "[unknown]":  # a replication connection, or no startup packet
         return None
+    # Without a user in the prefix, only the statement tells a client's error from that of a subscription or a vacuum.
+    has_statements = logging.is_english and logging.min_error_statement not in {"log", "fatal", "panic"}
+    if has_statements and not (entry.is_fatal or entry.statement or entry.role or entry.database):
+        return None
     database = entry.database
     role = entry.role
     if entry.is_fatal and not database and (found := _LOGIN_DATABASE.search(entry.message)):

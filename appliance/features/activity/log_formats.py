@@ -44,12 +44,18 @@ _CLIENTS = frozenset({"client backend", "not initialized", ""})
 
 
 def prefix_pattern(prefix: str, database: str = _NAME) -> re.Pattern[str]:
-    """Match a session's line up to its message. Background processes stop at %q, and so do not match."""
+    """Match a line up to its message. The group `background` matches if the prefix ends at %q."""
     parts = []
+    has_stop = False
     unused = dict(_GROUPS)
-    for padding, escape, literal in _PIECE.findall(prefix):
+    pieces = _PIECE.findall(prefix)
+    for index, (padding, escape, literal) in enumerate(pieces):
         if literal or (escape == "%" and not padding):
             parts.append(re.escape(literal or "%"))
+        elif escape == "q" and not has_stop and _has_text(pieces[index + 1 :]):
+            has_stop = True
+            # A session's prefix may go on with a word in capitals, which must not be taken for the level.
+            parts.append(f"(?:(?P<background>)(?=(?:{'|'.join(sorted(_ERRORS | _NO_ERRORS))}):  )|")
         elif escape in _ESCAPES:  # PostgreSQL ignores any other
             part = database if escape == "d" else _ESCAPES[escape]
             if escape in unused:
@@ -57,7 +63,12 @@ def prefix_pattern(prefix: str, database: str = _NAME) -> re.Pattern[str]:
             width = abs(int(padding.rstrip("-") or 0))
             spaces = f" {{0,{width}}}" if width else ""
             parts.append(part + spaces if padding.startswith("-") else spaces + part)
-    return re.compile("".join(parts) + _LEVEL)
+    return re.compile("".join(parts) + ")" * has_stop + _LEVEL)
+
+
+def _has_text(pieces: list[tuple[str, str, str]]) -> bool:
+    """Return whether these pieces of a prefix are never empty."""
+    return any(literal or escape in {"d", "u", "p"} for _, escape, literal in pieces)
 
 
 def _is_error(level: str, state: str) -> bool:
@@ -71,19 +82,10 @@ def stderr_entries(text: str, prefix: str, databases: Collection[str]) -> Iterat
     is_translatable = "%e" in prefix or "00000: " in text
     if not is_translatable and "ERROR:  " not in text and "FATAL:  " not in text:
         return
-    general = prefix_pattern(prefix)
-    exact = prefix_pattern(prefix, "|".join(map(re.escape, sorted(databases, key=len, reverse=True))) or _NAME)
     entry = None
     head = ("", "")
-    for record in _RECORD_END.split(text):
-        found = general.match(record) if ":  " in record else None
-        if found is None:
-            continue
+    for record, found in _client_records(text, prefix, databases):
         fields = found.groupdict()
-        if "database" in fields and fields["database"] not in databases:
-            # The limit keeps a name in the message from being taken for the one in the prefix.
-            found = exact.match(record, 0, found.end()) or found
-            fields = found.groupdict()
         level = fields["level"]
         body = record[found.end() : found.end() + _TEXT_LIMIT].replace("\n\t", "\n")
         line_prefix = record[: found.start("level")]
@@ -100,6 +102,19 @@ def stderr_entries(text: str, prefix: str, databases: Collection[str]) -> Iterat
         entry = _stderr_entry(fields, body)
     if entry is not None:
         yield entry
+
+
+def _client_records(text: str, prefix: str, databases: Collection[str]) -> Iterator[tuple[str, re.Match[str]]]:
+    general = prefix_pattern(prefix)
+    exact = prefix_pattern(prefix, "|".join(map(re.escape, sorted(databases, key=len, reverse=True))) or _NAME)
+    for record in _RECORD_END.split(text):
+        found = general.match(record) if ":  " in record else None
+        if found is None or found.groupdict().get("background") is not None:
+            continue
+        if "database" in general.groupindex and found["database"] not in databases:
+            # The limit keeps a name in the message from being taken for the one in the prefix.
+            found = exact.match(record, 0, found.end()) or found
+        yield record, found
 
 
 def _stderr_entry(fields: dict[str, str], message: str) -> Entry | None:

@@ -85,6 +85,7 @@ class Sampler:
         self._costs_s = deque[float](maxlen=3)
         self._queues = LockQueues()
         self.subscriptions = findings.Subscriptions()
+        self._follows_log = False
         self._failures = list[Failure]()
         """those in the log since the last totals"""
         self.transactions = failures.Transactions()
@@ -136,9 +137,14 @@ class Sampler:
 
     def _follow_failures(self, sample: Sample, policy: ActivityPolicy, now_s: float) -> None:
         """Read the log with every sample, so that a flood in one database leaves some of another's errors in view."""
-        if self._totals is not None and policy.failed_transactions_share is not None:
+        was_following = self._follows_log
+        # Without the counters, any error would seem to be all that a database does.
+        has_counters = self._totals is not None and self._totals.logging.tracks_counts
+        self._follows_log = has_counters and policy.failed_transactions_share is not None
+        if self._totals is not None and self._follows_log:
             databases = {*self.databases, *self._totals.closed_databases}
-            self._failures += read_failures(self._log, self._totals.logging, databases, now_s)
+            news = read_failures(self._log, self._totals.logging, databases, now_s)
+            self._failures += news if was_following else ()  # otherwise they can be of any age
         if (totals := sample.totals) is None:
             return
         found = self._failures

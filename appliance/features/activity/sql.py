@@ -100,7 +100,8 @@ SELECT json_build_object(
         AND NOT (client_addr IS NULL AND usename = '{SUPERUSER}' AND starts_with(application_name, 'appliance'))),
     'logging', json_build_array(current_setting('log_line_prefix'), current_setting('log_destination'),
       current_setting('logging_collector')::bool, current_setting('log_error_verbosity'),
-      current_setting('log_min_messages'), current_setting('lc_messages'), current_setting('track_counts')::bool,
+      current_setting('log_min_messages'), current_setting('log_min_error_statement'),
+      current_setting('lc_messages'), current_setting('track_counts')::bool,
       current_setting('track_activities')::bool, (
         SELECT coalesce(string_agg(DISTINCT split_part(setting, '=', 1), ', '), '')
         FROM pg_db_role_setting, unnest(setconfig) AS setting

@@ -48,6 +48,7 @@ WORKLOADS = {
     "reconnects": Workload("undefined_function", ("SELECT gone()",), reconnects=True),
     "limited": Workload("too_many_connections", (READ,), "ALTER DATABASE limited CONNECTION LIMIT 0", reconnects=True),
     "closed": Workload("no CONNECT", (READ,), "REVOKE CONNECT ON DATABASE closed FROM PUBLIC", reconnects=True),
+    "not_null": Workload("not_null_violation", ("SELECT 1", "INSERT INTO t VALUES (NULL)")),
     "duplicates": Workload("", ("INSERT INTO t VALUES (1, 1)",)),
     "checks": Workload("", ("INSERT INTO t VALUES (2, 0)",)),
     "nowait": Workload("", (f"{READ} FOR UPDATE NOWAIT",), held=WRITE),

@@ -5,6 +5,7 @@ The names are PostgreSQL's: https://www.postgresql.org/docs/current/errcodes-app
 
 import re
 from enum import Enum, auto
+from functools import lru_cache
 from typing import NamedTuple
 
 
@@ -15,6 +16,8 @@ class Nature(Enum):
     LOCK_TIMEOUT = auto()
     DATA = auto()
     """either a user's bad input, or a schema that no longer fits the application"""
+    WRITTEN_DATA = auto()
+    """the same in a write, so that the rows written tell whether any such request succeeds"""
     LOGIN = auto()
     """a refused login, which anybody who reaches the port can cause"""
     NO_SLOT = auto()
@@ -112,6 +115,7 @@ _MONITORING = re.compile(
     re.IGNORECASE,
 )
 _MIGRATION = re.compile(r"(^|;)\s*(ALTER|DROP|REINDEX|VACUUM|CLUSTER|CREATE\s+(UNIQUE\s+)?INDEX)\b", re.IGNORECASE)
+_WRITE = re.compile(r"\b(INSERT\s+INTO|MERGE\s+INTO|UPDATE\s+\S+\s+SET)\b", re.IGNORECASE)
 _ADVISORY_WAIT = re.compile(r"\bpg_advisory_(xact_)?lock", re.IGNORECASE)
 _MISSING_ROLE = re.compile('role ".*" does not exist')
 _RAISED = _BY_STATE["P0001"]
@@ -126,7 +130,7 @@ def classify(entry: Entry, *, has_context: bool = True) -> Kind | None:
         return None
     if _AT_RAISE.match(entry.context):  # it can have any SQLSTATE and any text
         return _RAISED
-    kind = _listed(entry)
+    kind = _listed(entry.message, entry.state)
     if entry.is_fatal:
         return _of_ended_session(entry, kind)
     if kind is None:
@@ -136,14 +140,17 @@ def classify(entry: Entry, *, has_context: bool = True) -> Kind | None:
     is_timeout = kind.nature in {Nature.TIMEOUT, Nature.LOCK_TIMEOUT}
     if is_timeout and _ADVISORY_WAIT.search(entry.statement):  # an election, or a job that runs only once
         return Kind(kind.name, _HANDLED)
+    if kind.nature is Nature.DATA and _WRITE.search(entry.statement):
+        return Kind(kind.name, Nature.WRITTEN_DATA)
     return kind
 
 
-def _listed(entry: Entry) -> Kind | None:
+@lru_cache(maxsize=256)
+def _listed(message: str, state: str) -> Kind | None:
     for pattern, states, kind in _BY_MESSAGE:
-        if not (states and entry.state) and pattern.match(entry.message):
+        if not (states and state) and pattern.match(message):
             return kind
-    return _BY_STATE.get(entry.state)
+    return _BY_STATE.get(state)
 
 
 def _unlisted(state: str, *, has_context: bool) -> Kind:
@@ -156,9 +163,9 @@ def _unlisted(state: str, *, has_context: bool) -> Kind:
 
 
 def _of_ended_session(entry: Entry, kind: Kind | None) -> Kind | None:
-    """Most FATAL entries are no failure: a shutdown, an idle session's timeout, a client that has left."""
+    """Most FATAL entries are no failure: a shutdown, an idle session's timeout, a lost connection."""
     if _MISSING_ROLE.match(entry.message):
         return _BY_STATE["28000"]
-    if kind is None or kind.nature is _HANDLED or entry.state.startswith("08"):
+    if kind is None or kind.nature is _HANDLED or kind == _BY_STATE["08006"]:
         return None
     return kind

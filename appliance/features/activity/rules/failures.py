@@ -28,7 +28,10 @@ _MANY = 60
 """So many errors in a window are neither typed by hand nor a monitoring agent's."""
 _LEAST_REPEATS = 3
 _LEAST_DURATION_S = 8.0
+_FITTING_SHARE = 0.7
+"""The counters lag behind the log by up to a second or so."""
 _POOL_SESSIONS = 3
+_COMMITS_PER_VISIT = 5
 _TIMEOUT_WEIGHT = 5
 """A request that times out has usually run several quick statements first, and blocks its connection for long."""
 _BROKEN_WEIGHT = 3
@@ -61,6 +64,7 @@ class _Use(NamedTuple):
     rollbacks: float = 0.0
     rows_written: int = 0
     working: Sequence[Client] = ()
+    logins: int = 0
 
 
 class _Interval(NamedTuple):
@@ -90,6 +94,8 @@ class Transactions:
         self._databases = set[str]()
         """those that exist or have existed"""
         self._roles: Collection[str] = ()
+        self._judged: dict[tuple[str, float], _Outage | None] = {}
+        """by database and threshold, until the next observation"""
         self.rates: Rates | None = None
 
     def observe(
@@ -107,6 +113,7 @@ class Transactions:
         current = {each.database: each for each in counters}
         before = self._last
         self._last = (now_s, current)
+        self._judged = {}
         by_pid = {each.pid: each for each in clients}
         recent_clients = {**self._clients, **by_pid}
         self._clients = by_pid
@@ -122,7 +129,7 @@ class Transactions:
         changes = {name: _change(before[1].get(name, each), each) for name, each in current.items()}
         counted = [each for name, each in changes.items() if name not in closed_databases]
         self.rates = Rates(*(round(sum(each[n] for each in counted) / seconds, 2) for n in (1, 2, 3)))  # type: ignore[misc]
-        placed = _by_database(failures, recent_clients, changes)
+        placed = _by_database(failures, recent_clients, self._users, changes)
         self._window.append(_Interval(seconds, self._uses(placed, changes, seconds, home)))
         while sum(each.seconds for each in self._window) - self._window[0].seconds >= _SLOW_WINDOW_S:
             self._window.popleft()
@@ -148,7 +155,7 @@ class Transactions:
             commits = max(0.0, change.commits - change.logins - own)  # each login commits a transaction
             refused = _total(failures) - failed  # a refusal by the database itself is a rollback there
             served = commits + max(0.0, change.rollbacks - expected - refused)
-            uses[name] = _Use(failures, served, change.rollbacks, change.rows_written, working[name])
+            uses[name] = _Use(failures, served, change.rollbacks, change.rows_written, working[name], change.logins)
         self._unpublished = unpublished
         if _UNKNOWN in uses:
             uses[_UNKNOWN] = _use_of_unknown(uses)
@@ -169,7 +176,11 @@ class Transactions:
         if threshold is None:
             return
         names = {name for each in self._latest(_WINDOW_S) for name, use in each.uses.items() if use.failures}
-        judged = (self._outage(name, threshold) for name in names if name not in policy.exempt_databases)
+        names -= set(policy.exempt_databases)
+        for name in names:
+            if (name, threshold) not in self._judged:
+                self._judged[name, threshold] = self._outage(name, threshold)
+        judged = (self._judged[name, threshold] for name in names)
         outages = sorted(filter(None, judged), reverse=True)
         reported = sorted(outages[:_DATABASES_REPORTED], key=lambda each: each.database)
         for outage in reported:
@@ -219,7 +230,8 @@ class Transactions:
             return False
         if (database, role) in self._users:
             return True
-        return role in self._roles and not is_served
+        # PostgreSQL names no role in the refusals that follow a successful authentication.
+        return (role in self._roles or not role) and not is_served
 
 
 class _Evidence:
@@ -229,7 +241,8 @@ class _Evidence:
         self._seconds = seconds
         self._failures = _without_typos(failures)
         self.served = sum(each.served for each in uses)
-        self._has_writes = any(each.rows_written for each in uses)
+        self._rows_written = sum(each.rows_written for each in uses)
+        self._logins = sum(each.logins for each in uses)
         pids = {each.pid for each in failures}
         working = uses[-1].working
         self._failing_sessions = [each for each in working if each.pid in pids]
@@ -250,7 +263,10 @@ class _Evidence:
         """
         errors = sum(count for nature, count in self._by_nature.items() if nature not in _LOGINS)
         committing = sum(each.has_committed for each in self._failing_sessions)
-        are_their_commits = not other_sessions or 2 * committing > len(self._failing_sessions)
+        # Sessions that are too short to be seen may have made the commits, unless the errors are theirs too.
+        may_be_of_visitors = bool(self._failing_sessions) and self.served <= _COMMITS_PER_VISIT * self._logins
+        has_rivals = other_sessions or may_be_of_visitors
+        are_their_commits = not has_rivals or 2 * committing > len(self._failing_sessions)
         if are_their_commits and 10 * self.served >= errors and 2 * rollbacks < errors:
             return errors - rollbacks
         return 0.0
@@ -263,13 +279,17 @@ class _Evidence:
         if timeouts >= _LEAST_TIMEOUTS and timeouts * _TIMEOUT_WEIGHT / total >= threshold:
             return True
         times_s = [each.seen_s for each in self._failures]
-        is_burst = self.failed < _MANY and max(times_s) - min(times_s) < _LEAST_DURATION_S
-        if self.failed < least or is_burst:
+        is_brief = max(times_s) - min(times_s) < _LEAST_DURATION_S
+        # A switchover refuses every login for a moment.
+        if self.failed < least or (is_brief and (self.failed < _MANY or self._is_mostly(Nature.LOGIN))):
             return False
-        if self._is_mostly(Nature.DATA):  # bad input is normal while good input succeeds
-            return self._share >= max(threshold, _CRITICAL_SHARE)
-        if self._is_mostly(Nature.LOCK_TIMEOUT) and self._has_writes:  # some contenders get the lock
-            return self._share >= max(threshold, _CRITICAL_SHARE)
+        some_succeed = self.served > 0 and self._rows_written > 0
+        if self._is_mostly(Nature.DATA) or (self._is_mostly(Nature.WRITTEN_DATA) and some_succeed):
+            return self._share >= max(threshold, _CRITICAL_SHARE)  # bad input is normal while good input succeeds
+        # A request that wrote before it timed out has left a row in the count too.
+        is_contest = some_succeed and self.is_alone and self._rows_written < self.served + self.failed / 2
+        if self._is_mostly(Nature.LOCK_TIMEOUT) and is_contest:  # those that get the lock do the work
+            return False
         if self._is_mostly(Nature.LOGIN):  # the role is locked out, whatever other roles do
             return True
         return self._share * (_BROKEN_WEIGHT if self.is_alone else 1) >= threshold
@@ -278,10 +298,10 @@ class _Evidence:
         is_of_a_pool = len(self._failing_sessions) >= _POOL_SESSIONS and self.failed >= _LEAST_FAILURES
         if self.failed < _MANY and not is_of_a_pool:
             return False
-        if self._share >= _CRITICAL_SHARE:
-            return self.is_alone
-        only_pings_may_succeed = self.is_alone and not self._has_writes and self._is_mostly(Nature.BROKEN)
-        return only_pings_may_succeed and self._share * _BROKEN_WEIGHT >= _CRITICAL_SHARE
+        may_be_expected = any(map(self._is_mostly, (Nature.DATA, Nature.WRITTEN_DATA, Nature.LOCK_TIMEOUT)))
+        if may_be_expected and self.served:
+            return False
+        return self._share >= _CRITICAL_SHARE and self.is_alone
 
     def _is_mostly(self, nature: Nature) -> bool:
         return self._by_nature.most_common(1)[0][0] is nature
@@ -305,6 +325,10 @@ def _total(failures: Iterable[Failure]) -> float:
     return sum(each.times for each in failures)
 
 
+def _sessions(failures: Iterable[Failure]) -> int:
+    return len({each.pid for each in failures if each.pid})
+
+
 def _without_typos(failures: Sequence[Failure]) -> Sequence[Failure]:
     """An application repeats its error, and a person makes a new one each time."""
     if _total(failures) >= _MANY:
@@ -316,18 +340,36 @@ def _without_typos(failures: Sequence[Failure]) -> Sequence[Failure]:
 
 
 def _by_database(
-    failures: Iterable[Failure], clients: Mapping[int, Client], changes: Mapping[str, Counters]
+    failures: Iterable[Failure],
+    clients: Mapping[int, Client],
+    users: Iterable[tuple[str, str]],
+    changes: Mapping[str, Counters],
 ) -> dict[str, list[Failure]]:
-    """Where the log does not name the database, find it by the process, or else by the rollbacks."""
+    """Where the log does not name the database, find it by the process, by the role of a login, or by the rollbacks."""
     placed = defaultdict[str, list[Failure]](list)
+    databases_of = defaultdict[str, list[str]](list)
+    for database, role in users:
+        databases_of[role].append(database)
     for failure in failures:
-        client = clients.get(failure.pid)
-        placed[failure.database or (client.database if client else _UNKNOWN)].append(failure)
+        if failure.database:
+            database = failure.database
+        elif failure.pid in clients:
+            database = clients[failure.pid].database
+        elif failure.kind.nature in _LOGINS and len(databases_of[failure.role]) == 1:
+            database = databases_of[failure.role][0]
+        else:
+            database = _UNKNOWN
+        placed[database].append(failure)
     unplaced = [each for each in placed.get(_UNKNOWN, ()) if each.kind.nature not in _LOGINS]
     # These sessions have ended, and with that published their rollbacks. Two databases that fit prove nothing.
     count = _total(unplaced)
     unexplained = {name: each.rollbacks - _total(placed.get(name, ())) for name, each in changes.items()}
-    fitting = [name for name, rollbacks in unexplained.items() if rollbacks >= 0.7 * count]
+    sessions = _sessions(unplaced)
+    fitting = [
+        name
+        for name, rollbacks in unexplained.items()
+        if rollbacks >= _FITTING_SHARE * count and changes[name].logins >= _FITTING_SHARE * sessions
+    ]
     if unplaced and len(fitting) == 1 and unexplained[fitting[0]] <= 2 * count:
         placed[fitting[0]] += unplaced
         placed[_UNKNOWN] = [each for each in placed[_UNKNOWN] if each.kind.nature in _LOGINS]
@@ -337,7 +379,8 @@ def _by_database(
 def _use_of_unknown(uses: Mapping[str, _Use]) -> _Use:
     """Compare errors without a database with the work of the databases that can have had them."""
     failures = uses[_UNKNOWN].failures
-    suspects = [use for use in uses.values() if use.rollbacks > _total(use.failures)]
+    has_ended = _sessions(failures) > 0
+    suspects = [use for use in uses.values() if use.rollbacks > _total(use.failures) and (use.logins or not has_ended)]
     served = max(0.0, sum(use.served for use in suspects) - _total(failures))
     return _Use(failures, served, sum(use.rollbacks for use in suspects), sum(use.rows_written for use in suspects))
 

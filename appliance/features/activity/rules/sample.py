@@ -130,6 +130,7 @@ class Logging(NamedTuple):
     has_collector: bool = False
     verbosity: str = "default"
     min_messages: str = "warning"
+    min_error_statement: str = "error"
     language: str = "C"
     tracks_counts: bool = True
     tracks_activities: bool = True

@@ -32,10 +32,13 @@ def errors(message, times, database="shop", pids=(1, 2, 3, 4), **entry):
 
 
 def alerts(failures, *, clients=POOL, policy=DEFAULT, periods=4, in_recovery=False, **counters):
-    """Each period of 10 s has these failures, and adds these commits and rollbacks to each database."""
+    """Each period of 10 s has these failures, and adds to each database: commits, rollbacks, logins, rows written."""
     transactions = Transactions()
     for step in range(periods + 1):
-        totals = [Counters(name, step * each[0], step * each[1], 0) for name, each in counters.items()]
+        totals = [
+            Counters(name, step * each[0], step * each[1], 0, *(step * n for n in each[2:]))
+            for name, each in counters.items()
+        ]
         seen = [each._replace(seen_s=10.0 * step) for each in failures]
         transactions.observe(totals, seen, 10.0 * step, clients=clients, roles={"app"})
     return list(transactions.alerts("pg1", policy, in_recovery=in_recovery))
@@ -50,7 +53,7 @@ def severities(*args, **kwargs):
     [
         pytest.param(0, 100, 100, [True], id="all"),
         pytest.param(0, 0, 100, [True], id="the counters do not move"),
-        pytest.param(200, 100, 100, [True], id="after a ping and a SET"),
+        pytest.param(200, 100, 100, [False], id="after a ping and a SET"),
         pytest.param(400, 100, 100, [False], id="a fifth"),
         pytest.param(900, 100, 100, [], id="some"),
         pytest.param(0, 5000, 50, [], id="rollbacks after reads"),
@@ -115,6 +118,42 @@ def test_a_low_request_rate_takes_longer():
     assert [bool(alerts(slow, clients=POOL[:1], periods=n, shop=(0, 0))) for n in (2, 4)] == [False, True]
 
 
+def test_clients_that_come_and_go_do_not_hide_sessions_that_fail():
+    assert severities(errors(NO_COLUMN, 100), shop=(65, 0, 30, 0)) == [False]
+
+
+@pytest.mark.parametrize("message", ["canceling statement due to lock timeout", 'null value in column "n" violates'])
+def test_a_write_that_may_fail_is_an_outage_if_none_succeeds(message):
+    failures = errors(message, 100, statement="UPDATE t SET n = $1")
+    assert severities(failures, shop=(0, 100, 0, 0)) == [True]
+    assert severities(failures, shop=(105, 100, 0, 0)) == [False]
+    assert severities(failures, shop=(25, 100, 0, 20)) == []
+
+
+def test_a_role_that_is_locked_out_is_found_beside_other_roles():
+    transactions = Transactions()
+    other = Client(9, "shop", "reports")
+    for step in range(5):
+        refused = [each._replace(seen_s=10.0 * step) for each in errors(PASSWORD, 10, "", [7], is_fatal=True)]
+        counters = [Counters("shop", 900 * step, 0, 0)]
+        transactions.observe(counters, refused, 10.0 * step, clients=[other, *(POOL if step == 0 else ())])
+    (alert,) = transactions.alerts("pg1", DEFAULT, in_recovery=False)
+    assert ("database shop fail: invalid_password" in alert.message, alert.critical) == (True, False)
+
+
+@pytest.mark.parametrize("prefix", [OURS, "%m [%p] ", "%m [%p] %q%u%d%a%h%b%r"])
+def test_background_processes_make_no_requests(tmp_path, prefix):
+    file = tmp_path / "postgres.log"
+    file.write_text("")
+    log = ServerLog(tmp_path, file)
+    list(log.news())
+    file.write_text(
+        f'{TIME} [7] ERROR:  logical replication target relation "public.t" does not exist\n'
+        f"{TIME} [8] FATAL:  could not connect to the primary server: refused\n"
+    )
+    assert read_failures(log, Logging(prefix), {"shop"}, 0.0) == []
+
+
 def test_a_standby_is_not_critical():
     assert severities(errors(NO_COLUMN, 100), in_recovery=True, shop=(0, 0)) == [False]
 
@@ -129,7 +168,7 @@ def test_refused_logins_are_an_outage_only_without_working_clients():
 
 def test_without_a_database_in_the_log_other_evidence_names_it():
     (by_process,) = alerts(errors(TIMEOUT, 50, ""), shop=(0, 0), crm=(900, 0))
-    (by_rollbacks,) = alerts(errors(TIMEOUT, 50, ""), clients=(), shop=(0, 50), crm=(900, 0))
+    (by_rollbacks,) = alerts(errors(TIMEOUT, 50, ""), clients=(), shop=(4, 50, 4), crm=(900, 50))
     (unknown,) = alerts(errors(TIMEOUT, 50, ""), clients=(), shop=(0, 0), crm=(900, 0))
     assert "database shop" in by_process.message
     assert "database shop" in by_rollbacks.message
@@ -138,7 +177,7 @@ def test_without_a_database_in_the_log_other_evidence_names_it():
 
 @pytest.mark.parametrize("database", ["shop", ""])
 def test_errors_of_one_database_do_not_count_for_the_rollbacks_of_another(database):
-    assert alerts(errors(NO_COLUMN, 30, database), clients=(), shop=(1000, 30), reports=(0, 20)) == []
+    assert alerts(errors(NO_COLUMN, 30, database), clients=(), shop=(1000, 30, 4), reports=(0, 20, 4)) == []
 
 
 @pytest.mark.parametrize("seed", range(200))
