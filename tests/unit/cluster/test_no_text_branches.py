@@ -17,11 +17,14 @@ WORD = re.compile(r"[a-z]{3}", re.IGNORECASE)
 EXCEPTIONS = {
     # Phrases of other programs.
     "cli/handlers/query.py": {"valid client certificate"},
+    "features/activity/rules/error_kinds.py": {"current transaction is aborted", 'role ".*" does not exist'},
     "features/backup/recovery/load.py": {"EVENT TRIGGER ", "; it is incomplete: "},  # the last is a stored marker
     "features/integrity/task.py": {"heap table"},
+    "features/router/process/refusals.py": {'database ".*" does not exist'},
     "node/routing/control.py": {"not found", "not paused"},
     "node/source/hosts.py": {"already exists"},
     "postgres/config/check_values.py": {"unrecognized configuration parameter"},
+    "postgres/jobs/basebackup.py": {"No space left on device"},
     "postgres/jobs/source.py": {"Permission denied"},
     "postgres/util/log_errors.py": {"ending log output", "redirecting log output"},
     # Keys, names, and the header of a file.
