@@ -23,9 +23,10 @@ def test_a_worker_reports_only_its_own_sequences_and_the_coordinator_the_distrib
         coordinator, worker = groups.primary(0), groups.primary(1)
         for statement in TABLES.split(";"):
             coordinator.sql(statement)
-        assert worker.sql("SELECT last_value FROM events_id_seq") == [(2**31 - 1,)]
-        worker.sql("SELECT nextval('events_big_seq')")
-        worker.sql("SET citus.enable_ddl_propagation = off; CREATE SEQUENCE own AS int2; SELECT setval('own', 32000)")
+        assert worker.order("SELECT last_value FROM events_id_seq", "app") == [(2**31 - 1,)]
+        worker.order("SELECT nextval('events_big_seq')", "app")
+        own = "SET citus.enable_ddl_propagation = off; CREATE SEQUENCE own AS int2; SELECT setval('own', 32000)"
+        worker.order(own, "app")
         coordinator.sql("SELECT setval('events_id_seq', 2147483647)")
         assert "public.own " in await_finding(groups.clusters[1], worker, "sequence.near_limit")["message"]
         assert (len(findings(worker, "sequence.near_limit")), findings(worker, "sequence.exhausted")) == (1, [])
