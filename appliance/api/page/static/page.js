@@ -569,7 +569,7 @@ const ACTIONS = {
 let order = null; // the dialog's request: { name, fixed, body }; replaced for each check
 
 function begin(name, blocker) {
-  if (!token) {
+  if (blocker && !token) { // unlike the other buttons, the one in a problem is never disabled
     fill($("said"), `${name}: enter a token with the scope operate first.`);
     return $("token").focus();
   }
