@@ -225,6 +225,7 @@ AREAS = {
     ),
     "activity": (
         *("unit/features/activity", "postgres/instance/test_activity.py", "nodes/activity", "ui/test_activity.py"),
+        "postgres/instance/test_failing_requests.py",
         _SERVICES,
     ),
     "declared": (
