@@ -165,7 +165,7 @@ class ActivityService(Service):
         judged = set[str]()
         if checked_s >= 0:
             judged |= {"transaction.prepared", "subscription.failing"}
-            unmatched = exempting.unmatched(policy, sampler.databases, sampler.subscriptions.names, watch.missing)
+            unmatched = exempting.unmatched(policy, self._databases(), sampler.subscriptions.names, watch.missing)
             load = replace(load, unmatched_exemptions=tuple(unmatched))
         if checked_s >= _FAILURES_KNOWN_S or policy.failed_transactions_share is None:
             judged.add("transactions.failing")
@@ -173,6 +173,11 @@ class ActivityService(Service):
             judged |= SEQUENCE_CODES
         server = (snapshot.state.epoch, sampler)
         return replace(load, alerts=self._handover.as_primary(server, load.alerts, judged, boottime_s()))
+
+    def _databases(self) -> set[str]:
+        """The sampler leaves out templates, but `postgres` is marked as one and can still hold a user's tables."""
+        sampled = self._sampler.databases
+        return {*sampled, self._monitor.database} if sampled else set()
 
     def _record_findings(self, _: IsCurrent) -> float:
         assert self.runtime.snapshot is not None
@@ -239,7 +244,7 @@ class ActivityService(Service):
     def _check_sequences(self, is_current: IsCurrent) -> float:
         snapshot = self.runtime.snapshot
         assert snapshot is not None
-        return self._sequences.step(self._sampler.databases, snapshot.report.lsn, snapshot.policy.activity, is_current)
+        return self._sequences.step(self._databases(), snapshot.report.lsn, snapshot.policy.activity, is_current)
 
     def answer(
         self,
