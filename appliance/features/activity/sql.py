@@ -25,7 +25,8 @@ _SAMPLE = f"""
 WITH sessions AS MATERIALIZED (
   SELECT pid, backend_type, datname, usename, application_name, client_addr, state, wait_event_type, wait_event,
     query_id, xact_start, backend_xid, backend_xmin, leader_pid, backend_start, state_change,
-    CASE WHEN $1::bool THEN left(query, 12) END AS command
+    -- left() would fail on the text of a database with another encoding.
+    CASE WHEN $1::bool THEN substring(query FROM '^[ -~]{{{{0,12}}}}') END AS command
   FROM pg_stat_activity WHERE pid <> pg_backend_pid()
 ), prepared AS MATERIALIZED (
   SELECT -(transaction::text::int8) AS pid, * FROM pg_prepared_xacts WHERE NOT pg_is_in_recovery()
