@@ -143,6 +143,13 @@ def check_blind_prometheus(example, old_ca):
     wait_until(lambda: not received_alerts(example), 300, "no alert in a healthy cluster")
 
 
+def check_foreign_prometheus(example):
+    monitor = example.hosts["mon1"]
+    monitor.run("cd /etc/default; mv prometheus ours; echo ARGS= >prometheus")
+    assert "a Prometheus that the playbooks did not set up" in example.run(f"! {PLAYBOOKS}/site.yml --limit mon1")
+    assert monitor.run("cd /etc/default; cat prometheus; mv ours prometheus") == "ARGS="
+
+
 def lose_hosts(example):
     name = example.hosts["pg1"].view()["primary"]
     application, primary, instance = example.hosts["app1"], example.hosts[name], f"{addresses()[name]}:8008"
@@ -200,6 +207,7 @@ def test_the_production_example_works_as_its_page_says(example):
     check_secrets(example)
     old_ca = check_renewal(example)
     check_blind_prometheus(example, old_ca)
+    check_foreign_prometheus(example)
     lose_hosts(example)
     install_router_by_hand(example)
     check_documented_output(example)
