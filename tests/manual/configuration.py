@@ -20,6 +20,7 @@ from pydantic import BaseModel, StrictBool
 from appliance.cluster import config as cluster
 from appliance.cluster import config_parsers as readers
 from appliance.cluster import patroni_keys as patroni
+from appliance.cluster.activity import exemptions
 from appliance.cluster.activity import policy as activity
 from appliance.cluster.backup import policy as backup
 from appliance.cluster.citus import policy as citus
@@ -59,6 +60,9 @@ NODE_TYPES = (
 CLUSTER_TYPES = {
     activity._duration_s: "duration or `off`",
     activity._share: "percentage or `off`",
+    exemptions.databases: "list",
+    exemptions.sequences: "list",
+    exemptions.subscriptions: "list",
     readers.drain_timeout_s: "duration",
     backup._archive_timeout_s: "duration",
     backup._days: "days",

@@ -14,7 +14,14 @@ from typing import Literal, get_args, get_origin, get_type_hints
 
 from appliance.cluster.codec import THIS, encode_command, encode_state
 from appliance.cluster.commands import RaiseFormat
-from appliance.cluster.config import KNOWN_KEYS, needing_format_2, needing_format_3, needing_format_4, needing_format_5
+from appliance.cluster.config import (
+    KNOWN_KEYS,
+    needing_format_2,
+    needing_format_3,
+    needing_format_4,
+    needing_format_5,
+    needing_format_6,
+)
 from appliance.cluster.records import PAGE_CHECKS, REPOSITORY_TASKS, JoinToken
 from appliance.cluster.slots.values import LogicalSlots, SlotSpec
 from appliance.cluster.state import FORMAT, ClusterState
@@ -112,6 +119,8 @@ def shapes(number):
 def _since(key):
     section, _, name = key.partition(".")
     document = {section: {name: "off"}}
+    if needing_format_6(document):
+        return 6
     if needing_format_5(document):
         return 5
     if needing_format_4(document):

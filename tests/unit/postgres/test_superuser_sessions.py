@@ -29,7 +29,8 @@ def sources():
             {
                 "postgres/client/connection.py",
                 "cli/handlers/query.py",
-                "cli/demo/load.py",
+                "cli/demo/session.py",
+                "cli/demo/target.py",
                 "features/sessions/trial.py",
             },
         ),
