@@ -57,5 +57,24 @@ def test_without_the_variable_a_monitoring_host_gets_only_its_three_files(tmp_pa
     assert yaml.safe_load((tmp_path / "files/targets-main.yml").read_text()) == [{"targets": ["192.0.2.1:8008"]}]
 
 
+def test_kernel_parameters_are_written_only_while_the_inventory_has_some(tmp_path):
+    tasks = yaml.safe_load((ANSIBLE / "roles/postgres/tasks/main.yml").read_text())
+    (task,) = (each for each in tasks if "appliance_sysctl" in each["name"])
+    file = tmp_path / "31-appliance.conf"
+    module = {"blockinfile": task["ansible.builtin.blockinfile"] | {"path": str(file)}}
+    (tmp_path / "play.yml").write_text(yaml.safe_dump([{"hosts": "all", "gather_facts": False, "tasks": [module]}]))
+    (tmp_path / "hosts").write_text(f"pg1 {LOCAL}\n")
+
+    def play(parameters):
+        return run(tmp_path, tmp_path, f"ansible-playbook -i hosts play.yml -e '{{appliance_sysctl: {parameters}}}'")
+
+    assert "changed=0" in play("{}")
+    assert not file.exists()
+    play("{vm.overcommit_memory: 2}")
+    assert "vm.overcommit_memory = 2" in file.read_text().splitlines()
+    play("{}")
+    assert file.read_text() == ""
+
+
 def test_the_examples_page_shows_its_inventory():
     assert blocks("yaml") == [INVENTORY.read_text().removeprefix("---\n")]

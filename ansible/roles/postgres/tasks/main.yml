@@ -46,6 +46,6 @@
       {{ name }} = {{ value }}
       {% endfor %}
     state: "{{ 'present' if appliance_sysctl else 'absent' }}"
-    create: "{{ appliance_sysctl | length > 0 }}"
+    create: true # otherwise a missing file is an error; with state absent, none is created
     mode: "0644"
   notify: Load sysctl.d
