@@ -1,12 +1,13 @@
 """Create and remove the table that `demo load --dsn` uses in a database of the user's."""
 
 import sys
+from collections.abc import Sequence
 from contextlib import closing, suppress
 
 import psycopg
 
 from appliance.cli.demo.session import Session, reason
-from appliance.cli.demo.table import TIMELINE, LoadTable
+from appliance.cli.demo.table import OTHER_TABLES, TIMELINE, LoadTable
 from appliance.cli.demo.target import Parameters
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import OutputError, say
@@ -26,8 +27,8 @@ def connect(parameters: Parameters) -> Session:
 def announce(session: Session) -> LoadTable:
     """Choose the table's name, and print it before anything is written."""
     try:
-        ((schema, read_only),), _ = session.run(
-            "select current_schema(), current_setting('transaction_read_only')", TIMELINE
+        ((schema, read_only),), others, _ = session.run(
+            "select current_schema(), current_setting('transaction_read_only')", OTHER_TABLES, TIMELINE
         )
     except psycopg.Error as error:
         raise _failure(f"cannot query {session.address}", error) from None
@@ -38,6 +39,8 @@ def announce(session: Session) -> LoadTable:
     table = LoadTable.unique(schema)
     place = escaped(f"{table.name} in database {session.database}")
     say(sys.stderr, f"Writing only to the new table {place}. It is removed at the end; Ctrl-C ends the load.")
+    for (other,) in others:
+        say(sys.stderr, escaped(f"Another drill is running, or has left its table. If none runs: DROP TABLE {other};"))
     return table
 
 
@@ -61,17 +64,18 @@ def commit(session: Session, table: LoadTable) -> None:
         raise _failure(f"cannot create {table.name}", error) from None
 
 
-def remove(server: Parameters, table: LoadTable, *, is_current: bool) -> bool:
-    """Drop the table, or print the statement that does. A drop on a former primary does not count."""
-    try:
-        with closing(Session(server)) as session:
-            session.run(table.drop())
-    except psycopg.Error as error:
-        problem = reason(error)
-    except KeyboardInterrupt:
-        problem = "interrupted"
-    else:
-        problem = "" if is_current else "the current primary is not known"
+def remove(servers: Sequence[Parameters], table: LoadTable, *, is_current: bool) -> bool:
+    """Drop the table on each server, or print the statement that does. Drops on former primaries alone do not count."""
+    problem = "" if is_current else "the current primary is not known"
+    for server in servers:
+        try:
+            with closing(Session(server)) as session:
+                session.run(table.drop())
+        except psycopg.Error as error:
+            problem = reason(error)
+        except KeyboardInterrupt:
+            problem = "interrupted"
+            break
     left = f"The table may still exist ({problem}). To remove it, run on the primary: {table.drop()};"
     with suppress(OutputError, BrokenPipeError):  # the terminal may be gone
         say(sys.stderr, escaped(left if problem else f"Removed the table {table.name}."))

@@ -9,7 +9,7 @@ import psycopg
 
 from appliance.cli.client.demo_layout import Layout, chosen
 from appliance.cli.demo import drill, target
-from appliance.cli.demo.audit import PRIMARY_LIMIT_S, RETRY_S, Checked, Unchecked, audit
+from appliance.cli.demo.audit import PRIMARY_LIMIT_S, RETRY_S, Checked, Unchecked, audit, unless_doubtful
 from appliance.cli.demo.session import Session
 from appliance.cli.demo.status import demo_uri
 from appliance.cli.demo.table import LoadTable
@@ -36,7 +36,7 @@ def load(directory: str, seconds: float | None, output: Format) -> int:
         if layout.workers:
             _prepare_demo(parameters, _DISTRIBUTE)
         ledger = _write(parameters, table, seconds)
-        outcome = _check(parameters, table, ledger)
+        outcome = _check(parameters, table, ledger, written=[])
     return _conclude(ledger, outcome, output, {}, [])
 
 
@@ -44,6 +44,7 @@ def load_own(dsn: str, seconds: float | None, output: Format) -> int:
     """Run the load on any PostgreSQL, in a table that exists only meanwhile."""
     parameters = target.parse(dsn)
     outcome: Checked | Unchecked | None = None
+    written: list[Parameters] = []
     with _signals_interrupt(), closing(drill.connect(parameters)) as session:
         table = drill.announce(session)
         drill.create(session, table)
@@ -51,13 +52,13 @@ def load_own(dsn: str, seconds: float | None, output: Format) -> int:
             drill.commit(session, table)
             session.close()
             ledger = _write(parameters, table, seconds)
-            outcome = _check(parameters, table, ledger)
+            outcome = _check(parameters, table, ledger, written)
         finally:
             session.close()
-            server = outcome.server if isinstance(outcome, Checked) else parameters
-            is_removed = drill.remove(server, table, is_current=isinstance(outcome, Checked))
-    fields = {"table": table.name, "table_removed": is_removed}
-    return _conclude(ledger, outcome, output, fields, list(_details(ledger, outcome)))
+            is_removed = drill.remove(written or [parameters], table, is_current=isinstance(outcome, Checked))
+    silent = list(outcome.silent) if isinstance(outcome, Checked) else None
+    fields = {"table": table.name, "table_removed": is_removed, "not_checked": silent}
+    return _conclude(ledger, unless_doubtful(outcome, ledger), output, fields, list(_details(ledger, outcome)))
 
 
 @contextmanager
@@ -98,9 +99,9 @@ def _write(parameters: Parameters, table: LoadTable, seconds: float | None) -> L
     return ledger
 
 
-def _check(parameters: Parameters, table: LoadTable, ledger: Ledger) -> Checked | Unchecked:
+def _check(parameters: Parameters, table: LoadTable, ledger: Ledger, written: list[Parameters]) -> Checked | Unchecked:
     try:
-        return audit(parameters, table, ledger)
+        return audit(parameters, table, ledger, written)
     except KeyboardInterrupt:
         return Unchecked(Code.INTERRUPTED, "the check was interrupted")
 
@@ -112,6 +113,8 @@ def _details(ledger: Ledger, outcome: Checked | Unchecked) -> Iterator[str]:
     yield f"primary changes    {max(0, len(ledger.timelines) - 1)}"
     if isinstance(outcome, Checked):
         yield f"checked on         {outcome.address}, timeline {outcome.timeline.number}"
+        if outcome.silent:
+            yield f"not checked        {', '.join(outcome.silent)}"
 
 
 def _conclude(

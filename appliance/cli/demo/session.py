@@ -16,10 +16,15 @@ SILENCE_LIMIT_S = 10.0
 Rows = list[list[str]]
 
 
-class Session:
-    """Connecting and `run` raise psycopg.Error."""
+class SilenceError(psycopg.OperationalError):
+    """The statement was given up, and may still be running."""
 
-    def __init__(self, parameters: Parameters) -> None:
+
+class Session:
+    """Connecting and `run` raise psycopg.Error. `patience` multiplies SILENCE_LIMIT_S."""
+
+    def __init__(self, parameters: Parameters, patience: int = 1) -> None:
+        self.patience = patience
         self._connection = psycopg.connect(make_conninfo(**{**parameters, "client_encoding": "UTF8"}), autocommit=True)
         info = self._connection.info
         self.address = f"{info.host}:{info.port}"
@@ -55,8 +60,9 @@ class Session:
     def _wait(self, event: int) -> None:
         poll = select.poll()
         poll.register(self._connection.pgconn.socket, event)
-        if not poll.poll(SILENCE_LIMIT_S * 1000):
-            raise psycopg.OperationalError(f"no answer for {SILENCE_LIMIT_S:g} s")
+        limit_s = SILENCE_LIMIT_S * self.patience
+        if not poll.poll(limit_s * 1000):
+            raise SilenceError(f"no answer for {limit_s:g} s")
 
     def close(self) -> None:
         self._connection.close()

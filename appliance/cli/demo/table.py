@@ -16,6 +16,9 @@ select current_setting('server_version_num')::int / 10000, case
   else ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int
 end
 """
+OTHER_TABLES = """
+select format('%I.%I', schemaname, tablename) from pg_tables where tablename ~ '^appliance_drill_[0-9a-f]{16}$'
+"""
 
 
 class Timeline(NamedTuple):

@@ -64,6 +64,19 @@ def _from_environment(given: Parameters) -> Parameters:
     return {key: value for key, value in found.items() if key in _ADDRESS or key in _DEFAULTS}
 
 
+def address(server: Parameters) -> str:
+    host = server.get("host") or server.get("hostaddr") or "the local socket"
+    return f"{host}:{server['port']}" if server.get("port") else host
+
+
+def listed_addresses(parameters: Parameters) -> list[str]:
+    """Return the `address` of each host as the string names it, whether it resolves to no address or to several."""
+    lists = {key: parameters.get(key, "").split(",") for key in _ADDRESS}
+    count = max(map(len, lists.values()))
+    # A single port applies to all hosts.
+    return [address({key: each[index % len(each)] for key, each in lists.items()}) for index in range(count)]
+
+
 def each_server(parameters: Parameters) -> list[Parameters]:
     """Return the parameters for each address, whatever its role. Names that do not resolve are left out."""
     with suppress(psycopg.Error):

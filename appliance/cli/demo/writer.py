@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import psycopg
 
-from appliance.cli.demo.session import Session, reason
+from appliance.cli.demo.session import Session, SilenceError, reason
 from appliance.cli.demo.table import TIMELINE, LoadTable, Timeline, timeline_in
 from appliance.cli.demo.target import Parameters
 from appliance.cli.term.output import say
@@ -59,22 +59,28 @@ class Writer:
         self._reported_s = ledger.began_s
         self._session: Session | None = None
         self._lacks_table = False
+        self._patience = 1
 
     def write(self) -> None:
         ledger, number = self._ledger, next(self._table.numbers)
         # A failover can lose the table too. Its rows count as lost, and the wait must still be measured.
         create = [self._table.create_if_missing()] if self._lacks_table else []
         try:
-            self._session = self._session or Session(self._parameters)
+            self._session = self._session or Session(self._parameters, self._patience)
             results = self._session.run(*create, self._table.insert(number), TIMELINE)
         except psycopg.Error as error:
             self._lacks_table |= isinstance(error, psycopg.errors.UndefinedTable)
+            if isinstance(error, SilenceError):
+                # A commit that waits for a standby keeps its backend after the client has left.
+                # At a fixed interval, such attempts would use up max_connections.
+                self._patience *= 2
             ledger.errors[reason(error)] += 1
             self.close()
             self._report(f"write failed: {reason(error)}")
             time.sleep(RETRY_S)
             return
         self._lacks_table = False
+        self._patience = self._session.patience = 1
         if (timeline := timeline_in(results[-1])) not in ledger.timelines:
             ledger.timelines.append(timeline)
         if (gap_s := ledger.note(number, time.monotonic())) >= TELL_GAP_S:

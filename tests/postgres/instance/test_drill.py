@@ -148,6 +148,46 @@ def test_the_check_passes_over_a_former_primary_that_still_accepts_writes(pair):
 
     assert (code, result["checked_on"]) == (1, f"127.0.0.1:{standby.port}")
     assert result["lost"] >= 19
+    assert (sql(primary, TABLES), sql(standby, TABLES)) == ([], [])
+
+
+def test_a_host_that_does_not_answer_may_be_the_new_primary(pair):
+    primary, standby = pair
+    with load(primary, dsn(primary, standby)) as process:
+        await_rows(standby)
+        standby.promote(2)
+        sql(standby, "ALTER ROLE app CONNECTION LIMIT 0")
+        await_rows(primary)
+        code, result, errors = finish(process)
+
+    assert (code, result["lost"], result["not_checked"]) == (5, None, [f"127.0.0.1:{standby.port}"])
+    assert f"127.0.0.1:{standby.port} did not answer" in errors
+
+
+def test_the_table_of_a_killed_load_is_named_and_kept(primary):
+    with load(primary, dsn(primary)):
+        await_rows(primary)
+    ((left,),) = sql(primary, TABLES)
+    with load(primary, dsn(primary), "--seconds", "1") as process:
+        code, _, errors = finish(process, None)
+
+    assert (code, sql(primary, TABLES)) == (0, [(left,)])
+    assert f"DROP TABLE public.{left};" in errors
+
+
+def test_commits_that_wait_for_a_standby_are_repeated_ever_more_rarely(primary):
+    with load(primary, dsn(primary)) as process:
+        await_rows(primary)
+        sql(primary, "ALTER SYSTEM SET synchronous_standby_names = 'absent'")
+        sql(primary, "SELECT pg_reload_conf()")
+        failures = (line.partition("write failed: ")[2] for line in process.stderr if "write failed" in line)
+        assert [next(failures), next(failures)] == ["no answer for 3 s\n", "no answer for 6 s\n"]
+        sql(primary, "ALTER SYSTEM RESET synchronous_standby_names")
+        sql(primary, "SELECT pg_reload_conf()")
+        await_rows(primary)
+        sql(primary, "ALTER SYSTEM SET synchronous_standby_names = 'absent'")
+        sql(primary, "SELECT pg_reload_conf()")
+        assert next(failures) == "no answer for 3 s\n"
 
 
 def test_a_former_primary_alone_proves_nothing(pair):

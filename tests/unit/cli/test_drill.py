@@ -57,6 +57,23 @@ def test_every_host_of_a_service_is_known(tmp_path, monkeypatch):
     assert [(each["host"], each["port"]) for each in servers] == [(f"{tmp_path}/a", "1"), (f"{tmp_path}/b", "2")]
 
 
+@pytest.mark.parametrize(
+    "dsn",
+    [
+        "host=localhost",
+        "host=localhost,127.0.0.2 port=1",
+        "postgresql://127.0.0.1,127.0.0.2:2,[::1]:3/app",
+        "hostaddr=127.0.0.1,127.0.0.2 port=1,2",
+        "host=a,b hostaddr=127.0.0.1,127.0.0.2",
+        "host=/tmp,127.0.0.1",
+        "dbname=app",
+    ],
+)
+def test_each_listed_host_is_recognized_when_it_answers(dsn):
+    parameters = target.parse(dsn)
+    assert set(target.listed_addresses(parameters)) == set(map(target.address, target.each_server(parameters)))
+
+
 def test_an_interruption_counts_although_it_is_not_over():
     ledger = Ledger(began_s=100.0)
     ledger.note(1, 101.0)
