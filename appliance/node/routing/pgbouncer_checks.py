@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import assert_never
 
 from appliance.node.routing.console import Console
-from appliance.node.routing.pgbouncer_updates import Update, update_for
+from appliance.node.routing.pgbouncer_updates import LISTS_VALID_DAYS, Update, update_for
 from appliance.node.routing.pgbouncer_version import PREPARED_STATEMENTS, Version, parse_version, why_untested
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import HostCheck
@@ -75,7 +75,8 @@ def _update_check(name: str, update: Update, restart: str) -> HostCheck:
             detail = f"{name} has an update in the host's package lists, which may fix vulnerabilities"
             remedy = f"run `apt-get install pgbouncer`, then {restart}"
         case Update.UNKNOWN:
-            detail = f"updates for {name} cannot be checked; that needs apt's package and package lists"
+            needs = f"a package from an apt repository, and `apt-get update` within {LISTS_VALID_DAYS} days"
+            detail = f"updates for {name} cannot be checked; that needs {needs}"
             remedy = f"compare it with your distribution's updates or {_CHANGELOG}; rebuild an image regularly"
         case Update.NONE:
             detail = f"{name} had no update at the last `apt-get update`; security advisories are not checked"

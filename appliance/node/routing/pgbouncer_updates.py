@@ -6,6 +6,7 @@ version. No result means that a PgBouncer is free of vulnerabilities.
 
 import os
 import re
+import time
 from contextlib import suppress
 from enum import StrEnum
 from functools import lru_cache
@@ -15,8 +16,11 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
 
 _PACKAGED = "/usr/sbin/pgbouncer"
-_APT_STATE = (Path("/var/lib/apt/lists"), Path("/var/lib/dpkg/status"))
+_APT_LISTS = Path("/var/lib/apt/lists")
+_DPKG_STATUS = Path("/var/lib/dpkg/status")
+LISTS_VALID_DAYS = 30
 _LIMIT_S = 3.0
+_ASK_EVERY_S = 600
 
 
 class Update(StrEnum):
@@ -38,22 +42,35 @@ def update_for(pid: int) -> Update:
     if program.endswith(" (deleted)"):
         return Update.RESTART
     if program == _PACKAGED:
-        with suppress(OSError, PostgresError):
-            return _ask_apt(tuple(path.stat().st_mtime_ns for path in _APT_STATE))
+        with suppress(OSError):
+            return package_update(_APT_LISTS.stat().st_mtime, _DPKG_STATUS.stat().st_mtime, time.time())
     return Update.UNKNOWN
 
 
+def package_update(lists_changed_s: float, packages_changed_s: float, now_s: float) -> Update:
+    """Old package lists can show an update, but not that there is none."""
+    update = _ask_apt(lists_changed_s, packages_changed_s, int(now_s // _ASK_EVERY_S))
+    are_lists_old = now_s - lists_changed_s > LISTS_VALID_DAYS * 86400
+    return Update.UNKNOWN if update is Update.NONE and are_lists_old else update
+
+
 @lru_cache(maxsize=1)
-def _ask_apt(_changed_ns: tuple[int, ...]) -> Update:
-    """Read only local files. That takes about a second, so the result is kept until they change."""
+def _ask_apt(*_cache_key: float) -> Update:
+    """Read only local files. That can take seconds, so the result is kept for a while, and so is a failure."""
     environment = {"PATH": os.defpath, "LC_ALL": "C"}
-    return read_apt_policy(run(["apt-cache", "policy", "pgbouncer"], limit_s=_LIMIT_S, env=environment))
+    try:
+        return read_apt_policy(run(["apt-cache", "policy", "pgbouncer"], limit_s=_LIMIT_S, env=environment))
+    except (OSError, PostgresError):
+        return Update.UNKNOWN
 
 
 def read_apt_policy(printed: str) -> Update:
     versions = re.search(r"Installed: (\d\S*)\s+Candidate: (\d\S*)", printed)
-    # Without package lists, as in most container images, apt names the installed version as the candidate.
-    has_repository = re.search(r" Packages$", printed, re.MULTILINE) is not None
-    if versions is None or not has_repository:
+    if versions is None:
         return Update.UNKNOWN
-    return Update.NONE if versions[1] == versions[2] else Update.OFFERED
+    if versions[1] != versions[2]:
+        return Update.OFFERED
+    # apt also names the installed version as the candidate if no repository has it: in most container images, for a
+    # package from a file, or after its repository was removed. Its sources are the indented lines below the stars.
+    has_repository = re.search(r"^ \*\*\* .*\n(?: {6}.*\n)*? {6}.* Packages$", printed, re.MULTILINE) is not None
+    return Update.NONE if has_repository else Update.UNKNOWN

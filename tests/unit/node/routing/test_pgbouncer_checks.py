@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from appliance.features.router.process import main as router
+from appliance.node.routing import pgbouncer_updates
 from appliance.node.routing.pgbouncer_checks import evaluate, pgbouncer_checks, router_checks
 from appliance.node.routing.pgbouncer_updates import Update, read_apt_policy, update_for
 
@@ -27,6 +28,7 @@ REPOSITORY = "        500 file:/mirror bookworm/main amd64 Packages\n"
         (POLICY.format("1.18.0-1+deb12u1", "1.18.0-1+deb12u1") + REPOSITORY, Update.NONE),
         (POLICY.format("1.18.0-1+deb12u1", "1.18.0-1+deb12u1"), Update.UNKNOWN),
         (POLICY.format("(none)", "1.18.0-1+deb12u1") + REPOSITORY, Update.UNKNOWN),
+        (POLICY.format("1.18.0-1+deb12u1", "1.18.0-1+deb12u1") + "     1.17.0-1 500\n" + REPOSITORY, Update.UNKNOWN),
         ("", Update.UNKNOWN),
     ],
 )
@@ -38,6 +40,24 @@ def test_incomplete_output_never_hides_an_update():
     chance, lines = random.Random(1), (POLICY.format("1.0", "1.1") + REPOSITORY).splitlines()
     for _ in range(500):
         assert read_apt_policy("\n".join(line for line in lines if chance.random() < 0.8)) is not Update.NONE
+
+
+@pytest.mark.parametrize(
+    ("candidate", "days", "expected"),
+    [("1.0", 29, Update.NONE), ("1.0", 31, Update.UNKNOWN), ("1.1", 31, Update.OFFERED)],
+)
+def test_old_package_lists_prove_no_absence_of_updates(candidate, days, expected, monkeypatch):
+    pgbouncer_updates._ask_apt.cache_clear()
+    monkeypatch.setattr(pgbouncer_updates, "run", lambda *_, **__: POLICY.format("1.0", candidate) + REPOSITORY)
+    assert pgbouncer_updates.package_update(0, 0, days * 86400) is expected
+
+
+def test_a_failing_apt_is_asked_again_only_later(tmp_path, monkeypatch):
+    (program := tmp_path / "apt-cache").write_text(f"#!/bin/sh\necho >>{tmp_path}/calls\nexit 100\n")
+    program.chmod(0o755)
+    monkeypatch.setattr("os.defpath", str(tmp_path))
+    assert {pgbouncer_updates.package_update(1, 1, now_s) for now_s in range(0, 700, 10)} == {Update.UNKNOWN}
+    assert (tmp_path / "calls").read_text().count("\n") == 2
 
 
 def test_a_process_whose_program_was_replaced_needs_a_restart(tmp_path):
