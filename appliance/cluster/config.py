@@ -302,6 +302,10 @@ def field_of(key: str) -> str:
     return _SECTIONS[section][name][0]
 
 
+_TYPO_SIMILARITY = 0.85
+_ONE_WORD_PARAMETERS = frozenset({"autovacuum", "datestyle", "fsync", "intervalstyle", "jit", "timezone"})
+
+
 def unknown_setting(key: str) -> str:
     if key in patroni.REFUSED:
         return patroni.refusal(key, patroni.REFUSED[key])
@@ -311,9 +315,20 @@ def unknown_setting(key: str) -> str:
         return patroni.refusal(key, "this is Patroni's local file; apply the output of `patronictl show-config`")
     near = difflib.get_close_matches(key, KNOWN_KEYS, n=1)
     hint = f"did you mean {near[0]}?" if near else f"valid keys: {', '.join(KNOWN_KEYS)}"
-    if not near and "_" in key:
-        hint = f"if it is a PostgreSQL parameter, write postgresql.parameters.{key.removeprefix('postgresql.')}; {hint}"
+    # A loose match misleads: the nearest key to PostgreSQL's lock_timeout is failure_timeout.
+    is_typo = bool(difflib.get_close_matches(key, KNOWN_KEYS, n=1, cutoff=_TYPO_SIMILARITY))
+    name = key.removeprefix("postgresql.")
+    if not is_typo and _resembles_parameter(name):
+        otherwise = f"; otherwise, {hint}" if near else ""
+        hint = f"if it is a PostgreSQL parameter, write postgresql.parameters.{name}{otherwise}"
     return f"{key}: unknown setting; {hint}"
+
+
+def _resembles_parameter(name: str) -> bool:
+    section, dot, _ = name.partition(".")
+    if dot and section in _SECTIONS and section != "citus":  # the extension has parameters of that prefix
+        return False
+    return "_" in name or name.lower() in _ONE_WORD_PARAMETERS
 
 
 def needing_format_2(document: Mapping[str, object]) -> str | None:

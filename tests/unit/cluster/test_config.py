@@ -152,6 +152,17 @@ def test_an_unknown_key_names_the_nearest_known_one(key, near):
         read_policy({section: {name: 1}} if section else {name: 1})
 
 
+@pytest.mark.parametrize(
+    "name", ["work_mem", "statement_timeout", "lock_timeout", "synchronous_commit", "archive_timeout", "timezone"]
+)
+def test_a_postgresql_parameter_is_led_to_its_section_before_any_similar_key(name):
+    for document in ({name: 1}, {"postgresql": {name: 1}}):
+        with pytest.raises(ConfigError) as caught:
+            read_policy(document)
+        assert str(caught.value).split("; ")[1].endswith(f"write postgresql.parameters.{name}")
+        assert "valid keys" not in str(caught.value)
+
+
 def test_a_key_that_resembles_nothing_lists_all():
     with pytest.raises(ConfigError) as caught:
         read_policy({"zzz": 1})
