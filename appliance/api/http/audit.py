@@ -23,9 +23,9 @@ Recorder = Callable[[AuditRecord], None]
 
 _PUBLIC_FIELDS = frozenset(
     {
-        "action", "at", "candidate", "database", "kind", "label", "leader", "member", "members", "name", "peer",
-        "reason", "right", "role", "roles", "scheduled_at", "source", "step", "tables", "to", "until", "valid_for",
-        "zone",
+        "action", "at", "candidate", "database", "for", "from", "kind", "label", "leader", "member", "members", "name",
+        "peer", "reason", "right", "role", "roles", "scheduled_at", "since", "source", "step", "tables", "target", "to",
+        "until", "valid_for", "zone",
     }
 )  # fmt: skip
 """The text of any other field is hidden, so that a new field cannot leak a secret."""

@@ -5,6 +5,7 @@ import json
 import httpx2
 import pytest
 
+from appliance.api.http.audit import AuditedRequest
 from appliance.api.server import ApiServer
 from appliance.cluster.api_tokens import digest, told
 from appliance.cluster.commands import AddApiToken, DropApiToken
@@ -130,3 +131,21 @@ def test_the_values_of_a_refused_configuration_are_not_recorded(api):
     _, records, client = api
     client.patch("/api/v1/config", json={"pasword": "hunter2"}, headers={**bearer(Right.ADMIN), "if-match": "*"})
     assert (records[-1].outcome, records[-1].details) == ("refused", {"settings": "pasword"})
+
+
+@pytest.mark.parametrize(
+    ("body", "shown"),
+    [
+        ({"from": "pg1"}, "pg1"),
+        ({"for": "10min"}, "10min"),
+        ({"since": "2027-01-05T07:00:00Z"}, "2027-01-05T07:00:00Z"),
+        ({"target": {"lsn": "0/F04B1B0", "timeline": 2}}, "0/F04B1B0"),
+    ],
+)
+def test_a_record_shows_from_where_for_how_long_and_back_to_which_point(body, shown):
+    records = []
+    scope = {"method": "POST", "path": "/api/v1/restores", "query_string": b""}
+    request = AuditedRequest(records.append, scope, "dba", identified=True, ignored_token=False)
+    request.begin_change(json.dumps(body).encode(), {})
+    (value,) = records[0].details.values()
+    assert shown in value
