@@ -27,6 +27,8 @@ _SENTENCES = frozenset(
 )
 _ANSWERS = (_SENTENCES - {"REASON"}) | {"TABLE", "RELATION", "TARGET BEFORE IT", "NOW", "TUNED"}
 """A table is of no use without these, or without its first column."""
+_MAY_GO_BELOW = _SENTENCES | {"TARGET BEFORE IT", "ACTION", "OUTCOME"}
+"""Their cells can be understood without a title."""
 _SENTENCE_WIDTH = 24
 """Drop another column rather than make a column of sentences narrower than this."""
 _BELOW = "    "
@@ -57,7 +59,7 @@ def arranged(header: Sequence[str], rows: Sequence[Sequence[str]], width: int | 
         is_lossy = any(
             header[n] in _DROPPED_LAST and not _is_empty(columns[n]) for n in range(len(header)) if n not in widths
         )
-        if is_lossy and header[-1] in _SENTENCES:
+        if is_lossy and header[-1] in _MAY_GO_BELOW:
             return _last_column_below(header, rows, width)
     (title,), *lines = (_row_lines(row, widths) for row in (header, *rows))
     dropped = ", ".join(name for n, name in enumerate(header) if n not in widths)

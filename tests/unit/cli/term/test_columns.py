@@ -45,6 +45,23 @@ def test_a_pipe_a_wide_terminal_and_a_whole_table_keep_every_column(terminal, mo
     assert Table(HEADER, ROWS).lines(indent=2) != piped
 
 
+def test_a_found_drop_keeps_all_that_the_next_command_needs():
+    header = ["TIME", "XID", "ACTION", "DATABASE", "TABLE", "ROWS", "TARGET BEFORE IT"]
+    row = ["2027-01-05 07:48:04.378177+00", "765", "drop", "shop", "public.orders", "-", "--to-lsn 0/F04B1B0"]
+    row[-1] += " --timeline 2"
+    ((first, below),) = arranged(header, [row], 80).rows
+    assert (first.split()[3:6], below.strip()) == (row[2:5], row[-1])
+
+
+@pytest.mark.parametrize("width", [60, 80])
+def test_an_audit_record_keeps_who_did_what_with_which_outcome(width):
+    header = ["WHEN", "MEMBER", "BY", "ACTION", "OUTCOME", "DETAILS"]
+    row = ["2027-01-05T07:52:42.457Z", "n1", "alice", "PUT /api/v1/members/n2/maintenance", "accepted", "for=1h"]
+    (lines,) = arranged(header, [row], width).rows
+    assert " ".join(lines).split() == " ".join(row).split()
+    assert max(map(len, lines)) <= width
+
+
 @pytest.mark.parametrize("seed", range(100))
 def test_every_word_of_a_column_that_stays_is_intact(seed):
     rng = random.Random(seed)
