@@ -8,17 +8,19 @@ import os
 import sys
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 from typer.exceptions import TyperException
 
 from appliance import __version__
+from appliance.cli import tasks
 from appliance.cli.command_tree import Root
 from appliance.cli.commands import (
     patronictl,
 )
 from appliance.cli.completion import VARIABLE as COMPLETION
+from appliance.cli.completion import names_member
 from appliance.cli.options import hoisted, split_global
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say, selection
@@ -132,5 +134,13 @@ def _usage(error: TyperException) -> int:
         first = message[:1].lower() + message[1:].rstrip(".")
         context = getattr(error, "ctx", None)
         command = "appliance" if context is None else context.command_path
-        say(sys.stderr, f"appliance: {first}; see `{command} --help`")
+        option = getattr(error, "option_name", "")
+        if option in {"--member", "-m"} and context is not None and _takes_member(context.command):
+            first = f"no such option: {option}; name the member without it"
+        examples = tasks.after_usage_error(command.removeprefix("appliance "), option)
+        say(sys.stderr, f"appliance: {first}; see `{command} --help`", *examples)
     return Code.USAGE
+
+
+def _takes_member(command: Any) -> bool:
+    return any(each.param_type_name == "argument" and names_member(each) for each in command.params)

@@ -30,11 +30,15 @@ def script(shell: str) -> int:
     return Code.DONE
 
 
+def names_member(parameter: Any) -> bool:
+    return parameter.metavar in {"MEMBER", "[MEMBER]..."} or "--member" in parameter.opts
+
+
 def attach(command: str, parameter: Any) -> None:
     """Complete a parameter by what its help calls it, so that a new command needs no code for this."""
-    if parameter.metavar == "MEMBER" or "--member" in parameter.opts:
+    if names_member(parameter):
         parameter.shell_complete = partial(_complete, _members)
-    elif "--user" in parameter.opts:
+    elif "--user" in parameter.opts or (command, parameter.name) == ("passwords rotate", "names"):
         parameter.shell_complete = partial(_complete, _users)
     elif (command, parameter.name) == ("config get", "key"):
         parameter.shell_complete = partial(_complete, _settings)

@@ -18,13 +18,14 @@ _WITH_VALUE = {
     "o": "--output",
     "p": "--port",
     "P": "--pset",
+    "r": "--role",  # ours, as in patronictl; psql has no -r
     "R": "--record-separator",
     "T": "--table-attr",
     "U": "--username",
     "v": "--variable",
 }
-_LONG_WITH_VALUE = (*_WITH_VALUE.values(), "--set", "--role")
-_OWN = frozenset({"--role", "--user", "--superuser", "--help"})
+_LONG_WITH_VALUE = (*_WITH_VALUE.values(), "--set")
+_OWN = frozenset({"--role", "-r", "--user", "--superuser", "--help"})
 _END = "--"
 
 
@@ -35,7 +36,8 @@ class Arguments:
     database: str | None
     user: str | None
     has_dbname_option: bool
-    names_server: bool
+    host: str | None
+    port: str | None
 
 
 @frozen
@@ -81,8 +83,14 @@ def read(words: Sequence[str]) -> Arguments:
             values[option] = positional.pop(0)
     if positional:
         raise CommandError(Code.USAGE, f"psql: unexpected argument {positional[0]!r}; pass SQL with -c, in quotes")
-    names_server = "--host" in values or "--port" in values
-    return Arguments(options, values.get("--dbname"), values.get("--username"), has_dbname_option, names_server)
+    return Arguments(
+        options=options,
+        database=values.get("--dbname"),
+        user=values.get("--username"),
+        has_dbname_option=has_dbname_option,
+        host=values.get("--host"),
+        port=values.get("--port"),
+    )
 
 
 def _items(words: Sequence[str]) -> Iterator[_Item]:

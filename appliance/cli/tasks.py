@@ -12,7 +12,7 @@ class Task:
     examples: Sequence[str]
     """Command lines without `appliance`. `appliance --help` shows only those before an empty one."""
     guesses: str
-    """Commands that do not exist, separated by commas. A plural also matches its singular."""
+    """Commands and options that do not exist, separated by commas. A plural also matches its singular."""
 
 
 TASKS = (
@@ -68,7 +68,8 @@ TASKS = (
             "",
             "backup extract --to-lsn 0/8049640 --timeline 1 --dbname shop --into shop_before",
         ),
-        "recover, recovery, undo, undrop, undelete, pitr, table, extract, backup restore, backup recover",
+        "recover, recovery, undo, undrop, undelete, pitr, table, extract, backup restore, backup recover,"
+        " restore --table, restore -t, restore --dbname, restore --database, restore -d",
     ),
     Task(
         "Read from a replica, or add one",
@@ -137,8 +138,22 @@ def refuse_guess(words: Sequence[str]) -> None:
     for form in forms:
         for task in TASKS:
             if form in task.guesses.split(", "):
-                lines = [f"  `{command_line(each)}`" for each in task.examples if each]
+                lines = _quoted(task.examples)
                 raise CommandError(Code.USAGE, f"no such command {guess!r}. {task.title}, for example:", lines)
+
+
+def after_usage_error(command: str, unknown_option: str) -> list[str]:
+    """Return the task that an unknown option belongs to, or else the tasks that use the command."""
+    found = [task for task in TASKS if f"{command} {unknown_option}" in task.guesses.split(", ")]
+    if not found and " " in command:  # a top-level command such as psql serves too many tasks
+        found = [task for task in TASKS if any(f"{each} ".startswith(f"{command} ") for each in task.examples)]
+    if len(found) != 1:
+        return []
+    return [f"{found[0].title}, for example:", *_quoted(found[0].examples)]
+
+
+def _quoted(examples: Sequence[str]) -> list[str]:
+    return [f"  `{command_line(each)}`" for each in examples if each]
 
 
 def _singulars(word: str) -> list[str]:

@@ -140,7 +140,8 @@ def end_a_hang(reader, dsn):
 
 
 def change_the_password(reader, old_dsn):
-    new_dsn = reader.next("Change a password").splitlines()[-1]
+    *said, new_dsn = reader.next("Change a password").splitlines()
+    assert "`appliance dsn --user shop` prints the new password" in "\n".join(said)
     psycopg.connect(new_dsn).close()
     with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
         psycopg.connect(old_dsn)

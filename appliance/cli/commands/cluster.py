@@ -257,6 +257,9 @@ def switchover(
 def restart(
     manner: RunOptions,
     members: Annotated[list[str] | None, typer.Argument(metavar="MEMBER", help="Restart these members.")] = None,
+    more_members: Annotated[
+        list[str] | None, typer.Option("--member", metavar="MEMBER", help="Restart this member. Can be repeated.")
+    ] = None,
     all_members: Annotated[bool, typer.Option("--all", help="Restart all members that run PostgreSQL.")] = False,
     any_one: Annotated[
         bool, typer.Option("--any", help="Restart only one of the selected members, chosen at random.")
@@ -293,7 +296,8 @@ def restart(
     """
     from appliance.cli.handlers.restart import Selection, restart, without_cluster
 
-    names = without_cluster([named("MEMBER", name) for name in members or ()])
+    names = [*without_cluster([named("MEMBER", name) for name in members or ()])]
+    names += [named("--member", name) for name in more_members or ()]
     chosen = Selection(names, all_members or bool(members and not names), role, pending, below_version, any_one)
     return restart(chosen, rolling, reason, moment("--at", at), manner, **max_stop_field(max_stop))
 
@@ -561,13 +565,15 @@ def dsn(  # noqa: C901
         ),
     ] = "",
     user: Annotated[
-        str | None, typer.Option(metavar="ROLE", help="Log in as this declared role, with its generated password.")
+        str | None,
+        typer.Option("--user", "-U", metavar="ROLE", help="Log in as this declared role, with its generated password."),
     ] = None,
     dbname: Annotated[
         str | None,
         typer.Option(
             "--dbname",
             "--database",
+            "-d",
             metavar="NAME",
             help="Connect to this database. Default: the one that --user owns, or the application's.",
         ),

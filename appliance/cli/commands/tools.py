@@ -9,6 +9,9 @@ from appliance.cli.term.output import Format
 
 
 def logs(
+    names: Annotated[
+        list[str] | None, typer.Argument(metavar="MEMBER", help="Show only these members' lines, like --member.")
+    ] = None,
     members: Annotated[
         list[str] | None,
         typer.Option(
@@ -36,8 +39,8 @@ def logs(
     """
     from appliance.cli.handlers.logs import logs
 
-    names = [named("--member", name) for name in members or ()]
-    return logs(names, level, seconds_ago("--since", since), follow, output, postgres=postgres)
+    selected = [named("MEMBER", name) for name in names or ()] + [named("--member", name) for name in members or ()]
+    return logs(selected, level, seconds_ago("--since", since), follow, output, postgres=postgres)
 
 
 def psql(
@@ -59,6 +62,8 @@ def psql(
     role: Annotated[
         str,
         typer.Option(
+            "--role",
+            "-r",
             metavar="ROLE",
             help="Connect to the primary (rw), preferably to a standby (ro), only to a standby (standby), or to any "
             "member (any).",
@@ -75,6 +80,8 @@ def psql(
 
     Connects as the application user from `bootstrap.application` in node.yml, unless you name another. Run this on a
     member's host. Every other option goes to psql, and so does everything after `--`. The exit code is psql's.
+
+    The application user cannot create roles or databases. Declare them with `appliance config set`, or use --superuser.
     """
     from appliance.cli.handlers.psql import psql
 

@@ -28,6 +28,9 @@ def check(output: Output = Format.TABLE) -> int:
 @run_options("30s")
 def rotate(
     manner: RunOptions,
+    names: Annotated[
+        list[str] | None, typer.Argument(metavar="ROLE", help="Change only these roles' passwords, like --user.")
+    ] = None,
     application: Annotated[
         bool,
         typer.Option(
@@ -39,6 +42,8 @@ def rotate(
     user: Annotated[
         list[str] | None,
         typer.Option(
+            "--user",
+            "-U",
             metavar="ROLE",
             help="Change only the password of this declared role. The old one stops working; get the new one from "
             "`appliance dsn --user ROLE`. Can be repeated.",
@@ -49,10 +54,13 @@ def rotate(
 
     Run this on the primary's host. Existing connections stay open. Offline members fetch the new passwords when they
     reconnect. `appliance dsn --user ROLE` prints a role's new password.
+
+    The primary sets a generated password back after ALTER ROLE. To choose a password yourself, first run
+    `appliance config set roles.ROLE.password=null`, and then use ALTER ROLE.
     """
     from appliance.cli.handlers.passwords import rotate
 
-    return rotate(application, user or (), manner)
+    return rotate(application, [*(names or ()), *(user or ())], manner)
 
 
 def audit(

@@ -61,7 +61,7 @@ def get(key: str, output: Format, *, defaults: bool = False) -> int:
         default = None if defaults else _find(_with_defaults(document), key)
         applies = "" if default is None else f": {as_typed(default)} (--defaults prints it)"
         if key.startswith("postgresql.parameters."):
-            applies = f"; `appliance psql -- -c 'SHOW {_parts(key)[-1]}'` prints the value in force"
+            applies = f"; `appliance psql -c 'SHOW {_parts(key)[-1]}'` prints the value in force"
         raise CommandError(Code.FAILED, f"{key} is not set in the cluster configuration; the default applies{applies}")
     emit(value, Table([key], [[as_typed(value)]]), output, text=[as_typed(value)])
     return Code.DONE

@@ -1,5 +1,6 @@
 """Pause and resume the cluster, put a member into maintenance, and set a member's tags."""
 
+import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -9,7 +10,7 @@ from appliance.cli.client.deadline import Deadline
 from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, show_work, submit
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import Table, emit
+from appliance.cli.term.output import Table, emit, say
 from appliance.cli.term.progress import waiting
 from appliance.input import InputError, read_single
 from appliance.status.config_changes import as_typed
@@ -47,6 +48,10 @@ def begin_maintenance(member: str, for_: str, reason: str, manner: RunOptions) -
         raise CommandError(Code.UNKNOWN, f"{message}; see `appliance status`")
     ready = manner.wait or any(m["name"] == member and m["may_stop"] for m in view["members"])
     state = "can be stopped" if ready else "is entering maintenance and must not be stopped yet"
+    if ready and view["primary"] == member:
+        say(sys.stderr, f"  {member} is no longer the primary; see `appliance history`")
+    if for_:
+        say(sys.stderr, f"  the maintenance ends by itself after {for_}, even if {member} is not back")
     _report(view, f"✓ {member} {state}; run `appliance maintenance off {member}` when it is back", manner)
     return Code.DONE
 

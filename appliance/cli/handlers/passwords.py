@@ -1,6 +1,8 @@
 """`passwords rotate`: write new passwords on the primary's host. The nodes distribute them."""
 
 import json
+import shlex
+import sys
 import time
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -15,7 +17,7 @@ from appliance.cli.handlers.declared import read_declarations
 from appliance.cli.handlers.operation import ChangeRequest, confirm, expect_terminal, request
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import Table, emit
+from appliance.cli.term.output import Table, emit, say
 from appliance.cli.term.progress import waiting
 from appliance.cluster.declared.values import GENERATED
 from appliance.config.model import NodeConfig
@@ -93,6 +95,8 @@ def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> int:
         _wait_for_poolers(client, config)
     at = new.rotated_at
     emit({"rotated_at": at}, Table(["ROTATED"], [[at]]), manner.output, text=["✓ every member has the new passwords"])
+    changed = filter(None, (role, *declared))
+    say(sys.stderr, *(f"  `appliance dsn --user {shlex.quote(user)}` prints the new password" for user in changed))
     return Code.DONE
 
 

@@ -21,23 +21,30 @@ from appliance.postgres.util.binaries import installed_directories
 
 _SUPERUSER = "postgres"
 _STANDBY_ONLY = frozenset({"standby", "replica"})
+_PRIMARY = frozenset({"primary", "leader", "master"})
+_THIS_HOST = ("localhost", "127.0.0.1", "::1")
+_OTHER_SERVER = (
+    "psql: the cluster determines the host and port; use --role, or run psql itself with `appliance dsn --member NAME`"
+)
 
 
 def psql(role_name: str, superuser: bool, user: str | None, words: Sequence[str]) -> int:
     """Replace this process with psql. The password is passed in the environment, not on the command line."""
     role, session = _wanted_member(role_name)
     arguments = psql_arguments.read(words)
-    _expect_this_cluster(arguments)
+    if _is_connection_string(arguments) and not arguments.has_dbname_option:
+        raise CommandError(Code.USAGE, _OTHER_SERVER)  # only a connection string in -d replaces ours
     user = _one_user(user, arguments.user, _SUPERUSER if superuser else None)
     database = "" if _is_connection_string(arguments) else arguments.database or ""
     program = shutil.which("psql") or _installed()
     expect_local_group("psql")
     target = find_target()
+    view = Client(target.endpoints).cluster()
+    _expect_same_server(arguments, view, target.configs, role)
     if user == _SUPERUSER:
-        local = _socket(Client(target.endpoints), target.configs, role)
+        local = _socket(view, target.configs, role)
         place = keywords({**local, "user": _SUPERUSER, "dbname": database or "postgres", **session})
         os.execv(program, command_line(place, arguments))  # noqa: S606
-    view = Client(target.endpoints).cluster()
     hosts = dsn.member_hosts(view)
     application = dsn.current_login(_login(target, view, dsn.Login(user, database)), view)
     if not application.user:
@@ -52,9 +59,9 @@ def psql(role_name: str, superuser: bool, user: str | None, words: Sequence[str]
 
 def _wanted_member(name: str) -> tuple[dsn.Role, Mapping[str, str]]:
     """Return the role, and the connection options that narrow it."""
-    if name in _STANDBY_ONLY:
+    if name.lower() in _STANDBY_ONLY:
         return dsn.Role.RO, {"target_session_attrs": "standby"}
-    return dsn.role_option("rw" if name == "primary" else name), {}
+    return dsn.role_option("rw" if name.lower() in _PRIMARY else name), {}
 
 
 def _is_connection_string(arguments: Arguments) -> bool:
@@ -62,15 +69,19 @@ def _is_connection_string(arguments: Arguments) -> bool:
     return "=" in name or name.startswith(("postgres://", "postgresql://"))
 
 
-def _expect_this_cluster(arguments: Arguments) -> None:
-    """Our connection string would override these, and the statements would run on another server than the named one.
-
-    A connection string in -d replaces ours instead.
-    """
-    names_server = not arguments.has_dbname_option if _is_connection_string(arguments) else arguments.names_server
-    if names_server:
-        problem = "psql: the cluster determines the host and port"
-        raise CommandError(Code.USAGE, f"{problem}; use --role, or run psql itself with `appliance dsn --member NAME`")
+def _expect_same_server(arguments: Arguments, view: Document, configs: Sequence[Path], role: dsn.Role) -> None:
+    """Our connection string overrides -h and -p. Accept them only if they name the server that it leads to."""
+    if _is_connection_string(arguments) or (arguments.host is None and arguments.port is None):
+        return
+    primary = next((member for member in view["members"] if member["name"] == view["primary"]), None)
+    if primary is None or role is not dsn.Role.RW:
+        raise CommandError(Code.USAGE, _OTHER_SERVER)
+    hosts = {primary["host"]}
+    for config in map(load, configs):
+        if config.name == primary["name"]:
+            hosts |= {*_THIS_HOST, str(config.postgresql.socket_dir)}
+    if arguments.host not in {None, *hosts} or arguments.port not in {None, str(primary["port"])}:
+        raise CommandError(Code.USAGE, _OTHER_SERVER)
 
 
 def _one_user(*given: str | None) -> str:
@@ -97,9 +108,8 @@ def command_line(place: str, arguments: Arguments) -> list[str]:
     return ["psql", place, *arguments.options]
 
 
-def _socket(client: Client, configs: Sequence[Path], role: dsn.Role) -> dict[str, str]:
+def _socket(view: Document, configs: Sequence[Path], role: dsn.Role) -> dict[str, str]:
     """Return the local host and port. The superuser has no password and connects only over the Unix socket."""
-    view = client.cluster()
     primary = role is dsn.Role.RW
     for config in map(load, configs):
         if not primary or config.name == view["primary"]:

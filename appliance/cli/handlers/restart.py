@@ -2,13 +2,14 @@
 
 import re
 import secrets
+import sys
 from collections.abc import Sequence
 
 from appliance.cli.client.api import CHANGE_LIMIT_S, REPOSITORY_LIMIT_S, Document, connect
 from appliance.cli.handlers.operation import ChangeRequest, carry_out, request
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
-from appliance.cli.term.output import Table, emit
+from appliance.cli.term.output import Table, emit, say
 from appliance.frozen import frozen, replace
 
 _VERSION = re.compile(r"([1-9][0-9])(?:\.([0-9]{1,2}))?")
@@ -123,9 +124,9 @@ def candidate(names: Sequence[str], to: str | None) -> str | None:
         return to
     view = connect().cluster()
     members = [member["name"] for member in view["members"]]
-    # A blank is an unset variable in a script. Beside --to it can only stand for the cluster's name.
-    if names[0] == "" and to is None:
-        raise CommandError(Code.USAGE, "MEMBER: '' is blank; specify a member name")
+    # A blank is an unset variable in a script. Released versions take it for an omitted cluster name.
+    if list(names) == [""] and to is None:
+        say(sys.stderr, "appliance: the blank argument names no member, and is ignored")
     rest = names[1:] if names[0] in {view["name"], ""} else names
     if unknown := [name for name in rest if name not in members]:
         known = f"its members are {', '.join(members)}"

@@ -98,7 +98,7 @@ def topology(view: Document) -> list[str]:
             above.insert(0, source)
         return above
 
-    table = members_table(view)
+    table = _for_readers(members_table(view))
     rows = sorted(table.rows, key=lambda row: (path(row[0])[0] != leader_of(view), path(row[0])))
     depths = (len(path(row[0])) - 1 for row in rows)
     drawn = [["  " * (n - 1) + "+ " * bool(n) + row[0], *row[1:]] for n, row in zip(depths, rows, strict=True)]
@@ -123,9 +123,19 @@ def members_table(view: Document) -> Table:
     return Table(["MEMBER", "HOST", "ROLE", "STATE", "TL", "LAG", "AGE", "RAFT", "DOING"], rows)
 
 
+def _for_readers(table: Table) -> Table:
+    """Next to the role `primary`, a bare "follower" reads as a contradiction. Scripts compare it in `-o tsv`."""
+    role, raft = table.header.index("ROLE"), table.header.index("RAFT")
+    rows = [list(row) for row in table.rows]
+    for row in rows:
+        if row[role] in {"primary", "standby_leader"} and row[raft] == "follower":
+            row[raft] = "Raft follower"
+    return Table(table.header, rows)
+
+
 def members_lines(view: Document) -> list[str]:
     """Format the member table for a terminal, with the primary marked."""
-    table = members_table(view)
+    table = _for_readers(members_table(view))
     rows = [[*row[:2], "● " * (row[2] == "primary") + row[2], *row[3:]] for row in table.rows]
     for row, member in zip(rows, view["members"], strict=True):  # scripts read the plain table
         row[table.header.index("LAG")] += lag_times(member.get("lag_s"), member.get("replay_lag_s"))
@@ -170,9 +180,7 @@ def _raft(member: Mapping[str, Any], raft: Mapping[str, Any]) -> str:
         return f"leader, term {raft['term']}"
     if member["raft"]["connected"] and member["raft"]["role"] in {"learner", "joining"}:
         return str(member["raft"]["role"])
-    # Next to the role `primary`, a bare "follower" reads as a contradiction.
-    follower = "Raft follower" if member["role"] in {"primary", "standby_leader"} else "follower"
-    return {True: follower, False: "not connected"}.get(member["raft"]["connected"], "?")
+    return {True: "follower", False: "not connected"}.get(member["raft"]["connected"], "?")
 
 
 def _certificates(members: Sequence[Mapping[str, Any]]) -> Iterator[str]:

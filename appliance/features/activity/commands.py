@@ -35,11 +35,14 @@ def show(
         str | None, typer.Option(metavar="TIME", help="With --since: end the range at this time. Default: now.")
     ] = None,
     user: Annotated[
-        str | None, typer.Option("--user", metavar="ROLE", help="With --since: rank only this database user's queries.")
+        str | None,
+        typer.Option("--user", "-U", metavar="ROLE", help="With --since: rank only this database user's queries."),
     ] = None,
     database: Annotated[
         str | None,
-        typer.Option("--dbname", "--database", metavar="NAME", help="With --since: rank only this database's queries."),
+        typer.Option(
+            "--dbname", "--database", "-d", metavar="NAME", help="With --since: rank only this database's queries."
+        ),
     ] = None,
     limit: Annotated[
         int | None, typer.Option(metavar="N", min=1, max=100, help="With --since: show this many queries. Default: 10.")
@@ -96,10 +99,12 @@ def terminate(
         int | None, typer.Argument(metavar="[PID]", min=1, max=2**31 - 1, help="Process ID of the session.")
     ] = None,
     user: Annotated[
-        str | None, typer.Option("--user", "--role", metavar="ROLE", help="Select the sessions of this database user.")
+        str | None,
+        typer.Option("--user", "--role", "-U", metavar="ROLE", help="Select the sessions of this database user."),
     ] = None,
     database: Annotated[
-        str | None, typer.Option("--dbname", "--database", metavar="NAME", help="Select the sessions in this database.")
+        str | None,
+        typer.Option("--dbname", "--database", "-d", metavar="NAME", help="Select the sessions in this database."),
     ] = None,
     query_id: Annotated[
         int | None,

@@ -1,5 +1,6 @@
 """The command line understands what a user of psql or patronictl types, or names the right command."""
 
+import json
 import os
 import random
 import re
@@ -14,6 +15,7 @@ from typer.main import get_command
 
 from appliance.cli import psql_arguments, tasks
 from appliance.cli.app import app
+from appliance.cli.handlers import status
 from appliance.cli.handlers.check_table import prompt_lines
 from appliance.cli.term.exits import CommandError
 from tests.manual.cli import walk
@@ -73,7 +75,14 @@ def test_psql_gets_its_options_and_only_the_users_own_password(psql, line, user,
     assert "password" not in place
 
 
+@pytest.mark.parametrize("line", ["-- -h localhost", "-- -p 5432", "--superuser -- -h 127.0.0.1 -p 5432"])
+def test_psql_accepts_the_primarys_own_address_as_released_versions_do(psql, line):
+    assert psql(line)[0] == psql(line.partition("-- ")[0])[0]
+
+
 def test_psql_can_insist_on_a_standby(psql):
+    assert psql("-r replica")[0]["target_session_attrs"] == "standby"
+    assert psql("-r leader")[0]["target_session_attrs"] == "read-write"
     assert psql("-At --role replica")[0]["target_session_attrs"] == "standby"
     assert psql("-At --role ro")[0]["target_session_attrs"] == "prefer-standby"
 
@@ -83,6 +92,7 @@ def test_psql_can_insist_on_a_standby(psql):
     [
         ("-h pg2 -c x", "determines the host"),
         ("-- -p 5433", "determines the host"),
+        ("--role ro -h localhost", "determines the host"),
         ("postgresql://pg2/shop", "determines the host"),
         ("-d crm -c", "requires an argument"),
         ("--user a -U b", "both 'a' and 'b'"),
@@ -125,12 +135,39 @@ def test_a_member_can_be_named_without_an_option(appliance, node, config, comman
     assert without.wish == with_option.wish
 
 
+def test_a_blank_cluster_name_is_accepted_as_in_released_versions_but_not_silently(appliance, node, config):
+    plain = appliance("switchover", "--dry-run", "--config", config)
+    blank = appliance("switchover", "", "--dry-run", "--config", config)
+    assert (blank.code, blank.out, "blank argument" in blank.err) == (plain.code, plain.out, True)
+    assert node.requests[0].wish == node.requests[1].wish
+
+
+def test_restart_takes_a_member_with_or_without_the_option(appliance, node, config):
+    for words in ("pg2", "--member pg2", "shop --member pg2"):
+        appliance("restart", *words.split(), "--dry-run", "--config", config)
+    assert [request.wish for request in node.requests] == [node.requests[0].wish] * 3
+
+
+def test_scripts_still_read_a_bare_follower_in_tsv(appliance, config):
+    view = json.loads(appliance("status", "-o", "json", "--config", config).out)
+    view["raft"]["leader"] = "pg2"
+    view["members"][0]["raft"]["connected"] = True
+    table = status.members_table(view)
+    assert table.rows[0][table.header.index("RAFT")] == "follower"
+    assert "Raft follower" in status.members_lines(view)[1]
+    assert "Raft follower" in status.topology(view)[3]
+
+
 @pytest.mark.parametrize(
     ("line", "said"),
     [
         ("switchover pg9 --yes", "its members are pg1, pg2, pg3"),
         ("switchover pg1 --to pg2 --yes", "both pg1 and pg2"),
-        ("switchover '' --yes", "is blank"),
+        ("switchover --to '' --yes", "is blank"),
+        ("failover '' --yes", "name the member"),
+        ("reload --member pg2 --yes", "name the member without it"),
+        ("restore --table orders --yes", "`appliance backup extract "),
+        ("backup find orders", "`appliance backup find`"),
         ("failover shop --yes", "name the member"),
         ("pause pg2 --yes", "`appliance maintenance on pg2`"),
         ("dsn pg2", "`appliance dsn --member pg2`"),
@@ -178,6 +215,18 @@ def test_a_database_user_is_user_everywhere():
     assert [name for name, names in options.items() if "--username" in names and "--user" not in names] == []
 
 
+def test_a_user_and_a_database_have_psqls_letters_everywhere():
+    letters = {"--user": "-U", "--dbname": "-d"}
+    lacking = [
+        (name, option)
+        for name, command in COMMANDS.items()
+        for parameter in command.params
+        for option, letter in letters.items()
+        if option in parameter.opts and letter not in parameter.opts
+    ]
+    assert lacking == []
+
+
 def check(code, detail, *, ok=True, warning=False, member=""):
     return {"code": code, "candidate": member, "ok": ok, "detail": detail, "warning": warning}
 
@@ -205,9 +254,23 @@ def completed(line):
     return found.stdout.split()
 
 
-@pytest.mark.parametrize("line", ["switchover ", "switchover --to p", "maintenance on ", "activity --member "])
+@pytest.mark.parametrize(
+    "line", ["switchover ", "switchover --to p", "maintenance on ", "activity --member ", "verify ", "logs "]
+)
 def test_completion_knows_the_members_of_the_selected_cluster(url, line):
     assert completed(f"--api {url} {line}") == ["pg1", "pg2", "pg3"]
+
+
+@pytest.mark.parametrize("shell", ["zsh", "fish"])
+def test_completion_answers_the_other_shells_too(url, shell):
+    asked = {
+        "_APPLIANCE_COMPLETE": f"complete_{shell}",
+        "_TYPER_COMPLETE_ARGS": f"appliance --api {url} switchover ",
+        "_TYPER_COMPLETE_FISH_ACTION": "get-args",
+    }
+    program = [sys.executable, "-m", "appliance.cli.main"]
+    found = subprocess.run(program, capture_output=True, text=True, env=os.environ | asked, check=True, timeout=60)
+    assert re.findall(r"pg\d", found.stdout) == ["pg1", "pg2", "pg3"]
 
 
 def test_completion_knows_settings(config):

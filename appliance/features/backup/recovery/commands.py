@@ -43,13 +43,15 @@ def find(
 @run_options("24h", wait=Wait, asks=False)
 def extract(
     manner: RunOptions,
-    database: Annotated[str, typer.Option("--dbname", "--database", metavar="NAME", help="Read from this database.")],
+    database: Annotated[
+        str, typer.Option("--dbname", "--database", "-d", metavar="NAME", help="Read from this database.")
+    ],
     tables: Annotated[
         list[str] | None,
-        typer.Option("--table", metavar="NAME", help="Take only this table, with its partitions. Repeatable."),
+        typer.Option("--table", "-t", metavar="NAME", help="Take only this table, with its partitions. Repeatable."),
     ] = None,
     file: Annotated[
-        Path | None, typer.Option("--file", metavar="FILE", help="Write a new file for pg_restore.")
+        Path | None, typer.Option("--file", "-f", metavar="FILE", help="Write a new file for pg_restore.")
     ] = None,
     into: Annotated[str | None, typer.Option(metavar="NAME", help="Load into this new database instead.")] = None,
     to: To = "",
@@ -99,7 +101,7 @@ def open_copy(
     timeline: Timeline = None,
     backup: BackupLabel = "",
     database: Annotated[
-        str | None, typer.Option("--dbname", "--database", metavar="NAME", help="Restore only this database.")
+        str | None, typer.Option("--dbname", "--database", "-d", metavar="NAME", help="Restore only this database.")
     ] = None,
     keep: Annotated[str, typer.Option(metavar="DURATION", help="Close the copy after this time.")] = "24h",
     member: _Member = None,

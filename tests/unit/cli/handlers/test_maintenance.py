@@ -50,6 +50,12 @@ def test_maintenance_is_done_when_the_host_can_be_stopped(appliance, node, confi
     assert [r.wish for r in node.requests] == [Maintain("pg1", True), Maintain("pg3", True), Maintain("pg3", False)]
 
 
+def test_maintenance_with_a_limit_says_that_it_ends_by_itself(appliance, node, config):
+    resting(node, "pg3")
+    found = appliance("maintenance", "on", "pg3", "--for", "10min", "--yes", "--config", config)
+    assert (found.code, "ends by itself after 10min" in found.err, "primary" in found.err) == (0, True, False)
+
+
 def test_without_waiting_maintenance_does_not_claim_that_a_primary_can_be_stopped(appliance, config):
     done = appliance("maintenance", "on", "pg1", "--no-wait", "--yes", "--config", config)
     assert (done.code, "pg1 is entering maintenance and must not be stopped yet" in done.out) == (0, True)

@@ -34,6 +34,7 @@ def test_logs_of_all_members_in_one_stream(appliance, node, config):
     assert "pg3 is unreachable" in found.err
     assert "pg1" not in appliance("logs", "--level", "warning", "--config", config).out
     assert json.loads(appliance("logs", "--member", "pg1", "-o", "json", "--config", config).out)[0]["node"] == "pg1"
+    assert appliance("logs", "pg2", "--config", config).out.splitlines() == found.out.splitlines()[1:]
     assert appliance("logs", "--level", "loud", "--config", config).code == 2
 
 
