@@ -2,7 +2,8 @@
 # Prometheus alert rules (`rule_files`). A test checks that the nodes export every metric used here.
 # When an alert fires, run `appliance status` and `appliance explain` for details and suggested fixes.
 # A rule on appliance_finding follows the cluster's own thresholds, exemptions and maintenance windows. A rule with the
-# label `code` reports that finding in place of the general rules.
+# label `code` reports that finding in place of the general rule of its severity. Users route and silence alerts by
+# name, so a rule keeps firing when its finding becomes critical.
 groups:
   - name: pg-appliance
     rules:
@@ -28,24 +29,27 @@ groups:
           summary: "{{ $labels.name }} has no contact with a Raft quorum"
           description: "Start the missing nodes or repair the network. If all nodes alert, failover is impossible."
       # The cluster's verdict. These two rules leave out the findings that another rule reports, and the outdated view
-      # of a node that has lost the quorum which the others have.
+      # of a node that has lost the quorum which the others have. A node before 0.5.0 exports only appliance_problems.
+      # A pending ApplianceNoPrimary does not count, because a primary that keeps crashing would restart their clocks.
       - alert: ApplianceCritical
-        expr: max by (scope) (appliance_finding{severity="critical"}
+        expr: max by (scope) ((appliance_finding{severity="critical"}
+          or appliance_problems{severity="critical"} unless on (scope, name) appliance_finding)
           unless on (scope, code, member) appliance_application_finding
-          unless on (scope, code) ALERTS{severity="critical"}
+          unless on (scope, code) ALERTS{severity="critical", code!=""}
           unless on (scope, name) (appliance_quorum == 0 and on (scope) appliance_quorum == 1)) > 0
-          unless on (scope) ALERTS{alertname="ApplianceNoPrimary"}
+          unless on (scope) ALERTS{alertname="ApplianceNoPrimary", alertstate="firing"}
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }}: the cluster has a critical problem"
           description: "Run `appliance status` to see each problem and its suggested fix."
       - alert: ApplianceDegraded
-        expr: max by (scope) (appliance_finding{severity="degraded"}
+        expr: max by (scope) ((appliance_finding{severity="degraded"}
+          or appliance_problems{severity="degraded"} unless on (scope, name) appliance_finding)
           unless on (scope, code, member) appliance_application_finding
-          unless on (scope, code) ALERTS{severity=~"critical|warning"}
+          unless on (scope, code) ALERTS{severity=~"critical|warning", code!=""}
           unless on (scope, name) (appliance_quorum == 0 and on (scope) appliance_quorum == 1)) > 0
-          unless on (scope) ALERTS{alertname="ApplianceNoPrimary"}
+          unless on (scope) ALERTS{alertname="ApplianceNoPrimary", alertstate="firing"}
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -56,7 +60,7 @@ groups:
         expr: max by (scope) (appliance_application_health{state="critical"}) == 1
           unless on (scope) appliance_finding{severity="critical",
           code=~"sync.blocked|sync.checkpoint|storage.full|storage.stalled|database.unusable|sessions.module_missing"}
-          unless on (scope) ALERTS{alertname=~"ApplianceNoPrimary|ApplianceCitusGroupUnavailable"}
+          unless on (scope) ALERTS{alertname=~"ApplianceNoPrimary|ApplianceCitusGroupUnavailable", alertstate="firing"}
         for: 1m
         labels: {severity: critical, subject: application}
         annotations:
@@ -72,22 +76,21 @@ groups:
           summary: "{{ $labels.scope }}: {{ $labels.code }} on {{ $labels.member }}"
           description: "Run `appliance status` to see each problem and its suggested fix."
       - alert: ApplianceApplicationHangs
-        expr: max by (scope, code, member)
-          (appliance_finding{code=~"locks.queue|transactions.failing", severity="degraded"}) > 0
+        expr: max by (scope, code, member) (appliance_finding{code=~"locks.queue|transactions.failing"}) > 0
         for: 30s
         labels: {severity: warning, subject: application}
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.code }} on {{ $labels.member }}"
           description: "Run `appliance activity` to see the cause, and the command that ends it."
       - alert: ApplianceSequenceNearLimit
-        expr: max by (scope, code, member) (appliance_finding{code="sequence.near_limit"}) > 0
+        expr: max by (scope, code, member) (appliance_finding{code=~"sequence.near_limit|sequence.exhausted"}) > 0
         for: 15m
         labels: {severity: warning, subject: application}
         annotations:
           summary: "{{ $labels.scope }}: a sequence has reached activity.sequence_used"
           description: "Run `appliance status` to see the sequence. Plan the change to bigint."
       - alert: ApplianceMemberUnfit
-        expr: appliance_faults > 0 unless on (scope, name, code) appliance_finding{severity="critical"}
+        expr: appliance_faults > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -124,7 +127,16 @@ groups:
         annotations:
           summary: "{{ $labels.scope }}: the primary has no synchronous standby"
           description: "Acknowledged commits may be on one disk only. Run `appliance status` to see why."
+      # A member in maintenance has no finding.
       - alert: ApplianceStandbyLags
+        expr: max by (scope, member) (appliance_member_lag_bytes > 128 * 1024 * 1024
+          unless appliance_member_lag_seconds < 10) and on (scope, member) appliance_finding
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }}: replication lag is {{ $value | humanize1024 }}B"
+          description: "Check that it runs, and its disk and network. `appliance status` shows the cause."
+      - alert: ApplianceStandbyReceivesLate
         expr: max by (scope, code, member) (appliance_finding{code="member.lagging"}) > 0
         for: 2m
         labels: {severity: warning}
@@ -146,10 +158,9 @@ groups:
           description: "Run `appliance history` to see the reason for each change, or `appliance events` in a standby
             cluster."
       - alert: ApplianceDiskFillsUp
-        expr: max by (scope, code, member)
-          (appliance_finding{code=~"storage.filling|storage.full", severity="degraded"}) > 0
+        expr: max by (scope, code, member) (appliance_finding{code=~"storage.filling|storage.full"}) > 0
         for: 1m
-        labels: {severity: warning}
+        labels: {severity: warning, name: "{{ $labels.member }}"}
         annotations:
           summary: "{{ $labels.member }} is running out of disk space"
           description: "Writes are refused before the disk is full. `appliance status` shows which slots retain WAL."
@@ -161,8 +172,8 @@ groups:
           summary: "{{ $labels.name }}: the {{ $labels.directory }} disk will be full within four hours at this rate"
           description: "Look for a bulk load, a slow archive, or slots that retain WAL."
       - alert: ApplianceDiskStalls
-        expr: max by (scope, code, member) (appliance_finding{code="storage.stalled", severity="degraded"}) > 0
-        labels: {severity: warning}
+        expr: max by (scope, code, member) (appliance_finding{code="storage.stalled"}) > 0
+        labels: {severity: critical, name: "{{ $labels.member }}"}
         annotations:
           summary: "{{ $labels.member }}: a disk does not complete writes"
           description: "Check the kernel log. A stalled primary releases its lease if another member can take over."
@@ -181,9 +192,9 @@ groups:
           summary: "{{ $labels.name }}: a restart has been pending for a day"
           description: "Run `appliance restart --pending --rolling` to apply the changed settings."
       - alert: ApplianceCertificateExpires
-        expr: max by (scope, code, member) (appliance_finding{code="certificate.due"}) > 0
+        expr: max by (scope, code, member) (appliance_finding{code=~"certificate.(due|expired|unusable)"}) > 0
         for: 1h
-        labels: {severity: warning}
+        labels: {severity: warning, name: "{{ $labels.member }}"}
         annotations:
           summary: "{{ $labels.member }}: the certificate must be renewed or fixed"
           description: "Run `appliance certs show` to see why."
@@ -285,13 +296,10 @@ groups:
           summary: "{{ $labels.scope }}: a member lacks the session module, and refuses or mixes pooled clients"
           description: "Run `appliance status`, and follow the hint of sessions.module_missing or sessions.unprotected."
       # The Citus rules use the coordinator's metrics. A group with shards and an unknown state counts as unavailable.
-      # A critical group whose own metrics are in this Prometheus pages by itself.
       - alert: ApplianceCitusGroupUnavailable
         expr: max by (scope, group, group_name) (appliance_citus_shards) > 0
           and on (scope) appliance_citus_group == 0
           unless on (scope, group) appliance_citus_group_available == 1
-          unless on (group_name)
-          label_replace(appliance_cluster_health{state="critical"} == 1, "group_name", "$1", "scope", "(.*)")
         for: 1m
         labels: {severity: critical, code: citus.unavailable}
         annotations:

@@ -236,7 +236,7 @@ AREAS = {
         _SERVICES,
     ),
     "api": (
-        *("unit/api", "unit/status"),
+        *("unit/api", "unit/status", "compatibility/test_alert_names.py"),
         *("compatibility/test_stable_names.py", "nodes/test_check_patroni.py", "nodes/test_haproxy.py"),
         *("nodes/test_https.py", "nodes/test_daily_work.py", "nodes/test_load.py", "ui"),
     ),

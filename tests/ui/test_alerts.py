@@ -1,5 +1,6 @@
-"""Prometheus evaluates the alert rules on the pages that three nodes export. One cause raises one alert."""
+"""Prometheus evaluates the alert rules on the pages that three nodes export. One cause pages once."""
 
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -49,40 +50,94 @@ def alert(code, *, critical=False):
 
 CASES = {
     "healthy": (pages("pg1", load=Load()), []),
-    "lock queue": (pages("pg1", load=Load(alerts=(QUEUE, FAILING)), alerts=(FULL,)), ["ApplicationCritical"]),
+    "lock queue": (
+        pages("pg1", load=Load(alerts=(QUEUE, FAILING)), alerts=(FULL,)),
+        ["ApplicationCritical", "ApplicationHangs", "ApplicationHangs"],
+    ),
     "short queue": (pages("pg1", load=Load(alerts=alert("locks.queue"))), ["ApplicationHangs"]),
     "old transaction": (pages("pg1", load=Load(alerts=(OLD,))), ["ApplicationDegraded"]),
     "sequence below its threshold": (pages("pg1", load=Load(sequence_used=0.8)), []),
     "sequence above it": (pages("pg1", load=Load(alerts=alert("sequence.near_limit"))), ["SequenceNearLimit"]),
     "blocked commits": (
         pages("pg1", load=Load(alerts=(QUEUE,)), alerts=alert("sync.checkpoint", critical=True)),
-        ["Critical"],
+        ["Critical", "ApplicationHangs"],
     ),
     "two causes": (
         pages("pg1", load=Load(alerts=(QUEUE,)), alerts=alert("certificate.expired", critical=True)),
-        ["Critical", "ApplicationCritical"],
+        ["Critical", "CertificateExpires", "ApplicationCritical", "ApplicationHangs"],
     ),
-    "unfit primary": (pages("pg1", health=UNUSABLE), ["Critical"]),
+    "unfit primary": (pages("pg1", health=UNUSABLE), ["Critical", "MemberUnfit"]),
     "unfit standby": (pages("pg2", health=UNUSABLE), ["MemberUnfit"]),
     "warning without a rule": (pages("pg2", alerts=alert("config.ignored")), ["Degraded"]),
     "warning with a rule": (pages("pg1", alerts=alert("archive.failing")), ["ArchiveLags"]),
     "isolated standby": (with_stuck_node("pg3"), ["NodeWithoutQuorum"]),
     "no primary": (with_stuck_node("pg1"), ["NoPrimary", "NodeWithoutQuorum"]),
+    "late standby": (pages("pg2", alerts=alert("member.lagging")), ["StandbyReceivesLate"]),
+    "stalled standby": (pages("pg2", alerts=alert("storage.stalled")), ["DiskStalls"]),
+    "stalled primary": (pages("pg1", alerts=alert("storage.stalled", critical=True)), ["DiskStalls"]),
+    "full primary": (pages("pg1", alerts=alert("storage.full", critical=True)), ["Critical", "DiskFillsUp"]),
+    "exhausted sequence": (
+        pages("pg1", load=Load(alerts=alert("sequence.exhausted", critical=True))),
+        ["ApplicationCritical", "SequenceNearLimit"],
+    ),
+    "expired certificate": (
+        pages("pg2", alerts=alert("certificate.unusable", critical=True)),
+        ["Critical", "CertificateExpires"],
+    ),
 }
+
+
+def series_of(exported):
+    samples = [line.rpartition(" ") for page in exported for line in page.splitlines() if not line.startswith("#")]
+    return {name: f"{value}+0x70" for name, _, value in samples}
+
+
+def expect(series, expected, directory, selector=""):
+    check = {
+        "expr": f'count by (alertname) (ALERTS{{alertstate="firing",{selector}}})',
+        "eval_time": "65m",
+        "exp_samples": [
+            {"labels": f'{{alertname="Appliance{name}"}}', "value": count} for name, count in Counter(expected).items()
+        ],
+    }
+    inputs = [{"series": name, "values": values} for name, values in series.items()]
+    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": [check]}
+    file = directory / "test.yml"
+    file.write_text(yaml.safe_dump({"rule_files": [str(MONITORING / "alerts.yml")], "tests": [test]}))
+
+    assert "SUCCESS" in call(_prometheus() / "usr/bin/promtool", "test", "rules", file)
 
 
 @pytest.mark.parametrize("case", CASES)
 def test_a_cause_raises_its_alert_once(case, tmp_path):
     exported, expected = CASES[case]
-    samples = [line.rpartition(" ") for page in exported for line in page.splitlines() if not line.startswith("#")]
-    check = {
-        "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
-        "eval_time": "20m",
-        "exp_samples": [{"labels": f'{{alertname="Appliance{name}"}}', "value": 1} for name in expected],
-    }
-    series = [{"series": name, "values": f"{value}+0x30"} for name, _, value in samples]
-    test = {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
-    file = tmp_path / "test.yml"
-    file.write_text(yaml.safe_dump({"rule_files": [str(MONITORING / "alerts.yml")], "tests": [test]}))
+    expect(series_of(exported), expected, tmp_path)
 
-    assert "SUCCESS" in call(_prometheus() / "usr/bin/promtool", "test", "rules", file)
+
+@pytest.mark.parametrize(
+    ("code", "expected"),
+    [("storage.stalled", "DiskStalls"), ("storage.filling", "DiskFillsUp"), ("certificate.due", "CertificateExpires")],
+)
+def test_an_alert_about_a_host_can_be_silenced_by_its_name(code, expected, tmp_path):
+    expect(series_of(pages("pg2", alerts=alert(code))), [expected], tmp_path, 'name="pg2"')
+
+
+def test_a_stopped_standby_that_falls_far_behind_lags(tmp_path):
+    series = series_of(pages("pg2", alerts=alert("member.down")))
+    series = {name: values for name, values in series.items() if "member_lag_seconds" not in name}
+    series |= {name: "1e9+0x70" for name in series if "member_lag_bytes" in name and 'member="pg2"' in name}
+    expect(series, ["Degraded", "StandbyLags"], tmp_path)
+
+
+def test_brief_losses_of_the_primary_do_not_hide_a_crash_loop(tmp_path):
+    series = series_of(pages("pg1", alerts=alert("primary.crash_loop")))
+    (primary,) = (name for name in series if name.startswith("appliance_primary{") and '"pg1"' in name)
+    series[primary] = " ".join(["1 1 1 0"] * 18)
+    expect(series, ["Degraded"], tmp_path)
+
+
+@pytest.mark.parametrize(("critical", "expected"), [(True, "Critical"), (False, "Degraded")])
+def test_nodes_that_export_no_findings_raise_the_general_alerts(critical, expected, tmp_path):
+    series = series_of(pages("pg1", alerts=alert("sync.overridden", critical=critical)))
+    before_0_5_0 = {name: values for name, values in series.items() if "finding{" not in name}
+    expect(before_0_5_0, [expected], tmp_path)
