@@ -1,6 +1,5 @@
 """The output of `appliance activity --since`."""
 
-import math
 from collections.abc import Iterator
 
 from appliance.cli.client.api import Document
@@ -42,7 +41,7 @@ def screen(found: Document) -> Iterator[str]:
 
 
 def _coverage(found: Document) -> Iterator[str]:
-    range_s = math.ceil(found["end_s"] - found["start_s"] + 0.1)  # an hour must not read as 59 min
+    range_s = max(1, round(found["end_s"] - found["start_s"]))  # an hour must not read as 59 min
     shares = [
         f"{each['member']} {span(each['covered_s'])} ({each['covered_s'] / range_s:.0%})" for each in found["coverage"]
     ]

@@ -126,3 +126,9 @@ def test_missing_query_ids_name_their_setting(tmp_path):
     members.sampled("a", [0], (Group(1.0, "CPU", "shop", "app", "web", ""),))
     members.statements = Statements("available", compute_query_id="off")
     assert "compute_query_id=on`" in members.rank().notes[0]
+
+
+@pytest.mark.parametrize(("seconds", "words"), [(59.96, "60 s"), (60.04, "60 s"), (3599.96, "60 min")])
+def test_the_range_is_as_long_as_was_asked(members, seconds, words):
+    found = {**to_json(members.rank()), "start_s": NOW - seconds, "end_s": NOW}
+    assert next(slow_text.caveats(found)).startswith(f"Of these {words}, ")
