@@ -40,10 +40,10 @@ from appliance.status.feature_views import (
     ZoneView,
 )
 from appliance.status.features import FeatureCalls
-from appliance.status.findings import Verdict, findings, verdict
+from appliance.status.findings import Verdict, findings
 from appliance.status.notices import notices
 from appliance.status.snapshot import Finding, NodeSnapshot, ReplicaSeen
-from appliance.status.verdicts import ApplicationVerdict, judge
+from appliance.status.verdicts import ApplicationVerdict, Verdicts, judge
 
 UNKNOWN = "unknown"
 
@@ -269,11 +269,10 @@ def cluster_view(
     advice = (*notices(present), *features.collect("notices", present))
     held, found = state.appointment, findings(present, features)  # last, to include the failures above
     judged = judge(present, found)
-    of_cluster = tuple(finding for finding in found if not finding.application)
     spare = can_lose(present) if judged.cluster in {"healthy", "degraded"} else 0
     has_application_problem = judged.application in {"degraded", "critical"}
     members = members_view(published, now_s, secrets=secrets)
-    views["citus"] = views["citus"] and _with_own_group(views["citus"], of_cluster, members)
+    views["citus"] = views["citus"] and _with_own_group(views["citus"], found, judged, members)
     return ClusterView(
         **views,
         failed_views=features.failed_views(),
@@ -315,10 +314,15 @@ def cluster_view(
     )
 
 
-def _with_own_group(citus: CitusView, found: tuple[Finding, ...], members: tuple[MemberView, ...]) -> CitusView:
+def _with_own_group(
+    citus: CitusView, found: tuple[Finding, ...], judged: Verdicts, members: tuple[MemberView, ...]
+) -> CitusView:
     by_name, own = {m.name: m for m in members}, next(each for each in citus.groups if each.group == citus.group)
     described = tuple(replace(m, role=by_name[m.name].role, state=by_name[m.name].state) for m in own.members)
-    own = replace(own, health=verdict(found), problem=found[0].message if found else "", members=described)
+    problem = next((finding.message for finding in found if not finding.application), "")
+    own = replace(own, health=judged.cluster, problem=problem, members=described, application_health=judged.application)
+    if worst := next((finding for finding in found if finding.application), None):
+        own = replace(own, application_code=worst.code, application_problem=worst.message)
     return replace(citus, groups=tuple(own if each.group == own.group else each for each in citus.groups))
 
 

@@ -21,7 +21,8 @@ _BATCH_LIMIT_S = 30.0
 _LOGIN_LIMIT_S = 300.0
 """A backend that waits for a catalog's lock during its start outlives its client, so retries would pile up."""
 _LOCK_NOT_AVAILABLE = "55P03"
-_NAMES = "SELECT oid, oid::regclass FROM pg_class WHERE oid = ANY ($1::oid[])"
+# Citus hides shards from queries of pg_class. The regclass of an unknown relation is its number.
+_NAMES = "SELECT oid, oid::regclass FROM unnest($1::oid[]) AS oid WHERE oid::regclass::text <> oid::text"
 _SEQUENCES = """
 WITH RECURSIVE batch AS MATERIALIZED (  -- each sequence stays locked until the statement ends
   SELECT s.* FROM pg_sequence AS s WHERE seqrelid > $1::oid ORDER BY seqrelid LIMIT 200

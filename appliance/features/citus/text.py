@@ -33,9 +33,11 @@ def citus_lines(view: Document) -> Iterator[str]:
     for group in citus["groups"] if citus else ():
         members = (f"{member['name']} {member['role']}" for member in group["members"])
         shards = f"{group['shards']} shards" if group["shards"] else ""
+        application = group.get("application_health")  # a node before 0.6.0 does not send the field
         parts = (
             f"group {group['group']} {group['name']}",
             group["health"],
+            f"application {application}" if application in {"degraded", "critical"} else "",
             ", ".join(members),
             shards,
             group["removal"],

@@ -81,7 +81,7 @@ class GroupView:
     link: str = "unknown"
     """between the group and the coordinator: up, down or unknown; none for the coordinator and an unlinked worker"""
     health: str = "unknown"
-    """the group's own verdict"""
+    """the group's own verdict about its cluster"""
     problem: str = ""
     """its first finding"""
     primary: str | None = None
@@ -101,3 +101,8 @@ class GroupView:
     """the age of the oldest transaction that Citus has prepared on its primary; 0: none"""
     removal: str = ""
     """draining, cancelling or unlinking"""
+    application_health: str = "unknown"
+    """the group's verdict about its sessions and data; a group before 0.6.0 sends none"""
+    application_code: str = ""
+    application_problem: str = ""
+    """both from its most severe finding about them"""

@@ -16,6 +16,8 @@ from appliance.features.citus.status import citus_findings, citus_notices
 from appliance.ha.leader.switchover import advance_operation
 from appliance.ha.model.citus import CitusReport, GroupView, HoldSeen, NodeRow
 from appliance.ha.model.links import Linked, LinkSeen
+from appliance.ha.model.load import Load
+from appliance.ha.model.observation import Alert
 from appliance.node.instance.citus_access import Access
 from appliance.postgres.config.settings import Settings
 from appliance.postgres.config.ssl import Certificate
@@ -127,6 +129,27 @@ def shown(rows=ROWS, silent_s=0.0, **told):
 def test_findings(published, codes):
     present = CurrentStatus(published, 0.0)
     assert [found.code for found in (*citus_findings(present), *citus_notices(present))] == codes
+
+
+@pytest.mark.parametrize(
+    ("health", "silent_s", "codes"),
+    [("critical", 0, ["locks.queue"]), ("critical", 9, []), ("degraded", 0, []), ("unknown", 0, [])],
+)
+def test_an_outage_of_the_application_in_a_worker_is_the_coordinators_too(health, silent_s, codes):
+    told = {"application_health": health, "application_code": "locks.queue", "application_problem": "w1: 12 wait"}
+    published = shown(silent_s=silent_s, **told)
+    found = [each for each in cluster_view(published, published.taken_s).problems if each.application]
+    assert [(each.code, each.severity, each.message) for each in found] == [
+        (code, "critical", "group 2 (group2): w1: 12 wait") for code in codes
+    ]
+
+
+def test_a_group_reports_its_two_verdicts_separately():
+    base, queue = shown(), Alert("locks.queue", "12 wait", "", critical=True)
+    blocked = replace(base, report=replace(base.report, load=Load(alerts=(queue,))))
+    before, after = (cluster_view(each, each.taken_s).citus.groups[0] for each in (base, blocked))
+    assert (after.health, after.problem) == (before.health, before.problem)
+    assert (after.application_health, after.application_code) == ("critical", "locks.queue")
 
 
 def test_the_health_of_a_silent_group_is_unknown():
