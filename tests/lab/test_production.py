@@ -127,6 +127,19 @@ def check_renewal(example):
     return old_ca
 
 
+def renew_router_token(example):
+    """The router's token has only the old CA. That is reported, and routers.yml replaces it."""
+
+    def listed():
+        return json.loads(example.hosts["pg1"].run("appliance router list -o json"))
+
+    wait_until(lambda: "lacks the current CA" in listed()["routers"][0]["problem"], 60, "the router reports it")
+    example.run(f"{PLAYBOOKS}/routers.yml")
+    found = listed()
+    assert (len(found["tokens"]), [router["problem"] for router in found["routers"]]) == (1, [""])
+    example.hosts["app1"].run(INSERT)
+
+
 def check_blind_prometheus(example, old_ca):
     """With the old CA, no certificate verifies. That raises an alert, and site.yml repairs it and a revoked token."""
     monitor, member = example.hosts["mon1"], example.hosts["pg1"]
@@ -206,6 +219,7 @@ def test_the_production_example_works_as_its_page_says(example):
     check_second_run(example)
     check_secrets(example)
     old_ca = check_renewal(example)
+    renew_router_token(example)
     check_blind_prometheus(example, old_ca)
     check_foreign_prometheus(example)
     lose_hosts(example)

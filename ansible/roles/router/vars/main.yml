@@ -20,7 +20,13 @@ router_prefix: >-
 router_before: "{{ dict(router_read.content | d('') | b64decode | regex_findall('(?m)^([A-Z_]+)=(.*)')) }}"
 router_tokens: "{{ (router_list.stdout | d('{}') | from_json).tokens | d([]) }}"
 router_old_token: "{{ router_tokens | selectattr('id', 'eq', router_before.ROUTER_TOKEN_ID | d('')) | list }}"
-router_keeps_token: "{{ router_old_token | map(attribute='roles') | list == [router_roles] }}"
+# A token holds the CA and the members' addresses. Routers report only in words that these are outdated.
+router_needs_new_token: >-
+  {{ (router_list.stdout | d('{}') | from_json).routers | d([])
+     | selectattr('token', 'eq', router_before.ROUTER_TOKEN_ID | d(''))
+     | selectattr('problem', 'search', 'give it a new token$') | list | length > 0 }}
+router_keeps_token: >-
+  {{ router_old_token | map(attribute='roles') | list == [router_roles] and not router_needs_new_token | bool }}
 router_token: >-
   {{ router_invitation.stdout | from_json if router_invitation.stdout is defined
      else {'id': router_before.ROUTER_TOKEN_ID | d(''), 'token': router_before.APPLIANCE_ROUTER_TOKEN | d('')} }}
