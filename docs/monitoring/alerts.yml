@@ -96,9 +96,12 @@ groups:
         annotations:
           summary: "{{ $labels.name }} could not serve all of the data: {{ $labels.code }}"
           description: "Run `appliance doctor` to see the fault and its suggested fix."
+      # Damage on the primary is critical, and pages after a minute. A standby has five minutes for its repair.
       - alert: ApplianceDamagedPages
         expr: appliance_damaged_pages > 0
-        for: 5m
+          and on (scope) appliance_finding{code="data.damaged", severity="critical"}
+          or appliance_damaged_pages > 0 and min_over_time(appliance_damaged_pages[4m]) > 0
+        for: 1m
         labels: {severity: critical, code: data.damaged}
         annotations:
           summary: "{{ $labels.name }} has damaged pages: {{ $value }}"

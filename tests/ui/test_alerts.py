@@ -92,10 +92,10 @@ def series_of(exported):
     return {name: f"{value}+0x70" for name, _, value in samples}
 
 
-def expect(series, expected, directory, selector=""):
+def expect(series, expected, directory, selector="", at="65m"):
     check = {
         "expr": f'count by (alertname) (ALERTS{{alertstate="firing",{selector}}})',
-        "eval_time": "65m",
+        "eval_time": at,
         "exp_samples": [
             {"labels": f'{{alertname="Appliance{name}"}}', "value": count} for name, count in Counter(expected).items()
         ],
@@ -127,6 +127,24 @@ def test_a_stopped_standby_that_falls_far_behind_lags(tmp_path):
     series = {name: values for name, values in series.items() if "member_lag_seconds" not in name}
     series |= {name: "1e9+0x70" for name in series if "member_lag_bytes" in name and 'member="pg2"' in name}
     expect(series, ["Degraded", "StandbyLags"], tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("member", "at", "expected"),
+    [
+        ("pg1", "11m", ["DamagedPages"]),
+        ("pg1", "65m", ["DamagedPages"]),
+        ("pg2", "13m", []),
+        ("pg2", "15m", ["DamagedPages"]),
+    ],
+)
+def test_damage_pages_after_a_minute_on_the_primary_and_after_five_on_a_standby(member, at, expected, tmp_path):
+    before = series_of(pages(member))
+    after = series_of(pages(member, health=Health(faults=(Fault("data.damaged", "orders", "", ""),))))
+    (count,) = (name for name in after if name.startswith("appliance_damaged_pages{") and f'"{member}"' in name)
+    after[count] = "3+0x70"
+    series = {name: f"{before.get(name, '_').partition('+')[0]} " * 10 + values for name, values in after.items()}
+    expect(series, expected, tmp_path, 'severity="critical"', at)
 
 
 def test_brief_losses_of_the_primary_do_not_hide_a_crash_loop(tmp_path):
