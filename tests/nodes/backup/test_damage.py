@@ -228,6 +228,7 @@ def test_a_pinned_backup_is_verified_and_restored_after_its_retention(cluster):
         run(node, "backup", "now", "--full")
     first, _, last = labels(folder)
     assert "does not exist" in run(node, "backup", "pin", "../x'y", "--yes", code=4)
+    assert f"backup {first} has no pin" in run(node, "backup", "unpin", first, "--yes")
     run(node, "backup", "pin", first, "--yes")
     assert f"pinned: {first}" in run(node, "backup", "list")
     age(folder, 15)

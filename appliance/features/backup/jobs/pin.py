@@ -23,6 +23,8 @@ def pin(site: Site, binaries: Binaries, spec: Pin) -> Result:
         if not damage and all(backup.label != label for backup in listed.catalog.restorable):
             damage = "; but it is in no recovery window, because it lacks WAL or its timeline was abandoned"
         effect = f"the pin keeps backup {label}, those that it builds on, and all later WAL{damage}"
+    elif label not in listed.stanza.pinned:
+        effect = f"nothing to remove, because backup {label} has no pin; see `appliance backup list`"
     else:
         effect = f"without the pin of backup {label}, {after_unpinning(repository, expiry, listed)}"
     if expiry.dry_run:
