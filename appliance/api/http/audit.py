@@ -31,6 +31,8 @@ _PUBLIC_FIELDS = frozenset(
 """The text of any other field is hidden, so that a new field cannot leak a secret."""
 _SETTINGS = ("/config", "/api/v1/config")
 _LIKE_A_SECRET = re.compile(r"pga\w*_[\w-]+|[\w=+-]{32,}", re.ASCII)
+_NO_SECRET = re.compile(r"[a-z_-]+|\d{8}-\d{6}F_\d{8}-\d{6}[DI]", re.ASCII)
+"""The name of a setting, which has no capital letters, or the label of a backup that builds on a full one."""
 _TRUE = frozenset({"1", "on", "t", "true", "y", "yes"})
 _TEXT_LIMIT = 200
 _FIELDS_LIMIT = 40
@@ -166,9 +168,9 @@ def _keys(document: Mapping[str, object], above: str = "") -> Iterator[str]:
 
 
 def _text(text: str) -> str:
-    """Also hide a secret that was pasted into the wrong place. Names of settings have no capital letters."""
+    """Also hide a secret that was pasted into the wrong place."""
 
     def hide(found: re.Match[str]) -> str:
-        return found[0] if re.fullmatch(r"[a-z_-]+", found[0]) else HIDDEN
+        return found[0] if _NO_SECRET.fullmatch(found[0]) else HIDDEN
 
     return _LIKE_A_SECRET.sub(hide, redacted(text[: 4 * _TEXT_LIMIT]))[:_TEXT_LIMIT]

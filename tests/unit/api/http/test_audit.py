@@ -140,6 +140,8 @@ def test_the_values_of_a_refused_configuration_are_not_recorded(api):
         ({"for": "10min"}, "10min"),
         ({"since": "2027-01-05T07:00:00Z"}, "2027-01-05T07:00:00Z"),
         ({"target": {"lsn": "0/F04B1B0", "timeline": 2}}, "0/F04B1B0"),
+        ({"target": {"backup": "20270105-070000F_20270105-080000I"}}, "20270105-070000F_20270105-080000I"),
+        ({"label": "20270105-070000F_20270105-080000D"}, "20270105-070000F_20270105-080000D"),
     ],
 )
 def test_a_record_shows_from_where_for_how_long_and_back_to_which_point(body, shown):
@@ -149,3 +151,16 @@ def test_a_record_shows_from_where_for_how_long_and_back_to_which_point(body, sh
     request.begin_change(json.dumps(body).encode(), {})
     (value,) = records[0].details.values()
     assert shown in value
+
+
+@pytest.mark.parametrize("field", ["for", "from", "since", "target"])
+@pytest.mark.parametrize(
+    "value", ["postgresql://dba:hunter2@pg1/shop", "host=pg1 password=hunter2", {"password": "hunter2"}, SECRET]
+)
+def test_a_secret_in_a_public_field_stays_hidden(field, value):
+    records = []
+    scope = {"method": "POST", "path": "/api/v1/restores", "query_string": b""}
+    request = AuditedRequest(records.append, scope, "dba", identified=True, ignored_token=False)
+    request.begin_change(json.dumps({field: value}).encode(), {})
+    assert "hunter2" not in records[0].details[field]
+    assert SECRET not in records[0].details[field]
