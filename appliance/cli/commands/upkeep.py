@@ -55,8 +55,9 @@ def rotate(
     Run this on the primary's host. Existing connections stay open. Offline members fetch the new passwords when they
     reconnect. `appliance dsn --user ROLE` prints a role's new password.
 
-    The primary sets a generated password back after ALTER ROLE. To choose a password yourself, first run
-    `appliance config set roles.ROLE.password=null`, and then use ALTER ROLE.
+    The primary sets a declared role's generated password back within 30 s of ALTER ROLE. To choose a password yourself,
+    first run `appliance config set roles.ROLE.password=null`, and then use ALTER ROLE. The password of
+    `bootstrap.application` is not set back; --application replaces it.
     """
     from appliance.cli.handlers.passwords import rotate
 
