@@ -27,6 +27,7 @@ FEATURE = Feature(
     help_group="Diagnosis",
     used=lambda status: status.policy.activity.enabled,
     findings=(".status:activity_findings",),
+    notices=(".status:activity_notices",),
     checks=(".status:exemption_checks", ".blind_spots:checks"),
     metrics=(".status:metrics",),
     page={"activity": ".status:panel"},

@@ -17,7 +17,7 @@ _LOGIN_ROLE = re.compile(r'\b(?:user|role) "(.{1,63}?)"(?:$|[ ,])')
 
 
 def read_failures(log: ServerLog, logging: Logging, databases: Collection[str], now_s: float) -> list[Failure]:
-    """Return those since the last call. Of a flood only the end is read, and stands for the rest."""
+    """Return those since the last call. Of a flood only a part is read, and stands for the rest."""
     news = list(log.news())
     best = next((form for form in _PREFERRED if any(form == each for _, each in news)), "")
     counts = Counter[Failure]()
@@ -29,7 +29,7 @@ def read_failures(log: ServerLog, logging: Logging, databases: Collection[str], 
     by_source = Counter[object]()
     for failure, count in counts.items():
         by_source[failure.database, failure.kind] += count
-    # One stray error that happens to be at the end of a flood must not stand for hundreds.
+    # One stray error that happens to be in that part must not stand for hundreds.
     return [
         failure._replace(times=count * scale if by_source[failure.database, failure.kind] >= _LEAST_TO_SCALE else count)
         for failure, count in counts.items()

@@ -93,6 +93,8 @@ def stderr_entries(text: str, prefix: str, databases: Collection[str]) -> Iterat
         if level in _EXPLANATIONS or is_translated_part:
             if entry is not None and level == "CONTEXT":
                 entry = entry._replace(context=body)
+            elif entry is not None and level == "DETAIL":
+                entry = entry._replace(detail=body)
             elif entry is not None and level == "STATEMENT":
                 entry = entry._replace(statement=body)
             continue
@@ -147,6 +149,7 @@ def csv_entries(text: str) -> Iterator[Entry]:
                     pid=int(row[3]),
                     database=row[2],
                     role=row[1],
+                    detail=row[14][:_TEXT_LIMIT],
                     context=row[18][:_TEXT_LIMIT],
                     statement=row[19][:_TEXT_LIMIT],
                 )
@@ -167,6 +170,8 @@ def _csv_records(text: str) -> Iterator[str]:
         if quotes % 2 == 0:
             yield "\n".join(lines)
             lines = []
+    if lines:  # the beginning of a flood may end within a statement
+        yield "\n".join(lines) + '"'
 
 
 def json_entries(text: str) -> Iterator[Entry]:
@@ -184,6 +189,7 @@ def json_entries(text: str) -> Iterator[Entry]:
                     pid=row["pid"],
                     database=row.get("dbname", ""),
                     role=row["user"],
+                    detail=row.get("detail", "")[:_TEXT_LIMIT],
                     context=row.get("context", "")[:_TEXT_LIMIT],
                     statement=row.get("statement", "")[:_TEXT_LIMIT],
                 )

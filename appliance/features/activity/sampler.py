@@ -158,6 +158,7 @@ class Sampler:
             closed_databases=totals.closed_databases,
             roles=sql.existing_roles(self._monitor, refused),
             home=self._monitor.database,
+            citus_sessions=totals.citus_sessions,
         )
 
     def interrupt(self) -> None:
@@ -198,6 +199,7 @@ class Sampler:
         return Load(
             sessions=counts if any(counts) else (),
             alerts=alerts,
+            notices=tuple(self.transactions.notices(self._member, policy)),
             blind_spots=tuple(blind_spots(totals.logging, self._log.problem, policy)) if totals is not None else (),
             cores=self._cores,
             blockers=tuple(words.tree_lines(rows[:_LINES_REPORTED])) if has_lasted else (),

@@ -26,7 +26,10 @@ WITH sessions AS MATERIALIZED (
   SELECT pid, backend_type, datname, usename, application_name, client_addr, state, wait_event_type, wait_event,
     query_id, xact_start, backend_xid, backend_xmin, leader_pid, backend_start, state_change,
     -- left() would fail on the text of a database with another encoding.
-    CASE WHEN $1::bool THEN substring(query FROM '^[ -~]{{{{0,12}}}}') END AS command
+    CASE WHEN $1::bool THEN substring(query FROM '^[ -~]{{{{0,12}}}}') END AS command,
+    (starts_with(backend_type, 'Citus Maintenance Daemon') OR (usename = '{SUPERUSER}' AND CASE
+      WHEN starts_with(application_name, 'citus_internal') THEN query ~ 'dump_local_wait_edges|pg_prepared_xacts'
+      ELSE client_addr IS NULL AND application_name = 'appliance citus' END)) IS TRUE AS maintains_citus
   FROM pg_stat_activity WHERE pid <> pg_backend_pid()
 ), prepared AS MATERIALIZED (
   SELECT -(transaction::text::int8) AS pid, * FROM pg_prepared_xacts WHERE NOT pg_is_in_recovery()
@@ -88,7 +91,8 @@ SELECT json_build_object(
     'counters', (
       SELECT json_agg(json_build_array(datname, pg_stat_get_db_xact_commit(oid), pg_stat_get_db_xact_rollback(oid),
         pg_stat_get_db_deadlocks(oid), pg_stat_get_db_sessions(oid),
-        pg_stat_get_db_tuples_inserted(oid) + pg_stat_get_db_tuples_updated(oid) + pg_stat_get_db_tuples_deleted(oid)))
+        pg_stat_get_db_tuples_inserted(oid) + pg_stat_get_db_tuples_updated(oid) + pg_stat_get_db_tuples_deleted(oid),
+        pg_stat_get_db_blocks_fetched(oid)))
       FROM pg_database),
     'closed_databases', (
       SELECT json_agg(datname) FROM pg_database WHERE NOT datallowconn OR datistemplate OR datconnlimit = -2),
@@ -96,9 +100,12 @@ SELECT json_build_object(
       SELECT json_agg(json_build_array(pid, datname, usename,
         (backend_start < now() - interval '2s' AND (state = 'active' OR state_change > now() - interval '10s')) IS TRUE,
         (upper(command COLLATE "C") ^@ 'COMMIT' OR upper(command COLLATE "C") IN ('END', 'END;')
-          OR upper(command COLLATE "C") LIKE ANY (ARRAY['SAVEPOINT %', 'RELEASE %', 'ROLLBACK TO %'])) IS TRUE))
+          OR upper(command COLLATE "C") LIKE ANY (ARRAY['SAVEPOINT %', 'RELEASE %', 'ROLLBACK TO %'])) IS TRUE,
+        (state = 'idle in transaction (aborted)') IS TRUE))
       FROM sessions WHERE backend_type = 'client backend' AND datname IS NOT NULL AND usename IS NOT NULL
+        AND NOT maintains_citus
         AND NOT (client_addr IS NULL AND usename = '{SUPERUSER}' AND starts_with(application_name, 'appliance'))),
+    'citus_sessions', (SELECT json_agg(datname) FROM sessions WHERE maintains_citus AND datname IS NOT NULL),
     'logging', json_build_array(current_setting('log_line_prefix'), current_setting('log_destination'),
       current_setting('logging_collector')::bool, current_setting('log_error_verbosity'),
       current_setting('log_min_messages'), current_setting('log_min_error_statement'),
@@ -170,6 +177,7 @@ def _totals(
     closed_databases: list[str] | None,
     clients: list[list[Any]] | None,
     logging: list[Any],
+    citus_sessions: list[str] | None,
 ) -> Totals:
     return Totals(
         connections=connections,
@@ -180,6 +188,7 @@ def _totals(
         clients=tuple(map(Client._make, clients or ())),
         closed_databases=tuple(closed_databases or ()),
         logging=Logging._make(logging),
+        citus_sessions=tuple(citus_sessions or ()),
     )
 
 

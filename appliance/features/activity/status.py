@@ -26,6 +26,12 @@ def activity_findings(present: CurrentStatus) -> Iterator[Finding]:
     yield from (_finding(primary, alert) for alert in remembered if (alert.code, alert.message) not in reported)
 
 
+def activity_notices(present: CurrentStatus) -> Iterator[Finding]:
+    for name, seen in sorted(present.heard().items()):
+        for alert in () if seen.report.load is None else seen.report.load.notices:
+            yield Finding(alert.code, "advice", name, f"{name}: {alert.message}", alert.hint, application=True)
+
+
 def _finding(member: str, alert: Alert) -> Finding:
     severity: Literal["critical", "degraded"] = "critical" if alert.critical else "degraded"
     message = f"{member}: {alert.message}" if member else alert.message

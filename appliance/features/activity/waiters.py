@@ -17,12 +17,13 @@ SELECT pid, query, date_part('epoch', clock_timestamp() - state_change), pid IN 
     -- The lock that the others wait for proves nothing: it may come from LOCK TABLE.
     SELECT pid FROM strong WHERE (database, relation) NOT IN (SELECT database, relation FROM strong WHERE NOT granted))
 FROM pg_stat_activity
-WHERE state <> 'idle' AND datid IN (SELECT datid FROM pg_stat_activity WHERE pid = ANY ($1::int8[]))
+WHERE (state <> 'idle' OR pid = ANY ($1::int8[]))
+  AND datid IN (SELECT datid FROM pg_stat_activity WHERE pid = ANY ($1::int8[]))
 """
 
 
 def read_intents(monitor: Monitor, trees: Collection[Tree]) -> dict[int, Intent]:
-    """Return those of every busy session in the databases of the trees, or none after an error."""
+    """Return those of the roots and of every busy session in their databases, or none after an error."""
     if not trees:
         return {}
     pids = {pid for tree in trees for pid in (tree.root.pid, tree.waits[0].session.pid)}

@@ -31,3 +31,5 @@ class Load:
     """on a standby, those of the primary's alerts whose cause outlives the primary"""
     unmatched_exemptions: tuple[str, ...] = ()
     """on the primary, the exempted objects that do not exist, each as its kind and its name"""
+    notices: tuple[Alert, ...] = ()
+    """these are advice, which changes no verdict"""

@@ -12,6 +12,8 @@ from appliance.postgres.util.files import read_text
 
 CORRUPT_STATES = ("XX001", "XX002")
 READ_LIMIT_BYTES = 1 << 20
+_HEAD_BYTES = 1 << 16
+"""The beginning of a flood is read too, because its end may lie within one long statement."""
 _LEVEL = re.compile(r"^(?!\t)(.*?)\b([A-Z]{3,9}\d?):  (?:(\w{5}): )?(.*)", re.MULTILINE)
 _INTERRUPTED = re.compile("canceling (the )?wait for synchronous replication")
 
@@ -21,7 +23,7 @@ class ServerLog:
         self._data_dir, self._log_file = data_dir, log_file
         self._read_to: dict[tuple[Path, str], int] = {}
         self.written_per_read: dict[str, float] = {}
-        """by format, after `news`: more than 1 if only the end of a flood was read"""
+        """by format, after `news`: more than 1 if only a part of a flood was read"""
         self.problem = ""
         """after `news`: why a current file could not be read"""
 
@@ -42,15 +44,20 @@ class ServerLog:
                         self._read_to[file, form] = size
                     start = before.get((file, form), 0 if before else size)
                     start = start if start <= size else 0
-                    is_cut = log.seek(max(start, size - READ_LIMIT_BYTES)) > start
-                    text = log.read(size - log.tell()).decode(errors="replace")
+                    is_cut = size - start > READ_LIMIT_BYTES
+                    log.seek(start)
+                    texts = [log.read(_HEAD_BYTES if is_cut else size - start)]
+                    if is_cut:
+                        tail_bytes = READ_LIMIT_BYTES - _HEAD_BYTES
+                        log.seek(size - tail_bytes)
+                        texts.append(log.read(tail_bytes).partition(b"\n")[2])
             except OSError as error:
                 if (file, form) in current:
                     self.problem = f"cannot read {file}: {error.strerror}"
                 continue
             if is_cut:
                 self.written_per_read[form] = (size - start) / READ_LIMIT_BYTES
-            yield text.partition("\n")[2] if is_cut else text, form
+            yield from ((text.decode(errors="replace"), form) for text in texts)
 
 
 def interrupted_waits(log: ServerLog) -> int:

@@ -8,6 +8,8 @@ from enum import Enum, auto
 from functools import lru_cache
 from typing import NamedTuple
 
+from appliance.features.activity.rules.intents import code_of
+
 
 class Nature(Enum):
     BROKEN = auto()
@@ -41,9 +43,13 @@ class Entry(NamedTuple):
     role: str = ""
     context: str = ""
     statement: str = ""
+    detail: str = ""
 
 
 MISSING_DATABASE = "invalid_catalog_name"
+AFTERMATH = Kind("in_failed_sql_transaction", Nature.BROKEN)
+"""It follows another error, and is a failure of its own only in a session that is never rolled back."""
+_GENERATED_DUPLICATE = Kind("a sequence is behind its table's keys", Nature.WRITTEN_DATA)
 _BROKEN = Nature.BROKEN
 _HANDLED = Nature.HANDLED
 _CONDITIONS = (
@@ -73,6 +79,7 @@ _CONDITIONS = (
     ("42P07 42P06 42P04 42710 42701 42723", "duplicate_object", _HANDLED, ".* already exists( |$)"),
     ("22P02 22007", "invalid_text_representation", Nature.DATA, "invalid input |malformed "),
     ("22001", "string_data_right_truncation", Nature.DATA, "value too long"),
+    ("25P03", "idle_in_transaction_session_timeout", _BROKEN, "terminating connection due to idle-in-transaction"),
     ("22012", "division_by_zero", Nature.DATA, "division by zero"),
     ("2200H", "sequence_generator_limit_exceeded", _BROKEN, "nextval: reached "),
     ("28P01", "invalid_password", Nature.LOGIN, r"\S+ authentication failed for user"),
@@ -118,7 +125,11 @@ _MIGRATION = re.compile(r"(^|;)\s*(ALTER|DROP|REINDEX|VACUUM|CLUSTER|CREATE\s+(U
 _WRITE = re.compile(r"\b(INSERT\s+INTO|MERGE\s+INTO|UPDATE\s+\S+\s+SET)\b", re.IGNORECASE)
 _ADVISORY_WAIT = re.compile(r"\bpg_advisory_(xact_)?lock", re.IGNORECASE)
 _MISSING_ROLE = re.compile('role ".*" does not exist')
+_INTEGER_KEY = re.compile(r"Key \((\w+)\)=\((\d{1,19})\) already exists")
+_INSERT_COLUMNS = re.compile(r'insert into [\w."]+ ?\(([\w", ]+)\) ?values')
 _RAISED = _BY_STATE["P0001"]
+REJECTIONS = frozenset(_BY_STATE[state] for state in ("23505", "23503", "23514", "23P01", "P0001", "P0002"))
+"""The handled errors that a defect can cause in every request. The others need a rival that succeeds, or do no harm."""
 
 
 def classify(entry: Entry, *, has_context: bool = True) -> Kind | None:
@@ -127,7 +138,7 @@ def classify(entry: Entry, *, has_context: bool = True) -> Kind | None:
     `has_context`: the log has CONTEXT lines, which tell RAISE EXCEPTION from an error of PostgreSQL that is not listed.
     """
     if entry.state == "25P02" or entry.message.startswith(_AFTERMATH):
-        return None
+        return AFTERMATH
     if _AT_RAISE.match(entry.context):  # it can have any SQLSTATE and any text
         return _RAISED
     kind = _listed(entry.message, entry.state)
@@ -135,14 +146,28 @@ def classify(entry: Entry, *, has_context: bool = True) -> Kind | None:
         return _of_ended_session(entry, kind)
     if kind is None:
         kind = _unlisted(entry.state, has_context=has_context)
-    if _MONITORING.search(entry.statement) or _MIGRATION.search(entry.statement):
+    code = code_of(entry.statement)
+    if _MONITORING.search(code) or _MIGRATION.search(code):
         return None
+    if kind == _BY_STATE["23505"] and _has_generated_key(entry, code):
+        return _GENERATED_DUPLICATE
     is_timeout = kind.nature in {Nature.TIMEOUT, Nature.LOCK_TIMEOUT}
-    if is_timeout and _ADVISORY_WAIT.search(entry.statement):  # an election, or a job that runs only once
+    if is_timeout and _ADVISORY_WAIT.search(code):  # an election, or a job that runs only once
         return Kind(kind.name, _HANDLED)
-    if kind.nature is Nature.DATA and _WRITE.search(entry.statement):
+    if kind.nature is Nature.DATA and _WRITE.search(code):
         return Kind(kind.name, Nature.WRITTEN_DATA)
     return kind
+
+
+def _has_generated_key(entry: Entry, code: str) -> bool:
+    """Return whether the server has chosen the duplicate primary key itself, which no application expects."""
+    key = _INTEGER_KEY.match(entry.detail)
+    columns = _INSERT_COLUMNS.match(code)
+    # With a context, the error is that of a trigger's statement.
+    if key is None or columns is None or entry.context or not entry.message.endswith('_pkey"'):
+        return False
+    is_single_row = int(key[2]) <= 1  # a constant default keeps such a table from getting a second row
+    return not is_single_row and key[1].lower() not in re.findall(r"\w+", columns[1])
 
 
 @lru_cache(maxsize=256)

@@ -9,8 +9,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from appliance.cluster.activity.policy import ActivityPolicy
-from appliance.features.activity.rules.error_kinds import MISSING_DATABASE, Nature
+from appliance.features.activity.rules.error_kinds import AFTERMATH, MISSING_DATABASE, Nature
 from appliance.features.activity.rules.exempting import database_hint
+from appliance.features.activity.rules.rejections import Rejections
 from appliance.features.activity.rules.sample import Client, Counters, Failure
 from appliance.features.activity.rules.summary import Rates
 from appliance.ha.model.observation import Alert
@@ -37,9 +38,13 @@ _TIMEOUT_WEIGHT = 5
 _BROKEN_WEIGHT = 3
 """A pool's ping and a SET before the statement that fails each count as a successful transaction."""
 _CRITICAL_SHARE = 0.9
+_STRAY_SHARE = 0.02
+"""Beside the failures, so few successes are within the error of the counters."""
 _OWN_COMMITS_PER_S = 0.5
 _OWN_COMMITS_AT_HOME_PER_S = 3.5
 """The node's health checks visit every database, and it polls the one that it connects to."""
+_COMMITS_PER_CITUS_SESSION_PER_S = 2.0
+"""The node polls Citus's catalogs, and Citus looks for distributed deadlocks."""
 _DATABASES_REPORTED = 12
 _USERS_REMEMBERED = 10_000
 _LOGINS = frozenset({Nature.LOGIN, Nature.NO_SLOT})
@@ -52,6 +57,7 @@ _HINTS = {
     Nature.LOGIN: "check the application's password, the role, the database and pg_hba",
     Nature.NO_SLOT: "close idle connections, or raise the connection limit that they name",
 }
+_ABORTED_HINT = "the application reuses connections without ROLLBACK after an error; restart it, or end these sessions"
 _OTHER_HINT = "check the latest change of the schema, the privileges or the settings"
 
 
@@ -65,6 +71,8 @@ class _Use(NamedTuple):
     rows_written: int = 0
     working: Sequence[Client] = ()
     logins: int = 0
+    has_only_pings: bool = False
+    """transactions have succeeded, but hardly any has read a table"""
 
 
 class _Interval(NamedTuple):
@@ -96,6 +104,7 @@ class Transactions:
         self._roles: Collection[str] = ()
         self._judged: dict[tuple[str, float], _Outage | None] = {}
         """by database and threshold, until the next observation"""
+        self._rejections = Rejections()
         self.rates: Rates | None = None
 
     def observe(
@@ -108,6 +117,7 @@ class Transactions:
         closed_databases: Collection[str] = (),
         roles: Collection[str] = (),
         home: str = "postgres",
+        citus_sessions: Sequence[str] = (),
     ) -> None:
         """`failures`: those in the log since the last call. `roles`: those that exist among theirs."""
         current = {each.database: each for each in counters}
@@ -116,6 +126,7 @@ class Transactions:
         self._judged = {}
         by_pid = {each.pid: each for each in clients}
         recent_clients = {**self._clients, **by_pid}
+        aborted = {pid for pid, each in self._clients.items() if each.is_aborted and recent_clients[pid].is_aborted}
         self._clients = by_pid
         self._roles = roles or self._roles  # a window's refusals outlast the interval that had them
         if len(self._users) + len(self._databases) > _USERS_REMEMBERED + len(current):
@@ -129,13 +140,24 @@ class Transactions:
         changes = {name: _change(before[1].get(name, each), each) for name, each in current.items()}
         counted = [each for name, each in changes.items() if name not in closed_databases]
         self.rates = Rates(*(round(sum(each[n] for each in counted) / seconds, 2) for n in (1, 2, 3)))  # type: ignore[misc]
-        placed = _by_database(failures, recent_clients, self._users, changes)
-        self._window.append(_Interval(seconds, self._uses(placed, changes, seconds, home)))
+        placed = _by_database(_without_aftermath(failures, aborted), recent_clients, self._users, changes)
+        for name in placed.keys() & changes.keys():
+            # What has succeeded in a new database is not known yet.
+            is_new = name not in before[1]
+            placed[name] = [] if is_new else _confirmed(placed[name], recent_clients, changes[name])
+        uses = self._uses(placed, changes, seconds, home, Counter(citus_sessions))
+        self._rejections.observe(placed, {name: use.served for name, use in uses.items()}, seconds)
+        self._window.append(_Interval(seconds, uses))
         while sum(each.seconds for each in self._window) - self._window[0].seconds >= _SLOW_WINDOW_S:
             self._window.popleft()
 
     def _uses(
-        self, placed: Mapping[str, list[Failure]], changes: Mapping[str, Counters], seconds: float, home: str
+        self,
+        placed: Mapping[str, list[Failure]],
+        changes: Mapping[str, Counters],
+        seconds: float,
+        home: str,
+        citus_sessions: Counter[str],
     ) -> dict[str, _Use]:
         working = defaultdict[str, list[Client]](list)
         for client in self._clients.values():
@@ -152,10 +174,15 @@ class Transactions:
             if failed:
                 unpublished[name] = max(0.0, expected - change.rollbacks)
             own = seconds * (_OWN_COMMITS_AT_HOME_PER_S if name == home else _OWN_COMMITS_PER_S)
+            own += seconds * _COMMITS_PER_CITUS_SESSION_PER_S * citus_sessions[name]
             commits = max(0.0, change.commits - change.logins - own)  # each login commits a transaction
             refused = _total(failures) - failed  # a refusal by the database itself is a rollback there
             served = commits + max(0.0, change.rollbacks - expected - refused)
-            uses[name] = _Use(failures, served, change.rollbacks, change.rows_written, working[name], change.logins)
+            # The tables of a Citus database are on other servers.
+            has_only_pings = served >= _LEAST_REPEATS and 2 * change.blocks < served and not citus_sessions[name]
+            uses[name] = _Use(
+                failures, served, change.rollbacks, change.rows_written, working[name], change.logins, has_only_pings
+            )
         self._unpublished = unpublished
         if _UNKNOWN in uses:
             uses[_UNKNOWN] = _use_of_unknown(uses)
@@ -191,6 +218,9 @@ class Transactions:
             if outage.database != _UNKNOWN:
                 hint += f"; {database_hint(policy, outage.database)}"
             yield Alert(CODE, message, hint, outage.is_critical and not in_recovery)
+
+    def notices(self, member: str, policy: ActivityPolicy) -> list[Alert]:
+        return self._rejections.notices(member, policy)
 
     def _latest(self, seconds: float) -> list[_Interval]:
         latest = list[_Interval]()
@@ -254,6 +284,9 @@ class _Evidence:
             self._by_nature[each.kind.nature] += each.times  # type: ignore[assignment]
         self.failed = _total(self._failures) - self._under_savepoints(sum(each.rollbacks for each in uses), others)
         self._share = self.failed / max(1.0, self.failed + self.served)
+        # One such interval is enough, because autovacuum and the node read catalogs in others.
+        has_only_pings = any(each.has_only_pings and each.failures for each in uses)
+        self._pings = min(self.served, (_BROKEN_WEIGHT - 1) * self.failed) if has_only_pings else 0.0
 
     def _under_savepoints(self, rollbacks: float, other_sessions: int) -> float:
         """Count the errors after which the transaction has gone on to commit.
@@ -299,9 +332,9 @@ class _Evidence:
         if self.failed < _MANY and not is_of_a_pool:
             return False
         may_be_expected = any(map(self._is_mostly, (Nature.DATA, Nature.WRITTEN_DATA, Nature.LOCK_TIMEOUT)))
-        if may_be_expected and self.served:
+        if may_be_expected and self.served > _STRAY_SHARE * self.failed:
             return False
-        return self._share >= _CRITICAL_SHARE and self.is_alone
+        return self.failed >= _CRITICAL_SHARE * (self.failed + self.served - self._pings) and self.is_alone
 
     def _is_mostly(self, nature: Nature) -> bool:
         return self._by_nature.most_common(1)[0][0] is nature
@@ -313,6 +346,8 @@ class _Evidence:
         causes = ", ".join(name for name, _ in names.most_common(2))
         nature = self._by_nature.most_common(1)[0][0]
         hint = _HINTS.get(nature, _OTHER_HINT)
+        if names.most_common(1)[0][0] == AFTERMATH.name:
+            hint = _ABORTED_HINT
         place = f"database {database}"
         if database == _UNKNOWN:
             place = "an unknown database"
@@ -337,6 +372,28 @@ def _without_typos(failures: Sequence[Failure]) -> Sequence[Failure]:
     for each in failures:
         repeats[each.message_hash] += each.times
     return [each for each in failures if repeats[each.message_hash] >= _LEAST_REPEATS - 1]
+
+
+def _without_aftermath(failures: Iterable[Failure], aborted: Collection[int]) -> list[Failure]:
+    """Keep it only for a session that has stayed in one failed transaction. `aborted`: at both ends of the interval."""
+    failures = list(failures)
+    stuck = set(aborted) - {each.pid for each in failures if each.kind != AFTERMATH}
+    return [each for each in failures if each.kind != AFTERMATH or each.pid in stuck]
+
+
+def _confirmed(failures: list[Failure], clients: Collection[int], change: Counters) -> list[Failure]:
+    """Drop the errors of sessions that cannot have existed. One that has ended has published its rollbacks.
+
+    PostgreSQL writes the role of a refused login into log_line_prefix unescaped, so that it can imitate any error.
+    """
+
+    def is_unseen(failure: Failure) -> bool:
+        return bool(failure.pid) and failure.pid not in clients and failure.kind.nature not in _LOGINS
+
+    unseen = _total(each for each in failures if is_unseen(each) and each.kind.nature is not Nature.HANDLED)
+    if change.logins and 2 * change.rollbacks >= unseen:
+        return failures
+    return [each for each in failures if not is_unseen(each)]
 
 
 def _by_database(

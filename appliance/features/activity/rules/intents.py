@@ -24,6 +24,8 @@ class Intent(NamedTuple):
     """SELECT ... FOR UPDATE or its like"""
     locks_for_session: bool = False
     """pg_advisory_lock(), and not its variant for one transaction"""
+    locks_for_transaction: bool = False
+    """pg_advisory_xact_lock()"""
     table: Table = Table.OTHER
     has_changed_schema: bool = False
     """its transaction holds a lock that only DDL takes"""
@@ -50,16 +52,23 @@ _DDL = re.compile(
 )
 _FOR_UPDATE = re.compile(r"\bfor (?:no key )?update\b")
 _SESSION_LOCK = re.compile(r"\bpg_advisory_lock(?:_shared)? ?\(")
+_TRANSACTION_LOCK = re.compile(r"\bpg_advisory_xact_lock(?:_shared)? ?\(")
 _TABLE = re.compile(r'\b(?:from|into|update|lock(?: table)?) (?:only )?([\w."]+)')
 
 
+def code_of(statement: str) -> str:
+    """Return the statement in lower case, without its string literals and comments."""
+    return " ".join(_NOT_CODE.sub(" ", statement).lower().split())
+
+
 def intent_of(statement: str) -> Intent:
-    code = " ".join(_NOT_CODE.sub(" ", statement).lower().split())
+    code = code_of(statement)
     table = _TABLE.search(code)
     return Intent(
         changes_schema=bool(_DDL.search(code)),
         locks_row=bool(_FOR_UPDATE.search(code)),
         locks_for_session=bool(_SESSION_LOCK.search(code)),
+        locks_for_transaction=bool(_TRANSACTION_LOCK.search(code)),
         table=table_kind(table[1]) if table else Table.OTHER,
     )
 

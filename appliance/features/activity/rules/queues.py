@@ -23,6 +23,7 @@ _ROOT_MEMORY_S = 15.0
 """Waiters that time out leave a blocker without a queue until they retry."""
 _STALLED_S = 5.0
 """A program that works is idle in its transaction for a shorter time between two statements."""
+_IDLE = frozenset({"idle", "idle in transaction"})
 _NOT_READ = Intent()
 Intents = Mapping[int, Intent]
 """by process"""
@@ -39,8 +40,9 @@ class Purpose(Enum):
 class Blocker(NamedTuple):
     pid: int
     is_stalled: bool
-    """its transaction is open, and no statement runs"""
+    """no statement has run for a while"""
     migrates: bool
+    is_in_transaction: bool = True
 
 
 class Queue(NamedTuple):
@@ -69,7 +71,7 @@ class LockQueues:
         return [
             tree
             for tree in trees
-            if tree.stuck or tree.root.state == "idle in transaction"
+            if tree.stuck or tree.root.state in _IDLE
             if _key(tree) in self._roots or any(wait.lock.waited_s >= after_s for wait in tree.waits)
         ]
 
@@ -159,7 +161,7 @@ def _blocker(root: Session, known: Intents, migrating: set[tuple[str, str]], sta
     if root.kind == PREPARED:
         return Blocker(root.pid, is_stalled=True, migrates=False)
     intent = known.get(root.pid, _NOT_READ)
-    is_idle = root.state == "idle in transaction" and intent.idle_s >= stalled_s
+    is_idle = root.state in _IDLE and intent.idle_s >= stalled_s
     migrates = (
         intent.changes_schema
         or intent.has_changed_schema
@@ -167,7 +169,8 @@ def _blocker(root: Session, known: Intents, migrating: set[tuple[str, str]], sta
         or intents.MIGRATION_TOOL.search(root.application) is not None
         or (root.database, root.role) in migrating
     )
-    return Blocker(root.pid, is_stalled=is_idle and root.application != "pg_dump", migrates=migrates)
+    is_stalled = is_idle and root.application != "pg_dump"
+    return Blocker(root.pid, is_stalled=is_stalled, migrates=migrates, is_in_transaction=root.state != "idle")
 
 
 def _queues(tree: Tree, blocker: Blocker, known: Intents, names: RelationNames) -> Iterator[Queue]:
@@ -201,6 +204,9 @@ def _advisory_purpose(wait: Wait, intent: Intent, blocker: Blocker, ahead: Mappi
         is_stuck = ahead[wait.blocker] is Purpose.REQUEST
     if not is_stuck:
         return Purpose.PLANNED
+    if wait.blocker == blocker.pid and not blocker.is_in_transaction:
+        # Candidates for a leadership ask for the leader's kind of lock. Transactions wait for one that has leaked.
+        return Purpose.UNCLEAR if intent.locks_for_transaction else Purpose.PLANNED
     # A leader holds a session's lock for good, and its driver may have opened a transaction for that.
     return Purpose.UNCLEAR if intent.locks_for_session else Purpose.REQUEST
 

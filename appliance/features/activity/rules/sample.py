@@ -96,6 +96,8 @@ class Counters(NamedTuple):
     deadlocks: int
     logins: int = 0
     rows_written: int = 0
+    blocks: int = 0
+    """accessed, in the cache or on disk"""
 
 
 class Client(NamedTuple):
@@ -108,6 +110,8 @@ class Client(NamedTuple):
     """it has run a statement in the last period, and is old enough for that one to have failed"""
     has_committed: bool = False
     """its last statement was a COMMIT, or concerned a savepoint"""
+    is_aborted: bool = False
+    """its transaction has failed, and is not rolled back yet"""
 
 
 class Failure(NamedTuple):
@@ -168,6 +172,8 @@ class Totals:
     closed_databases: tuple[str, ...] = ()
     """the templates, of which `postgres` is one, and those that allow no connections"""
     logging: Logging = Logging()
+    citus_sessions: tuple[str, ...] = ()
+    """the database of each session that maintains a Citus cluster"""
 
 
 @frozen

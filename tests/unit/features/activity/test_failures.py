@@ -32,16 +32,24 @@ def errors(message, times, database="shop", pids=(1, 2, 3, 4), **entry):
 
 
 def alerts(failures, *, clients=POOL, policy=DEFAULT, periods=4, in_recovery=False, **counters):
-    """Each period of 10 s has these failures, and adds to each database: commits, rollbacks, logins, rows written."""
+    """Each period of 10 s has these failures, and adds to each database: commits, rollbacks, logins, rows written.
+
+    A fifth number is that of the blocks accessed. By default, each commit has accessed one.
+    """
+    return list(observed(failures, clients, periods, counters).alerts("pg1", policy, in_recovery=in_recovery))
+
+
+def observed(failures, clients, periods, counters, **more):
     transactions = Transactions()
     for step in range(periods + 1):
-        totals = [
-            Counters(name, step * each[0], step * each[1], 0, *(step * n for n in each[2:]))
-            for name, each in counters.items()
-        ]
+        totals = []
+        for name, each in counters.items():
+            commits, rollbacks, *others = (step * n for n in each)
+            total = Counters(name, commits, rollbacks, 0, *others)
+            totals.append(total if others[2:] else total._replace(blocks=commits))
         seen = [each._replace(seen_s=10.0 * step) for each in failures]
-        transactions.observe(totals, seen, 10.0 * step, clients=clients, roles={"app"})
-    return list(transactions.alerts("pg1", policy, in_recovery=in_recovery))
+        transactions.observe(totals, seen, 10.0 * step, clients=clients, roles={"app"}, **more)
+    return transactions
 
 
 def severities(*args, **kwargs):
@@ -99,6 +107,84 @@ def test_each_failing_database_is_named_unless_it_is_exempt():
     ]
     (left,) = alerts(failures, policy=ActivityPolicy(exempt_databases=("crm",)), **counters)
     assert "database mail" in left.message
+
+
+@pytest.mark.parametrize(("commits", "blocks", "critical"), [(200, 0, True), (200, 200, False), (400, 0, False)])
+def test_a_ping_is_no_served_request(commits, blocks, critical):
+    assert severities(errors(NO_COLUMN, 100), shop=(commits, 100, 0, 0, blocks)) == [critical]
+
+
+@pytest.mark.parametrize(("commits", "critical"), [(140, True), (240, False)])
+def test_the_maintenance_of_citus_is_no_served_request(commits, critical):
+    counters = {"shop": (commits, 100, 0, 0, 0)}
+    transactions = observed(errors(NO_COLUMN, 100), POOL, 4, counters, citus_sessions=["shop"] * 7)
+    assert [each.critical for each in transactions.alerts("pg1", DEFAULT, in_recovery=False)] == [critical]
+
+
+@pytest.mark.parametrize(
+    ("message", "commits", "periods", "policy", "is_named"),
+    [
+        (DUPLICATE, 0, 4, DEFAULT, True),
+        (DUPLICATE, 200, 4, DEFAULT, True),
+        (DUPLICATE, 900, 4, DEFAULT, False),
+        (DUPLICATE, 0, 2, DEFAULT, False),
+        (DUPLICATE, 0, 4, ActivityPolicy(exempt_databases=("shop",)), False),
+        ("could not serialize access due to concurrent update", 0, 4, DEFAULT, False),
+    ],
+)
+def test_lasting_rejections_are_advice(message, commits, periods, policy, is_named):
+    notices = observed(errors(message, 100), POOL, periods, {"shop": (commits, 100)}).notices("pg1", policy)
+    assert [each.message for each in notices] == ["many requests in database shop end with unique_violation"] * is_named
+
+
+@pytest.mark.parametrize(
+    ("statement", "key", "expected"),
+    [
+        ('INSERT INTO "public"."t" ("n", "paid") VALUES ($1, $2)', "(id)=(21)", [True]),
+        ('INSERT INTO t (n, "id") VALUES ($1, $2)', "(id)=(21)", []),
+        ("INSERT INTO t VALUES ($1, $2)", "(id)=(21)", []),
+        ("INSERT INTO t (n) VALUES ($1)", "(id)=(1)", []),
+        ("INSERT INTO t (n) VALUES ($1)", "(day)=(2027-01-01)", []),
+    ],
+)
+def test_a_duplicate_is_an_outage_if_a_sequence_has_chosen_it(statement, key, expected):
+    message = 'duplicate key value violates unique constraint "t_pkey"'
+    failures = errors(message, 100, statement=statement, detail=f"Key {key} already exists.")
+    assert severities(failures, shop=(0, 100)) == expected
+
+
+def test_a_failed_transaction_is_an_outage_if_it_is_never_rolled_back():
+    aftermath = errors("current transaction is aborted, commands ignored", 100)
+    aborted = [each._replace(is_aborted=True) for each in POOL]
+    assert severities(aftermath, clients=aborted, shop=(0, 0)) == [True]
+    assert severities(aftermath, shop=(0, 100)) == []
+    assert severities([*aftermath, *errors(DUPLICATE, 100)], clients=aborted, shop=(0, 100)) == []
+
+
+def test_errors_of_sessions_that_never_existed_do_not_count():
+    imitated = errors("out of memory", 100, pids=[5])
+    assert severities(imitated, clients=(), shop=(2, 0, 1)) == []
+    assert severities(imitated, clients=(), shop=(100, 100, 100)) == [True]
+
+
+def test_a_new_database_is_not_judged_without_its_counters():
+    transactions = Transactions()
+    transactions.observe([], [], 0.0)
+    transactions.observe([Counters("shop", 900, 100, 0)], errors(NO_COLUMN, 100), 10.0, clients=POOL)
+    assert list(transactions.alerts("pg1", DEFAULT, in_recovery=False)) == []
+
+
+@pytest.mark.parametrize("form", ["stderr", "csvlog"])
+def test_an_error_is_seen_although_its_statement_exceeds_the_read_limit(tmp_path, form):
+    file = tmp_path / "server.log"
+    file.write_text("")
+    (tmp_path / "current_logfiles").write_text(f"{form} server.log\n")
+    log = ServerLog(tmp_path, file)
+    list(log.news())
+    statement = "x" * 2_000_000
+    lines = f"{TIME} [7] app@shop ERROR:  {NO_COLUMN}\n{TIME} [7] app@shop STATEMENT:  {statement}\n"
+    file.write_text(lines if form == "stderr" else csv_record("shop", statement))
+    assert [each.database for each in read_failures(log, Logging(OURS), {"shop"}, 0.0)] == ["shop"]
 
 
 def test_the_number_of_findings_is_bounded():

@@ -98,3 +98,19 @@ def test_texts_and_comments_never_change_the_intent(seed):
     text = " ".join(rng.choices(words, k=8))
     for statement in (f"SELECT '{text}' FROM t", f"/* {text} */ SELECT 1", f"-- {text}\nSELECT 1", f"SELECT '{text}"):
         assert intent_of(statement) == intent_of("SELECT 1")
+
+
+@pytest.mark.parametrize(
+    ("function", "idle_s", "expected"),
+    [("pg_advisory_xact_lock", 60.0, [False]), ("pg_advisory_xact_lock", 1.0, []), ("pg_advisory_lock", 60.0, [])],
+    ids=["leaked", "a job works", "an election"],
+)
+def test_an_advisory_lock_outside_a_transaction(function, idle_s, expected):
+    sample = row_queue(1, 10.0)
+    holder, waiter = sample.sessions
+    locks = tuple(each._replace(kind="advisory") for each in sample.locks)
+    sample = replace(sample, sessions=(holder._replace(state="idle", began=0), waiter), locks=locks)
+    known = {holder.pid: intent_of("SELECT 1")._replace(idle_s=idle_s), waiter.pid: intent_of(f"SELECT {function}(7)")}
+    queues = LockQueues()
+    queues.observe(sample, blocker_trees(sample), known, {}, DEFAULT, 0.0)
+    assert [alert.critical for alert in queues.alerts("pg1", sample, {}, DEFAULT)] == expected
