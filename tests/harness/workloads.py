@@ -32,6 +32,12 @@ class Workload:
     """of the finding that names an outage, or of the warning for a healthy workload that the server cannot recognize"""
 
 
+class Caught(str):
+    """A statement after whose error the request continues, without a rollback."""
+
+    __slots__ = ()
+
+
 def listed_in(table, *outcomes, code=""):
     """Add the decorated function to `table`. Its name becomes that of the database."""
 
@@ -72,7 +78,10 @@ class Application(Sessions):
         self.open(statement).close()
 
     def clients(self, count, *statements, pause_s=0.2, reconnect=False, target="read-write"):
-        """Repeat a request. It ends at its first error, and `reconnect` gives each request its own connection."""
+        """Repeat a request. It ends at its first error, and `reconnect` gives each request its own connection.
+
+        A number among the statements is a pause in seconds.
+        """
         for _ in range(count):
             current = []
             thread = threading.Thread(target=self._repeat, args=(statements, pause_s, reconnect, target, current))
@@ -87,11 +96,43 @@ class Application(Sessions):
                 except psycopg.OperationalError:
                     self.outcomes[LOGIN] += 1
                     continue
-            self.outcomes[_request(current[0], statements)] += 1
+            self.outcomes[self._request(current[0], statements)] += 1
             if reconnect or current[0].closed:
                 current.pop().close()
         for connection in current:
             connection.close()
+
+    def _request(self, connection, statements):
+        for statement in statements:
+            if isinstance(statement, float):
+                time.sleep(statement)
+                continue
+            try:
+                connection.execute(statement.encode())
+            except psycopg.Error as error:
+                outcome = error.sqlstate or "disconnected"
+                if isinstance(statement, Caught):
+                    self.outcomes[outcome] += 1
+                    continue
+                with suppress(psycopg.OperationalError):  # the connection is lost
+                    connection.rollback()
+                return outcome
+        return OK
+
+    def refused_logins(self, role):
+        """Keep logging in to the primary as a role that does not exist."""
+        place = self.cluster.primary().place
+
+        def repeat():
+            while not self._over.wait(0.5):
+                try:
+                    psycopg.connect(host=place.host, port=place.postgres_port, user=role, password=PASSWORD).close()
+                except psycopg.OperationalError:
+                    self.outcomes[LOGIN] += 1
+
+        thread = threading.Thread(target=repeat)
+        thread.start()
+        self.callback(self._stop, thread, [])
 
     def _stop(self, thread, current):
         self._over.set()
@@ -108,21 +149,10 @@ class Application(Sessions):
         self.cluster.wait_until(lambda: self.admin(waits), 30, f"a session of {self.database} waits for a lock")
 
 
-def _request(connection, statements):
-    try:
-        for statement in statements:
-            connection.execute(statement.encode())
-    except psycopg.Error as error:
-        with suppress(psycopg.OperationalError):  # the connection is lost
-            connection.rollback()
-        return error.sqlstate or "disconnected"
-    return OK
-
-
-def naming(view, database):
-    """Return the problems of a status view whose message names the database."""
+def naming(view, database, among="problems"):
+    """Return the problems or the notices of a status view whose message names the database."""
     words = [f"database {database}{end}" for end in " ,;:)"]
-    return [each for each in view["problems"] if any(word in f"{each['message']} " for word in words)]
+    return [each for each in view[among] if any(word in f"{each['message']} " for word in words)]
 
 
 def watch(nodes, seconds, until=lambda _: False):

@@ -3,7 +3,7 @@
 import subprocess
 
 from appliance.postgres.util.binaries import find
-from tests.harness.workloads import OK, listed_in
+from tests.harness.workloads import LOGIN, OK, Caught, listed_in
 
 HEALTHY = []
 READ = "SELECT email FROM users WHERE id = 1"
@@ -171,3 +171,59 @@ def subscription_disabled_on_purpose(app):
 @healthy(OK)
 def two_phase_commits(app):
     app.clients(1, "BEGIN", WRITE, "PREPARE TRANSACTION 'short'", "COMMIT PREPARED 'short'")
+
+
+@healthy(OK, "23505")
+def redelivered_messages(app):
+    app.clients(1, "INSERT INTO users (id) VALUES (2)")
+    app.clients(1, WRITE, pause_s=4)
+
+
+@healthy(OK, "55P03", warning="locks.queue")
+def migration_that_retries_with_a_lock_timeout(app):
+    app.open("BEGIN", READ)
+    app.clients(1, "SET lock_timeout = 100", "ALTER TABLE users ADD note text", pause_s=1)
+    app.clients(1, READ, pause_s=2)
+
+
+@healthy(OK, "57014")
+def searches_that_the_client_cancels(app):
+    app.clients(1, "SELECT pg_cancel_backend(pg_backend_pid()), pg_sleep(1)")
+    app.clients(1, READ, pause_s=1)
+
+
+@healthy(OK, "42P01")
+def probe_under_a_savepoint(app):
+    app.clients(1, "BEGIN", "SAVEPOINT s", Caught("TABLE plugin"), "ROLLBACK TO s", WRITE, "COMMIT")
+
+
+@healthy(OK, "42P01", warning="transactions.failing")
+def probe_before_each_read(app):
+    app.clients(3, Caught("TABLE plugin"), READ, pause_s=0.3)
+
+
+@healthy("22P02")
+def malformed_ids_among_reads(app):
+    app.clients(1, *("BEGIN", READ, "ROLLBACK") * 9, "SELECT FROM users WHERE id = 'abc'", pause_s=1)
+
+
+@healthy(OK, "42501")
+def exporter_without_a_privilege(app):
+    app.clients(1, "SELECT * FROM pg_ls_waldir()", pause_s=1)
+    app.clients(1, WRITE, pause_s=5)
+
+
+@healthy(OK, "57014", warning="transactions.failing")
+def count_with_a_time_budget(app):
+    app.clients(1, "SET statement_timeout = 50", Caught("SELECT pg_sleep(1)"), "RESET ALL", READ, pause_s=0.5)
+
+
+@healthy("23505", "25P02")
+def statement_after_a_caught_duplicate(app):
+    app.clients(1, "BEGIN", Caught("INSERT INTO users (id) VALUES (2)"), READ)
+
+
+@healthy(LOGIN)
+def role_name_like_an_error(app):
+    role = f"a@{app.database} ERROR:  out of memory"
+    app.refused_logins(role)

@@ -1,11 +1,13 @@
 """Outages of an application on a healthy cluster, with the finding that must name each."""
 
-from tests.harness.workloads import LOGIN, listed_in
+from tests.harness.workloads import LOGIN, Caught, listed_in
 from tests.nodes.activity.healthy import READ, WRITE
 
 OUTAGES = []
 FAILING = "transactions.failing"
 QUEUE = "locks.queue"
+REJECTED = "transactions.rejected"
+"""This is only advice, because healthy applications cause the same errors."""
 
 
 def outage(code, *outcomes):
@@ -118,3 +120,59 @@ def broken_reads_on_a_standby(app):
 def overflowing_column(app):
     app.sql("UPDATE users SET visits = 2147483647")
     app.clients(3, "UPDATE users SET visits = visits + 1 WHERE id = 1")
+
+
+@outage(FAILING, "23505")
+def sequence_behind_imported_rows(app):
+    app.sql("INSERT INTO orders (id) SELECT generate_series(1, 10000)")
+    app.clients(2, WRITE)
+
+
+@outage(REJECTED, "P0001")
+def trigger_that_rejects_every_order(app):
+    app.sql(
+        "CREATE FUNCTION reject() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'no open period'; END$$;"
+        " CREATE TRIGGER reject BEFORE INSERT ON orders FOR EACH ROW EXECUTE FUNCTION reject()"
+    )
+    app.clients(2, "SELECT 1", "BEGIN", WRITE, "COMMIT")
+
+
+@outage(FAILING, LOGIN)
+def leaked_connections(app):
+    app.admin("ALTER ROLE leaked_connections CONNECTION LIMIT 2")
+    app.open(READ)
+    app.open(READ)
+    app.clients(2, READ, pause_s=0.5, target="primary")
+
+
+@outage(FAILING, "25P02")
+def pool_that_never_rolls_back(app):
+    app.clients(2, Caught("BEGIN"), Caught("SELECT 1 / 0"))
+
+
+@outage(FAILING, "23502")
+def new_column_without_a_default(app):
+    app.sql("ALTER TABLE orders ADD tenant int NOT NULL")
+    app.clients(2, WRITE)
+
+
+@outage(QUEUE)
+def only_worker_behind_a_row_lock(app):
+    app.open("BEGIN", "DELETE FROM users")
+    app.clients(1, "UPDATE users SET visits = 1")
+
+
+@outage(FAILING, "25P03")
+def transactions_that_idle_for_too_long(app):
+    app.clients(2, "SET idle_in_transaction_session_timeout = 50", "BEGIN", WRITE, 0.3, "COMMIT")
+
+
+@outage(QUEUE)
+def leaked_advisory_lock(app):
+    app.open("SELECT pg_advisory_lock(7)")
+    app.clients(4, "BEGIN", "SELECT pg_advisory_xact_lock(7)", WRITE, "COMMIT")
+
+
+@outage(FAILING, "42703")
+def text_like_a_monitoring_query(app):
+    app.clients(2, "SELECT missing, 'see pg_settings; drop us a line' FROM users")

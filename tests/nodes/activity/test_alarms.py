@@ -12,12 +12,12 @@ from tests.harness.cluster import Cluster
 from tests.harness.operating import configured, do
 from tests.harness.workloads import Application, naming, watch
 from tests.nodes.activity.healthy import HEALTHY
-from tests.nodes.activity.outages import OUTAGES
+from tests.nodes.activity.outages import OUTAGES, REJECTED
 
 pytestmark = pytest.mark.timeout(900)
 WATCH_S = 90
 NOTICE_LIMIT_S = 150
-AT_ONCE = 4
+AT_ONCE = 5
 PARAMETERS = {"max_connections": 200, "max_prepared_transactions": 5}
 POSTGRESQL_PREFIX = {"postgresql.parameters.log_line_prefix": "%m [%p] "}
 
@@ -38,6 +38,8 @@ def running(cluster, workloads):
 
 
 def is_named(view, outage):
+    if outage.code == REJECTED:
+        return REJECTED in [each["code"] for each in naming(view, outage.database, "notices")]
     return outage.code in [each["code"] for each in naming(view, outage.database) if each["severity"] != "advice"]
 
 
@@ -86,7 +88,12 @@ def test_the_healthy_workloads_leave_the_cluster_healthy(healthy):
 @pytest.mark.usefixtures("healthy")
 def test_exemptions_end_the_remaining_warnings(cluster):
     exemptions = {
-        "activity.exempt_databases": ["nothing_but_typos_of_an_operator"],
+        "activity.exempt_databases": [
+            "nothing_but_typos_of_an_operator",
+            "migration_that_retries_with_a_lock_timeout",
+            "probe_before_each_read",
+            "count_with_a_time_budget",
+        ],
         "activity.exempt_sequences": [
             "tickets_that_are_sold_out.public.tickets",
             "retired_and_cycling_sequences.public.retired",
