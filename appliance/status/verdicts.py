@@ -2,6 +2,8 @@
 
 from typing import Literal
 
+from appliance.cluster.citus.groups import linked_groups
+from appliance.cluster.citus.values import COORDINATOR
 from appliance.frozen import frozen
 from appliance.status.current import CurrentStatus
 from appliance.status.findings import Verdict, verdict
@@ -54,6 +56,18 @@ def _why_unknown(present: CurrentStatus, of_cluster: tuple[Finding, ...]) -> str
         return f"{leader} has not reported a recent sample of its sessions"
     if spots := seen.report.load.blind_spots:
         return f"{leader}: {spots[0].message}"
+    return _why_worker_unknown(present)
+
+
+def _why_worker_unknown(present: CurrentStatus) -> str:
+    """On a Citus coordinator, name a worker group that has not judged its part of the applications."""
+    if present.policy.citus is None or present.policy.citus.group != COORDINATOR:
+        return ""
+    for number, link in sorted(linked_groups(present.state).items()):
+        heard = present.published.seen.linked.links.get(link.id)
+        views = heard.groups if heard is not None and heard.up else ()
+        if not any(view.group == number and view.application_health == "healthy" for view in views):
+            return f"group {number} ({link.peer}) has not reported that its applications are healthy"
     return ""
 
 

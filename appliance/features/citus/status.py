@@ -163,10 +163,13 @@ def _of_group(present: CurrentStatus, view: GroupView) -> Iterator[Finding]:
     elif not view.trusts_all and view.primary and view.link != "down" and not view.removal:
         message = f"{name} does not accept the current members and CAs of all groups yet"
         yield Finding("citus.trust", "degraded", "", message, f"if this lasts, {there}")
-    if link is not None and view.application_health == "critical":
+    if link is not None and view.application_health in {"degraded", "critical"}:
         # The coordinator's sessions only wait for the worker, so its own samples show no cause.
         message = f"{name}: {view.application_problem}"
-        yield Finding(view.application_code, "critical", "", message, there, application=True)
+        is_critical = view.application_health == "critical"
+        yield Finding(
+            view.application_code, "critical" if is_critical else "degraded", "", message, there, application=True
+        )
     if link is not None and link.card is not None and (differs := difference(present.state, link.card)):
         code, message = Refusal.parse(differs)
         yield Finding(code, "degraded", "", message, "finish the change in every group")

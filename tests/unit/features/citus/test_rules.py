@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from appliance.cluster.citus.groups import linked_groups
 from appliance.cluster.citus.policy import output_plugins
 from appliance.cluster.commands import SetConfig, StartUnheld
 from appliance.cluster.config import policy_in_force
@@ -18,11 +19,13 @@ from appliance.ha.model.citus import CitusReport, GroupView, HoldSeen, NodeRow
 from appliance.ha.model.links import Linked, LinkSeen
 from appliance.ha.model.load import Load
 from appliance.ha.model.observation import Alert
+from appliance.ha.model.reports import ReportSeen
 from appliance.node.instance.citus_access import Access
 from appliance.postgres.config.settings import Settings
 from appliance.postgres.config.ssl import Certificate
 from appliance.status.cluster import cluster_view
 from appliance.status.current import CurrentStatus
+from appliance.status.verdicts import judge
 from tests.unit.api.page.test_zones import snapshot
 from tests.unit.cluster.building import with_members
 from tests.unit.cluster.citus import SWITCHOVER, coordinator, document, group, worker
@@ -133,15 +136,29 @@ def test_findings(published, codes):
 
 @pytest.mark.parametrize(
     ("health", "silent_s", "codes"),
-    [("critical", 0, ["locks.queue"]), ("critical", 9, []), ("degraded", 0, []), ("unknown", 0, [])],
+    [("critical", 0, ["locks.queue"]), ("critical", 9, []), ("degraded", 0, ["locks.queue"]), ("unknown", 0, [])],
 )
 def test_an_outage_of_the_application_in_a_worker_is_the_coordinators_too(health, silent_s, codes):
     told = {"application_health": health, "application_code": "locks.queue", "application_problem": "w1: 12 wait"}
     published = shown(silent_s=silent_s, **told)
     found = [each for each in cluster_view(published, published.taken_s).problems if each.application]
     assert [(each.code, each.severity, each.message) for each in found] == [
-        (code, "critical", "group 2 (group2): w1: 12 wait") for code in codes
+        (code, health, "group 2 (group2): w1: 12 wait") for code in codes
     ]
+
+
+@pytest.mark.parametrize(
+    ("health", "silent_s", "judged"), [("healthy", 0, "healthy"), ("unknown", 0, "unknown"), ("healthy", 9, "unknown")]
+)
+def test_the_coordinators_application_is_healthy_only_if_that_of_each_worker_is(health, silent_s, judged):
+    base = shown()
+    links = {
+        link.id: LinkSeen(link.card, True, silent_s, groups=(GroupView(number, "", application_health=health),))
+        for number, link in linked_groups(base.state).items()
+    }
+    sampled, seen = replace(base.report, load=Load()), replace(base.seen, linked=Linked(links))
+    published = replace(base, seen=seen, report=sampled, reports={**base.reports, base.node: ReportSeen(sampled, 0.0)})
+    assert judge(CurrentStatus.at(published, published.taken_s), ()).application == judged
 
 
 def test_a_group_reports_its_two_verdicts_separately():
