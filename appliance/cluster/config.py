@@ -317,7 +317,7 @@ def unknown_setting(key: str) -> str:
     hint = f"did you mean {near[0]}?" if near else f"valid keys: {', '.join(KNOWN_KEYS)}"
     # A loose match misleads: the nearest key to PostgreSQL's lock_timeout is failure_timeout.
     is_typo = bool(difflib.get_close_matches(key, KNOWN_KEYS, n=1, cutoff=_TYPO_SIMILARITY))
-    name = key.removeprefix("postgresql.")
+    name = key.removeprefix("postgresql.").removeprefix("parameters.")
     if not is_typo and _resembles_parameter(name):
         otherwise = f"; otherwise, {hint}" if near else ""
         hint = f"if it is a PostgreSQL parameter, write postgresql.parameters.{name}{otherwise}"
