@@ -21,6 +21,8 @@ _CORRUPTION = re.compile(
     r"|right sibling's left-link doesn't match|unexpected chunk (number|size)|could not access status of transaction"
 )
 """For a log whose lines have no SQLSTATE."""
+_SECOND_LEVEL = re.compile(r"\b[A-Z]{3,9}:  ")
+"""A refused login can put a level and a message into the line's prefix, as its role name. The real level follows."""
 _INVALID = re.compile(r"\d+ (checksum failures|invalid page)")
 _ABSENT = re.compile(r"\d+ (could not read block|index .* unexpected zero page)")
 
@@ -85,6 +87,8 @@ class Damage:
 def corruption_in(log: str, form: str) -> Iterator[str]:
     """Describe each corruption error. Statements and values that only quote one do not count."""
     for level, state, message in entries(log, form) if "ERROR" in log or "FATAL" in log or "PANIC" in log else ():
+        if form == "stderr" and _SECOND_LEVEL.search(message):
+            continue
         known = _CORRUPTION.match(message)
         if level in {"ERROR", "FATAL", "PANIC"} and (known or state in CORRUPT_STATES):
             yield known[0] if known else f"SQLSTATE {state} in the log"

@@ -44,6 +44,11 @@ def test_a_quoted_error_is_not_damage_and_no_text_raises(form):
         assert all(corruption_in(text[rng.randrange(len(text)) :], form))
 
 
+def test_the_role_name_of_a_refused_login_is_not_damage():
+    line = f"2026-01-01 UTC [7] 28P01 a ERROR:  {ERROR}@app FATAL:  password authentication failed\n"
+    assert not list(corruption_in(line, "stderr"))
+
+
 @pytest.mark.parametrize(("requester", "holds"), [("uid 0", False), ("zone_failover", True)])
 def test_only_an_operators_choice_opens_an_unfit_winner(requester, holds):
     state = replace(APPOINTED, format=3, operations=(operation(Phase.PROMOTING, "pg2", requester=requester),))
