@@ -288,7 +288,7 @@ def read_setting(key: str, value: object) -> tuple[str, object]:
     section, _, name = key.rpartition(".")
     table = _SECTIONS.get(section, {})
     if name not in table:
-        raise ConfigError(unknown_setting(key))
+        raise ConfigError(unknown_setting(key, value))
     for below in (f"{key}.{inner}" for inner in value) if isinstance(value, Mapping) else ():
         if below in patroni.REFUSED:
             raise ConfigError(unknown_setting(below))
@@ -306,7 +306,7 @@ _TYPO_SIMILARITY = 0.85
 _ONE_WORD_PARAMETERS = frozenset({"autovacuum", "datestyle", "fsync", "intervalstyle", "jit", "timezone"})
 
 
-def unknown_setting(key: str) -> str:
+def unknown_setting(key: str, value: object = None) -> str:
     if key in patroni.REFUSED:
         return patroni.refusal(key, patroni.REFUSED[key])
     if key in patroni.NOT_NEEDED:
@@ -319,6 +319,9 @@ def unknown_setting(key: str) -> str:
     is_typo = bool(difflib.get_close_matches(key, KNOWN_KEYS, n=1, cutoff=_TYPO_SIMILARITY))
     name = key.removeprefix("postgresql.").removeprefix("parameters.")
     if not is_typo and _resembles_parameter(name):
+        while isinstance(value, Mapping) and value:  # the dot in an extension's parameter has made it a section
+            inner, value = next(iter(value.items()))
+            name = f"{name}.{inner}"
         otherwise = f"; otherwise, {hint}" if near else ""
         hint = f"if it is a PostgreSQL parameter, write postgresql.parameters.{name}{otherwise}"
     return f"{key}: unknown setting; {hint}"

@@ -114,6 +114,8 @@ def test_a_logical_slot_is_never_physical(slot):
         ("postgresql: {basebackup: {format: tar}}", "basebackup.format: is unknown or set by the appliance"),
         ("postgresql: {basebackup: [{max-rate: 1k}]}", "from 32k to 1024M"),
         ("work_mem: 8MB", "write postgresql.parameters.work_mem"),
+        ("pg_stat_statements: {max: 1}", "write postgresql.parameters.pg_stat_statements.max"),
+        ("postgresql: {auto_explain: {log_analyze: 1}}", "write postgresql.parameters.auto_explain.log_analyze"),
         ("scope: shop", "apply the output of `patronictl show-config`"),
     ],
 )
