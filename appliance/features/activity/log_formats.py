@@ -10,70 +10,19 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 
 from appliance.features.activity.rules.error_kinds import Entry
+from appliance.node.health.log_prefix import ERRORS, EXPLANATIONS, NAME, NO_ERRORS, RECORD_END, TIME, prefix_pattern
 
 _TEXT_LIMIT = 1000
-_NAME = ".{0,63}?"
-_TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d{3})? [\w+:-]+?"
-_ESCAPES = {
-    **dict.fromkeys("adu", _NAME),
-    **dict.fromkeys("mst", _TIME),
-    **dict.fromkeys("hrL", r"\S{0,300}?"),
-    **dict.fromkeys("plx", r"\d+"),
-    "b": ".{0,96}?",
-    "c": r"[0-9a-f]+\.[0-9a-f]+",
-    "e": "[0-9A-Z]{5}",
-    "i": "[A-Za-z_ ]{0,63}?",
-    "n": r"\d+\.\d{3}",
-    "P": r"\d*",
-    "Q": r"-?\d+",
-    "v": r"(?:-?\d+/\d+)?",
-}
-_GROUPS = {"d": "database", "u": "role", "p": "pid", "e": "state", "c": "session"}
-_PIECE = re.compile(r"%(-?\d*)(.?)|([^%]+)", re.DOTALL)
-_LEVEL = r"(?P<level>[A-Z]{3,9}\d?|[^\W\d_a-z]{2,16}) ?:  (?:(?P<verbose_state>[0-9A-Z]{5}): )?"
-_ERRORS = frozenset({"ERROR", "FATAL"})
-_EXPLANATIONS = frozenset({"DETAIL", "HINT", "QUERY", "CONTEXT", "LOCATION", "STATEMENT", "BACKTRACE"})
-_NO_ERRORS = frozenset({"LOG", "INFO", "NOTICE", "WARNING", "PANIC", "DEBUG", *_EXPLANATIONS})
 _POSITION = re.compile(r" at character \d+$")
-_RECORD_END = re.compile(r"\n(?!\t)")
-"""PostgreSQL puts a tab after each newline in a message or a statement, so their text cannot begin a record."""
-_CSV_START = re.compile(rf"^{_TIME},", re.MULTILINE)
+_CSV_START = re.compile(rf"^{TIME},", re.MULTILINE)
 _CSV_FIELD_LIMIT = 100_000
 _QUOTED = re.compile(r'"[^"]*"')
 _CLIENTS = frozenset({"client backend", "not initialized", ""})
 
 
-def prefix_pattern(prefix: str, database: str = _NAME) -> re.Pattern[str]:
-    """Match a line up to its message. The group `background` matches if the prefix ends at %q."""
-    parts = []
-    has_stop = False
-    unused = dict(_GROUPS)
-    pieces = _PIECE.findall(prefix)
-    for index, (padding, escape, literal) in enumerate(pieces):
-        if literal or (escape == "%" and not padding):
-            parts.append(re.escape(literal or "%"))
-        elif escape == "q" and not has_stop and _has_text(pieces[index + 1 :]):
-            has_stop = True
-            # A session's prefix may go on with a word in capitals, which must not be taken for the level.
-            parts.append(f"(?:(?P<background>)(?=(?:{'|'.join(sorted(_ERRORS | _NO_ERRORS))}):  )|")
-        elif escape in _ESCAPES:  # PostgreSQL ignores any other
-            part = database if escape == "d" else _ESCAPES[escape]
-            if escape in unused:
-                part = f"(?P<{unused.pop(escape)}>{part})"
-            width = abs(int(padding.rstrip("-") or 0))
-            spaces = f" {{0,{width}}}" if width else ""
-            parts.append(part + spaces if padding.startswith("-") else spaces + part)
-    return re.compile("".join(parts) + ")" * has_stop + _LEVEL)
-
-
-def _has_text(pieces: list[tuple[str, str, str]]) -> bool:
-    """Return whether these pieces of a prefix are never empty."""
-    return any(literal or escape in {"d", "u", "p"} for _, escape, literal in pieces)
-
-
 def _is_error(level: str, state: str) -> bool:
-    if level in _ERRORS or level in _NO_ERRORS:
-        return level in _ERRORS
+    if level in ERRORS or level in NO_ERRORS:
+        return level in ERRORS
     return bool(state) and not state.startswith(("00", "01", "02"))  # the level is translated
 
 
@@ -89,8 +38,8 @@ def stderr_entries(text: str, prefix: str, databases: Collection[str]) -> Iterat
         level = fields["level"]
         body = record[found.end() : found.end() + _TEXT_LIMIT].replace("\n\t", "\n")
         line_prefix = record[: found.start("level")]
-        is_translated_part = level not in _ERRORS | _NO_ERRORS and line_prefix == head[0] and level != head[1]
-        if level in _EXPLANATIONS or is_translated_part:
+        is_translated_part = level not in ERRORS | NO_ERRORS and line_prefix == head[0] and level != head[1]
+        if level in EXPLANATIONS or is_translated_part:
             if entry is not None and level == "CONTEXT":
                 entry = entry._replace(context=body)
             elif entry is not None and level == "DETAIL":
@@ -108,8 +57,8 @@ def stderr_entries(text: str, prefix: str, databases: Collection[str]) -> Iterat
 
 def _client_records(text: str, prefix: str, databases: Collection[str]) -> Iterator[tuple[str, re.Match[str]]]:
     general = prefix_pattern(prefix)
-    exact = prefix_pattern(prefix, "|".join(map(re.escape, sorted(databases, key=len, reverse=True))) or _NAME)
-    for record in _RECORD_END.split(text):
+    exact = prefix_pattern(prefix, "|".join(map(re.escape, sorted(databases, key=len, reverse=True))) or NAME)
+    for record in RECORD_END.split(text):
         found = general.match(record) if ":  " in record else None
         if found is None or found.groupdict().get("background") is not None:
             continue

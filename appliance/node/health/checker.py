@@ -116,7 +116,7 @@ class Checker:
         return _BURST_S if self._urgent else ROUND_S
 
     def _check_server(self) -> None:
-        leads, failures = self._server.leads, []
+        leads, failures, prefix = self._server.leads, [], None
         for home in (self._monitor.database, "template1"):
             try:
                 with self._logins.session(home) as ask:
@@ -131,6 +131,7 @@ class Checker:
             if facts["databases"] is not None:
                 self._list({name for name in facts["databases"] if "\N{REPLACEMENT CHARACTER}" not in name})
             self._facts, self._server_unknown, failures = facts, False, facts["checksum_failures"]
+            prefix = facts["log_line_prefix"]
             self._connections.append(limits.connections_alert(facts, leads=leads))
             self._alerts = (
                 *(limits.wraparound_alerts(facts, self._logins, home) if leads else ()),
@@ -142,7 +143,7 @@ class Checker:
             self._server_unknown = True
         self._server_due_s = self._clock() + _SERVER_S * bool(self._facts)
         with suppress(OSError):  # the probe reports a broken disk
-            self._damaged = self._damage.faults(failures)
+            self._damaged = self._damage.faults(failures, prefix)
             self._interrupted += interrupted_waits(self._log)
 
     def _list(self, names: set[str]) -> None:

@@ -21,8 +21,6 @@ _CORRUPTION = re.compile(
     r"|right sibling's left-link doesn't match|unexpected chunk (number|size)|could not access status of transaction"
 )
 """For a log whose lines have no SQLSTATE."""
-_SECOND_LEVEL = re.compile(r"\b[A-Z]{3,9}:  ")
-"""A refused login can put a level and a message into the line's prefix, as its role name. The real level follows."""
 _INVALID = re.compile(r"\d+ (checksum failures|invalid page)")
 _ABSENT = re.compile(r"\d+ (could not read block|index .* unexpected zero page)")
 
@@ -62,13 +60,18 @@ class Damage:
         self._member, self._record, self._data_dir, self._log_file = member, record, data_dir, log_file
         self._log = ServerLog(data_dir, log_file)
         self._directory = ""
+        self._prefix: str | None = None
 
-    def faults(self, checksum_failures: Sequence[str]) -> list[Fault]:
-        """`checksum_failures`: the databases that count some. The record ends with its data directory."""
+    def faults(self, checksum_failures: Sequence[str], prefix: str | None) -> list[Fault]:
+        """`checksum_failures`: the databases that count some. The record ends with its data directory.
+
+        `prefix`: log_line_prefix, if the server has just told it.
+        """
+        unchanged_prefix, self._prefix = prefix if prefix == self._prefix else None, prefix
         directory = str(self._data_dir.stat().st_ino)
         if directory != self._directory:  # the log so far may be about the previous one
             self._directory, self._log = directory, ServerLog(self._data_dir, self._log_file)
-        logged = next(iter([each for news in self._log.news() for each in corruption_in(*news)]), "")
+        logged = next(iter([each for news in self._log.news() for each in corruption_in(*news, unchanged_prefix)]), "")
         recorded_for, _, evidence = (read_text(self._record) or "").partition(" ")
         if recorded_for != directory:
             self._record.unlink(missing_ok=True)
@@ -84,11 +87,10 @@ class Damage:
         return [fault] if evidence else []
 
 
-def corruption_in(log: str, form: str) -> Iterator[str]:
+def corruption_in(log: str, form: str, prefix: str | None = None) -> Iterator[str]:
     """Describe each corruption error. Statements and values that only quote one do not count."""
-    for level, state, message in entries(log, form) if "ERROR" in log or "FATAL" in log or "PANIC" in log else ():
-        if form == "stderr" and _SECOND_LEVEL.search(message):
-            continue
+    has_errors = "ERROR" in log or "FATAL" in log or "PANIC" in log
+    for level, state, message in entries(log, form, prefix) if has_errors else ():
         known = _CORRUPTION.match(message)
         if level in {"ERROR", "FATAL", "PANIC"} and (known or state in CORRUPT_STATES):
             yield known[0] if known else f"SQLSTATE {state} in the log"

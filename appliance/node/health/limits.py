@@ -26,6 +26,7 @@ SELECT json_build_object(
   'connections', (SELECT count(*) - 1 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'),
   'restored', ARRAY({subscriptions.MARKED}),
   'no_checksums', current_setting('data_checksums') = 'off',
+  'log_line_prefix', current_setting('log_line_prefix'),
   'checksum_failures', ARRAY(
     SELECT datname FROM (SELECT oid, datname FROM valid UNION ALL SELECT 0, 'the shared catalogs') AS counted
     WHERE pg_stat_get_db_checksum_last_failure(oid) > to_timestamp($2::float8) ORDER BY oid LIMIT 3),

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from appliance.node.health.log_prefix import RECORD_END, prefix_pattern
 from appliance.postgres.util.files import read_text
 
 CORRUPT_STATES = ("XX001", "XX002")
@@ -15,6 +16,9 @@ READ_LIMIT_BYTES = 1 << 20
 _HEAD_BYTES = 1 << 16
 """The beginning of a flood is read too, because its end may lie within one long statement."""
 _LEVEL = re.compile(r"^(?!\t)(.*?)\b([A-Z]{3,9}\d?):  (?:(\w{5}): )?(.*)", re.MULTILINE)
+_SECOND_LEVEL = re.compile(r"[A-Z]{3,9}\d?:  ")
+_NAMES_CHARS = 300
+"""More than a role, a database, an application's name and the rest of a prefix take."""
 _INTERRUPTED = re.compile("canceling (the )?wait for synchronous replication")
 
 
@@ -72,7 +76,8 @@ def interrupted_waits(log: ServerLog) -> int:
     return max(counts.values(), default=0)
 
 
-def entries(log: str, form: str) -> Iterator[tuple[str, str, str]]:
+def entries(log: str, form: str, prefix: str | None = None) -> Iterator[tuple[str, str, str]]:
+    """Yield each level, SQLSTATE and message. `prefix`: the log_line_prefix of all these lines, if that is known."""
     if form == "csvlog":
         with suppress(csv.Error):
             yield from ((row[11], row[12], row[13]) for row in csv.reader(log.splitlines(keepends=True)) if row[13:])
@@ -81,6 +86,27 @@ def entries(log: str, form: str) -> Iterator[tuple[str, str, str]]:
             with suppress(ValueError, KeyError, TypeError):
                 entry = json.loads(line)
                 yield entry["error_severity"], entry["state_code"], entry["message"]
+    elif prefix is not None:
+        yield from _prefixed_entries(log, prefix)
     else:
-        for prefix, level, state, message in _LEVEL.findall(log):
-            yield level, state or next((each for each in CORRUPT_STATES if each in prefix), ""), message
+        for head, level, state, message in _LEVEL.findall(log):
+            if not _SECOND_LEVEL.search(message):
+                yield level, state or next((each for each in CORRUPT_STATES if each in head), ""), message
+
+
+def _prefixed_entries(log: str, prefix: str) -> Iterator[tuple[str, str, str]]:
+    """The names of a refused login are in the prefix unescaped, and can hold line breaks, a level and a message.
+
+    The real level then follows before the next prefix does.
+    """
+    pattern = prefix_pattern(prefix)
+    records: list[tuple[re.Match[str], list[str]]] = []
+    for text in RECORD_END.split(log):
+        if found := pattern.match(text):
+            records.append((found, [text[found.end() :]]))
+        elif records:
+            records[-1][1].append(text)
+    for found, texts in records:
+        if not _SECOND_LEVEL.search("\n".join(texts), 0, _NAMES_CHARS):
+            state = found.groupdict().get("state") or found["verbose_state"] or ""
+            yield found["level"], state, texts[0].partition("\n")[0]

@@ -136,6 +136,35 @@ def test_missing_files_and_damage_are_faults(checks, root):
     assert checks.after() == {}
 
 
+@pytest.mark.parametrize("prefix", ["%m [%p] %q%u@%d ", "%t [%p]: %e user=%u,db=%d,app=%a,client=%h %i ", ""])
+def test_the_names_of_refused_logins_are_not_damage_and_hide_none(checks, prefix):
+    member, error = checks.member, "ERROR:  invalid page in block 1 of relation base/1/2"
+    member.sql("CREATE TABLE public.t AS SELECT 1")
+    checks.restart_server(log_line_prefix=prefix, log_connections="on")
+    assert checks.after() == {}
+
+    def refuse_logins():
+        for name in ("XX001", f"a {error}", f"a\n{error}\n", f"{error}\n", "a\nERROR:  XX001: x\n"):
+            for field in ("user", "dbname"):
+                with pytest.raises(psycopg.OperationalError, match="FATAL"):
+                    psycopg.connect(member.monitor.conninfo(), password="wrong", **{field: name})
+
+    refuse_logins()
+    assert checks.after() == {}
+
+    # The checksums do not count a file that ends within a page, so only the log tells.
+    member.sql("CREATE INDEX short ON public.t ((1))")
+    path = member.data_dir / member.value("SELECT pg_relation_filepath('public.short')")
+    checks.restart_server()
+    assert checks.after() == {}
+    os.truncate(path, 100)
+    refuse_logins()
+    with pytest.raises(PostgresError, match="could not read block"):
+        member.sql("INSERT INTO public.t VALUES (2)")
+    refuse_logins()
+    assert "could not read block" in checks.after()["data.damaged"].message
+
+
 def test_ordinary_work_raises_no_fault_and_the_checks_write_no_wal(checks):
     member = checks.member
     checks.restart_server(max_connections="8")

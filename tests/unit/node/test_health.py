@@ -49,6 +49,36 @@ def test_the_role_name_of_a_refused_login_is_not_damage():
     assert not list(corruption_in(line, "stderr"))
 
 
+@pytest.mark.parametrize("state", ["", "28P01 "])
+@pytest.mark.parametrize("level", ["FATAL", "DETAIL"])
+@pytest.mark.parametrize(
+    "names",
+    [
+        "XX001@app",
+        "app@XX002",
+        "a\nERROR:  XX001: x\n@app",
+        f"a\nERROR:  {ERROR}\n@app",
+        f"ERROR:  {ERROR}\n@app",
+        f"ERROR:  {ERROR}\n\t@app",
+        f"app@a ERROR:  {ERROR}\n\n",
+    ],
+)
+def test_the_names_of_a_refused_login_neither_imitate_nor_hide_damage(names, level, state):
+    prefix, start = f"%m [%p] {'%e ' * bool(state)}%q%u@%d ", "2026-01-01 00:00:00.000 UTC [7] "
+    refused = f"{start}{state}{names} {level}:  password authentication failed\n"
+    assert not list(corruption_in(refused, "stderr", prefix))
+    for session in ("", "app@app "):
+        real = f"{start}{'XX001 ' * bool(state)}{session}ERROR:  {ERROR}\n{start}{state}{session}CONTEXT:  a scan\n"
+        assert list(corruption_in(refused + real + refused, "stderr", prefix)) == [ERROR]
+
+
+@pytest.mark.parametrize(
+    ("prefix", "head"), [("%e %u ", "XX002 app ERROR:  "), ("%u ", "app PANIC:  XX002: "), ("", "FATAL:  XX002: ")]
+)
+def test_the_sqlstate_is_read_from_its_place_in_the_line(prefix, head):
+    assert list(corruption_in(f"{head}unlisted\n", "stderr", prefix)) == ["SQLSTATE XX002 in the log"]
+
+
 @pytest.mark.parametrize(("requester", "holds"), [("uid 0", False), ("zone_failover", True)])
 def test_only_an_operators_choice_opens_an_unfit_winner(requester, holds):
     state = replace(APPOINTED, format=3, operations=(operation(Phase.PROMOTING, "pg2", requester=requester),))
