@@ -12,11 +12,16 @@ from tests.ui.test_terminal import terminal  # noqa: F401  # pytest finds it her
 
 @pytest.mark.timeout(240)
 def test_the_blocker_and_the_new_primary_are_shown(cluster, visit, terminal):  # noqa: F811
-    do(cluster.primary(), "switchover")
-    primary, viewer = cluster.wait_whole(), cluster.standbys()[0]
+    viewer = cluster.primary()
+    page = visit(viewer)
+    # The chart marks a change of primary between two samples, and a new cluster may have none yet.
+    columns = int(page.locator("#load svg svg").get_attribute("viewBox").split()[2])
+    gaps = page.locator("#load path.gap")
+    cluster.wait_until(lambda: gaps.get_attribute("d").count("M") < columns, 30, "the first primary is sampled")
+    do(viewer, "switchover")
+    primary = cluster.wait_whole()
     primary.sql(ORDERS)
     dsn = f"postgresql://app:{primary.password()}@127.0.0.1:{primary.place.postgres_port}/app?application_name=secret"
-    page = visit(viewer)
     says(page, "#load .cores", "core")
     says(page, "#load .axis", "15 min")
     expect(page.get_by_role("button", name="Terminate the blocker")).to_have_count(0)
