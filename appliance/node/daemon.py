@@ -551,7 +551,7 @@ class _Node:
                 self._reread.ask(shown.taken_s, shown.state, shown.policy)
             if self._reread.has_result:
                 self._reread.take()
-                self._alarm.ring()  # an idle node would not observe the result
+                self._alarm.ring()
             if self._api.serves and not self._began:
                 self._announce_ready()
             if self._api.problem or self._api.ended:

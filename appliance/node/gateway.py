@@ -40,8 +40,6 @@ from appliance.node.runtime.rpc import (
     PauseForRestart,
     PausePooler,
     PrepareMetrics,
-    RepeatReport,
-    ReportAnswer,
     SendReport,
     decode,
     encode,
@@ -140,9 +138,6 @@ class PeerHandler:
         match decode(payload):
             case SendReport() as message if message.report.node == peer:
                 return encode(self._coordinator.receive(message))
-            case RepeatReport() as repeat:
-                whole = self._coordinator.expand(peer, repeat)
-                return encode(ReportAnswer(leader=False) if whole is None else self._coordinator.receive(whole))
             case OperatorRequest() as request:
                 return lambda: encode(self._handler.handle(request))
             case Examine() as other:

@@ -102,8 +102,6 @@ class Meter:
     """total time during which this node knew of no writable primary"""
     accounted_s: float | None = None
     """CLOCK_BOOTTIME up to which `blocked_s` is counted; None until a writable primary is first seen"""
-    idle_rounds: int = 0
-    """the part of `rounds` that only polled and repeated the report"""
 
 
 SAMPLE_S = 5.0

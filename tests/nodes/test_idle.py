@@ -1,4 +1,4 @@
-"""Real nodes become idle, and then still notice what happens to them (decision 0088)."""
+"""Real nodes without any client's writes still serve, and notice what happens to them."""
 
 import signal
 
@@ -19,12 +19,12 @@ def cluster():
 
 
 def wait_idle(cluster):
-    """Return the primary once every node has cut several more iterations short."""
+    """Return the primary once every node has run several more iterations."""
     primary = cluster.wait_whole(LIMIT_S)
-    before = {node: node.metrics()["appliance_loop_idle_total"] for node in cluster}
+    before = {node: node.metrics()["appliance_loop_seconds_count"] for node in cluster}
 
     def all_idle():
-        return all(node.metrics()["appliance_loop_idle_total"] >= before[node] + 4 for node in cluster)
+        return all(node.metrics()["appliance_loop_seconds_count"] >= before[node] + 4 for node in cluster)
 
     cluster.wait_until(all_idle, LIMIT_S, "all nodes are idle")
     return primary
@@ -37,11 +37,17 @@ def test_idle_nodes_serve_their_health_checks(cluster):
     assert all(node.health("/replica", lag="1kB") == 200 for node in cluster if node is not primary)
 
 
+def test_the_metric_of_short_iterations_stays_at_zero(cluster):
+    wait_idle(cluster)
+
+    assert [node.metrics()["appliance_loop_idle_total"] for node in cluster] == [0, 0, 0]
+
+
 def test_a_router_keeps_its_routes_while_the_nodes_are_idle(cluster):
     with Router(cluster) as router:
         primary = wait_idle(cluster)
         standbys = {address(node) for node in cluster.standbys()}
-        for _ in range(4):  # for longer than between two full iterations
+        for _ in range(4):
             with router.connect("reads") as reader, router.connect() as writer:
                 assert reader.execute(READ).fetchone()[0] in standbys
                 assert writer.execute(READ).fetchone() == (address(primary),)

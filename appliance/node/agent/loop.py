@@ -1,8 +1,7 @@
 """The control loop: observe, decide, act, report, publish, then wait for an event or the next poll.
 
 It runs in the main thread and is the only writer of its state. Other threads only wake it. lease_keeper.py manages the
-lease and the guard, and publish.py builds the status snapshot for the API. While idle.py finds that nothing changes,
-most iterations only poll and repeat the report.
+lease and the guard, and publish.py builds the status snapshot for the API.
 """
 
 import math
@@ -33,9 +32,8 @@ from appliance.ha.model.predicates import behind, changes_role
 from appliance.ha.model.reports import CertificateSeen, Report, of_generation
 from appliance.node.agent.executor import Executor
 from appliance.node.agent.failsafe import Failsafe
-from appliance.node.agent.idle import IdleWatch, Signals
 from appliance.node.agent.lease_keeper import LeaseKeeper
-from appliance.node.agent.publish import Heard, Round, published, renewed, repeated
+from appliance.node.agent.publish import Heard, Round, published, renewed
 from appliance.node.agent.report import make_report, vitals
 from appliance.node.agent.reporter import Reporter
 from appliance.node.agent.samples import Sampler
@@ -95,11 +93,8 @@ class Alarm:
 
     def __init__(self) -> None:
         self.descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        self.has_rung = False
-        """the control loop resets this before it observes"""
 
     def ring(self) -> None:
-        self.has_rung = True
         os.eventfd_write(self.descriptor, 1)
 
     def silence(self) -> None:
@@ -160,10 +155,7 @@ class ControlLoop:
         executor.between = self.keep_lease
         self._said: tuple[str, str] = ("", "")
         self._report: Report | None = None
-        self._made: Report | None = None
-        """the report of the last full iteration, before `amend`"""
         self._shown: NodeSnapshot | None = None
-        self._idle = IdleWatch()
         self._meter = Meter()
         self._sampler = Sampler()
         self._busy = True
@@ -210,41 +202,12 @@ class ControlLoop:
             return self._step()
 
     def _step(self) -> float:
-        is_woken = self._alarm.has_rung
-        if is_woken:
-            self._alarm.has_rung = False
         began_s, view = boottime_s(), self._replica.view()
         policy = self._policies.of(view.state)
         self._guard.watchdog = watchdog.asked(self._config, policy)
         self._keeper.hear_guard()
         self._keeper.hear_leader(policy)
         self._keeper.hear_members(policy)
-        signals = self._signals(view)
-        is_routine = not (is_woken or self.ending or self.restarting) and self._idle.is_idle(signals)
-        if is_routine and self._observer.is_unchanged(policy):
-            return self._repeat(began_s, view, policy)
-        return self._iterate(began_s, signals, policy)
-
-    def _signals(self, view: View[ClusterState]) -> Signals:
-        now_s = boottime_s()
-        contact_s = self._reporter.contact_s() if self._reporter.is_answered else None
-        lease = self._keeper.seen(now_s)
-        return Signals(now_s, view, self._keeper.guard_status, lease, contact_s, self._reporter.last_reports)
-
-    def _repeat(self, began_s: float, view: View[ClusterState], policy: Policy) -> float:
-        """Do only what the lease and failure detection need. The response to the report publishes the snapshot."""
-        assert self._made is not None
-        assert self._report is not None
-        coordinating = self._coordinator.step(view, policy)
-        report = self._amended(self._made)
-        if report != self._report:
-            self._report = report
-        self._reporter.tell(self._report, policy.renew_interval_s)
-        self._renew_snapshot(began_s, self._report, coordinating)
-        return self._pause_s(min(policy.loop_wait_s, policy.renew_interval_s))
-
-    def _iterate(self, began_s: float, signals: Signals, policy: Policy) -> float:
-        view = signals.view
         seen = self._look(view.state, policy)
         if (failed := seen.failed_start) is not None and failed.crashed and not failed.seconds:
             self._events.emit("postgres.crashed", "error", error=failed.error or "see `appliance logs --postgres`")
@@ -271,7 +234,6 @@ class ControlLoop:
         self._show(self._published(began_s, view, policy, seen, report, decision, coordinating))
         # Poll an unresponsive guard frequently: only repeated requests show that it is frozen.
         self._busy = self._keeper.guard_status is None or _in_progress(view.state, seen, decision)
-        self._idle.record(signals, seen, policy, decision)
         if self._advances_vote(view.state, seen):
             return 0.0
         busy_s = _poll_s(seen, boottime_s() - self._done_s)
@@ -288,14 +250,14 @@ class ControlLoop:
         # A new process that has not replayed its log yet requests no lease, but still counts as restarting.
         restarting = self.restarting or behind(view.state, seen) is not None
         measured = vitals(view.index, view.state, self._observer.answer)
-        self._made = replace(
+        made = replace(
             made,
             ending=self.ending,
             prepares_end=self.prepares_end,
             restarting=restarting,
             vitals=measured,
         )
-        self._report = self._amended(self._made)
+        self._report = self._amended(made)
         self._reporter.tell(self._report, policy.renew_interval_s)
         return self._report
 
@@ -461,16 +423,6 @@ class ControlLoop:
         done = Round(taken_s, wall_s(), view, policy, seen, answer, report, decision, coordinating)
         shown = published(self._config, done, self._heard(view.state, taken_s), status, self._shown)
         return self._measured(began_s, shown)
-
-    def _renew_snapshot(self, began_s: float, report: Report, coordinating: str) -> None:
-        last = self._shown
-        assert last is not None
-        taken_s = boottime_s()
-        self._meter = replace(self._meter, idle_rounds=self._meter.idle_rounds + 1)
-        heard = self._heard(last.state, taken_s)
-        shown = repeated(last, taken_s, wall_s(), report)
-        shown = replace(shown, coordinating=coordinating, leader_says=coordinating or heard.says)
-        self._shown = self._measured(began_s, renewed(shown, self._keeper.seen(taken_s), heard))
 
     def _measured(self, began_s: float, shown: NodeSnapshot) -> NodeSnapshot:
         """Count the iteration, and add the counters and samples to its snapshot."""

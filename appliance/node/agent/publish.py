@@ -7,7 +7,6 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
 from appliance.frozen import frozen, replace
-from appliance.ha.agent.idle import aged
 from appliance.ha.model.actions import Decision
 from appliance.ha.model.observation import LeaseSeen, Observation
 from appliance.ha.model.reports import Report, ReportSeen
@@ -87,12 +86,6 @@ def renewed(shown: NodeSnapshot, lease: LeaseSeen | None, heard: Heard) -> NodeS
     seen = replace(shown.seen, lease=lease, contact_s=age_s)
     reports = _reports(heard, shown.node, shown.report)
     return replace(shown, seen=seen, reports=reports, last_renewal_s=age_s)
-
-
-def repeated(shown: NodeSnapshot, taken_s: float, wall_time: float, report: Report) -> NodeSnapshot:
-    """Return the snapshot of an idle node, whose poll has just found no change. `renewed` must follow."""
-    seen = aged(shown.seen, taken_s - shown.taken_s)
-    return replace(shown, taken_s=taken_s, wall_time=wall_time, seen=seen, report=report)
 
 
 def _reports(heard: Heard, me: str, own: Report) -> Mapping[str, ReportSeen]:

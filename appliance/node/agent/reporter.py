@@ -8,7 +8,7 @@ from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
 from appliance.ha.model.reports import Report, ReportSeen, alike
 from appliance.node.runtime.clock import boottime_s, clock_reading
-from appliance.node.runtime.rpc import MessageError, RepeatReport, ReportAnswer, SendReport, decode, encode
+from appliance.node.runtime.rpc import MessageError, ReportAnswer, SendReport, decode, encode
 from raft import Replica, ReplicaError, View
 
 ANSWER_LIMIT_S = 1.5
@@ -48,7 +48,6 @@ class Reporter:
         self._last: Report | None = None
         self.answered: Report | None = None
         """the last report that a Raft leader answered"""
-        self._answered_by = ""
         self._next_s = 0.0
         self._operations: set[str] = set()
         self._contact_s: float | None = None
@@ -70,16 +69,6 @@ class Reporter:
         loop.
         """
         return self._next_s if self._sent is None else math.inf
-
-    @property
-    def is_answered(self) -> bool:
-        """Whether the last request has succeeded, and no other is outstanding."""
-        return self._sent is None and not self.problem
-
-    @property
-    def last_reports(self) -> Mapping[str, ReportSeen]:
-        """All members' reports, with the ages that they had in the Raft leader's last response."""
-        return self._reports
 
     def reports(self, at_s: float) -> Mapping[str, ReportSeen]:
         """Return all members' reports from the Raft leader's last response, with their ages at `at_s`."""
@@ -121,20 +110,11 @@ class Reporter:
         return view.is_leader or any(now_s - at_s <= self._silence_limit_s for at_s in heard)
 
     def _send(self, leader: str, report: Report, now_s: float, interval_s: float) -> None:
-        future = self._replica.request(leader, encode(self._message(leader, report, now_s)), ANSWER_LIMIT_S)
+        message = SendReport(report, clock_reading(), self._serials, self._said.term if self._said else 0)
+        future = self._replica.request(leader, encode(message), ANSWER_LIMIT_S)
         self._sent = _Sent(leader, now_s, report, future)
         self._last, self._next_s = report, now_s + interval_s
         future.add_done_callback(lambda _: self._wake())
-
-    def _message(self, leader: str, report: Report, now_s: float) -> SendReport | RepeatReport:
-        """Refer to the last report instead of sending it again, if this Raft leader has stored it."""
-        said = self._said
-        is_stored = report is self.answered and leader == self._answered_by and not self.problem
-        if is_stored and said is not None and said.stored_id and said.term == self._replica.view().term:
-            return RepeatReport(said.stored_id, clock_reading(), self._serials, said.term)
-        # An ID from the clock differs from those of an earlier node process.
-        report_id = round(now_s * 1e6)
-        return SendReport(report, clock_reading(), self._serials, said.term if said else 0, report_id)
 
     def hear(self) -> Confirmed | None:
         """Return the response that has arrived, if any."""
@@ -153,7 +133,6 @@ class Reporter:
         self._answered_s, answer = boottime_s(), self._completed(answer)
         confirmed = Confirmed(sent.asked_s, answer, self._is_news(sent, answer))
         self.problem, self._said, self.answered = "", answer, sent.report
-        self._answered_by = sent.leader
         self.on_answer(sent.report, answer, sent.asked_s)
         self._reports, self._reports_at_s, self.leader_says = answer.reports, boottime_s(), answer.says
         self._awaited = self._awaited if self._awaited is not None else confirmed

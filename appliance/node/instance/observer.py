@@ -13,7 +13,6 @@ from appliance.config.sections import NO_WATCHDOG, WatchdogSection
 from appliance.frozen import replace
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.agent.connection_gate import admits, standby_admits
-from appliance.ha.agent.idle import same_storage
 from appliance.ha.agent.page_repair import READY_FILE, STAGED_DIRECTORY
 from appliance.ha.agent.stop import KILLED_WAIT_S, with_peers
 from appliance.ha.agent.sync_apply import needs_no_standby
@@ -35,7 +34,6 @@ from appliance.ha.model.observation import (
     NotPromoted,
     Observation,
     PostmasterSeen,
-    StorageSeen,
 )
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen
@@ -157,36 +155,9 @@ class Observer:
         """Set by the node. It may change the programs of `local`."""
         self.linked: Callable[[ClusterState, Observation, Mapping[str, ReportSeen]], Linked] = lambda *_: UNLINKED
         self._pid = 0
-        self._storage: StorageSeen | None = None
-        """The probe's result at the last observation."""
-        self._background: object = None
-        self._poll_failed = False
         self.health: HealthWatch | None = None
         self.answer: Answer | None = None
         """The full result of the last status query, for the API; None if there was none."""
-
-    def is_unchanged(self, policy: Policy) -> bool:
-        """Return whether the background checks, the probe and PostgreSQL answer as at the last observation."""
-        if self._background_results() != self._background:
-            return False
-        if self._probe is None or not same_storage(self._storage, self._probe.look(_patience_s(policy))):
-            return False
-        now_s = boottime_s()
-        answer = self._local.monitor.look(LOOK_LIMIT_S)
-        self._poll_failed = answer is None
-        if answer is None or answer != self.answer:
-            return False
-        self._answered_s = now_s
-        self._seen_s = now_s
-        self._elected_s = now_s
-        self._lag.skip_to(now_s)
-        if answer.streaming:
-            self._silent_since_s = now_s
-        return True
-
-    def _background_results(self) -> object:
-        health = self.health.result if self.health is not None else None
-        return health, tuple(self._readiness.alerts), self._archive.archived, self._archive.alerts
 
     def look(
         self,
@@ -201,7 +172,6 @@ class Observer:
     ) -> Observation:
         """Take one observation. Wait at most LOOK_LIMIT_S for PostgreSQL."""
         now_s, upgrade = boottime_s(), self.upgrade(state)
-        self._background = self._background_results()
         self._wal.binaries = self._rebuild.wal.binaries = self._readiness.binaries = self._local.binaries
         found = inspect(self._local.data_dir, self._local.binaries, afresh=self._pending_actions.stop_s is not None)
         directory = self._directory(found, guard, upgrade)
@@ -209,10 +179,7 @@ class Observer:
         adopting = self._adoption.is_foreign(state)
         postmaster = self._adoption.aim(found, postmaster, foreign=adopting)
         self._pid = postmaster.pid if postmaster is not None else 0
-        # After a poll that has just timed out, a second wait would delay the report.
-        asks = postmaster is not None and not self._poll_failed
-        self._poll_failed = False
-        self.answer = self._local.monitor.look(LOOK_LIMIT_S) if asks else None
+        self.answer = self._local.monitor.look(LOOK_LIMIT_S) if postmaster is not None else None
         instance = (
             self._compared(self._instance(state, self.answer, found.control)) if self.answer is not None else None
         )
@@ -249,7 +216,6 @@ class Observer:
         if self._probe is not None and self.answer is not None:
             self._probe.flushed_lsn = self.answer.flushed_lsn or self.answer.received_lsn or 0
         storage = self._probe.look(_patience_s(policy)) if self._probe is not None and not foreign else None
-        self._storage = storage
         if storage is not None and not directory.stray_pid:
             # A postmaster is stalled at most as long as it has run. After a crash, the probe still finds its PID file.
             age_s = max(0.0, now_s - postmaster.started_at_s) if postmaster is not None else 0.0

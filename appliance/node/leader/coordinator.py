@@ -37,7 +37,7 @@ from appliance.node.leader.report_relay import ReportRelay
 from appliance.node.runtime.clock import boottime_s, wall_s, wall_time
 from appliance.node.runtime.counters import writable_age_s
 from appliance.node.runtime.defect_log import contained
-from appliance.node.runtime.rpc import RepeatReport, ReportAnswer, SendReport
+from appliance.node.runtime.rpc import ReportAnswer, SendReport
 from raft import Applied, Members, Outcome, Refused, Replica, ReplicaStatus, Unknown, View
 
 BARRIER_LIMIT_S = 1.0
@@ -144,7 +144,6 @@ class Coordinator:
         self.on_defect: Callable[[Defect], None] = lambda _: None
         self._ledger = LeaseLedger()
         self._received: dict[str, tuple[float, Report]] = {}
-        self._stored: dict[str, SendReport] = {}
         self._relay = ReportRelay()
         self._clocks: dict[str, Track] = {}
         self._compared: tuple[float, Mapping[str, ClockSeen]] = (-math.inf, {})
@@ -184,13 +183,6 @@ class Coordinator:
         if now_s - self._compared[0] >= COMPARE_CLOCKS_S:
             self._compared = now_s, compared(dict(self._clocks), now_s)
         return self._compared[1]
-
-    def expand(self, peer: str, repeat: RepeatReport) -> SendReport | None:
-        """Return the message that a repeat stands for, or None if another report of that peer is stored."""
-        stored = self._stored.get(peer)
-        if stored is None or stored.id != repeat.id:
-            return None
-        return SendReport(stored.report, repeat.clock, repeat.known, repeat.term, repeat.id)
 
     def receive(self, message: SendReport) -> ReportAnswer:
         """Store a report. If it requests a lease, run a read barrier and answer whether the sender still holds it.
@@ -235,8 +227,7 @@ class Coordinator:
         serials = {name: serial for name, serial in serials.items() if name in received}
         reports = {name: ReportSeen(received[name][1], ages_s[name], clocks.get(name)) for name in serials}
         kept = {name: age_s for name, age_s in ages_s.items() if name in known and name not in serials}
-        self._stored[node] = message
-        return ReportAnswer(True, confirmed, view.index, reports, self._said, view.term, serials, kept, message.id)
+        return ReportAnswer(True, confirmed, view.index, reports, self._said, view.term, serials, kept)
 
     def _confirm(self, term: int, report: Report, epoch: int) -> int | None:
         view = self._replica.view()

@@ -17,7 +17,7 @@ def counted(meter: Meter, began_s: float, now_s: float, *, writable_s: float | N
     elif until_s is not None:
         blocked_s, until_s = blocked_s + now_s - until_s, now_s
     longest_s = max(meter.longest_s, took_s)
-    return Meter(meter.rounds + 1, meter.rounds_s + took_s, longest_s, blocked_s, until_s, meter.idle_rounds)
+    return Meter(meter.rounds + 1, meter.rounds_s + took_s, longest_s, blocked_s, until_s)
 
 
 def writable_age_s(state: ClusterState, policy: Policy, reports: Mapping[str, ReportSeen]) -> float | None:

@@ -32,18 +32,6 @@ class SendReport:
     """the serial numbers of the reports that the sender has, by member"""
     term: int = 0
     """the Raft term in which it received those"""
-    id: int = 0
-    """identifies the report in a later `RepeatReport`; 0 before release 0.5.0"""
-
-
-@frozen
-class RepeatReport:
-    """Stands for a `SendReport` with a report that the receiver has stored. Releases before 0.5.0 store none."""
-
-    id: int
-    clock: ClockReading
-    known: Mapping[str, int]
-    term: int
 
 
 @frozen
@@ -62,8 +50,6 @@ class ReportAnswer:
     """the serial numbers of `reports`"""
     ages_s: Mapping[str, float] = field(default_factory=dict)
     """for each report that the receiver already has and keeps: the time since its member last reported"""
-    stored_id: int = 0
-    """the ID under which the sender's report can be repeated; 0: it cannot"""
 
 
 @frozen
@@ -269,7 +255,6 @@ KINDS: Mapping[str, type] = {
     c.__name__: c
     for c in (
         SendReport,
-        RepeatReport,
         ReportAnswer,
         OperatorRequest,
         OperatorAnswer,

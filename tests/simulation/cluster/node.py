@@ -13,7 +13,6 @@ from appliance.config.sections import NO_WATCHDOG
 from appliance.frozen import replace
 from appliance.ha.agent import busy_disk
 from appliance.ha.agent.connection_gate import admits
-from appliance.ha.agent.idle import aged, same_storage
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
 from appliance.ha.agent.upstream import upstream
 from appliance.ha.leader import failover
@@ -41,7 +40,6 @@ from appliance.node.runtime.rpc import (
     AskPromise,
     CredentialsAnswer,
     IndexAnswer,
-    RepeatReport,
     ReportAnswer,
     SendReport,
 )
@@ -480,16 +478,6 @@ class Observer:
         self.me, self._wal = member_of(host.name), WalFiles(host)
         self._seen_s = self._checked_s = host.clock()
         self._bad_line = ""
-        self._answered = self._stored = None
-
-    def is_unchanged(self, policy):
-        stored = self._probe.look(max(policy.failure_timeout_s, ROUND_LIMIT_S))
-        server, (state, *before) = self.host.server, self._answered
-        instance = server.look(state) if server is not None else None
-        if instance is None or [instance, server.replication()] != before or not same_storage(self._stored, stored):
-            return False
-        self._answered_s = self._seen_s = self._elected_s = self.host.clock()
-        return True
 
     def look(self, state, policy, guard, notes, lease, contact_s, reports, log_incarnation=0):
         host, pending_actions, now_s = self.host, self._pending_actions, self.host.clock()
@@ -513,7 +501,6 @@ class Observer:
         directory = self._directory(state, stray)
         replication = server.replication() if instance is not None else None
         stored = self._probe.look(max(policy.failure_timeout_s, ROUND_LIMIT_S))
-        self._answered, self._stored = (state, instance, replication), stored
         self._local.room = refusing(instance, self._local.room, stored)
         seen = Observation(
             me=member_of(host.name),
@@ -628,12 +615,6 @@ class Loop(ControlLoop):
     def _published(self, began_s, view, policy, seen, report, decision, coordinating):
         self._round = (began_s, view, policy, seen, report)
 
-    def _renew_snapshot(self, began_s, report, coordinating):
-        taken_s, view, policy, seen, _ = self._round
-        seen = replace(aged(seen, began_s - taken_s), lease=self._keeper.seen(began_s))
-        self._round = (began_s, view, policy, replace(seen, contact_s=began_s - self._reporter.contact_s()), report)
-        self._replica.world.count("idle iterations")
-
     def present(self, now_s):
         """Return what `status` would be computed from on this node; None before its first round."""
         if self._round is None:
@@ -656,7 +637,7 @@ class Node:
         world.clock.host = host
         self._due_s = None
         self._last_s = 0.0
-        self._alarm = SimpleNamespace(ring=self.wake, descriptor=0, has_rung=False)
+        self._alarm = SimpleNamespace(ring=self.wake, descriptor=0)
         machine = ClusterMachine(judge=world.checks.judge)
         machine.objection = ClusterMachine(judge=world.checks.tried).objection
         self.replica = Replica(world, host, machine, self.wake, self._on_request)
@@ -669,7 +650,7 @@ class Node:
             world, host, host.name, self.replica, self.local, self._guard, notes, pending_actions, events, self.wake
         )
         self._pending_actions, self._probe = pending_actions, Probe(world, host)
-        self.reporter = Reporter(self.replica, self.poll)
+        self.reporter = Reporter(self.replica, self.wake)
         self.failsafe = Failsafe(host.name, self.replica, notes, self.wake)
         self.coordinator = Coordinator(self.replica, self.wake, self._log)
         self.loop = Loop(
@@ -703,10 +684,6 @@ class Node:
         self.replica.end()
 
     def wake(self):
-        self._alarm.has_rung = True
-        self.poll()
-
-    def poll(self):
         self._at(self.world.now_s + 0.0005)
 
     def _at(self, when_s):
@@ -760,9 +737,6 @@ class Node:
             return
         if isinstance(message, AskCredentials):
             answer(CredentialsAnswer(Local.credentials.to_json()))
-            return
-        if isinstance(message, RepeatReport) and (message := self.coordinator.expand(peer, message)) is None:
-            answer(ReportAnswer(leader=False))
             return
         assert isinstance(message, SendReport)
         view = self.coordinator.take(message.report)

@@ -45,7 +45,7 @@ class Profile:
     modes: tuple = ()
     """documents that the operator changes to, at times"""
     clients_pause: bool = False
-    """they write only for a moment in every half minute, so that nodes become idle"""
+    """they write only for a moment in every half minute"""
     changes_members: bool = False
     """keys are bound, and an operator replaces and removes members"""
     restored: bool = False

@@ -102,12 +102,6 @@ class Observer(features.Observer):
         self._activity, self._lag, self._shut_down_s = activity.ActivityWatch(Path()), lag.LagWatch(None), None
         self._activity._is_stopping = lambda _: self.host.server.stopping
 
-    def is_unchanged(self, policy):
-        is_unchanged = super().is_unchanged(policy)
-        if is_unchanged:
-            self._lag.skip_to(self.host.clock())
-        return is_unchanged
-
     def look(self, state, *arguments, **options):
         stopped = self.host.server is None and self._pending_actions.stop_s is not None
         if state.frozen or (stopped and self.host.directory.shut_down):

@@ -62,11 +62,6 @@ class BacklogMeter:
         waited_s = self.waited_s(lsn, now_s)
         return waited_s if 0 < self._known_lsn <= lsn or waited_s > LAG_LIMIT_S else None
 
-    def skip_to(self, now_s: float) -> None:
-        """Record that the position has not moved, so that the idle time does not lower the next rate."""
-        if self._last is not None:
-            self._last = now_s, *self._last[1:]
-
     def advance(self, lsn: int, now_s: float) -> Backlog:
         if self._last is not None:
             then_s, then_lsn, was_behind = self._last
@@ -146,13 +141,6 @@ class LagWatch:
             delaying=answer.replay_delayed,
             blocker=PAUSED if answer.replay_paused else self._find_blocker(now_s) if stuck else "",
         )
-
-    def skip_to(self, now_s: float) -> None:
-        """Record that neither this server nor the primary has changed since the last call."""
-        for meter in (self._receive, self._replay, self._archive):
-            meter.skip_to(now_s)
-        self._complete_s += now_s - self._observed_s
-        self._observed_s = now_s
 
     def unarchived(self, seen: Observation, segment_bytes: int, now_s: float) -> Backlog | None:
         instance = seen.instance

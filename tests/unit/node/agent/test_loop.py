@@ -48,7 +48,6 @@ class Node:
         self.notes.write(primary().notes)
         self.seen, self.published, self.alarm, answers = primary(), [], Alarm(), Alarm()
         self.looks = 0
-        self.is_unchanged = True
         self.data_dir = directory / "data"
         self.local = local = SimpleNamespace(
             settle=lambda: None,
@@ -66,7 +65,7 @@ class Node:
             guard=self.guard,
             local=local,
             notes=self.notes,
-            observer=SimpleNamespace(look=self.look, answer=None, is_unchanged=lambda _: self.is_unchanged),
+            observer=SimpleNamespace(look=self.look, answer=None),
             executor=Executor(
                 "pg1", self.consensus, local, self.guard, self.notes, PendingActions(), self.said, self.alarm.ring
             ),

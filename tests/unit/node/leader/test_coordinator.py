@@ -1,5 +1,6 @@
 """R2, R3, T13 on the raft leader: when a renewal is confirmed, when it is not, and when the epoch is deposed."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -14,10 +15,9 @@ from appliance.ha.leader.raft_leadership import KEEP_S, SUITED_S
 from appliance.ha.leader.raft_membership import LEAVE_WAIT_S
 from appliance.ha.model.activity import Activity, Work
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
-from appliance.ha.model.reports import ClockReading
 from appliance.node.leader import coordinator as module
 from appliance.node.leader.coordinator import CHANGE_PAUSE_S, PROMOTION_LIMIT_S, Coordinator
-from appliance.node.runtime.rpc import RepeatReport, SendReport
+from appliance.node.runtime.rpc import SendReport, decode, encode
 from raft import Applied, Member, Members, Refused, Unknown
 from tests.unit.cluster.building import LSN, member, state, synchronous, vacant, vote, with_members
 from tests.unit.ha.building import APPOINTED, report, senders
@@ -537,23 +537,15 @@ def test_a_voter_that_comes_and_goes_does_not_get_the_leadership(coordinator, le
     assert leads.changes == []
 
 
-def test_r3_a_repeated_report_renews_the_lease_with_a_barrier_of_its_own(coordinator, consensus):
-    assert coordinator.receive(replace(RENEWAL, id=17)).stored_id == 17
+def test_a_member_of_0_5_0_is_not_invited_to_repeat_its_report_by_id(coordinator):
+    """It sends only the ID if the response has a `stored_id`."""
+    message = json.loads(encode(RENEWAL))
+    message["body"]["id"] = 17
 
-    whole = coordinator.expand("pg1", RepeatReport(17, ClockReading(1.0, 1.0, "boot"), {}, 3))
+    answer = coordinator.receive(decode(json.dumps(message).encode()))
 
-    assert whole.report is RENEWAL.report
-    assert coordinator.receive(whole).confirmed_epoch == 4
-    assert len(consensus.barriers) == 2
-
-
-def test_a_repeat_stands_only_for_the_stored_report_of_its_own_sender(coordinator):
-    repeat = RepeatReport(17, ClockReading(1.0, 1.0, "boot"), {}, 3)
-    coordinator.receive(replace(RENEWAL, id=17))
-    assert coordinator.expand("pg2", repeat) is None
-
-    coordinator.receive(replace(RENEWAL, id=16))  # an earlier request that was delayed
-    assert coordinator.expand("pg1", repeat) is None
+    assert answer.confirmed_epoch == 4
+    assert "stored_id" not in json.loads(encode(answer))["body"]
 
 
 def test_a_shared_stall_changes_no_synchronous_set_even_if_the_primary_reports_its_end_first(clock):
