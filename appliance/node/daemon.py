@@ -30,7 +30,6 @@ from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
 from appliance.ha.model.reports import Report
 from appliance.ha.model.upgrade import UpgradeSeen
-from appliance.lazy_packages import defer_uvicorn
 from appliance.node.agent.callbacks import Callbacks
 from appliance.node.agent.executor import Executor
 from appliance.node.agent.failsafe import Failsafe
@@ -501,7 +500,6 @@ class _Node:
 
     def _make_api(self) -> "ApiServer":
         sys.meta_path.insert(0, PinnedSources(Path(appliance.__file__).parent, skipped=("cli", "managers")))
-        defer_uvicorn()
         from appliance.api.http.auth import Admission
         from appliance.api.http.tls import Encryption
         from appliance.api.server import ApiServer

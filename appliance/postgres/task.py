@@ -6,7 +6,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NoReturn, TypeVar, assert_never
 
-from appliance.lazy_packages import defer_psycopg
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.runner import SPEC_FILE, TOLD_FILE
 from appliance.postgres.jobs.specs import Clone, Discard, Initialise, Recover, Rewind, Spec, decode
@@ -53,12 +52,10 @@ def _perform(spec: Spec, progress: Progress) -> None:
 
             initialise(spec, progress)
         case Clone():
-            defer_psycopg()
             from appliance.postgres.jobs.basebackup import clone
 
             clone(spec, progress)
         case Rewind():
-            defer_psycopg()
             from appliance.postgres.jobs.rewind import rewind
 
             rewind(spec, progress)

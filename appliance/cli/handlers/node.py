@@ -8,7 +8,6 @@ from pathlib import Path
 from appliance.cli.client.target import SYSTEM_CONFIG, host_config
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
-from appliance.lazy_packages import defer_psycopg
 from appliance.node.runtime.priority import raise_own
 from appliance.words import counted
 
@@ -22,7 +21,6 @@ def run(path: Path, *, check: bool, sample: bool) -> int:
         return Code.DONE
     if not check:
         raise_own()
-        defer_psycopg()
     gc.disable()  # collections take a tenth of the import time, while a restarted primary's lease runs out
     try:
         return _check_or_run(path, check=check)
