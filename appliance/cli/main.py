@@ -1,14 +1,11 @@
-"""Entry point of `appliance`: runs a command line, and converts every outcome to an exit code.
-
-app.py parses it, except for the line that starts a node. A restarted primary's lease runs out while Typer loads.
-"""
+"""Entry point of `appliance`: runs a command line, and converts every outcome to an exit code."""
 
 import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 
+from appliance.cli.app import parse_and_run
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import OutputError, say, selection
 
@@ -24,7 +21,7 @@ def main() -> None:
 def run(arguments: Sequence[str]) -> int:
     """Run one command line and return its exit code. Errors are reported on stderr."""
     try:
-        return _dispatch(arguments)
+        return parse_and_run(arguments)
     except CommandError as error:
         say(sys.stderr, f"appliance: {error}", *error.lines)
         return error.code
@@ -47,21 +44,6 @@ def run(arguments: Sequence[str]) -> int:
         return Code.NOT_ALLOWED if isinstance(error, PermissionError) else Code.FAILED
     finally:
         selection.clear()
-
-
-def _dispatch(arguments: Sequence[str]) -> int:
-    match arguments:
-        case ["node", "--config", path] | ["--config", path, "node"] if path:
-            from appliance.cli.handlers.node import run as run_node
-
-            # Programs that the node starts, such as callbacks, may call `appliance` for this node.
-            os.environ["APPLIANCE_CONFIG"] = path
-            os.environ.pop("APPLIANCE_API", None)
-            return run_node(Path(path), check=False, sample=False)
-        case _:
-            from appliance.cli.app import parse_and_run
-
-            return parse_and_run(arguments)
 
 
 def _drop_output() -> None:

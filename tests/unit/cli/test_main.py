@@ -280,15 +280,10 @@ def test_the_version_is_also_an_option(appliance):
     assert (found.code, found.out) == (0, appliance("version").out)
 
 
-@pytest.mark.parametrize("words", [["node", "--config", "missing.yml"], ["--config", "missing.yml", "node"]])
-def test_a_node_starts_without_typer_and_reports_errors_as_with_it(words, tmp_path):
-    def attempt(*arguments):
-        code = "import sys; from appliance.cli.main import run; print(run(sys.argv[1:]), 'typer' in sys.modules)"
-        done = subprocess.run([sys.executable, "-c", code, *arguments], capture_output=True, text=True, check=True)
-        return done.stdout.split(), done.stderr
+@pytest.mark.parametrize("words", [["node", "--config", "{}"], ["--config", "{}", "node"], ["node", "--config={}"]])
+def test_a_node_reads_its_file_from_each_spelling_of_the_option(appliance, words, tmp_path):
+    missing = tmp_path / "missing.yml"
+    found = appliance(*(word.format(missing) for word in words))
 
-    direct, error = attempt(*(str(tmp_path / word) if word.endswith(".yml") else word for word in words))
-    parsed, expected = attempt("node", f"--config={tmp_path / 'missing.yml'}")
-
-    assert (direct, parsed) == (["2", "False"], ["2", "True"])
-    assert error == expected
+    assert found.code == 2
+    assert str(missing) in found.err
