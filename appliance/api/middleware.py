@@ -137,7 +137,13 @@ class Middleware:
         closed = self._open != "all" or scope["path"] in _CLOSED
         return _refused(_not_allowed(None)) if reads and closed and identity is None else None
 
+    async def _preload_features(self) -> None:
+        if not self._preloaded:
+            await asyncio.to_thread(preload)
+            self._preloaded = True
+
     async def _own(self, scope: Scope, receive: Receive, send: Send) -> None:
+        await self._preload_features()
         if scope["method"] == "HEAD":
             # FastAPI does not serve HEAD for a GET route. The server drops the body.
             scope["method"] = "GET"
@@ -176,9 +182,8 @@ class Middleware:
 
     async def _patroni(self, scope: Scope, receive: Receive, path: str) -> Response:
         method, name = scope["method"], path.split("/")[1]
-        if name == "metrics" and not self._preloaded:
-            await asyncio.to_thread(preload)
-            self._preloaded = True
+        if name == "metrics":
+            await self._preload_features()
         if method in _READS:
             return self._read(scope, path, with_body=method == "GET")
         if (method, name) not in ROUTES:

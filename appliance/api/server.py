@@ -13,15 +13,16 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from threading import Thread
 
+from starlette.types import ASGIApp
 from uvicorn.config import Config
 from uvicorn.server import Server
 
 from appliance.api.http.audit import Recorder
 from appliance.api.http.auth import Admission
 from appliance.api.http.dispatcher import Dispatcher
+from appliance.api.http.problem import problem, respond
 from appliance.api.http.protocol import Connection
 from appliance.api.http.tls import Encryption
-from appliance.api.lazy_app import LazyApp
 from appliance.api.middleware import Middleware
 from appliance.cluster.addresses import parse_address
 from appliance.frozen import frozen
@@ -115,7 +116,7 @@ class ApiServer:
         self._socket_path = socket_path
         self._dispatcher = Dispatcher(gateway)
         self._middleware = Middleware(
-            self._dispatcher, LazyApp(self._dispatcher), token, admission or Admission(), record
+            self._dispatcher, _application(self._dispatcher), token, admission or Admission(), record
         )
         self._server: _Server | None = None
         self._thread: Thread | None = None
@@ -168,6 +169,17 @@ class ApiServer:
         if self._socket_path is not None:
             yield _bind_unix(self._socket_path)
             undo.callback(self._socket_path.unlink, missing_ok=True)
+
+
+def _application(dispatcher: Dispatcher) -> ASGIApp:
+    """Build `/api/v1`. A damaged installation of FastAPI must not stop the health checks, or the node."""
+    try:
+        from appliance.api.app import create
+
+        return create(dispatcher)
+    except (ImportError, OSError) as error:
+        hint = "restart the node process; if that does not help, reinstall pg-appliance"
+        return respond(problem(503, "api.unavailable", f"cannot load the API: {error}", hint=hint))
 
 
 def _configuration(middleware: Middleware) -> Config:

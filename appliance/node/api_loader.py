@@ -4,6 +4,7 @@ A primary whose node process was restarted has only the remainder of its lease (
 with the first renewal for the interpreter, so that renewal gets a short head start.
 """
 
+import gc
 import math
 from collections.abc import Callable
 from threading import Thread
@@ -50,10 +51,14 @@ class ApiLoader:
             self._server.stop(limit_s)
 
     def _begin(self) -> None:
+        gc.disable()  # a full collection over the new modules would stop all threads, including Raft's
         try:
             server = self._make()
             server.start()
             self._server = server
         except Exception as error:  # noqa: BLE001  top level of a thread; the node exits with this reason
             self.problem = str(error) or type(error).__name__
+        finally:
+            gc.freeze()
+            gc.enable()
         self._wake()

@@ -5,8 +5,8 @@ import time
 
 import pytest
 
+from appliance.api import middleware
 from appliance.api.http.tls import Encryption
-from appliance.api.lazy_app import LazyApp
 from appliance.api.server import ApiServer
 from appliance.cli.client import api
 from appliance.cli.client.target import Endpoint, named_target
@@ -16,8 +16,7 @@ from tests.harness.certificates import Certificates
 
 def test_a_read_waits_for_a_node_that_is_loading_its_api(appliance, url, monkeypatch):
     monkeypatch.setattr(api, "LOADING_LIMIT_S", 100)
-    load = LazyApp._load
-    monkeypatch.setattr(LazyApp, "_load", lambda app: time.sleep(0.5) or load(app))
+    monkeypatch.setattr(middleware, "preload", lambda: time.sleep(0.5))
     monkeypatch.setattr(api, "READ_LIMIT_S", 0.1)
     monkeypatch.setattr(api, "AWAKE_LIMIT_S", 20)
 

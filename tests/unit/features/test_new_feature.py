@@ -90,7 +90,7 @@ try:
     driver.run(9)
     seen = {"health": get("/primary"), "failures": driver.failures, "idle": list(sys.modules)}
     driver.run(6)
-    seen |= {"status": cli("status"), "metrics": get("/metrics"), "monitored": list(sys.modules)}
+    seen |= {"status": cli("status"), "metrics": get("/metrics")}
     print(json.dumps(seen | {"pulse": cli("pulse"), "help": cli("--help")}))
 finally:
     server.stop(5.0)
@@ -124,7 +124,3 @@ def test_a_plain_node_imports_only_the_declarations(seen):
     optional = (name for name in seen["idle"] if not name.startswith("appliance.features.activity."))  # on by default
     below = {name.split(".", 3)[3] for name in optional if re.match(r"appliance\.features\.\w+\.", name)}
     assert below == {"feature"}
-
-
-def test_status_and_metrics_do_not_load_fastapi(seen):
-    assert "fastapi" not in seen["monitored"]
