@@ -74,7 +74,6 @@ from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.hooks import Hook
 from appliance.node.runtime.local_state import NotesError
 from appliance.node.runtime.log_writer import LogWriter
-from appliance.node.runtime.memory import release_free_memory, share_heap
 from appliance.node.runtime.pinned_sources import PinnedSources
 from appliance.node.runtime.priority import Priorities
 from appliance.node.runtime.privileges import PrivilegeError
@@ -150,7 +149,6 @@ def timings(election_timeout: tuple[float, float]) -> Timings:
 def run(config: NodeConfig, path: Path) -> int:
     """Run a node. Return 0 after a requested stop, or 1 after a failure, with the reason on stderr."""
     hide_libpq_variables()
-    share_heap()
     try:
         configure_variables(config.postgresql.environment)
         priorities = Priorities()
@@ -530,7 +528,6 @@ class _Node:
         # Everything loaded so far is permanent. A full collection over it would stop all threads, including Raft's, for
         # 75 ms.
         gc.freeze()
-        release_free_memory()
         self._events.emit(
             "node.began", version=__version__, postgresql=self._binaries.version, uid=os.geteuid(), pid=os.getpid()
         )

@@ -21,7 +21,7 @@ from appliance.frozen import frozen, replace
 
 READ_LIMIT_S = 4.0
 LOADING_LIMIT_S = 20.0
-"""A node loads its API at the first request, which takes longer than READ_LIMIT_S on a busy host."""
+"""A node loads the features' routes at their first request, which takes longer than READ_LIMIT_S on a busy host."""
 CHANGE_LIMIT_S = 25.0
 """The API answers a change within about 8 s, or within 23 s if it changes PostgreSQL parameters."""
 REPOSITORY_LIMIT_S = 200.0
