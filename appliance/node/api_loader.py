@@ -6,9 +6,19 @@ with the first renewal for the interpreter, so that renewal gets a short head st
 
 import gc
 import math
+import sys
 from collections.abc import Callable
+from pathlib import Path
 from threading import Thread
 from typing import TYPE_CHECKING
+
+import appliance
+from appliance.cluster.adoption.values import AdoptionPhase
+from appliance.cluster.state import ClusterState
+from appliance.config.model import NodeConfig
+from appliance.node.runtime.pinned_sources import PinnedSources
+from appliance.status.audit import AuditRecord
+from appliance.status.snapshot import Gateway
 
 if TYPE_CHECKING:
     from appliance.api.server import ApiServer
@@ -39,6 +49,11 @@ class ApiLoader:
         return self._server is not None and self._server.alive
 
     @property
+    def failure(self) -> str:
+        """Why the server could not start, or that it has stopped; empty otherwise."""
+        return self.problem or ("the HTTP API thread exited unexpectedly" if self.ended else "")
+
+    @property
     def ended(self) -> bool:
         """Whether the server was started and has since stopped."""
         return self._server is not None and not self._server.alive
@@ -62,3 +77,32 @@ class ApiLoader:
             gc.freeze()
             gc.enable()
         self._wake()
+
+
+def make_server(
+    config: NodeConfig,
+    gateway: Gateway,
+    token: str,
+    state: Callable[[], ClusterState],
+    audit: Callable[[AuditRecord], None],
+) -> "ApiServer":
+    """Import and build the API. Keep the sources that are imported later, so that an upgrade mixes no versions."""
+    sys.meta_path.insert(0, PinnedSources(Path(appliance.__file__).parent, skipped=("cli", "managers")))
+    from appliance.api.http.auth import Admission
+    from appliance.api.http.tls import Encryption
+    from appliance.api.server import ApiServer
+
+    http, tls, served = config.http, config.tls, config.server_tls
+    encryption = Encryption(served.cert, served.key, tls.ca) if http.tls and tls and served else None
+    admission = Admission(http.open, http.rate_limit, http.allowlist, http.allowlist_include_members)
+    return ApiServer(
+        gateway, http.listen, http.socket, token, encryption, admission, lambda: _may_listen(config, state()), audit
+    )
+
+
+def _may_listen(config: NodeConfig, state: ClusterState) -> bool | None:
+    """Return None for the usual start. In an adoption, Patroni keeps the HTTP port until it is being released."""
+    section = config.adopt
+    if section is None or section.source != "patroni" or (state.initialised and state.adoption is None):
+        return None
+    return state.adoption is not None and state.adoption.phase is not AdoptionPhase.UNDONE

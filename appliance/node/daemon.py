@@ -9,45 +9,48 @@ import gc
 import os
 import signal
 import socket
-import sys
 import traceback
-from collections import deque
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict
+from typing import TypedDict
 
-import appliance
 from appliance import __version__
-from appliance.cluster.addresses import split_address
-from appliance.cluster.adoption.values import AdoptionPhase
-from appliance.cluster.joint.roles import drains
+from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, NodeRole
-from appliance.cluster.zones.members import zone_of
 from appliance.config.model import NodeConfig
-from appliance.frozen import replace
 from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
-from appliance.ha.model.reports import Report
-from appliance.ha.model.upgrade import UpgradeSeen
 from appliance.node.agent.callbacks import Callbacks
+from appliance.node.agent.decision_log import DecisionLog
 from appliance.node.agent.executor import Executor
 from appliance.node.agent.failsafe import Failsafe
-from appliance.node.agent.loop import Alarm, ControlLoop, Policies
+from appliance.node.agent.lease_keeper import LeaseKeeper
+from appliance.node.agent.loop import ControlLoop
 from appliance.node.agent.password_sync import PasswordSync
+from appliance.node.agent.policies import Policies
+from appliance.node.agent.raft_events import RaftEvents
 from appliance.node.agent.reload import Reloader
+from appliance.node.agent.renewer import Renewer
+from appliance.node.agent.report_builder import ReportBuilder
 from appliance.node.agent.reporter import ANSWER_LIMIT_S, Reporter
+from appliance.node.agent.shutdown_intent import ShutdownIntent
 from appliance.node.agent.site_lease import SiteLease
-from appliance.node.api_loader import ApiLoader
+from appliance.node.agent.snapshots import Snapshots
+from appliance.node.agent.stop_control import StopControl
+from appliance.node.agent.upgrade_watch import UpgradeWatch
+from appliance.node.agent.wakeups import Wakeups
+from appliance.node.api_loader import ApiLoader, make_server
 from appliance.node.audit.log import AuditLog
+from appliance.node.clients import Clients
 from appliance.node.diagnostics import local_server
 from appliance.node.diagnostics.config_validator import ConfigValidator
+from appliance.node.diagnostics.custom_metrics import custom_metrics
 from appliance.node.diagnostics.metrics_role import MetricsRole
 from appliance.node.diagnostics.stall_history import StallHistory
-from appliance.node.diagnostics.stall_watch import StallWatch
 from appliance.node.diagnostics.threads import ThreadWatch
 from appliance.node.features.scheduler import Scheduler
-from appliance.node.features.service import LinkConnection, Node
+from appliance.node.features.service import LinkConnection, Node, Service
 from appliance.node.gateway import NodeGateway, PeerHandler
 from appliance.node.health.checker import Checker
 from appliance.node.health.watch import HealthWatch
@@ -63,21 +66,20 @@ from appliance.node.leader.coordinator import Coordinator
 from appliance.node.leader.event_notifier import EventNotifier
 from appliance.node.leader.request_handler import RequestHandler
 from appliance.node.membership.join_server import JoinServer
+from appliance.node.report_additions import ReportAdditions
 from appliance.node.routing.drain import SessionDrain
 from appliance.node.routing.router import Router
 from appliance.node.routing.vip import VirtualIp
 from appliance.node.runtime.checked_replica import CheckedReplica
-from appliance.node.runtime.clock import boottime_s
 from appliance.node.runtime.cluster_access import ClusterAccess
-from appliance.node.runtime.defect_log import contained
+from appliance.node.runtime.defect_log import DefectLog
 from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.hooks import Hook
 from appliance.node.runtime.local_state import NotesError
 from appliance.node.runtime.log_writer import LogWriter
-from appliance.node.runtime.pinned_sources import PinnedSources
 from appliance.node.runtime.priority import Priorities
 from appliance.node.runtime.privileges import PrivilegeError
-from appliance.node.runtime.rpc import AnnounceKey, Renew, ReportAnswer, decode
+from appliance.node.runtime.signals import Signals
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.node.runtime.systemd import notify
 from appliance.node.shutdown import Shutdown, announce_restart, stop_everything
@@ -90,31 +92,21 @@ from appliance.node.startup import (
     open_notes,
     starting,
 )
-from appliance.node.tls.membership import MemberKeys
-from appliance.node.tls.renewal import Renewal
+from appliance.node.subscribers import Subscribers
+from appliance.node.tls.node_certificates import NodeCertificates
 from appliance.node.tls.replica import replica_tls
-from appliance.node.tls.server_certificate import ServerCertificate
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.config.credentials import Credentials
+from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.environment import configure_variables, hide_libpq_variables
 from appliance.postgres.util.errors import PostgresError
-from appliance.status.audit import AuditRecord
 from appliance.status.snapshot import NodeSnapshot
 from raft import (
-    Event,
-    Failed,
-    LeaderChanged,
     ListenError,
-    MembersChanged,
     PeerKey,
-    PeerRefused,
     ReplicaConfig,
     ReplicaError,
-    StateApplied,
 )
-
-if TYPE_CHECKING:
-    from appliance.api.server import ApiServer
-    from appliance.node.diagnostics.sql_metrics import SqlMetrics
 
 FAILED = 1
 API_STOP_LIMIT_S = 2.0
@@ -184,496 +176,384 @@ def member_of(config: NodeConfig) -> Member:
     )
 
 
-def _probe_of(config: NodeConfig) -> ProbeClient | None:
-    """Create the probe client. Its process starts with the first observation."""
-    if config.role is NodeRole.WITNESS:
-        return None
-    section = config.postgresql
-    return ProbeClient(section.data_dir, section.socket, config.state_dir, config.raft.dir)
+def _replica_config(config: NodeConfig) -> ReplicaConfig:
+    return ReplicaConfig(
+        cluster=config.cluster,
+        name=config.name,
+        directory=config.raft.dir,
+        listen=config.raft.listen,
+        members={**config.members, config.name: config.raft_address},
+        tls=replica_tls(config.tls),
+        **timings(config.raft.election_timeout),
+    )
+
+
+def _local_postgres(config: NodeConfig, binaries: Binaries, guard: GuardClient, monitor: Monitor) -> LocalPostgres:
+    kind = NoPostgres if config.role is NodeRole.WITNESS else LocalPostgres
+    try:
+        return kind(config, binaries, guard, monitor)
+    except ValueError as error:
+        raise StartError(f"{config.credentials_file}: {error}; copy it from another node") from error
 
 
 class _Node:
+    """The constructor builds each part from earlier ones, and starts no work. `run` starts and stops them."""
+
     def __init__(self, config: NodeConfig, path: Path, vips: dict[str, VirtualIp], priorities: Priorities) -> None:
-        self._config, self._priorities = config, priorities
-        self._helpers = tuple(vip.pid for vip in vips.values())
-        self._hung_up = False
-        self._events = EventLog(config.name, config.log.level, config.log.format)
-        self._audit = AuditLog(config.name, config.state_dir, self._events)
-        self._threads = ThreadWatch(self._events)
-        self._threads.install()
-        self._alarm, answers = Alarm(), Alarm()
-        self._stop_signal = 0
-        self._interrupts = 0
-        self._certificate_problem = ""
-        self._failure = ""
-        self._heard = deque[Event]()
-        self._binaries = find_programs(config)
-        self._notes = open_notes(config)
-        make_guard, make_local = (
-            (NoGuard, NoPostgres) if config.role is NodeRole.WITNESS else (GuardClient, LocalPostgres)
-        )
-        self._guard = make_guard(config.state_dir / "guard")
-        self._replica = CheckedReplica(
-            ReplicaConfig(
-                cluster=config.cluster,
-                name=config.name,
-                directory=config.raft.dir,
-                listen=config.raft.listen,
-                members={**config.members, config.name: config.raft_address},
-                tls=replica_tls(config.tls),
-                **timings(config.raft.election_timeout),
-            ),
+        self._config = config
+        self._is_ready = False
+        postgresql = config.postgresql
+        is_witness = config.role is NodeRole.WITNESS  # it only votes in Raft, and has no PostgreSQL
+        election_max_s = config.raft.election_timeout[1]
+
+        # Logs, and the ways to wake the control loop.
+        self._events = events = EventLog(config.name, config.log.level, config.log.format)
+        self._audit = audit = AuditLog(config.name, config.state_dir, events)
+        defects = DefectLog(events)
+        threads = ThreadWatch(events)
+        threads.install()
+        wakeups = Wakeups()
+        wake = wakeups.wake
+        self._signals = Signals(wake)
+
+        # The Raft replica, which holds the cluster state.
+        binaries = find_programs(config)
+        self._notes = notes = open_notes(config)
+        self._raft_events = RaftEvents(self._state, events, audit, wake)
+        self._replica = replica = CheckedReplica(
+            _replica_config(config),
             ClusterMachine(),
-            on_event=self._on_raft_event,
+            on_event=self._raft_events.receive,
             on_request=self._on_request,
             on_join=self._on_join,
             on_link=self._on_link,
             key_problem=self._key_problem,
         )
-        self._keys: MemberKeys | None = None
-        self._renewal: Renewal | None = None
-        if config.tls is not None:
-            host = split_address(config.postgres_address)[0] if config.postgres_address else ""
-            self._keys = MemberKeys(config, config.tls, self._replica)
-            self._renewal = Renewal(
-                config.tls, self._on_certificate_renewed, host, self._keys.issuers, config.postgresql.client_ca
-            )
-        self._join_server = JoinServer(config, self._replica)
-        wake = self._alarm.ring
-        self._policies = policies = Policies()
-        self._coordinator = Coordinator(self._replica, wake, self._log_plan)
-        handler = RequestHandler(self._replica, self._coordinator.reports, config.raft.election_timeout[1])
-        monitor = Monitor(config.postgresql.socket_dir, config.postgresql.port)
-        try:
-            local = make_local(config, self._binaries, self._guard, monitor)
-        except ValueError as error:
-            raise StartError(f"{config.credentials_file}: {error}; copy it from another node") from error
-        failsafe = Failsafe(config.name, self._replica, self._notes, wake)
-        self._local = local
-        self._site_lease = site_lease = SiteLease(config, self._replica.view)
-        cluster, reports = ClusterAccess(self._replica), self._coordinator.reports
-        self._features = Scheduler(
-            Node(config, self._events, cluster, local, site_lease, wake, reports, handler.handle, self._audit.record)
+        cluster = ClusterAccess(replica)
+        self._policies = Policies()
+        site_lease = SiteLease(config, replica.view)
+        failsafe = Failsafe(config.name, replica, notes, wake)
+
+        # This host's PostgreSQL. The guard is its parent process, and the probe is a process that tests its disks.
+        self._guard = guard = (NoGuard if is_witness else GuardClient)(config.state_dir / "guard")
+        monitor = Monitor(postgresql.socket_dir, postgresql.port)
+        self._local = local = _local_postgres(config, binaries, guard, monitor)
+        self._probe: ProbeClient | None = None
+        health = None
+        if not is_witness:
+            self._probe = ProbeClient(postgresql.data_dir, postgresql.socket, config.state_dir, config.raft.dir)
+            health = HealthWatch(Checker(config, monitor, local.log_file), defects.record)
+        pending_actions = PendingActions()
+        passwords = PasswordSync(local, replica, events)
+
+        # The Raft leader's work. Every node has these parts, because any voter can become the leader.
+        coordinator = Coordinator(replica, wake, self._log_plan, site_lease.planned, defects.record)
+        requests = RequestHandler(
+            replica,
+            coordinator.reports,
+            election_max_s,
+            serving=self._serving,
+            linked=site_lease.linked,
+            on_defect=defects.record,
         )
-        self._coordinator.linked, handler.linked = site_lease.planned, site_lease.linked
-        handler.serving = self._features.serving
-        self._upgrade = UpgradeSteps(config, self._features.call, self._events, wake)
-        self._validator = validator = ConfigValidator(config, self._binaries, lambda: local.desired.parameters)
-        self._router = Router(config, vips, self._binaries, self._replica, self._events)
-        self._session_drain = SessionDrain(config, self._events, wake)
-        self._server_certificate: ServerCertificate | None = None
-        if config.tls is not None and config.tls.server_ca is not None:
-            self._server_certificate = ServerCertificate(
-                config, config.tls, self._router.pooler_tls_problem, self._on_server_certificate
-            )
-        self._passwords = PasswordSync(local, self._replica, self._events)
-        self._metrics_role = MetricsRole(config.postgresql.socket_dir, config.postgresql.port, cluster)
-        self._peer_handler = PeerHandler(
-            self._coordinator,
-            handler,
-            self._join_server,
-            lambda: local.passwords.credentials,
-            failsafe,
-            validator,
-            self._replica,
-            self._events,
-            self._router.pause,
-            self._features,
-            self._metrics_role.answer,
-            self._audit.read,
-            self._session_drain.close,
-            lambda asked: local_server.answer(config, local.log_file, local.desired.parameters, asked),
+        self._join_server = JoinServer(config, replica)
+        self._notifier = EventNotifier(config.cluster, config.webhooks, replica, events)
+
+        # Optional features, such as backups. Each is imported when it is first needed.
+        self._features = features = Scheduler(
+            Node(config, events, cluster, local, site_lease, wake, coordinator.reports, requests.handle, audit.record)
         )
-        self._gateway = NodeGateway(config, self._replica, self._join_server, self._binaries)
-        self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, self._events)
-        self._gateway.queries = self._sql_metrics()
-        callbacks = config.postgresql.callbacks
-        self._callbacks = Callbacks(
-            callbacks.programs, config.cluster, callbacks.timeout, self._events, callbacks.primary_role
+        self._upgrade = UpgradeSteps(config, features.call, events, wake)
+
+        # The HTTP API, and the routing of clients.
+        metrics_role = MetricsRole(postgresql.socket_dir, postgresql.port, cluster)
+        self._queries = custom_metrics(config, metrics_role, events, self._snapshot, self._credentials)
+        self._gateway = gateway = NodeGateway(config, replica, self._join_server, lambda: local.binaries, self._queries)
+        token = api_token(config.http.token_file)
+        self._api = ApiLoader(lambda: make_server(config, gateway, token, self._state, audit.record), wake)
+        self._router = router = Router(config, vips, binaries, replica, events)
+        sessions = SessionDrain(config, events, wake)
+        self._clients = clients = Clients(router, sessions, features, gateway)
+
+        # Requests from other nodes.
+        self._certificates = certificates = NodeCertificates(config, replica, events, router.pooler_tls_problem)
+        self._peers = PeerHandler(
+            coordinator=coordinator,
+            handler=requests,
+            join_server=self._join_server,
+            credentials=self._credentials,
+            failsafe=failsafe,
+            validator=ConfigValidator(config, lambda: local.binaries, lambda: local.desired.parameters),
+            replica=replica,
+            events=events,
+            pause_pooler=router.pause,
+            features=features,
+            prepare_metrics=metrics_role.answer,
+            read_audit=audit.read,
+            close_backends=sessions.close,
+            read_server=lambda asked: local_server.answer(config, local.log_file, local.desired.parameters, asked),
         )
-        self._token, self._began = api_token(config.http.token_file), False
-        self._api = ApiLoader(self._make_api, wake)
-        self._pending_actions = pending_actions = PendingActions()
-        self._probe = _probe_of(config)
-        self._reporter = Reporter(self._replica, answers.ring, max(ANSWER_LIMIT_S, config.raft.election_timeout[1]))
-        self._stall_history = StallHistory(config.state_dir)
-        self._stall_watch = StallWatch(self._stall_history.add)
-        self._reporter.on_answer = self._on_answer
-        hook = (config.postgresql.pre_promote or ("",))[0]
-        observer = Observer(member_of(config), local, pending_actions, watchdog.section_of(config), self._probe, hook)
-        observer.upgrade, observer.linked = self._observe_upgrade, site_lease.observe
-        hooks = self._hook(config.postgresql.pre_promote), self._hook(config.postgresql.before_stop)
-        self._reread = Reloader(path, config, local, observer, self._events, wake)
+
+        # The control loop: observing.
+        observer = Observer(
+            member_of(config),
+            local,
+            pending_actions,
+            watchdog.section_of(config),
+            self._probe,
+            pre_promote=postgresql.pre_promote[0] if postgresql.pre_promote else "",
+            upgrade=UpgradeWatch(self._upgrade, local, router, clients.drained).observe,
+            linked=site_lease.observe,
+            health=health,
+        )
+        self._reloader = Reloader(path, config, local, observer, events, wake)
+
+        # The control loop: reporting, which also renews the lease.
+        additions = ReportAdditions(
+            replica=replica,
+            policy=self._policy,
+            defects=defects,
+            alerting=(self._notifier, threads, audit, passwords),
+            certificates=certificates,
+            router=router,
+            features=features,
+            passwords=passwords,
+            stall_history=StallHistory(config.state_dir),
+        )
+        intent = ShutdownIntent()
+        reports = ReportBuilder(intent, defects, certificates.own, additions.amend)
+        silence_limit_s = max(ANSWER_LIMIT_S, election_max_s)
+        reporter = Reporter(replica, wakeups.note_response, silence_limit_s, additions.note_response)
+        self._keeper = keeper = LeaseKeeper(guard, notes, reporter, failsafe, events, site_lease.limit_s)
+
+        # The control loop: publishing.
+        snapshots = Snapshots(config, replica.status, reporter, keeper, coordinator, events, defects)
+        scripts = postgresql.callbacks
+        callbacks = Callbacks(scripts.programs, config.cluster, scripts.timeout, events, scripts.primary_role)
+        subscribers = Subscribers(
+            defects=defects,
+            local=local,
+            keeper=keeper,
+            pending_actions=pending_actions,
+            upgrade=self._upgrade,
+            priorities=priorities,
+            helper_pids=tuple(vip.pid for vip in vips.values()),
+            clients=clients,
+            site_lease=site_lease,
+            features=features,
+            certificates=certificates,
+            others=(passwords, callbacks, SpaceKeeper(config, events, defects.record)),
+            api=self._api,
+        )
+
+        # The control loop: acting. A slow action must not cost the lease, so this comes after the reporting.
+        renewer = Renewer(
+            self._policy,
+            keeper,
+            reporter,
+            reports,
+            snapshots,
+            on_slow_renewal=clients.route,
+            on_quiet_renewal=subscribers.publish_renewal,
+        )
         executor = Executor(
             config.name,
-            self._replica,
+            replica,
             local,
-            self._guard,
-            self._notes,
+            guard,
+            notes,
             pending_actions,
-            self._events,
+            events,
             wake,
-            *hooks,
-            reread=self._reread.ask,
-            drained=self._drained,
+            pre_promote=Hook(postgresql.pre_promote or (), scripts.timeout, events.emit),
+            before_stop=Hook(postgresql.before_stop or (), scripts.timeout, events.emit),
+            reread=self._reloader.ask,
+            drained=clients.drained,
+            keep_lease=renewer.keep_lease,
         )
         self._loop = ControlLoop(
-            config,
-            replica=self._replica,
-            guard=self._guard,
+            config=config,
+            replica=replica,
+            policies=self._policies,
+            events=events,
+            defects=defects,
             local=local,
-            notes=self._notes,
-            observer=observer,
-            executor=executor,
-            reporter=self._reporter,
+            notes=notes,
+            guard=guard,
+            keeper=keeper,
             failsafe=failsafe,
-            coordinator=self._coordinator,
-            policies=policies,
-            alarm=self._alarm,
-            answers=answers,
-            events=self._events,
-            publish=self._show,
-            certificate=lambda: None if self._renewal is None else self._renewal.seen,
-            amend=self._amend,
-            lease_limit_s=site_lease.limit_s,
+            observer=observer,
+            shutdown=intent,
+            decisions=DecisionLog(events, defects),
+            executor=executor,
+            coordinator=coordinator,
+            reports=reports,
+            reporter=reporter,
+            snapshots=snapshots,
+            publish=subscribers.publish,
+            renewer=renewer,
+            wakeups=wakeups,
         )
-        self._loop.on_renewal = self._route_clients
-        self._loop.on_repeat = self._show_again
-        if config.role is not NodeRole.WITNESS:
-            observer.health = HealthWatch(Checker(config, monitor, local.log_file), self._loop.defects.record)
-        handler.on_defect = self._loop.defects.record
-        self._space = SpaceKeeper(config, self._events, self._loop.defects.record)
-        self._state: ClusterState | None = None
-
-    def _observe_upgrade(self, state: ClusterState) -> UpgradeSeen | None:
-        seen, binaries = self._upgrade.observe(), self._upgrade.programs(state, self._binaries)
-        if binaries is not self._binaries:
-            self._binaries = self._validator.binaries = self._gateway.binaries = binaries
-            for part in (self._local, self._router):
-                part.use(binaries)
-        own = state.upgrade
-        subscribes = bool(own and own.current and own.current.running and own.plan.kept == self._config.name)
-        return seen and replace(seen, subscribes=subscribes, drained=state.catches_up and self._drained(state))
-
-    def _drained(self, state: ClusterState) -> bool:
-        """Pause the members' poolers and the routers at the same time, and close the clients that no pause holds."""
-        paused = all((self._router.drained(state), not self._features.delays_stop(state)))
-        return self._session_drain.drained(state, paused=paused) and paused
-
-    def _on_answer(self, sent: Report, answer: ReportAnswer, asked_s: float) -> None:
-        state = self._replica.view().state
-        self._stall_watch.observe_answer(state, self._policies.of(state), sent, answer, asked_s, boottime_s())
-
-    def _amend(self, report: Report) -> Report:
-        self._stall_watch.observe_disks(report.storage, self._replica.take_longest_sync_s())
-        if alerts := (*self._notifier.alerts, *self._threads.alerts, *self._audit.alerts, *self._passwords.alerts):
-            report = replace(report, alerts=(*report.alerts, *alerts))
-        if any(map(zone_of, self._replica.view().state.members.values())):
-            report = replace(report, peers=frozenset(p.name for p in self._replica.status().peers if p.connected))
-        if self._server_certificate is not None:
-            report = replace(report, server_certificate=self._server_certificate.seen)
-        with contained("Router", self._loop.defects.record):
-            report = self._router.amend(report)
-        stalls = self._stall_history.longest()
-        return replace(self._features.amend(report), passwords_at=self._passwords.rotated_at, stalls=stalls)
-
-    def _sql_metrics(self) -> "SqlMetrics | None":
-        section, file = self._config.postgresql, self._config.http.queries
-        if file is None or self._config.role is NodeRole.WITNESS:
-            return None
-        from appliance.node.diagnostics.sql_metrics import SqlMetrics
-
-        return SqlMetrics(
-            file,
-            section.socket_dir,
-            section.port,
-            self._role,
-            self._on_query_failed,
-            self._metrics_role.request,
-            self._role_passwords,
-        )
-
-    def _role_passwords(self) -> dict[str, str]:
-        credentials = self._local.passwords.credentials
-        application = self._config.bootstrap.application
-        return {} if credentials is None else credentials.by_role(application.user if application else None)
-
-    def _on_query_failed(self, query: str, problem: str) -> None:
-        self._events.emit("metrics.failed", "warning", query=query, problem=problem)
-
-    def _role(self) -> str:
-        """Return PostgreSQL's role at the last observation, or an empty string if it is unknown."""
-        instance = self._gateway.published().seen.instance if self._began else None
-        return "" if instance is None else "standby" if instance.in_recovery else "primary"
-
-    def _hook(self, program: tuple[str, ...] | None) -> Hook:
-        return Hook(program or (), self._config.postgresql.callbacks.timeout, self._events.emit)
 
     def run(self) -> int:
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            signal.signal(number, self._on_signal)
-        self._loop.find_guard()
-        if self._renewal is not None:
-            self._renewal.start()
-        if self._server_certificate is not None:
-            self._server_certificate.start()
+        """Start the parts, run the control loop until a signal or a failure, and stop. Return the exit code."""
+        self._signals.install()
+        self._keeper.find_guard()
+        self._certificates.start()
         try:
             self._replica.start()
         except ListenError as error:
             raise StartError(f"raft.listen: {error}") from error
         try:
-            with starting(self._config):
+            with starting(self._config):  # turns an error of the system into a message for the operator
                 self._begin()
-            self._run_loop()
+            while not (self._signals.stop or self._fatal_failure() or self._router.failure):
+                self._iterate()
+                self._reload_node_file()
+                self._announce_ready()
+                self._certificates.log_problem()
             return self._end()
         finally:
-            self._api.stop(API_STOP_LIMIT_S)
-            self._gateway.close()
-            self._notifier.stop()
-            self._features.stop()
-            self._upgrade.remove_scratch()
-            if self._gateway.queries is not None:
-                self._gateway.queries.stop()
-            for thread in (self._renewal, self._keys.binder if self._keys else None, self._server_certificate):
-                if thread is not None:
-                    thread.stop()
-            self._replica.stop()
-            if self._stop_signal == signal.SIGINT:
-                self._features.kill_leftovers(adoptable=True)
-                self._local.jobs.kill_all()
-            self._guard.close()
-            if self._probe is not None:
-                self._probe.close()
-            self._audit.close(LOG_LIMIT_S)
-            self._events.close(LOG_LIMIT_S)
+            self._close()
 
     def _begin(self) -> None:
-        if self._keys is not None:
-            self._keys.binder.start()
+        self._certificates.announce_key()
         self._notifier.start()
-        if self._gateway.queries is not None:
-            self._gateway.queries.start()
+        if self._queries is not None:
+            self._queries.start()
+        # Take over what an earlier node process has left: its jobs, a running PostgreSQL and its lease.
         self._features.kill_leftovers()
         self._upgrade.remove_scratch()
-        self._loop.adopt()
-        self._loop.step()
+        self._local.settle()
+        self._keeper.adopt()
+        self._loop.step()  # the API starts when a snapshot has been published
 
-    def _show(self, shown: NodeSnapshot) -> None:
-        step, self._pending_actions.upgrade_step = self._pending_actions.upgrade_step, None
-        if step is not None:
-            self._upgrade.start(step, shown.state)
-        with contained("Priorities", self._loop.defects.record):
-            self._priorities.follow(self._loop.processes(shown.seen, self._helpers))
-        self._route_clients(shown)
-        if self._server_certificate is not None:
-            self._server_certificate.snapshot = shown
-        self._site_lease.policy = shown.policy
-        self._features.step(shown)
-        if self._renewal is not None:
-            self._renewal.see(shown)
-        for part in (self._passwords, self._callbacks, self._space):
-            with contained(type(part).__name__, self._loop.defects.record):
-                part.see(shown)
-        self._start_api(shown)
-
-    def _show_again(self, snapshot: NodeSnapshot) -> None:
-        """Pass on a snapshot in which only the ages and the members' statistics are new."""
-        self._route_clients(snapshot)
-        if self._server_certificate is not None:
-            self._server_certificate.snapshot = snapshot
-        self._features.repeat(snapshot)
-        self._start_api(snapshot)
-
-    def _start_api(self, snapshot: NodeSnapshot) -> None:
-        lease = snapshot.seen.lease
-        self._api.start(snapshot.taken_s, renewing=lease is not None and lease.adopted)
-
-    def _route_clients(self, snapshot: NodeSnapshot) -> None:
-        self._router.see(snapshot)
-        self._session_drain.see(snapshot)
-        state = snapshot.state
-        if state.primary == snapshot.node and (drains(state) or state.catches_up):  # clients leave without a stop
-            self._drained(state)
-        self._gateway.publish(snapshot)
-
-    def _make_api(self) -> "ApiServer":
-        sys.meta_path.insert(0, PinnedSources(Path(appliance.__file__).parent, skipped=("cli", "managers")))
-        from appliance.api.http.auth import Admission
-        from appliance.api.http.tls import Encryption
-        from appliance.api.server import ApiServer
-
-        http, tls, served = self._config.http, self._config.tls, self._config.server_tls
-        encryption = Encryption(served.cert, served.key, tls.ca) if http.tls and tls and served else None
-        admission = Admission(http.open, http.rate_limit, http.allowlist, http.allowlist_include_members)
-        return ApiServer(
-            self._gateway,
-            http.listen,
-            http.socket,
-            self._token,
-            encryption,
-            admission,
-            self._may_listen,
-            self._audit.record,
-        )
-
-    def _may_listen(self) -> bool | None:
-        """Return None for the usual start. In an adoption, Patroni keeps the HTTP port until it is being released."""
-        state, section = self._replica.view().state, self._config.adopt
-        if section is None or section.source != "patroni" or (state.initialised and state.adoption is None):
-            return None
-        return state.adoption is not None and state.adoption.phase is not AdoptionPhase.UNDONE
-
-    def _announce_ready(self) -> None:
-        self._began = True
-        # Everything loaded so far is permanent. A full collection over it would stop all threads, including Raft's, for
-        # 75 ms.
-        gc.freeze()
-        self._events.emit(
-            "node.began", version=__version__, postgresql=self._binaries.version, uid=os.geteuid(), pid=os.getpid()
-        )
-        if self._renewal is None:
-            self._events.emit(
-                "raft.unencrypted", "warning", hint="Raft traffic is unencrypted; see `appliance certs --help`"
-            )
-        notify("READY=1", f"MAINPID={os.getpid()}")
-
-    def _run_loop(self) -> None:
-        """Run the control loop until a signal arrives or a thread exits unexpectedly."""
-        while not (self._stop_signal or self._failure or self._router.failure):
-            self._round()
-            if self._hung_up:
-                self._hung_up, shown = False, self._gateway.published()
-                self._reread.ask(shown.taken_s, shown.state, shown.policy)
-            if self._reread.has_result:
-                self._reread.take()
-                self._alarm.ring()
-            if self._api.serves and not self._began:
-                self._announce_ready()
-            if self._api.problem or self._api.ended:
-                self._failure = self._api.problem or "the HTTP API thread exited unexpectedly"
-            if self._renewal is not None and not self._renewal.alive:
-                self._failure = "the certificate renewal thread exited unexpectedly"
-            self._log_certificate_problem()
-
-    def _round(self) -> None:
+    def _iterate(self) -> None:
+        """Run one iteration of the control loop, and its wait. The shutdown calls this too."""
         try:
             self._loop.wait(self._loop.step())
-            self._log_raft_events()
+            self._raft_events.log()
         except Exception as error:
             self._events.emit("loop.failed", "error", error=f"{type(error).__name__}: {error}")
             raise
-        notify("WATCHDOG=1")
+        notify("WATCHDOG=1")  # systemd restarts a node process whose loop hangs
+
+    def _reload_node_file(self) -> None:
+        """Start reading node.yml after a SIGHUP, and apply a finished read. A reload operation also starts one."""
+        if self._signals.take_hangup():
+            snapshot = self._gateway.published()
+            self._reloader.ask(snapshot.taken_s, snapshot.state, snapshot.policy)
+        self._reloader.take()
+
+    def _announce_ready(self) -> None:
+        """Log the start and notify systemd, once, as soon as the API serves."""
+        if self._is_ready or not self._api.serves:
+            return
+        self._is_ready = True
+        # Everything loaded so far is permanent. A full collection over it would stop all threads, including Raft's, for
+        # 75 ms.
+        gc.freeze()
+        postgresql = self._local.binaries.version
+        self._events.emit("node.began", version=__version__, postgresql=postgresql, uid=os.geteuid(), pid=os.getpid())
+        if self._config.tls is None:
+            hint = "Raft traffic is unencrypted; see `appliance certs --help`"
+            self._events.emit("raft.unencrypted", "warning", hint=hint)
+        notify("READY=1", f"MAINPID={os.getpid()}")
+
+    def _fatal_failure(self) -> str:
+        """Return why a thread that the node cannot run without has stopped, or an empty string."""
+        return self._certificates.failure or self._api.failure or self._raft_events.failure
 
     def _end(self) -> int:
-        if not (self._stop_signal or self._failure):  # only the router failed, which does not justify a failover
-            announce_restart(self._ending())
-            self._failure = self._router.failure
-        if self._failure:
-            _print_error(self._failure)
+        """Leave the cluster in the way that the reason for the stop calls for. Only SIGINT stops PostgreSQL."""
+        if failure := self._fatal_failure():
+            _print_error(failure)
+            return FAILED
+        shutdown = self._shutdown()
+        if self._signals.stop is None:
+            # Only the routing of clients has failed. The next process repairs that, so no failover is needed.
+            announce_restart(shutdown)
+            _print_error(self._router.failure)
             return FAILED
         notify("STOPPING=1")
-        if self._stop_signal == signal.SIGINT and not self._loop.leaves_server():
-            stop_everything(self._ending())
-            self._router.leave(lambda: self._interrupts > 1)
+        if self._signals.stop == signal.SIGINT and not shutdown.loop.leaves_server():
+            stop_everything(shutdown)
+            self._router.leave(self._signals.is_hurried)
         else:
-            announce_restart(self._ending())
-        self._events.emit("node.stopped", signal=signal.Signals(self._stop_signal).name)
+            announce_restart(shutdown)
+        self._events.emit("node.stopped", signal=self._signals.stop.name)
         return 0
 
-    def _ending(self) -> Shutdown:
+    def _shutdown(self) -> Shutdown:
         return Shutdown(
             me=self._config.name,
-            loop=self._loop,
+            loop=StopControl(self._loop),
             replica=self._replica,
             guard=self._guard,
             notes=self._notes,
             events=self._events,
             ask=self._gateway.submit,
-            go_on=self._round,
+            go_on=self._iterate,
             pooler_paused=lambda: self._router.awaits_primary,
-            hurried=lambda: self._interrupts > 1 or bool(self._failure),
-            draining=lambda: not self._drained(self._replica.view().state),
+            hurried=lambda: self._signals.is_hurried() or bool(self._raft_events.failure),
+            draining=lambda: not self._clients.drained(self._state()),
         )
 
-    def _on_signal(self, number: int, _frame: object) -> None:
-        """Record the signal. After a SIGINT, a later SIGTERM does not cancel the full shutdown."""
-        if number == signal.SIGINT:
-            self._interrupts += 1
-        if number == signal.SIGHUP:
-            self._hung_up = True
-        elif self._stop_signal != signal.SIGINT:
-            self._stop_signal = number
-        self._alarm.ring()
+    def _close(self) -> None:
+        """Stop the threads: first those that use the replica, and last the logs."""
+        self._api.stop(API_STOP_LIMIT_S)
+        self._gateway.close()
+        self._notifier.stop()
+        self._features.stop()
+        self._upgrade.remove_scratch()
+        if self._queries is not None:
+            self._queries.stop()
+        self._certificates.stop()
+        self._replica.stop()
+        if self._signals.stop == signal.SIGINT:  # otherwise the next node process adopts the jobs
+            self._features.kill_leftovers(adoptable=True)
+            self._local.jobs.kill_all()
+        self._guard.close()
+        if self._probe is not None:
+            self._probe.close()
+        self._audit.close(LOG_LIMIT_S)
+        self._events.close(LOG_LIMIT_S)
 
-    def _on_raft_event(self, event: Event) -> None:
-        """Queue the event and wake the loop. This runs on the Raft thread, where blocking would stall consensus."""
-        match event:
-            case StateApplied():
-                # Refused commands and a new leader's first entry are applied too. Wake the loop only for a new state.
-                state = self._replica.view().state
-                if state is not self._state:
-                    self._state = state
-                    self._alarm.ring()
-            case Failed(reason):
-                self._failure = f"raft: {reason}"
-                self._heard.append(event)
-                self._alarm.ring()
-            case LeaderChanged() | PeerRefused() | MembersChanged():
-                self._heard.append(event)
-                self._alarm.ring()
+    # The constructor passes the methods below as callbacks. Some lead to a part that is built later, which is safe
+    # because none is called before `run`. Most of them run in other threads.
 
-    def _log_raft_events(self) -> None:
-        while self._heard:
-            match self._heard.popleft():
-                case LeaderChanged(leader, term):
-                    self._events.emit("raft.leader_changed", leader=leader, term=term)
-                case PeerRefused(peer, reason):
-                    self._events.emit("peer.refused", "warning", peer=peer, reason=reason)
-                    self._audit.record(
-                        AuditRecord(
-                            f"Raft peer {peer}", "connect", "denied", details={"reason": reason}, identified=False
-                        )
-                    )
-                case MembersChanged(members):
-                    voters, learners = sorted(members.voters), sorted(members.learners)
-                    self._events.emit("raft.members_changed", voters=voters, learners=learners)
-                case Failed(reason):
-                    self._events.emit("raft.failed", "error", reason=reason)
-                case StateApplied():
-                    pass  # the control loop reads the state itself
+    def _state(self) -> ClusterState:
+        return self._replica.view().state
 
-    def _on_certificate_renewed(self, expires_at: str) -> None:
-        """Log the renewal. Called on the certificate thread."""
-        self._events.emit("certificate.renewed", expires_at=expires_at)
+    def _policy(self) -> Policy:
+        return self._policies.of(self._state())
 
-    def _on_server_certificate(self, expires_at: str) -> None:
-        self._events.emit("certificate.loaded", expires_at=expires_at)
+    def _snapshot(self) -> NodeSnapshot | None:
+        return self._gateway.published() if self._is_ready else None
 
-    def _log_certificate_problem(self) -> None:
-        """Log a certificate problem when it appears or changes."""
-        seen = None if self._renewal is None else self._renewal.seen
-        problem = "" if seen is None else seen.problem
-        if problem and seen is not None and problem != self._certificate_problem:
-            self._events.emit("certificate.problem", "warning" if seen.usable else "error", problem=problem)
-        self._certificate_problem = problem
+    def _credentials(self) -> Credentials | None:
+        return self._local.passwords.credentials
+
+    def _serving(self, kind: str) -> Service | None:
+        return self._features.serving(kind)
+
+    def _on_request(self, peer: str, payload: bytes) -> bytes | Callable[[], bytes]:
+        return self._peers.handle(peer, payload)
 
     def _on_join(self, name: str, question: bytes) -> bytes:
-        if self._keys is not None and isinstance(request := decode(question), AnnounceKey | Renew):
-            return self._keys.answer(name, request)
-        return self._join_server.join(name, question)
-
-    def _key_problem(self, peer: PeerKey) -> str:
-        return "" if self._keys is None else self._keys.problem(peer)
+        """Answer a host that has no accepted certificate: a member that needs one, or a new member."""
+        answer = self._certificates.answer(name, question)
+        return answer if answer is not None else self._join_server.join(name, question)
 
     def _on_link(self, connection: socket.socket) -> None:
+        """Hand a connection from a linked cluster to its feature."""
         try:
             self._features.call(LinkConnection(connection))
         except Exception:  # noqa: BLE001  the scheduler has reported it
             connection.close()
 
-    def _on_request(self, peer: str, payload: bytes) -> bytes | Callable[[], bytes]:
-        """Handle a peer's request. Called on the replica's pool threads."""
-        return self._peer_handler.handle(peer, payload)
+    def _key_problem(self, peer: PeerKey) -> str:
+        return self._certificates.key_problem(peer)
 
     def _log_plan(self, event: str, rule: str, because: str) -> None:
         self._events.emit(event, rule=rule, because=because)

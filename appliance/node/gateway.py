@@ -173,19 +173,23 @@ class NodeGateway:
     """The API's interface to its node. Implements appliance.status.snapshot.Gateway."""
 
     def __init__(
-        self, config: NodeConfig, replica: Replica[ClusterState], join_server: JoinServer, binaries: Binaries
+        self,
+        config: NodeConfig,
+        replica: Replica[ClusterState],
+        join_server: JoinServer,
+        binaries: Callable[[], Binaries],
+        queries: "SqlMetrics | None" = None,
     ) -> None:
         self._config = config
         self._replica = replica
         self._join_server = join_server
-        self.binaries = binaries
+        self._binaries = binaries
         self._published: NodeSnapshot | None = None
         self._pool = ThreadPoolExecutor(max_workers=4, thread_name_prefix="operator")
         self._readers = ThreadPoolExecutor(max_workers=2, thread_name_prefix="reader")
         """a separate pool, because unauthenticated reads must not delay operator requests"""
         self._closed = threading.Event()
-        self.queries: SqlMetrics | None = None
-        """set by the node if custom SQL metrics are configured"""
+        self._queries = queries
 
     def publish(self, published: NodeSnapshot) -> None:
         """Store the latest status snapshot. Called by the control loop only."""
@@ -200,9 +204,9 @@ class NodeGateway:
         return raft_view(self._replica.status())
 
     def own_metrics(self) -> str:
-        if self.queries is None:
+        if self._queries is None:
             return ""
-        return self.queries.text(scope=self._config.cluster, name=self._config.name)
+        return self._queries.text(scope=self._config.cluster, name=self._config.name)
 
     def host(self) -> tuple[HostCheck, ...]:
         from appliance.node.diagnostics.access_checks import access_checks
@@ -213,7 +217,7 @@ class NodeGateway:
 
         checks = (
             *host_checks(self._replica.status()),
-            *setup_checks(self._config, self.binaries),
+            *setup_checks(self._config, self._binaries()),
             *production_checks(self._config, state=self.published().state),
             *access_checks(self._config, self.published()),
             *recovery_checks(self._config, self.published().state),
@@ -342,7 +346,7 @@ class NodeGateway:
         except PostgresError as error:
             return str(error)
         try:
-            return "; ".join(refused_at_bootstrap(self.binaries, self._config))
+            return "; ".join(refused_at_bootstrap(self._binaries(), self._config))
         except PostgresError as error:
             return f"the values of bootstrap.config.postgresql.parameters could not be checked: {error}"
 

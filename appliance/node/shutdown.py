@@ -28,7 +28,8 @@ from appliance.ha.model.activity import is_working, progresses
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.reports import Report
 from appliance.ha.model.requests import Switchover
-from appliance.node.agent.loop import ControlLoop
+from appliance.node.agent.shutdown_intent import no_rule
+from appliance.node.agent.stop_control import StopControl
 from appliance.node.runtime.clock import wall_time
 from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.local_state import NotesFile
@@ -55,7 +56,7 @@ class Shutdown:
     """The parts of the node that a shutdown needs."""
 
     me: str
-    loop: ControlLoop
+    loop: StopControl
     replica: Replica[ClusterState]
     guard: GuardClient
     notes: NotesFile
@@ -96,10 +97,10 @@ def stop_everything(node: Shutdown) -> None:
     The lease is not released if PostgreSQL is still running KILL_LIMIT_S after the kill, or if its state is unknown.
     The guard then stops it at its deadline, and the lease expires afterwards (R4).
     """
-    node.loop.ending = node.loop.prepares_end = True
+    node.loop.intent.ending = node.loop.intent.prepares_end = True
     _switch_over(node)
     _checkpoint(node)
-    node.loop.prepares_end = False
+    node.loop.intent.prepares_end = False
     node.wait(LEAVE_LIMIT_S, lambda: _may_leave(node), node.draining)
     if _is_synchronous_standby(node):
         _await_primary(node)  # its shutdown cannot finish with unconfirmed commits (R5b)
@@ -119,7 +120,7 @@ def announce_restart(node: Shutdown) -> None:
     """
     _transfer_raft_leadership(node)
     if node.state.primary == node.me:
-        node.loop.restarting = True
+        node.loop.intent.restarting = True
         node.wait(SAY_LIMIT_S, node.loop.said_restarting)
 
 
@@ -170,9 +171,9 @@ def _checkpoint(node: Shutdown) -> None:
     def works() -> bool:
         return node.loop.snapshot is not None and is_working(node.loop.snapshot.seen.activity, 1.0)
 
-    node.loop.final_rule = lambda _state, seen, _policy: checkpoint_first(seen, _REASON, _REASON)
+    node.loop.intent.rule = lambda _state, seen, _policy: checkpoint_first(seen, _REASON, _REASON)
     node.wait(BLOCKED_S, is_done, works)
-    node.loop.final_rule = lambda *_: None
+    node.loop.intent.rule = no_rule
 
 
 def _answer(asked: Future[OperatorAnswer]) -> OperatorAnswer:
@@ -231,7 +232,7 @@ def _stop_postgres(node: Shutdown) -> bool:
     def stops() -> bool:
         return node.loop.snapshot is not None and node.loop.snapshot.seen.stopping_s is not None
 
-    node.loop.final_rule = await_stop
+    node.loop.intent.rule = await_stop
     with suppress(GuardError):
         node.guard.stop_postgres("fast")
         node.loop.note_stop(StopPostgres(StopMode.FAST))

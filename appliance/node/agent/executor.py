@@ -72,7 +72,7 @@ from appliance.ha.model.restore_actions import RestoreStandby
 from appliance.ha.model.storage import YIELD_FLOORS, wal_floors
 from appliance.node.agent.action_context import ActionContext, ReloadNodeFile
 from appliance.node.agent.action_handlers import handler_of
-from appliance.node.agent.lease import Lease
+from appliance.node.agent.lease import NO_LEASE, Lease
 from appliance.node.agent.remedy_log import RemedyLog
 from appliance.node.instance.manager import LocalPostgres
 from appliance.node.instance.pending_actions import PendingActions
@@ -109,8 +109,13 @@ class Executor:
         before_stop: Hook = NO_HOOK,
         reread: ReloadNodeFile = lambda _operation, _state, _policy: True,
         drained: Callable[[ClusterState], bool] = lambda _state: True,
+        keep_lease: Callable[[], None] = lambda: None,
     ) -> None:
-        """`drained` pauses the poolers before a planned stop, and returns whether that has finished."""
+        """`drained` pauses the poolers before a planned stop, and returns whether that has finished.
+
+        `keep_lease` is called between SQL statements, each of which may take its whole timeout.
+        """
+        self._keep_lease = keep_lease
         self._reread = reread
         self._drained = drained
         self._me = me
@@ -133,15 +138,18 @@ class Executor:
         self._done: set[tuple[str, str]] = set()
         """the previous iteration's actions, so that an action repeated in every iteration is logged once"""
         self.remedies = RemedyLog()
-        self.lease = Lease(0, 0.0)
-        """set by the control loop before each run; a start or promotion arms the guard with this lease"""
-        self.index = 0
-        """log index of the state that the decision was made from"""
-        self.between: Callable[[], None] = lambda: None
-        """set by the control loop; called between SQL statements, each of which may take its whole timeout"""
+        self._lease = NO_LEASE
+        self._index = 0
 
-    def run(self, decision: Decision, state: ClusterState, seen: Observation, policy: Policy) -> bool:
-        """Run the actions. Return whether any was new in this iteration, so that PostgreSQL will soon change."""
+    def run(
+        self, decision: Decision, state: ClusterState, seen: Observation, policy: Policy, lease: Lease, index: int
+    ) -> bool:
+        """Run the actions. Return whether any was new in this iteration, so that PostgreSQL will soon change.
+
+        A start or a promotion arms the guard with `lease`. `index` is the log index of `state`.
+        """
+        self._lease = lease
+        self._index = index
         self._take_answers(state)
         before, self._done = self._done, set()
         for action in decision.actions:
@@ -304,7 +312,7 @@ class Executor:
                 there = upstream.source(state, seen) if in_recovery else ""
                 self._apply_settings(there, state, policy)
             case FeatureAction():
-                shared = (self._local, self._guard, self._pending_actions, self._events, self.between, self._reread)
+                shared = (self._local, self._guard, self._pending_actions, self._events, self._keep_lease, self._reread)
                 return handler_of(type(action))(action, ActionContext(state, policy, *shared, self._fetch_passwords))
             case _:
                 assert_never(action)
@@ -318,7 +326,7 @@ class Executor:
                 self._local.monitor.synchronize_subscription(database, name)
             except PostgresError as error:
                 failures.append(f"subscription {name} in database {database}: {error}")
-            self.between()
+            self._keep_lease()
         if failures:
             raise PostgresError("; ".join(failures))
 
@@ -398,9 +406,9 @@ class Executor:
         self._pending_actions.sync = replace(known, first_lsn=end_lsn) if first else replace(known, second_lsn=end_lsn)
 
     def _deadline(self, epoch: int, policy: Policy) -> Deadline:
-        if self.lease.epoch != epoch:
-            raise ValueError(f"this node holds the lease of epoch {self.lease.epoch}, not {epoch}")
-        return self.lease.deadline(policy)
+        if self._lease.epoch != epoch:
+            raise ValueError(f"this node holds the lease of epoch {self._lease.epoch}, not {epoch}")
+        return self._lease.deadline(policy)
 
     def _promote(self, epoch: int, timeline: int, seen: Observation, policy: Policy) -> None:
         self._obey(epoch)
@@ -432,7 +440,7 @@ class Executor:
         would be proposed as fast as the log accepts it.
         """
         kind = type(command)
-        if kind in self._proposed or self.index < self._settled_index:
+        if kind in self._proposed or self._index < self._settled_index:
             return False
         until_s, refused_by = self._refused.get(kind, (0.0, None))
         if state is refused_by and boottime_s() < until_s:

@@ -21,15 +21,21 @@ class LeaseKeeper:
     """Used by the control loop only."""
 
     def __init__(
-        self, guard: GuardClient, notes: NotesFile, reporter: Reporter, failsafe: Failsafe, events: EventLog
+        self,
+        guard: GuardClient,
+        notes: NotesFile,
+        reporter: Reporter,
+        failsafe: Failsafe,
+        events: EventLog,
+        limit_s: Callable[[], float] = lambda: math.inf,
     ) -> None:
+        """`limit_s` returns the time beyond which the lease must not be extended, because of another site (R25)."""
         self._guard = guard
         self._notes = notes
         self._reporter = reporter
         self._failsafe = failsafe
         self._events = events
-        self.limit_s: Callable[[], float] = lambda: math.inf
-        """returns the time beyond which the lease must not be extended, because of another site (R25)"""
+        self._limit_s = limit_s
         self.lease: Lease = NO_LEASE
         self.vouched_by: frozenset[str] | None = None
         """the members whose failsafe confirmation extends the lease (R16); None if the Raft leader confirms it"""
@@ -108,7 +114,7 @@ class LeaseKeeper:
             self._events.emit("lease.gained", epoch=epoch)
 
     def _extend(self, epoch: int, asked_s: float, policy: Policy) -> None:
-        limit_s = self.limit_s()
+        limit_s = self._limit_s()
         if limit_s <= max(asked_s, self.lease.until_s if epoch == self.lease.epoch else 0.0):
             return
         self.lease = self.lease.renewed(epoch, min(asked_s, limit_s - policy.lease_s), policy)

@@ -61,10 +61,6 @@ class Reloader:
             Thread(target=self._read, args=(self._found, state, policy), name="reread", daemon=True).start()
         return self._taken
 
-    @property
-    def has_result(self) -> bool:
-        return not self._found.empty()
-
     def take(self) -> None:
         """Apply the result of a finished read, either completely or not at all."""
         if self._found.empty():

@@ -35,34 +35,63 @@ class _Sent:
 
 
 class Reporter:
-    """Used by the control loop only."""
+    """Used by the control loop only. All times are CLOCK_BOOTTIME.
+
+    It is in one of two states. While `_sent` is None, `tell` sends the report once `_next_s` has come. Otherwise
+    it waits: `hear` takes the response or the failure, and `tell` abandons the request if the Raft leader has changed.
+    """
 
     def __init__(
-        self, replica: Replica[ClusterState], wake: Callable[[], None], silence_limit_s: float = ANSWER_LIMIT_S
+        self,
+        replica: Replica[ClusterState],
+        wake: Callable[[], None],
+        silence_limit_s: float = ANSWER_LIMIT_S,
+        on_answer: Callable[[Report, ReportAnswer, float], None] = lambda *_: None,
     ) -> None:
-        """Nothing is sent to a Raft leader whose last message is older than `silence_limit_s`."""
+        """Nothing is sent to a Raft leader whose last message is older than `silence_limit_s`.
+
+        `on_answer` receives each answered report, the response and the send time.
+        """
         self._replica = replica
         self._wake = wake
         self._silence_limit_s = silence_limit_s
+        self._on_answer = on_answer
+
+        # Sending.
         self._sent: _Sent | None = None
+        """The only outstanding request. A response therefore always belongs to its send time (R3)."""
         self._last: Report | None = None
-        self.answered: Report | None = None
-        """the last report that a Raft leader answered"""
+        """The report of the newest request, answered or not. It is `_sent.report` while there is one."""
         self._next_s = 0.0
+        """When the next request is due. After `tell`, it is at most one interval or RETRY_S ahead."""
         self._operations: set[str] = set()
-        self._contact_s: float | None = None
-        self._answered_s: float | None = None
-        """when a Raft leader last responded"""
-        self._awaited: Confirmed | None = None
-        self._said: ReportAnswer | None = None
-        self._reports: Mapping[str, ReportSeen] = {}
-        self._serials: Mapping[str, int] = {}
-        self._reports_at_s = self._new_leader_until_s = 0.0
-        self.on_answer: Callable[[Report, ReportAnswer, float], None] = lambda *_: None
-        """receives each answered report, the response and the send time"""
-        self.leader_says = ""
+        """The operations that were under way at the last `tell`."""
         self.problem = ""
-        """why the last attempt failed; empty if it succeeded"""
+        """Why the last finished request failed. It is empty if that succeeded, or if none has finished."""
+
+        # The last successful response. These fields change together, and a failure leaves them as they are.
+        self._said: ReportAnswer | None = None
+        """None before the first one. It includes the reports that the Raft leader left out."""
+        self._answered_s: float | None = None
+        """When it was taken. It is None exactly if `_said` is."""
+        self.answered: Report | None = None
+        """The report that it answered. It is None exactly if `_said` is."""
+        self.leader_says = ""
+        """Equal to `_said.says`."""
+        self._reports: Mapping[str, ReportSeen] = {}
+        """Equal to `_said.reports`."""
+        self._reports_at_s = 0.0
+        """The moment to which the ages in `_reports` refer."""
+        self._serials: Mapping[str, int] = {}
+        """By member: the serial number of its entry in `_reports`. They are valid only in the term of `_said`."""
+        self._new_leader_until_s = 0.0
+        """Until then, `_reports` may have entries from the previous Raft leader, which have no serial number."""
+
+        # Contact with a quorum. A response counts only when this node has applied the log up to its index.
+        self._awaited: Confirmed | None = None
+        """The oldest response that does not count yet. Newer ones do not replace it, or a busy log would starve it."""
+        self._contact_s: float | None = None
+        """The send time for the last response that counts. It never decreases, and is not after that of `_awaited`."""
 
     def due_s(self) -> float:
         """Return when the next report is due (CLOCK_BOOTTIME). Infinite while awaiting a response, which wakes the
@@ -133,7 +162,7 @@ class Reporter:
         self._answered_s, answer = boottime_s(), self._completed(answer)
         confirmed = Confirmed(sent.asked_s, answer, self._is_news(sent, answer))
         self.problem, self._said, self.answered = "", answer, sent.report
-        self.on_answer(sent.report, answer, sent.asked_s)
+        self._on_answer(sent.report, answer, sent.asked_s)
         self._reports, self._reports_at_s, self.leader_says = answer.reports, boottime_s(), answer.says
         self._awaited = self._awaited if self._awaited is not None else confirmed
         if sent.report.renew_epoch is not None and answer.confirmed_epoch is None:

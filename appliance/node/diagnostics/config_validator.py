@@ -22,27 +22,29 @@ from appliance.postgres.util.errors import PostgresError
 class ConfigValidator:
     """Callable from any thread. A test takes a second or two and does not affect the running PostgreSQL."""
 
-    def __init__(self, config: NodeConfig, binaries: Binaries, own: Callable[[], Mapping[str, str]]) -> None:
-        """`own` returns this node's local parameters as of the last reload."""
+    def __init__(
+        self, config: NodeConfig, binaries: Callable[[], Binaries], own: Callable[[], Mapping[str, str]]
+    ) -> None:
+        """`own` returns this node's local parameters as of the last reload. A major upgrade changes `binaries`."""
         self._own = own
         self._config = config
-        self.binaries = binaries
+        self._binaries = binaries
 
     def answer(self, question: Examine) -> Examined:
         try:
             policy, before = read_policy(question.document), read_policy(question.before)
-            if unable := citus_problems(self.binaries, self._config, policy):
-                return Examined(self.binaries.version, unable)
+            if unable := citus_problems(self._binaries(), self._config, policy):
+                return Examined(self._binaries().version, unable)
             found = dict.fromkeys((*self._role_parameter_problems(policy), *self._objections(policy, before)))
-            found |= dict.fromkeys(basebackup_problems(self.binaries, policy.basebackup))
+            found |= dict.fromkeys(basebackup_problems(self._binaries(), policy.basebackup))
             found |= dict.fromkeys(self._ignored(policy, before))
             if policy.source is not None and policy.source != before.source:
-                found |= dict.fromkeys(source_problems(self._config, self.binaries, policy.source))
-            return Examined(self.binaries.version, tuple(found), restart=self._restart(policy, before))
+                found |= dict.fromkeys(source_problems(self._config, self._binaries(), policy.source))
+            return Examined(self._binaries().version, tuple(found), restart=self._restart(policy, before))
         except ConfigError as error:
-            return Examined(self.binaries.version, error.problems)
+            return Examined(self._binaries().version, error.problems)
         except (PostgresError, OSError) as error:
-            return Examined(self.binaries.version, untried=str(error))
+            return Examined(self._binaries().version, untried=str(error))
 
     def _objections(self, policy: Policy, before: Policy) -> Iterator[str]:
         """Test the settings for a primary, and also for a standby if they differ."""
@@ -53,10 +55,10 @@ class ConfigValidator:
         )
         for in_recovery in (False,) if alike else (False, True):
             new, old = (self._settings(each, in_recovery=in_recovery) for each in (policy, before))
-            yield from objections(self.binaries, place, new, old, segment_mb)
+            yield from objections(self._binaries(), place, new, old, segment_mb)
         if (leader := policy.of_standby_leader()) != policy:
             new, old = (self._settings(each, in_recovery=True) for each in (leader, before.of_standby_leader()))
-            yield from objections(self.binaries, place, new, old, segment_mb)
+            yield from objections(self._binaries(), place, new, old, segment_mb)
 
     def _ignored(self, policy: Policy, before: Policy) -> Iterator[str]:
         """Reject a new value that would have no effect. An old one does not block other changes."""
@@ -75,7 +77,7 @@ class ConfigValidator:
         """Reject role-specific parameters that need a restart, because a promotion does not restart PostgreSQL."""
         for role in ("primary", "standby", "standby_leader"):
             given: Mapping[str, str] = getattr(policy, f"parameters_{role}")
-            for name in sorted({name.lower() for name in given} & needing_restart(self.binaries)):
+            for name in sorted({name.lower() for name in given} & needing_restart(self._binaries())):
                 yield (
                     f"postgresql.parameters_{role}.{name}: needs a PostgreSQL restart, but a member that becomes"
                     f" {role} is not restarted for it; set it under postgresql.parameters"
@@ -84,7 +86,7 @@ class ConfigValidator:
     def _restart(self, policy: Policy, before: Policy) -> tuple[str, ...]:
         """Return the changed parameters that need a restart."""
         changed = _changed(before.parameters, policy.parameters) - _lower(self._own()).keys()
-        return tuple(sorted(changed & needing_restart(self.binaries)))
+        return tuple(sorted(changed & needing_restart(self._binaries())))
 
 
 def trial_settings(config: NodeConfig, policy: Policy, parameters: Mapping[str, str], *, in_recovery: bool) -> Settings:

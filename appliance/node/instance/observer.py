@@ -110,7 +110,12 @@ class Observer:
         section: WatchdogSection = NO_WATCHDOG,
         probe: ProbeClient | None = None,
         pre_promote: str = "",
+        *,
+        upgrade: Callable[[ClusterState], UpgradeSeen | None] = lambda _: None,
+        linked: Callable[[ClusterState, Observation, Mapping[str, ReportSeen]], Linked] = lambda *_: UNLINKED,
+        health: HealthWatch | None = None,
     ) -> None:
+        """`upgrade` may change the programs of `local`."""
         self.me = me
         self.file_reload = FileReload()
         self._local = local
@@ -151,11 +156,10 @@ class Observer:
         own_session = Monitor(local.config.postgresql.socket_dir, local.config.postgresql.port)
         self._archive = ArchiveKeeper(local.config.state_dir, local.data_dir, own_session)
         self._archive_mode = "off"
-        self.upgrade: Callable[[ClusterState], UpgradeSeen | None] = lambda _: None
-        """Set by the node. It may change the programs of `local`."""
-        self.linked: Callable[[ClusterState, Observation, Mapping[str, ReportSeen]], Linked] = lambda *_: UNLINKED
+        self._upgrade = upgrade
+        self._linked = linked
         self._pid = 0
-        self.health: HealthWatch | None = None
+        self._health = health
         self.answer: Answer | None = None
         """The full result of the last status query, for the API; None if there was none."""
 
@@ -171,7 +175,7 @@ class Observer:
         log_incarnation: int = 0,
     ) -> Observation:
         """Take one observation. Wait at most LOOK_LIMIT_S for PostgreSQL."""
-        now_s, upgrade = boottime_s(), self.upgrade(state)
+        now_s, upgrade = boottime_s(), self._upgrade(state)
         self._wal.binaries = self._rebuild.wal.binaries = self._readiness.binaries = self._local.binaries
         found = inspect(self._local.data_dir, self._local.binaries, afresh=self._pending_actions.stop_s is not None)
         directory = self._directory(found, guard, upgrade)
@@ -304,17 +308,17 @@ class Observer:
     ) -> Observation:
         """Add the observations that concern only a server which runs with the appliance's settings."""
         seen = self._with_wal_end(self._with_upkeep(seen, state, policy, reports, now_s), state, now_s)
-        seen = replace(seen, linked=self.linked(state, seen, reports))
+        seen = replace(seen, linked=self._linked(state, seen, reports))
         seen = replace(
             seen, logical=self._local.installation.logical.observe(state, policy, seen, self.answer, reports)
         )
         segment_bytes = control.wal_segment_bytes if control is not None else 0
         source = self._observe_source(state, policy, seen, reports, segment_bytes)
         seen = replace(seen, source=source)
-        if self.health is not None:
+        if self._health is not None:
             major = self._local.binaries.major if self.answer is not None or self._local.monitor.refusal else 0
-            seen = self.health.observe(seen, state, policy, reports, self._pid, major)
-            seen = self._estimator.with_unlogged(seen, self.health.unlogged_bytes)
+            seen = self._health.observe(seen, state, policy, reports, self._pid, major)
+            seen = self._estimator.with_unlogged(seen, self._health.unlogged_bytes)
         self._local.desired.use_conditions(self._conditions(state, seen))
         seen = self._with_settings(self._rebuild.observe(state, seen, reports, now_s), state, policy)
         if control is not None:
@@ -325,7 +329,7 @@ class Observer:
             self._archive,
             self._readiness,
             self._local.installation.source,
-            self.health,
+            self._health,
             self._checkpointer,
         )
         alerts = (*(alert for each in sources if each for alert in each.alerts), *outdated_alerts(seen.postmaster))

@@ -134,14 +134,19 @@ def caught_up(leader: ReplicaStatus) -> frozenset[str]:
 
 class Coordinator:
     def __init__(
-        self, replica: Replica[ClusterState], wake: Callable[[], None], log: Callable[[str, str, str], None]
+        self,
+        replica: Replica[ClusterState],
+        wake: Callable[[], None],
+        log: Callable[[str, str, str], None],
+        linked: Callable[[ClusterState], Linked] = lambda _: UNLINKED,
+        on_defect: Callable[[Defect], None] = lambda _: None,
     ) -> None:
         """`log` takes an event name, a rule name or reason code, and a readable message."""
         self._replica = replica
         self._wake = wake
         self._log = log
-        self.linked: Callable[[ClusterState], Linked] = lambda _: UNLINKED
-        self.on_defect: Callable[[Defect], None] = lambda _: None
+        self._linked = linked
+        self._on_defect = on_defect
         self._ledger = LeaseLedger()
         self._received: dict[str, tuple[float, Report]] = {}
         self._relay = ReportRelay()
@@ -258,7 +263,7 @@ class Coordinator:
         if not view.is_leader or view.leading_since_s is None:
             return ""
         consensus, changing = self._replica.status(), ""
-        with contained("the Raft membership rules", self.on_defect):
+        with contained("the Raft membership rules", self._on_defect):
             changing = self._reconcile_members(view, consensus)
         if not self._last_proposal_settled(view):
             return self._said
@@ -267,14 +272,14 @@ class Coordinator:
             self.silence_left_s = _silence_left_s(policy, silence_s(situation.leader))
         answer = plan(situation)
         for defect in answer.defects:
-            self.on_defect(defect)
-        with contained("explain", self.on_defect):
+            self._on_defect(defect)
+        with contained("explain", self._on_defect):
             self._missed_failovers.watch(situation, acts=bool(answer.commands))
         if answer.no_winner:
             self._no_winner = (view.state.epoch, situation.leader.election_s, answer.no_winner)
         self._said = answer.because if answer.rule or not changing else changing
         idle = not changing and not answer.commands
-        with contained("the Raft leadership rules", self.on_defect):
+        with contained("the Raft leadership rules", self._on_defect):
             if self._reconcile_leadership(view, consensus, situation.leader.leading_s, opened_s, idle=idle):
                 return self._said  # the plan may blame the primary for packets that this node has lost
         for command in answer.commands:
@@ -370,7 +375,7 @@ class Coordinator:
         epoch = state.appointment.epoch if state.appointment is not None else 0
         confirmed_s = self._ledger.confirmed_s(view.term, epoch)
         in_vain, vain_s, vain_because = self._no_winner
-        reports, held, linked = of_generation(state, self.reports()), state.appointment, self.linked(state)
+        reports, held, linked = of_generation(state, self.reports()), state.appointment, self._linked(state)
         self._progress = self._progress.after(state, reports, now_s, linked)
         leader = LeaderSeen(
             leading_s=now_s - since_s,

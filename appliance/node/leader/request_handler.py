@@ -69,18 +69,25 @@ class RequestHandler:
     """Handles operator requests on the Raft leader. Called on pool threads; every wait has a timeout."""
 
     def __init__(
-        self, replica: Replica[ClusterState], reports: Reports, election_max_s: float = ELECTION_MAX_S
+        self,
+        replica: Replica[ClusterState],
+        reports: Reports,
+        election_max_s: float = ELECTION_MAX_S,
+        *,
+        serving: Callable[[str], RequestService | None] = lambda _: None,
+        linked: Callable[[ClusterState], Linked] = lambda _: UNLINKED,
+        on_defect: Callable[[Defect], None] = lambda _: None,
     ) -> None:
+        """`serving` returns the service of the feature that takes part in a kind of request."""
         self._replica = replica
         self._reports = reports
         self._election_max_s = election_max_s
         self._repeats = Repeats()
         self._proposed: dict[str, OperatorRequest] = {}
         """The requests whose proposal has no outcome yet, by ID."""
-        self.serving: Callable[[str], RequestService | None] = lambda _: None
-        """Returns the service of the feature that takes part in this kind of request."""
-        self.linked: Callable[[ClusterState], Linked] = lambda _: UNLINKED
-        self.on_defect: Callable[[Defect], None] = lambda _: None
+        self._serving = serving
+        self._linked = linked
+        self._on_defect = on_defect
 
     def handle(self, request: OperatorRequest) -> OperatorAnswer:
         """Answer accepted, refused (with all checks), unknown or no_quorum. Read the state after a barrier (R2)."""
@@ -96,14 +103,14 @@ class RequestHandler:
         if (known := self._repeats.answer(state, request)) is not None:
             return self._left(request, known)
         try:
-            service = self.serving(request.wish.kind)
+            service = self._serving(request.wish.kind)
         except Exception as error:  # noqa: BLE001  the feature does not start
             return self._failed(request, error)
         answer = (service.relay(request) if service is not None else None) or self._handle(request, term)
         return self._repeats.conclude(self._replica.view().state, request, answer)
 
     def _failed(self, request: OperatorRequest, error: Exception) -> OperatorAnswer:
-        self.on_defect(defect := Defect(f"the checks of {request.wish.kind}", error))
+        self._on_defect(defect := Defect(f"the checks of {request.wish.kind}", error))
         return OperatorAnswer("refused", request.id, COMMAND_FAILED, f"{defect}; nothing was changed")
 
     def _handle(self, request: OperatorRequest, term: int) -> OperatorAnswer:
@@ -146,7 +153,7 @@ class RequestHandler:
                 if feature.examines(wish, context.state):
                     wish, more = feature.load(feature.examiner)(wish, context, ClusterAccess(self._replica))
                     checks += more
-            if spec.refused_by(checks) is None and (service := self.serving(wish.kind)) is not None:
+            if spec.refused_by(checks) is None and (service := self._serving(wish.kind)) is not None:
                 wish, more = service.examine(wish, context)
                 checks += more
         if spec.refused_by(checks) is None and context.dry_run:
@@ -177,7 +184,7 @@ class RequestHandler:
             election_max_s=self._election_max_s,
             tag_problem=problem_of,
             prospect=shown,
-            linked=self.linked(state),
+            linked=self._linked(state),
         )
 
     def _examined(self, wish: requests.Request, present: ClusterState) -> tuple[Check, ...]:
@@ -258,7 +265,7 @@ class RequestHandler:
         while (state := self._replica.view().state).initialised:
             noted_s = seconds_between(state.last_known_at, wall_time())
             policy = read_policy(state.config.document)
-            shown = prospect(state, self._reports(), policy, wish.to, noted_s, self.linked(state))
+            shown = prospect(state, self._reports(), policy, wish.to, noted_s, self._linked(state))
             if shown.accepts is not None or wish.to not in state.members or time.monotonic() > until_s:
                 return after_replay(state, shown, archive, skipped=wish.skip_archive)
             time.sleep(HEAR_LOOK_S)

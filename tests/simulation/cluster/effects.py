@@ -31,8 +31,8 @@ def essence(state, seen):
 
 
 class WatchedExecutor(Executor):
-    def __init__(self, world, host, *arguments):
-        super().__init__(*arguments)
+    def __init__(self, world, host, *arguments, **options):
+        super().__init__(*arguments, **options)
         self._world, self._host = world, host
         self._disturbances = 0
         self._proposes = False

@@ -3,13 +3,14 @@
 What they read by name (clocks, the file of the incarnation) is lent to them for the time of a run: see `lent`.
 """
 
+import math
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import patch
 
 from appliance.cluster import progress, synchronous
 from appliance.cluster.values import Member, NodeRole, Position
-from appliance.config.sections import NO_WATCHDOG
 from appliance.frozen import replace
 from appliance.ha.agent import busy_disk
 from appliance.ha.agent.connection_gate import admits
@@ -17,14 +18,13 @@ from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
 from appliance.ha.agent.upstream import upstream
 from appliance.ha.leader import failover
 from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.links import UNLINKED
 from appliance.ha.model.observation import Durability, JobSeen, Observation, PostmasterSeen
 from appliance.ha.model.reports import ClockReading
 from appliance.ha.model.storage import Room, may_hang, refusing, successors
-from appliance.node.agent import executor, failsafe, loop, publish, reporter
+from appliance.node.agent import executor, failsafe, loop, publish, renewer, report_builder, reporter
 from appliance.node.agent import slot_actions as slots
-from appliance.node.agent.failsafe import Failsafe
-from appliance.node.agent.loop import ControlLoop, Policies
-from appliance.node.agent.reporter import Reporter
+from appliance.node.agent.snapshots import Snapshots
 from appliance.node.instance import desired_settings, observer, probe_client, settings_files
 from appliance.node.instance.observer import ROUND_LIMIT_S
 from appliance.node.instance.pending_actions import PendingActions
@@ -32,7 +32,7 @@ from appliance.node.instance.watches import latent_faults
 from appliance.node.instance.watches.senders import SenderWatch
 from appliance.node.instance.watches.upkeep import CrashWatch
 from appliance.node.leader import coordinator
-from appliance.node.leader.coordinator import BARRIER_LIMIT_S, Coordinator
+from appliance.node.leader.coordinator import BARRIER_LIMIT_S
 from appliance.node.runtime import defect_log
 from appliance.node.runtime.rpc import (
     AskCredentials,
@@ -49,6 +49,7 @@ from appliance.postgres.config.settings import NOBODY
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot, RaftSeen, ReplicaSeen
+from tests.harness.control_loop import control_loop
 from tests.simulation.cluster.effects import WatchedExecutor
 from tests.simulation.cluster.guard import GuardPort
 from tests.simulation.cluster.probe import Probe
@@ -79,7 +80,7 @@ def lent(clock):
     """The real modules read their time from the simulation, and pass messages as they are, not as JSON."""
     with ExitStack() as stack:
         stack.enter_context(raised())
-        for module in (coordinator, defect_log, executor, failsafe, loop, probe_client, reporter, slots):
+        for module in (coordinator, defect_log, executor, failsafe, loop, probe_client, renewer, reporter, slots):
             stack.enter_context(patch.object(module, "boottime_s", clock))
         stack.enter_context(patch.object(coordinator, "wall_s", clock))
         stack.enter_context(patch.object(reporter, "clock_reading", lambda: ClockReading(clock(), clock(), "boot")))
@@ -89,7 +90,8 @@ def lent(clock):
         for module in (executor, failsafe, reporter):
             for name in ("encode", "decode"):
                 stack.enter_context(patch.object(module, name, lambda message: message))
-        stack.enter_context(patch.object(loop, "make_report", _in_own_format(clock, loop.make_report)))
+        make_report = _in_own_format(clock, report_builder.make_report)
+        stack.enter_context(patch.object(report_builder, "make_report", make_report))
         stack.enter_context(patch.object(busy_disk, "put_off", _watched_put_off(clock, busy_disk.put_off)))
         stack.enter_context(
             patch.object(failover, "for_want_of_room", _watched_choice(clock, failover.for_want_of_room))
@@ -607,26 +609,25 @@ class Observer:
         pending_actions.checkpoint_ended(self.host.clock())
 
 
-class Loop(ControlLoop):
-    """Builds the published value only on demand: there is no API here."""
+class LazySnapshots(Snapshots):
+    """Builds the snapshot only on demand: there is no API here."""
 
-    _round = None
+    round = None
 
-    def _published(self, began_s, view, policy, seen, report, decision, coordinating):
-        self._round = (began_s, view, policy, seen, report)
+    def build(self, began_s, done):
+        self.round, self.latest = done, None
 
     def present(self, now_s):
-        """Return what `status` would be computed from on this node; None before its first round."""
-        if self._round is None:
+        """Return what `status` would be computed from on this node; None before its first iteration."""
+        if (done := self.round) is None:
             return None
-        taken_s, view, policy, seen, report = self._round
-        status, name = self._replica.status(), report.node
+        view, status, name = done.view, self._raft_status(), done.report.node
         members = {member.name: ReplicaSeen(member.role, member.address) for member in status.members.all}
         peers = {peer.name: peer.connected for peer in status.peers}
         raft = RaftSeen("", view.leader, view.term, view.index, members=members, peers=peers)
-        reports = publish._reports(self._heard(view.state, taken_s), name, report)
-        shown = NodeSnapshot(name, "", "", taken_s, 0.0, view.state, policy, seen, report, reports, raft, "", "")
-        return CurrentStatus.at(shown, now_s)
+        reports = publish._reports(self.heard(view.state, done.taken_s), name, done.report)
+        parts = (view.state, done.policy, done.seen, done.report, reports, raft)
+        return CurrentStatus.at(NodeSnapshot(name, "", "", done.taken_s, 0.0, *parts, "", ""), now_s)
 
 
 class Node:
@@ -637,45 +638,52 @@ class Node:
         world.clock.host = host
         self._due_s = None
         self._last_s = 0.0
-        self._alarm = SimpleNamespace(ring=self.wake, descriptor=0)
         machine = ClusterMachine(judge=world.checks.judge)
         machine.objection = ClusterMachine(judge=world.checks.tried).objection
         self.replica = Replica(world, host, machine, self.wake, self._on_request)
         self._guard = GuardPort(world, host)
         notes = NotesOnDisk(host, self._mortal)
         self.local = self.make_local(world, host, self._guard, self._mortal)
-        pending_actions = PendingActions()
-        events = SimpleNamespace(emit=self._emit)
-        executor = WatchedExecutor(
-            world, host, host.name, self.replica, self.local, self._guard, notes, pending_actions, events, self.wake
-        )
-        self._pending_actions, self._probe = pending_actions, Probe(world, host)
-        self.reporter = Reporter(self.replica, self.wake)
-        self.failsafe = Failsafe(host.name, self.replica, notes, self.wake)
-        self.coordinator = Coordinator(self.replica, self.wake, self._log)
-        self.loop = Loop(
-            SimpleNamespace(name=host.name, cluster="simulated", role=NodeRole.DATA, watchdog=NO_WATCHDOG),
+        self._pending_actions, self._probe = PendingActions(), Probe(world, host)
+        self.loop = control_loop(
+            host.name,
+            "simulated",
             replica=self.replica,
             guard=self._guard,
             local=self.local,
             notes=notes,
-            observer=self.make_observer(world, host, self.local, pending_actions, self._probe),
-            executor=executor,
-            reporter=self.reporter,
-            failsafe=self.failsafe,
-            coordinator=self.coordinator,
-            policies=Policies(),
-            alarm=self._alarm,
-            answers=self._alarm,
-            events=events,
-            publish=lambda _: None,
+            observer=self.make_observer(world, host, self.local, self._pending_actions, self._probe),
+            pending_actions=self._pending_actions,
+            events=SimpleNamespace(emit=self._emit),
+            wakeups=SimpleNamespace(wake=self.wake, note_response=self.wake),
+            publish=self._publish,
+            log_plan=self._log,
+            linked=self._linked,
+            lease_limit_s=self._lease_limit_s,
+            amend=self._amend,
+            make_executor=partial(WatchedExecutor, world, host),
+            make_snapshots=LazySnapshots,
         )
+        self.reporter, self.failsafe, self.coordinator = self.loop.reporter, self.loop.failsafe, self.loop.coordinator
+
+    def _linked(self, state):
+        return UNLINKED
+
+    def _lease_limit_s(self):
+        return math.inf
+
+    def _amend(self, report):
+        return report
+
+    def _publish(self, snapshot):
+        """Nothing follows the snapshots of a node without features."""
 
     def begin(self):
         self.world.clock.host = self.host
         self.replica.begin()
         self._guard.ensure()
-        self.loop.adopt()
+        self.local.settle()
+        self.loop.keeper.adopt()
         self.wake()
 
     def end(self):

@@ -185,7 +185,10 @@ def test_r14_a_promotion_that_dies_between_its_history_and_its_first_record_is_n
 
 
 def promotes(host, epoch):
-    return host.node is not None and host.node.loop._said == ("promote", f"elected primary of epoch {epoch}: promoting")
+    return host.node is not None and host.node.loop.decisions.last == (
+        "promote",
+        f"elected primary of epoch {epoch}: promoting",
+    )
 
 
 @pytest.mark.gate("R4")

@@ -54,7 +54,9 @@ def judge(seed, impairments, victim):
         for name, kind in impairments.items():
             IMPAIRMENTS[kind](world, world.hosts[name])
         wait(world, STALE_S)
-        shown = [host.node.loop.present(host.clock()) for host in world.hosts.values() if host.node is not None]
+        shown = [
+            host.node.loop.snapshots.present(host.clock()) for host in world.hosts.values() if host.node is not None
+        ]
         if not any(fault_tolerance.can_lose(present) for present in shown):
             return False
         world.power_off(world.hosts[victim], restart=False)

@@ -248,7 +248,7 @@ class World:
         for host in self.hosts.values():
             server = host.server
             if server is None or (server is not primary and server.receiver is None):
-                return f"{host.name} does not stream: {host.node and host.node.loop._said}"
+                return f"{host.name} does not stream: {host.node and host.node.loop.decisions.last}"
             if server.wal.records[: primary.wal.flushed][:-50] != primary.wal.records[: primary.wal.flushed][:-50]:
                 return f"{host.name} has other WAL than {primary.host.name}"
         others = {name for name in self.hosts if name != primary.host.name}

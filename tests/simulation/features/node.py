@@ -120,10 +120,14 @@ class Node(core.Node):
         parts = Parts(*shared, lease, self.wake, self.coordinator.reports, None)
         self.links = remote.Links(parts, self)
         self.sites = sites.SiteService(parts, self)
-        self.coordinator.linked, self.loop._keeper.limit_s = lease.planned, lease.limit_s
-        self.loop._amend, self.loop._publish = self._amend, self._start_step
         self.findings = ()
         self.later(SERVICES_S, self._serve)
+
+    def _linked(self, state):
+        return self.site_lease.planned(state)
+
+    def _lease_limit_s(self):
+        return self.site_lease.limit_s()
 
     def service(self, feature):
         return self.links if feature == "link" else self.sites
@@ -147,14 +151,14 @@ class Node(core.Node):
         )
         return replace(report, certificate=CertificateSeen("2099-01-01T00:00:00Z"), **known)
 
-    def _start_step(self, _):
+    def _publish(self, snapshot):
         step, self._pending_actions.upgrade_step = self._pending_actions.upgrade_step, None
         if step is not None:
-            self.upgrades.start(step, self.loop._round[1].state)
+            self.upgrades.start(step, self.loop.snapshots.round.view.state)
 
     def _serve(self):
         self.later(SERVICES_S, self._serve)
-        if (present := self.loop.present(self.host.clock())) is None:
+        if (present := self.loop.snapshots.present(self.host.clock())) is None:
             return
         self.snapshot, self.site_lease.policy = present.published, present.policy
         for job in (*self.links.plan(self.snapshot), *self.sites.plan(self.snapshot)):

@@ -94,9 +94,14 @@ class Operator:
         self._number += 1
         world.until(site.leader, "there is no Raft leader")
         node = site.leader().host.node
-        handler = RequestHandler(Waiting(world, node.replica), node.coordinator.reports)
-        handler.linked, handler.serving = node.site_lease.linked, {"link_accept": node.links}.get
-        handler.on_defect, world.clock.host = node.loop.defects.record, node.host
+        handler = RequestHandler(
+            Waiting(world, node.replica),
+            node.coordinator.reports,
+            serving={"link_accept": node.links}.get,
+            linked=node.site_lease.linked,
+            on_defect=node.loop.defects.record,
+        )
+        world.clock.host = node.host
         answer = handler.handle(OperatorRequest(name, "operator", request, dry_run=dry_run))
         world.tell("operator", f"{name} at {site.name}: {request!s:.200}: {answer.outcome} {answer.message}")
         world.count(f"{answer.outcome} {request.kind}")

@@ -91,9 +91,8 @@ class Site(core.World):
                 host.server.receiver or (host.server.writable and name == state.primary)
             )
             if host.node is None or not (works or (state.upgrade and state.upgrade.kept == name)):
-                return (
-                    f"{name} does not stream: {host.node and host.node.loop._report and host.node.loop._report.doing}"
-                )
+                report = host.node and host.node.loop.reports.latest
+                return f"{name} does not stream: {report and report.doing}"
         return ""
 
 

@@ -4,7 +4,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from unittest.mock import patch
 
-from appliance.node.agent import executor, loop
+from appliance.node.agent import executor, pace
 from appliance.node.instance import probe_client
 from appliance.node.instance.watches import activity, shutdown_senders
 from appliance.node.leader import coordinator, request_handler
@@ -24,10 +24,10 @@ def lent(world):
     def waits_to_send(process):
         return world.clock.host.server.waits_to_send(process)
 
-    pace = {name: getattr(loop, name) for name in ("BUSY_LOOK_S", "PROMOTION_LOOK_S")}
+    intervals = {name: getattr(pace, name) for name in ("BUSY_LOOK_S", "PROMOTION_LOOK_S")}
     with (
         slow.lent(world),
-        patch.multiple(loop, **pace),
+        patch.multiple(pace, **intervals),
         patch.multiple(core, Server=Server, Probe=Probe, NotesOnDisk=Notes, Replica=Replica),
         patch.multiple(
             shutdown_senders,
@@ -106,13 +106,13 @@ class Node(slow.Node):
         super().__init__(world, host)
         self._blocked_s = self._synced_s = 0.0
         self._synced = set()
-        perform = self.loop._executor._perform
+        perform = self.loop.executor._perform
 
         def recorded(action, *arguments):
             world.checks.actions[f"{type(action).__name__} on {host.name}"] += 1
             return perform(action, *arguments)
 
-        self.loop._executor._perform = recorded
+        self.loop.executor._perform = recorded
 
     def sync(self, disk):
         if disk.sync_s and disk not in self._synced:
@@ -128,11 +128,11 @@ class Node(slow.Node):
                 pause_s = super()._iterate()
                 self._synced.clear()
                 return pause_s
-        # As in ControlLoop.step, a primary renews its lease for one ttl while it waits.
-        _, _, policy, _, report = self.loop._round
+        # As in Renewer.while_blocked, a primary renews its lease for one ttl while it waits.
+        policy, report = self.loop.snapshots.round.policy, self.loop.snapshots.round.report
         if report.renew_epoch and not report.in_recovery and self.world.now_s < self._blocked_s + policy.ttl_s:
-            self.loop.keep_lease()
-        return loop.BUSY_LOOK_S
+            self.loop.renewer.keep_lease()
+        return pace.BUSY_LOOK_S
 
     def _log(self, event, rule, because):
         self.world.checks.actions[f"{rule} on {self.host.name}"] += 1

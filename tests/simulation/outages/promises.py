@@ -20,7 +20,7 @@ STEP_S = 0.25
 def claimed(world):
     """Return the highest N of "can lose N nodes" that any node shows."""
     hosts = (host for host in world.hosts.values() if host.node is not None)
-    return max(fault_tolerance.can_lose(host.node.loop.present(host.clock())) for host in hosts)
+    return max(fault_tolerance.can_lose(host.node.loop.snapshots.present(host.clock())) for host in hosts)
 
 
 def survives_loss(world, victims):

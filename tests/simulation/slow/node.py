@@ -8,7 +8,7 @@ from unittest.mock import patch
 from appliance.frozen import replace
 from appliance.ha.agent.stop import with_peers
 from appliance.node import shutdown
-from appliance.node.agent import loop
+from appliance.node.agent import pace, stop_control
 from appliance.node.instance.watches import activity, lag
 from tests.simulation.cluster import node as core
 from tests.simulation.features import node as features
@@ -33,7 +33,8 @@ def lent(world):
     with (
         patch.multiple(core, Server=Server, Job=Job),
         # Long work would cost twenty iterations a second on every node.
-        patch.multiple(loop, postmaster_pid=lambda _: None, BUSY_LOOK_S=0.5, PROMOTION_LOOK_S=0.5, JOB_LOOK_S=0.5),
+        patch.object(stop_control, "postmaster_pid", lambda _: None),
+        patch.multiple(pace, BUSY_LOOK_S=0.5, PROMOTION_LOOK_S=0.5, JOB_LOOK_S=0.5),
         patch.object(features, "SERVICES_S", 2.0),
         patch.object(lag, "replay_blocker", lambda _: ""),
         patch.multiple(
@@ -145,7 +146,7 @@ class Node(features.Node):
             world.require_progress(f"the node of {self.host.name} does not exit")
             world.wait(TICK_S)
             world.clock.host = self.host
-            self.loop._shown = self.loop.present(self.host.clock()).published
+            self.loop.snapshots.latest = self.loop.snapshots.present(self.host.clock()).published
 
         def ask(request, _limit_s):
             answer = world.operator.ask(request.wish)
@@ -154,6 +155,7 @@ class Node(features.Node):
 
         replica, notes = Waiting(world, self.replica), core.NotesOnDisk(self.host, self._mortal)
         replica.transfer, self._guard.quit = self.replica.transfer, lambda: None
-        parts = (self.host.name, self.loop, replica, self._guard, notes, SimpleNamespace(emit=self._emit), ask, go_on)
+        control, events = stop_control.StopControl(self.loop), SimpleNamespace(emit=self._emit)
+        parts = (self.host.name, control, replica, self._guard, notes, events, ask, go_on)
         go_on()
         shutdown.stop_everything(shutdown.Shutdown(*parts, pooler_paused=lambda: False, hurried=lambda: False))

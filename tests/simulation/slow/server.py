@@ -174,5 +174,5 @@ class Server(core.Server):
             super().end(clean=clean or self.directory.shut_down)
 
     def stop_now(self, longest_s):
-        self.world.checks.killed(self, self.host.node.loop._said[0])
+        self.world.checks.killed(self, self.host.node.loop.decisions.last[0])
         super().stop_now(longest_s)

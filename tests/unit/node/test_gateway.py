@@ -43,7 +43,7 @@ def consensus():
 
 @pytest.fixture
 def gateway(consensus):
-    gateway = NodeGateway(CONFIG, consensus, JoinServer(CONFIG, consensus), BINARIES)
+    gateway = NodeGateway(CONFIG, consensus, JoinServer(CONFIG, consensus), lambda: BINARIES)
     yield gateway
     gateway.close()
 

@@ -13,6 +13,7 @@ from appliance.cluster.values import LeaseStatus, Position
 from appliance.ha.model.observation import Notes
 from appliance.ha.model.requests import Switchover
 from appliance.node import shutdown
+from appliance.node.agent.shutdown_intent import ShutdownIntent
 from appliance.node.runtime.local_state import NotesFile
 from appliance.node.shutdown import Shutdown, stop_everything
 from appliance.status.snapshot import OperatorAnswer
@@ -59,7 +60,7 @@ class Node:
             snapshot=None,
             note_stop=lambda action: None,
             wake=lambda: None,
-            ending=False,
+            intent=ShutdownIntent(),
         )
 
     def runs(self):
@@ -78,7 +79,7 @@ class Node:
         return answer
 
     def go_on(self):
-        assert self.loop.ending, "everybody is told"
+        assert self.loop.intent.ending, "everybody is told"
         self.story.append("round")
         if self.rounds:
             self.rounds.pop(0)(self)

@@ -73,17 +73,25 @@ class Bench:
         self.consensus = Consensus(state())
         self.notes = NotesFile(directory / "notes.json")
         self.executor = Executor(
-            "pg1", self.consensus, self.local, self.guard, self.notes, PendingActions(), self.said, self.wake
+            "pg1",
+            self.consensus,
+            self.local,
+            self.guard,
+            self.notes,
+            PendingActions(),
+            self.said,
+            self.wake,
+            keep_lease=lambda: self.renewals.append(1),
         )
-        self.executor.index = self.consensus.index
+        self.lease, self.renewals = Lease(0, 0.0), []
 
     def wake(self):
         self.woken += 1
 
     def run(self, *actions, seen=None, index=None):
-        self.executor.index = self.consensus.index if index is None else index
+        index = self.consensus.index if index is None else index
         decision = Decision("the reason", actions, "a_rule")
-        self.executor.run(decision, self.consensus.state, seen or primary(), POLICY)
+        self.executor.run(decision, self.consensus.state, seen or primary(), POLICY, self.lease, index)
         return self.consensus.commands
 
 
@@ -109,7 +117,7 @@ def test_r4_a_lease_is_not_given_back_when_that_could_not_be_noted(bench):
 def test_r8_t8_a_synchronous_version_is_noted_before_it_may_be_loaded(bench, action):
     """Else a restarted node process could load a lower one from a log that is behind."""
     bench.consensus.state = synchronous(sync(1, "pg2", version=7))
-    bench.executor.lease = Lease(4, boottime_s() + 5)
+    bench.lease = Lease(4, boottime_s() + 5)
     bench.run(action)
     assert bench.local.noted == [7]
 
@@ -203,11 +211,11 @@ def test_what_is_done_at_every_look_is_told_once(bench):
 
 @pytest.mark.parametrize("action", [StartPrimary(5), Promote(5, 3)], ids=str)
 def test_r4_nothing_is_opened_with_the_lease_of_another_epoch(bench, action):
-    bench.executor.lease = Lease(4, 1005.0)
+    bench.lease = Lease(4, 1005.0)
     bench.run(action, seen=standby("pg1"))
     assert bench.local.began == []
 
-    bench.executor.lease = Lease(5, 1005.0)
+    bench.lease = Lease(5, 1005.0)
     bench.run(action, seen=standby("pg1"))
     assert bench.local.began == [Deadline(5, 1005.0 - POLICY.guard_margin_s, POLICY.guard_margin_s / 2)]
     assert bench.notes.value.epoch == 5, "obeyed, on disk, before it is done"
@@ -296,10 +304,9 @@ class Slow:
 
 def test_a_lease_is_renewed_between_orders_that_may_each_take_their_limit(bench):
     """A new primary makes a slot for every member."""
-    renewed = []
-    bench.local.monitor, bench.executor.between = Slow(), lambda: renewed.append(1)
+    bench.local.monitor = Slow()
     bench.run(CreateSlots(("pg2", "pg3")))
-    assert len(renewed) == 2
+    assert len(bench.renewals) == 2
 
 
 class Full:

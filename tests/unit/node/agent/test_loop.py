@@ -11,23 +11,21 @@ import pytest
 
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import NodeRole
-from appliance.config.sections import NO_WATCHDOG
 from appliance.guard.client import SILENCE_LIMIT_S, Deadline
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.model.reports import LeaderSeen
 from appliance.node.agent import loop as loop_module
+from appliance.node.agent import renewer as renewer_module
 from appliance.node.agent import reporter as reporter_module
-from appliance.node.agent.executor import Executor
-from appliance.node.agent.failsafe import Failsafe
-from appliance.node.agent.loop import BUSY_LOOK_S, SOON_LOOK_S, SOON_S, Alarm, ControlLoop, Policies
-from appliance.node.agent.reporter import Reporter
+from appliance.node.agent.pace import BUSY_LOOK_S, SOON_LOOK_S, SOON_S
+from appliance.node.agent.stop_control import StopControl
+from appliance.node.agent.wakeups import Wakeups
 from appliance.node.instance.pending_actions import PendingActions
-from appliance.node.leader.coordinator import Coordinator
 from appliance.node.runtime.local_state import NotesFile
 from appliance.node.runtime.rpc import ReportAnswer
 from appliance.postgres.util.waits import run_blocking, while_waiting
 from appliance.status.current import CurrentStatus
+from tests.harness.control_loop import control_loop
 from tests.unit.cluster.building import state, synchronous
 from tests.unit.ha.building import ALL, heard, instance, primary, report
 from tests.unit.node.building import POSTMASTER, STATUS, Clock, Consensus, Guard, Said
@@ -46,11 +44,10 @@ class Node:
         self.consensus.leader = "pg2"
         self.notes = NotesFile(directory / "notes.json")
         self.notes.write(primary().notes)
-        self.seen, self.published, self.alarm, answers = primary(), [], Alarm(), Alarm()
+        self.seen, self.published, self.slow_renewals = primary(), [], []
         self.looks = 0
         self.data_dir = directory / "data"
         self.local = local = SimpleNamespace(
-            settle=lambda: None,
             reserves=SimpleNamespace(renew=lambda *_: None),
             jobs=SimpleNamespace(fileno=lambda: None),
             desired=SimpleNamespace(conditions=SimpleNamespace(failed_start=None)),
@@ -58,27 +55,21 @@ class Node:
             data_dir=self.data_dir,
         )
         local.installation.logical = SimpleNamespace(end_consumers_soon=lambda: None)
-        reporter = Reporter(self.consensus, answers.ring)
-        self.loop = ControlLoop(
-            SimpleNamespace(name="pg1", cluster="shop", role=NodeRole.DATA, watchdog=NO_WATCHDOG),
+        self.loop = control_loop(
+            "pg1",
+            "shop",
             replica=self.consensus,
             guard=self.guard,
             local=local,
             notes=self.notes,
             observer=SimpleNamespace(look=self.look, answer=None),
-            executor=Executor(
-                "pg1", self.consensus, local, self.guard, self.notes, PendingActions(), self.said, self.alarm.ring
-            ),
-            reporter=reporter,
-            failsafe=Failsafe("pg1", self.consensus, self.notes, self.alarm.ring),
-            coordinator=Coordinator(self.consensus, self.alarm.ring, lambda *_: None),
-            policies=Policies(),
-            alarm=self.alarm,
-            answers=answers,
+            pending_actions=PendingActions(),
             events=self.said,
+            wakeups=Wakeups(),
             publish=self.published.append,
+            on_slow_renewal=self.slow_renewals.append,
         )
-        self.loop.on_repeat = self.published.append
+        self.stop = StopControl(self.loop)
 
     def look(self, present, policy, guard, notes, lease, contact_s, reports, log_incarnation):
         self.looks, self.reports = self.looks + 1, reports
@@ -106,8 +97,8 @@ class Node:
 
 @pytest.fixture
 def node(tmp_path, monkeypatch):
-    node = Node(tmp_path, Clock.of(monkeypatch, loop_module, reporter_module))
-    node.loop.adopt()
+    node = Node(tmp_path, Clock.of(monkeypatch, loop_module, renewer_module, reporter_module))
+    node.loop.keeper.adopt()
     return node
 
 
@@ -139,7 +130,7 @@ def test_r3_postgresql_that_stops_for_good_keeps_its_lease_by_the_same_rule(node
     node.loop.step()
     asked_s = node.clock.now_s
     node.confirm(late_s=1.4)
-    node.loop.keep_lease()
+    node.loop.renewer.keep_lease()
 
     assert node.guard.deadlines[-1].at_s == asked_s + POLICY.lease_s - POLICY.guard_margin_s
 
@@ -149,7 +140,7 @@ def test_r3_a_primary_renews_for_one_ttl_while_it_waits_for_its_disk(node, waite
     node.renewed_once()
     node.confirm()
     renewed, results = threading.Event(), []
-    node.loop.keep_lease = renewed.set
+    node.loop.renewer.keep_lease = renewed.set
 
     def create_slot(_):
         node.clock.now_s += waited_s
@@ -163,13 +154,12 @@ def test_r3_a_primary_renews_for_one_ttl_while_it_waits_for_its_disk(node, waite
 
 def test_a_waiting_primary_keeps_its_address_and_its_synchronous_standbys(node):
     node.renewed_once()
-    snapshots, reports = [], []
-    node.loop.on_renewal = snapshots.append
+    snapshots, reports = node.slow_renewals, []
     for _ in range(8):
         node.confirm(late_s=POLICY.renew_interval_s)
-        node.loop.keep_lease()
-    node.loop._reporter.tell = lambda report, _: reports.append(report)
-    node.loop.keep_lease()
+        node.loop.renewer.keep_lease()
+    node.loop.reporter.tell = lambda report, _: reports.append(report)
+    node.loop.renewer.keep_lease()
 
     assert CurrentStatus.at(snapshots[-1], node.clock.now_s).lease_left_s > POLICY.lease_s - POLICY.failure_timeout_s
     leader = LeaderSeen(9.0, None, away_s={"pg2": 4.0, "pg3": 4.0})
@@ -209,13 +199,18 @@ def test_nobody_could_take_over_by_reports_that_are_old(node):
 def test_r9_a_restart_is_announced_at_once_also_behind_a_report_that_is_on_its_way(node, monkeypatch):
     """The answer to that one brings nothing new, and the node waits only half a second to have said it."""
     node.renewed_once()
-    node.loop.restarting = True
+    node.loop.shutdown.restarting = True
     node.loop.step()
     node.confirm()
-    limits_s, poll = [], node.loop._only_answered
-    monkeypatch.setattr(node.loop, "_only_answered", lambda until_s: limits_s.append(until_s) or poll(until_s))
+    limits_s, wait = [], node.loop.wakeups.wait_for_response
+
+    def recorded(limit_s, descriptors):
+        limits_s.append(limit_s)
+        return wait(limit_s, descriptors)
+
+    monkeypatch.setattr(node.loop.wakeups, "wait_for_response", recorded)
     node.loop.wait(30.0)
-    assert all(until_s <= node.clock.now_s for until_s in limits_s[1:]), "it does not wait again after the answer"
+    assert all(limit_s <= 0 for limit_s in limits_s[1:]), "it does not wait again after the answer"
     node.loop.step()
     assert node.consensus.asked[-1][1].report.restarting
 
@@ -297,7 +292,7 @@ def test_an_answer_is_worth_a_look_while_postgresql_starts(node):
 def test_what_else_has_happened_is_worth_a_look_beside_a_renewal(node):
     node.renewed_once()
     node.confirm()
-    node.alarm.ring()
+    node.loop.wakeups.wake()
 
     assert left_for_a_look(node)
 
@@ -357,18 +352,18 @@ def test_it_rests_while_an_answer_is_awaited(node):
 
 
 def test_r10_postgresql_is_down_only_when_guard_and_data_directory_say_so(node):
-    assert node.loop.postgres_runs()
+    assert node.stop.postgres_runs()
     node.guard.now = STATUS
-    assert not node.loop.postgres_runs()
+    assert not node.stop.postgres_runs()
     node.guard.silent = True
-    assert node.loop.postgres_runs()
+    assert node.stop.postgres_runs()
     node.guard.silent = False
     node.data_dir.mkdir()
     with subprocess.Popen(["/bin/sleep", "60"], cwd=node.data_dir) as orphan:
         (node.data_dir / "postmaster.pid").write_text(f"{orphan.pid}\n")
-        assert node.loop.postgres_runs(), "a guard that was started a moment ago knows nothing of it"
+        assert node.stop.postgres_runs(), "a guard that was started a moment ago knows nothing of it"
         orphan.kill()
-    assert not node.loop.postgres_runs()
+    assert not node.stop.postgres_runs()
 
 
 def test_a_guard_that_does_not_answer_is_told_once_and_counts_as_running(node):
@@ -377,7 +372,7 @@ def test_a_guard_that_does_not_answer_is_told_once_and_counts_as_running(node):
     node.loop.step()
     node.loop.step()
 
-    assert node.loop.postgres_runs()
+    assert node.stop.postgres_runs()
     assert len(node.said.named("guard.lost")) == 1
 
 
