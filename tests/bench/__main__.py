@@ -1,4 +1,4 @@
-"""How long writes stop, and what an idle node costs: `./dev bench [--runs N] [--only NAME …] [--mode off] [-o json]`.
+"""How long writes stop, and what a node costs: `./dev bench [--runs N] [--only NAME …] [--mode off] [-o json]`.
 
 Unless a row says otherwise it is the longest time between two acknowledged commits of one client that writes all the
 time through the DSN that applications use; `raft` is about replicas alone (tests/raft/measure.py), `load` watches a
@@ -25,7 +25,8 @@ disk space for each run, and five times more. `backlog` compares failover with a
 `databases` measures the health checks with 1, 10 and 1,000 databases; it needs 8 GB of disk space.
 `dirty` compares a switchover with PostgreSQL's tools and Patroni, with `--dirty-megabytes` of dirty buffers on slow
 disks; it needs root, four times that much memory and eight times that much disk space. `admission` requests 20
-switchovers at full write speed. `release` compares failover times and idle cost with the last release.
+switchovers at full write speed. `cost` measures CPU time and memory while a client writes and a load balancer checks.
+`release` compares that cost, the first lease renewal and failover times with the last release.
 `tune` compares pgbench with and without `config tune`; each run takes about two minutes.
 `commit-wait` compares pgbench and failovers with and without that module.
 `activity` measures the sampling of sessions, while idle and with 1,000 connections.
@@ -63,12 +64,12 @@ from tests.bench.citus import citus
 from tests.bench.citus_points import citus_points
 from tests.bench.commit_wait import commit_wait
 from tests.bench.compare import compare, release
+from tests.bench.cost import cost
 from tests.bench.databases import databases
 from tests.bench.dirty import dirty
 from tests.bench.events import EVENTS, PARTITIONS, Seen, form, host_lost
 from tests.bench.growth import growth
 from tests.bench.health import health
-from tests.bench.idle import idle
 from tests.bench.integrity import integrity
 from tests.bench.keep_current import keep_current
 from tests.bench.linked_upgrade import citus_upgrade, sites_upgrade
@@ -137,7 +138,7 @@ ON_REQUEST = (
     "limits",
 )
 LOADS = {"zones-load": zones_load, "sites-load": sites_load}
-NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "idle", *AT_REST, *ON_REQUEST)
+NAMES = ("raft", "form", *EVENTS, "host-lost-500ms", *PARTITIONS, "cost", *AT_REST, *ON_REQUEST)
 
 
 def measure(options: argparse.Namespace) -> Iterator[Result]:
@@ -149,11 +150,11 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         yield from raft.measure(runs)
     if "form" in wanted:
         yield Result("form", "three nodes from nothing to two streaming standbys", "s", tuple(_formed(make, runs)))
-    if not {"idle", "load", "overload", *AT_REST, *EVENTS}.isdisjoint(wanted):
+    if not {"cost", "load", "overload", *AT_REST, *EVENTS}.isdisjoint(wanted):
         with make() as cluster:
             cluster.up()
-            if "idle" in wanted:
-                yield from idle(cluster)
+            if "cost" in wanted:
+                yield from cost(cluster, runs)
             for name in [name for name in AT_REST if name in wanted]:
                 yield from AT_REST[name](cluster, runs)
             for name in [name for name in EVENTS if name in wanted]:

@@ -6,8 +6,8 @@ from functools import partial
 
 import psutil
 
-from tests.bench.idle import cpu_s, pss_mib
 from tests.bench.result import Result
+from tests.bench.usage import cpu_s, pss_mib
 from tests.harness.cluster import Cluster
 from tests.harness.findings import await_finding
 from tests.harness.incidents import ORDERS, Sessions

@@ -2,21 +2,25 @@
 
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from appliance.cluster.config import Policy
+from tests.bench.cost import CPU_ROWS, MEMORY, cpu_by_row, memory_mib, run_command
 from tests.bench.events import EVENTS
-from tests.bench.idle import IDLE_S, cpu_s, pss_mib
-from tests.bench.result import Result, ratio
-from tests.bench.start import STARTS, compare_starts
+from tests.bench.result import Result, alternate, difference, ratio
+from tests.bench.start import PATIENT, STARTS, compare_starts, first_renewal_s
 from tests.compatibility.releases import PREVIOUS, install
 from tests.harness.cluster import Cluster
 from tests.harness.installation import Installation
 
-SETTLE_S = 90.0
-"""A new cluster's first autovacuum writes WAL."""
+MORE_MEMORY_MIB = 10.0
+LATER_RENEWAL_S = 0.15
+FAILOVERS = ("switchover", "postmaster-killed", "host-lost")
+REJOIN_LIMIT = 1.1
 
 
 def compare(python: Path, names: Sequence[str], runs: int) -> Iterator[Result]:
@@ -28,31 +32,47 @@ def compare(python: Path, names: Sequence[str], runs: int) -> Iterator[Result]:
 
 
 def release(runs: int) -> Iterator[Result]:
-    """Require idle cost and failover times to be at most 10% worse than those of the last release."""
+    """Compare the cost of a host, the start of a node process, and failover times with the last release."""
     python = install(PREVIOUS).python
-    for results in (_compare_idle(python), _compare_events(python, ("postmaster-killed", "host-lost"), runs)):
-        yield from (replace(each, limit=1.1, notes=f"{each.notes} of {PREVIOUS.version}") for each in results)
+    for results in (_compare_cost(python, runs), _compare_renewal(python, runs), _compare_failovers(python, runs)):
+        yield from (replace(each, notes=f"{each.notes} of {PREVIOUS.version}") for each in results)
 
 
-def _compare_idle(python: Path) -> Iterator[Result]:
-    with Cluster() as ours, Cluster() as theirs:
+def _compare_cost(python: Path, runs: int) -> Iterator[Result]:
+    with _pair(python) as clusters:
+        for cluster in clusters:
+            cluster.lead(cluster.standbys()[0])  # the Raft leader costs more, and must be in the same row for both
+        for row, used in cpu_by_row(clusters, runs).items():
+            yield ratio(row, CPU_ROWS[row], *used, limit=1.0, unit="s/min")
+        for cluster in clusters:
+            run_command(cluster)
+        yield difference("cost-memory", MEMORY, *map(memory_mib, clusters), limit=MORE_MEMORY_MIB, unit="MiB")
+
+
+def _compare_renewal(python: Path, runs: int) -> Iterator[Result]:
+    with _pair(python, PATIENT) as clusters:
+        times = alternate([partial(first_renewal_s, cluster) for cluster in clusters], runs)
+    what = "a restarted node process renews its lease after"
+    yield difference("first-renewal-time", what, *times, limit=LATER_RENEWAL_S)
+
+
+def _compare_failovers(python: Path, runs: int) -> Iterator[Result]:
+    for result in _compare_events(python, FAILOVERS, runs):
+        yield replace(result, limit=1.0 if result.name in FAILOVERS else REJOIN_LIMIT)
+
+
+@contextmanager
+def _pair(python: Path, settings: Mapping[str, object] | None = None) -> Iterator[tuple[Cluster, Cluster]]:
+    """Start a cluster of this version, and one of the version that `python` has installed."""
+    with Cluster(settings=settings) as ours, Cluster(settings=settings) as theirs:
         for node in theirs:
-            node.installation = Installation(python)
-        clusters = ours.up(), theirs.up()
-        time.sleep(SETTLE_S)
-        before = [sum(map(cpu_s, each)) for each in clusters]
-        time.sleep(2 * IDLE_S)
-        cpu = [[sum(map(cpu_s, each)) - used_s] for each, used_s in zip(clusters, before, strict=True)]
-        memory = [[sum(map(pss_mib, each))] for each in clusters]
-    yield ratio("idle-cpu", f"idle CPU of three nodes and guards in {2 * IDLE_S:g} s", *cpu)
-    yield ratio("idle-memory", "idle memory of three nodes and guards (PSS)", *memory, unit="MiB")
+            node.installation = Installation(python.absolute())
+        yield ours.up(), theirs.up()
 
 
 def _compare_events(python: Path, names: Sequence[str], runs: int) -> Iterator[Result]:
-    with Cluster() as ours, Cluster() as theirs:
-        for node in theirs:
-            node.installation = Installation(python.absolute())
-        yield from compare_clusters(ours.up(), theirs.up(), names, runs)
+    with _pair(python) as (ours, theirs):
+        yield from compare_clusters(ours, theirs, names, runs)
 
 
 def compare_clusters(ours, theirs, names, runs):

@@ -5,8 +5,8 @@ import time
 import psutil
 
 from appliance.postgres.client.conninfo import HEALTH_CHECK
-from tests.bench.idle import cpu_s
 from tests.bench.result import Result, ratio
+from tests.bench.usage import cpu_s
 from tests.harness import host_faults
 from tests.harness.cluster import Cluster
 from tests.harness.findings import findings

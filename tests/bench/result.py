@@ -3,6 +3,9 @@
 import statistics
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import TypeVar
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,9 +35,9 @@ class Result:
         return f"{self.what:<66} {middle:8.2f} {self.unit:<10} ({spread}, {len(self.runs)} runs) {self.notes}{limit}"
 
 
-def alternate(sides: Sequence[Callable[[], float]], runs: int) -> list[list[float]]:
+def alternate(sides: Sequence[Callable[[], T]], runs: int) -> list[list[T]]:
     """Measure each side `runs` times. The order is reversed after each run, so that none is always first."""
-    times, order = [list[float]() for _ in sides], list(range(len(sides)))
+    times, order = [list[T]() for _ in sides], list(range(len(sides)))
     for _ in range(runs):
         for number in order:
             times[number].append(sides[number]())
@@ -47,3 +50,10 @@ def ratio(
 ) -> Result:
     notes = f"{statistics.median(ours):.2f} {unit} against {statistics.median(theirs):.2f} {unit}"
     return Result(name, what, "times", tuple(a / b for a, b in zip(ours, theirs, strict=True)), notes, limit)
+
+
+def difference(
+    name: str, what: str, ours: Sequence[float], theirs: Sequence[float], limit: float, unit: str = "s"
+) -> Result:
+    notes = f"{statistics.median(ours):.2f} {unit} against {statistics.median(theirs):.2f} {unit}"
+    return Result(name, what, f"{unit} more", tuple(a - b for a, b in zip(ours, theirs, strict=True)), notes, limit)

@@ -21,21 +21,34 @@ PATIENT = {"ttl": "60s", "failure_timeout": "30s"}
 """A slow start must not end in a failover."""
 
 
+def first_renewal_s(cluster: Cluster) -> float:
+    return _restart(cluster)[0]
+
+
 def first_renewal_cpu_s(cluster: Cluster) -> float:
-    """Restart the primary's node process. Return its CPU time, with its children's, when it extends the deadline."""
+    return _restart(cluster)[1]
+
+
+def _restart(cluster: Cluster) -> tuple[float, float]:
+    """Restart the primary's node process, and wait until it extends the deadline.
+
+    Return the time from its start, and its CPU time with its children's.
+    """
     node = cluster.wait_whole(LIMIT_S)
     node.end(signal.SIGTERM)
     with closing(_guard(node.directory / "guard")) as guard:
         before, until_s = guard.status(LIMIT_S), time.monotonic() + LIMIT_S
+        began_s = time.monotonic()
         node.start()
         while (now := guard.status(LIMIT_S)).deadline_s == before.deadline_s:
             assert time.monotonic() < until_s, "the lease was not renewed"
             time.sleep(0.01)
+        elapsed_s = time.monotonic() - began_s
         used = psutil.Process(node.pid).cpu_times()
     assert now.deadline_epoch == before.deadline_epoch
     assert now.deadline_s > before.deadline_s
     cluster.wait_whole(LIMIT_S)  # so that the rest of the start does not disturb the other version
-    return used.user + used.system + used.children_user + used.children_system
+    return elapsed_s, used.user + used.system + used.children_user + used.children_system
 
 
 def _guard(directory: Path) -> GuardClient:

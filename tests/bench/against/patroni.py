@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from tests.bench.against import events
 from tests.bench.against.by_hand import ByHand
-from tests.bench.against.idle import idle_cost
+from tests.bench.against.cost import host_cost
 from tests.bench.against.phases import summary
 from tests.bench.against.systems import Appliance, Patroni
 from tests.bench.clients import calm, storm
@@ -16,7 +16,7 @@ from tests.bench.result import Result
 
 EVENTS = {"switchover": events.switchover, "postmaster-killed": events.postmaster_killed, "host-lost": events.host_lost}
 LOADED = {"loaded": events.switchover, "host-lost-loaded": events.host_lost}
-NAMES = (*EVENTS, *LOADED, "form", "idle")
+NAMES = (*EVENTS, *LOADED, "form", "cost")
 ROWS = {
     "switchover": ("switchover, writes stop", 5.0, 3.0),
     "command": ("switchover, the command returns", None, None),
@@ -41,8 +41,8 @@ def against_patroni(names, runs, *, brief=False):
         yield from _results(_take_turns(wanted, runs, brief=brief, load=True))
     if "form" in names:
         yield from _results(_formations(runs))
-    if "idle" in names:
-        yield from idle_cost(runs)
+    if "cost" in names:
+        yield from host_cost(runs)
 
 
 def _take_turns(wanted, runs, *, brief, load=False):

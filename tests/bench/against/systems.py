@@ -3,7 +3,6 @@
 Both have three members on disk, quorum commit, data checksums, and TLS with SCRAM for clients.
 """
 
-import signal
 import subprocess
 import sys
 import time
@@ -54,13 +53,6 @@ class Appliance(Cluster):
 
     def boot(self, node):
         node.start()
-
-    def restart_nodes(self):
-        """Replace the node processes with ones that have served only health checks. PostgreSQL keeps running."""
-        for node in self:
-            node.end(signal.SIGTERM)
-            node.start()
-            self.wait_until(lambda node=node: node.health("/read-only") == 200, LIMIT_S, "the node is back")
 
 
 class Patroni(PatroniCluster):

@@ -10,8 +10,8 @@ from pathlib import Path
 from appliance.postgres.util.binaries import find
 from appliance.postgres.wal.segments import is_segment, segment_name, segment_number
 from tests.bench.events import audited, writing
-from tests.bench.idle import cpu_s
 from tests.bench.result import Result, alternate, ratio
+from tests.bench.usage import cpu_s
 from tests.harness.backups import LIMIT_S
 from tests.harness.cluster import Cluster
 from tests.harness.node import Node
