@@ -4,8 +4,8 @@ All values are frozen, and times are durations rather than instants.
 """
 
 from collections.abc import Mapping
-from dataclasses import field, fields
-from operator import attrgetter
+from dataclasses import field
+from typing import Annotated
 
 from appliance.cluster.causes import CertificateFault
 from appliance.cluster.config import RENEW_LIMIT_S
@@ -39,6 +39,7 @@ from appliance.ha.model.observation import (
     WatchdogSeen,
 )
 from appliance.ha.model.pooled_clients import FullPool, PooledClients
+from appliance.ha.model.report_changes import Change, Ordinary, Statistic, Urgent, changes_of, compared, whole
 from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.ha.model.source import SourceReport
 from appliance.ha.model.stalls import Stalls
@@ -50,35 +51,6 @@ NOT_ARCHIVED_BYTES = 64 << 20
 """The allowed lag of a member that restores from the archive, which receives only whole segments, with a delay."""
 FRESH_S = 2 * RENEW_LIMIT_S
 """A report older than this says nothing about the node's current state."""
-_MOVING = {
-    "redo_lsn",
-    "lsn",
-    "received_lsn",
-    "replayed_lsn",
-    "doing",
-    "progress",
-    "copying",
-    "copy_bytes",
-    "activity",
-    "stop_estimate",
-    "storage",
-    "lag",
-    "unarchived",
-    "slot_wal",
-    "slots",
-    "silent_s",
-    "unstreamed_s",
-    "archived",
-    "vitals",
-    "logical",
-    "citus",
-    "routers",
-    "pooled_clients",
-    "full_pools",
-    "load",
-    "stalls",
-    "source_lag_bytes",
-}
 
 
 @frozen
@@ -160,177 +132,188 @@ class RoutersSeen:
     """connected routers whose pooled ports use the session module; never set before 0.6.0"""
 
 
+def _connections(senders: tuple[SenderSeen, ...]) -> object:
+    return [(sender.member, sender.streaming, sender.pid) for sender in senders]
+
+
+def _streaming_members(senders: tuple[SenderSeen, ...]) -> object:
+    return [sender.member for sender in senders if sender.streaming]
+
+
 @frozen
 class Report:
-    """A node's status, sent to the Raft leader at every renewal and on any change. It never enters the Raft log."""
+    """A node's status, sent to the Raft leader at every renewal and on an urgent change.
 
-    node: str
-    incarnation: str
-    notes: Notes
-    directory: DirectoryKind
-    running: bool
+    It never enters the Raft log. Each annotation says what a change of that field causes (report_changes.py).
+    """
+
+    node: Ordinary[str]
+    incarnation: Urgent[str]
+    notes: Ordinary[Notes]
+    directory: Urgent[DirectoryKind]
+    running: Urgent[bool]
     """a postmaster runs"""
-    in_recovery: bool | None
-    timeline: int
-    lsn: int
-    received_lsn: int
-    replayed_lsn: int
-    streaming: bool
-    status: str
+    in_recovery: Urgent[bool | None]
+    timeline: Urgent[int]
+    lsn: Statistic[int]
+    received_lsn: Statistic[int]
+    replayed_lsn: Statistic[int]
+    streaming: Urgent[bool]
+    status: Urgent[str]
     """running, starting, stopped, creating replica …, as in Patroni's `state`"""
-    doing: str
+    doing: Statistic[str]
     """the reason of the current decision"""
-    vote: Vote | None = None
-    renew_epoch: int | None = None
+    vote: Urgent[Vote | None] = None
+    renew_epoch: Urgent[int | None] = None
     """it holds, or wants, the lease of this epoch"""
-    checkpointed_operation: str = ""
-    progress: str = ""
-    postmaster_start: str = ""
-    conf_load_time: str = ""
+    checkpointed_operation: Urgent[str] = ""
+    progress: Statistic[str] = ""
+    postmaster_start: Ordinary[str] = ""
+    conf_load_time: Ordinary[str] = ""
     """when its PostgreSQL last loaded its configuration files"""
-    server_version: int = 0
-    pending: Mapping[str, Pending] = field(default_factory=dict, hash=False)
+    server_version: Ordinary[int] = 0
+    pending: Urgent[Mapping[str, Pending]] = field(default_factory=dict, hash=False)
     """parameters that wait for a restart of its PostgreSQL"""
-    version: str = ""
-    oldest_lsn: int = 0
+    version: Ordinary[str] = ""
+    oldest_lsn: Ordinary[int] = 0
     """on a primary with a member that is not streaming: the start of the WAL on its disk"""
-    certificate: CertificateSeen | None = None
+    certificate: Ordinary[CertificateSeen | None] = None
     """None without TLS"""
-    senders: tuple[SenderSeen, ...] = ()
+    senders: Annotated[tuple[SenderSeen, ...], Change(wakes=_connections, urgent=_streaming_members)] = ()
     """of a primary"""
-    wants_rebuild: bool = False
+    wants_rebuild: Ordinary[bool] = False
     """its data directory must be rewound or reinitialized; it leaves the synchronous set first (R13)"""
-    storage: StorageSeen | None = None
-    objection: str = ""
+    storage: Statistic[StorageSeen | None] = None
+    objection: Ordinary[str] = ""
     """why the cluster rejects part of its node.yml, as `code: reason`; the member keeps its registered settings"""
-    format: int = 0
+    format: Ordinary[int] = 0
     """the highest log and state format that it supports; 0: its version predates formats"""
-    watchdog: WatchdogSeen | None = None
+    watchdog: Ordinary[WatchdogSeen | None] = None
     """None: no watchdog is configured"""
-    ending: bool = False
+    ending: Urgent[bool] = False
     """the node is about to stop together with its PostgreSQL, so it must be neither synchronous standby nor primary"""
-    prepares_end: bool = False
+    prepares_end: Urgent[bool] = False
     """despite `ending`, it can remain a synchronous standby: its restartpoints are still running"""
-    restarting: bool = False
+    restarting: Urgent[bool] = False
     """the node process was asked to stop and leaves PostgreSQL running for the next one, which usually follows"""
-    refuses: str = ""
+    refuses: Ordinary[str] = ""
     """the error of the pre_promote script, if it recently refused this member's promotion"""
-    slots_problem: str = ""
+    slots_problem: Ordinary[str] = ""
     """on a primary: the members for which it retains no WAL, and why"""
-    silent_s: float = 0.0
+    silent_s: Statistic[float] = 0.0
     """how long its running PostgreSQL has not responded to the node"""
-    starting: bool = False
+    starting: Ordinary[bool] = False
     """its PostgreSQL has not responded since it started; the report of its exit lasts only a few milliseconds"""
-    trouble: str = ""
+    trouble: Ordinary[str] = ""
     """a problem of its PostgreSQL that persists although it is running"""
-    gate: str = ""
+    gate: Annotated[str, Change(wakes=whole, urgent=bool)] = ""
     """what a primary waits for before it accepts clients (R5a); empty: the gate is open, or it is not a primary"""
-    slot_wal: Mapping[str, int] = field(default_factory=dict, hash=False)
+    slot_wal: Statistic[Mapping[str, int]] = field(default_factory=dict, hash=False)
     """the bytes of WAL that each slot retains; only slots that retain a lot"""
-    slots: tuple[SlotSeen, ...] = ()
+    slots: Statistic[tuple[SlotSeen, ...]] = ()
     """the slots of all clients; on a standby, without those that only mirror the primary's"""
-    upstream: str = ""
+    upstream: Ordinary[str] = ""
     """the member that it streams from"""
-    copying: Copying | None = None
-    damaged: bool = False
+    copying: Statistic[Copying | None] = None
+    damaged: Ordinary[bool] = False
     """its data directory is PostgreSQL's, but cannot be used"""
-    restoring: bool = False
+    restoring: Ordinary[bool] = False
     """it restores WAL from the archive"""
-    drift: tuple[Drift, ...] = ()
-    refuses_writes: bool = False
+    drift: Ordinary[tuple[Drift, ...]] = ()
+    refuses_writes: Ordinary[bool] = False
     """its disk is almost full, so new transactions default to read-only"""
-    vitals: Vitals = field(default_factory=Vitals)
-    addresses: tuple[str, ...] = ()
+    vitals: Statistic[Vitals] = field(default_factory=Vitals)
+    addresses: Ordinary[tuple[str, ...]] = ()
     """the virtual IPs that its host has"""
-    routing_problem: str = ""
+    routing_problem: Ordinary[str] = ""
     """a problem with a virtual IP or its PgBouncer"""
-    passwords_at: str = ""
+    passwords_at: Ordinary[str] = ""
     """when the passwords that it has were rotated; empty: never"""
-    replay_pending: bool = False
+    replay_pending: Urgent[bool] = False
     """it has voted before replaying all of its WAL, or without SQL, so its promotion would take longer"""
-    not_promotable: str = ""
+    not_promotable: Urgent[str] = ""
     """why it must not win although it has voted"""
-    unfit: str = ""
+    unfit: Ordinary[str] = ""
     """why this standby might not be able to vote, or to keep what it confirms"""
-    reverted: bool = False
+    reverted: Ordinary[bool] = False
     """its data directory has less WAL than it had before (R13b)"""
-    unstreamed_s: float = 0.0
+    unstreamed_s: Statistic[float] = 0.0
     """a standby with an upstream: for how long it has not been streaming"""
-    durability: Durability | None = None
+    durability: Urgent[Durability | None] = None
     """of a primary; None: not verified"""
-    archived: Archived | None = None
-    alerts: tuple[Alert, ...] = ()
-    adoption: AdoptionSeen | None = None
-    logical: LogicalReport | None = None
+    archived: Statistic[Archived | None] = None
+    alerts: Ordinary[tuple[Alert, ...]] = ()
+    adoption: Ordinary[AdoptionSeen | None] = None
+    logical: Statistic[LogicalReport | None] = None
     """None: there are no logical slots, or its PostgreSQL has not been checked since its start"""
-    generation: int = 0
+    generation: Ordinary[int] = 0
     """the generation in the sender's cluster state, to which all of its positions refer (R22)"""
-    upgrade: UpgradeSeen | None = None
-    peers: frozenset[str] = frozenset()
+    upgrade: Ordinary[UpgradeSeen | None] = None
+    peers: Ordinary[frozenset[str]] = frozenset()
     """in a cluster with zones: the Raft peers that it is connected to"""
-    lost: LostSeen | None = None
-    source: SourceReport | None = None
+    lost: Ordinary[LostSeen | None] = None
+    source: Ordinary[SourceReport | None] = None
     """of a standby leader"""
-    source_lag_bytes: int | None = None
-    site: SiteReport | None = None
-    redo_lsn: int = 0
+    source_lag_bytes: Statistic[int | None] = None
+    site: Urgent[SiteReport | None] = None
+    redo_lsn: Statistic[int] = 0
     """of a linked member: where recovery from its last checkpoint or restartpoint would start"""
-    citus: CitusReport | None = None
+    citus: Statistic[CitusReport | None] = None
     """of a Citus group's primary; None: not read lately"""
-    hold: HoldSeen | None = None
-    declared: DeclaredReport | None = None
+    hold: Ordinary[HoldSeen | None] = None
+    declared: Ordinary[DeclaredReport | None] = None
     """of a primary with declared roles or databases; None: not verified lately"""
-    pgbackrest: str = ""
+    pgbackrest: Ordinary[str] = ""
     """the output of `pgbackrest version` while backups are enabled; empty: unknown"""
-    health: Health | None = None
+    health: Ordinary[Health | None] = None
     """None: it has no PostgreSQL, or its version has no health checks"""
-    config_version: int | None = None
+    config_version: Urgent[int | None] = None
     """the configuration that its PostgreSQL has loaded, and that `pending` refers to; 0: unknown; None: not reported"""
-    new_slots: frozenset[str] = frozenset()
+    new_slots: Ordinary[frozenset[str]] = frozenset()
     """its logical slots that are to be kept, but are not in the log yet"""
-    unarchived: Backlog | None = None
+    unarchived: Statistic[Backlog | None] = None
     """of a primary: the complete segments that wait for the archiver"""
-    lag: Lag | None = None
+    lag: Statistic[Lag | None] = None
     """None: it is not a standby that answers SQL, or its release is older than 0.4.0"""
-    activity: Activity | None = None
+    activity: Statistic[Activity | None] = None
     """None: its PostgreSQL has no such work, or its release is older than 0.4.0"""
-    stop_estimate: StopEstimate | None = None
-    killed: str = ""
+    stop_estimate: Statistic[StopEstimate | None] = None
+    killed: Ordinary[str] = ""
     """why the node cut the last planned shutdown of its PostgreSQL short; kept until the next shutdown begins"""
-    outlives_kill: bool = False
+    outlives_kill: Ordinary[bool] = False
     """a process is left after that kill, so the node cannot release its lease yet"""
-    killed_after: Position | None = None
+    killed_after: Ordinary[Position | None] = None
     """the shutdown checkpoint, if it was written before that"""
-    holds_clients: bool = False
+    holds_clients: Ordinary[bool] = False
     """`gate` is closed only until all Citus groups are ready; never set before 0.5.0"""
-    copy_bytes: int | None = None
+    copy_bytes: Statistic[int | None] = None
     """the size of its data without WAL and tablespaces; None: unknown"""
-    commit_wait: CommitWait | None = None
+    commit_wait: Urgent[CommitWait | None] = None
     """None: its PostgreSQL has not answered yet, or its release is older than 0.4.0"""
-    routers: RoutersSeen | None = None
-    session_module: SessionModuleSeen | None = None
+    routers: Statistic[RoutersSeen | None] = None
+    session_module: Urgent[SessionModuleSeen | None] = None
     """None: its PostgreSQL has not answered yet, or its release is older than 0.5.0"""
-    file_reload: FileReload | None = None
+    file_reload: Ordinary[FileReload | None] = None
     """None: its release is older than 0.6.0"""
-    pooled_clients: PooledClients | None = None
+    pooled_clients: Statistic[PooledClients | None] = None
     """None: its session module does not pin, or was not read"""
-    full_pools: tuple[FullPool, ...] = ()
+    full_pools: Statistic[tuple[FullPool, ...]] = ()
     """the first few of its own PgBouncer"""
-    has_pooler: bool = False
-    pooler_limit: str = ""
+    has_pooler: Ordinary[bool] = False
+    pooler_limit: Ordinary[str] = ""
     """why its own PgBouncer cannot keep sessions apart even with the module; never set before 0.5.0"""
-    pooler_protects: bool = False
+    pooler_protects: Ordinary[bool] = False
     """its own PgBouncer uses the session module; never set before 0.6.0"""
-    pooler_closed: str = ""
+    pooler_closed: Ordinary[str] = ""
     """why its own PgBouncer refuses all clients instead of serving them unprotected; never set before 0.6.0"""
-    server_certificate: ServerCertificateSeen | None = None
-    roles_record: tuple[int, ...] = ()
+    server_certificate: Ordinary[ServerCertificateSeen | None] = None
+    roles_record: Ordinary[tuple[int, ...]] = ()
     """the version of the record of roles that it has stored; empty: none"""
-    load: Load | None = None
+    load: Statistic[Load | None] = None
     """None: its sessions were not sampled lately"""
-    searches_archive: bool = False
+    searches_archive: Ordinary[bool] = False
     """it is looking for the end of the archive, in steps that each have a timeout (R34)"""
-    stalls: Stalls | None = None
+    stalls: Statistic[Stalls | None] = None
     """None: its release is older than 0.6.0"""
 
     @property
@@ -442,13 +425,15 @@ class LeaderSeen:
     """how long the primary's WAL disk has been stalled; kept for a moment after the end, until all have reported it"""
 
 
-_STILL = attrgetter(*(field.name for field in fields(Report) if field.name not in {*_MOVING, "senders"}))
+_CHANGES = changes_of(Report)
+_waking = compared({name: change.wakes for name, change in _CHANGES.items()})
+_urgent = compared({name: change.urgent for name, change in _CHANGES.items()})
 
 
 def alike(one: Report, other: Report) -> bool:
     """Compare two reports, ignoring values that change constantly. Any other difference warrants an immediate run."""
-    return one is other or _lasting(one) == _lasting(other)
+    return one is other or _waking(one) == _waking(other)
 
 
-def _lasting(report: Report) -> object:
-    return _STILL(report), [(sender.member, sender.streaming, sender.pid) for sender in report.senders]
+def differs_urgently(one: Report, other: Report) -> bool:
+    return one is not other and _urgent(one) != _urgent(other)

@@ -6,7 +6,7 @@ from concurrent.futures import Future
 
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
-from appliance.ha.model.reports import Report, ReportSeen, alike
+from appliance.ha.model.reports import Report, ReportSeen, alike, differs_urgently
 from appliance.node.runtime.clock import boottime_s, clock_reading
 from appliance.node.runtime.rpc import MessageError, ReportAnswer, SendReport, decode, encode
 from raft import Replica, ReplicaError, View
@@ -202,32 +202,4 @@ def _news(last: Report | None, report: Report) -> bool:
     """Return whether the report has a change that the coordinator may be waiting for. It is then sent at once."""
     if last is None:
         return True
-    return last is not report and _urgent_fields(last) != _urgent_fields(report)
-
-
-def _urgent_fields(report: Report) -> tuple[object, ...]:
-    return (
-        report.vote,
-        report.renew_epoch,
-        report.running,
-        report.in_recovery,
-        report.timeline,
-        report.streaming,
-        [sender.member for sender in report.senders if sender.streaming],
-        report.status,
-        bool(report.gate),
-        report.incarnation,
-        report.checkpointed_operation,
-        report.directory,
-        report.ending,
-        report.prepares_end,
-        report.restarting,
-        report.not_promotable,
-        report.replay_pending,
-        report.durability,
-        report.site,
-        report.config_version,
-        report.pending,
-        report.commit_wait,
-        report.session_module,
-    )
+    return differs_urgently(last, report)
