@@ -92,15 +92,8 @@ from appliance.cluster.commands import (
     StartUnheld,
     UseToken,
 )
-from appliance.cluster.config import (
-    needing_format_2,
-    needing_format_3,
-    needing_format_4,
-    needing_format_5,
-    needing_format_6,
-    read_policy,
-    stored_policy,
-)
+from appliance.cluster.config import read_policy, stored_policy
+from appliance.cluster.config_formats import format_problem
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.declared import steps as declared
 from appliance.cluster.declared.commands import DeclareDrops, EndDrops
@@ -623,16 +616,8 @@ def _unusable(state: ClusterState, document: Mapping[str, object]) -> str | None
     """
     if (size := len(json.dumps(document))) > DOCUMENT_LIMIT_BYTES:
         return f"config.invalid: the configuration is {size} bytes; the limit is {DOCUMENT_LIMIT_BYTES}"
-    if state.format < 2 and (key := needing_format_2(document)) is not None:
-        return f"config.invalid: {key}: needs state format 2; start and upgrade every member first"
-    if state.format < 3 and (key := needing_format_3(document)) is not None:
-        return f"config.invalid: {key}: this value needs state format 3; upgrade every member first"
-    if state.format < 4 and (key := needing_format_4(document)) is not None:
-        return f"config.invalid: {key}: needs state format 4; upgrade every member first"
-    if state.format < 5 and (key := needing_format_5(document)) is not None:
-        return f"config.invalid: {key}: needs state format 5; upgrade every member first"
-    if state.format < 6 and (key := needing_format_6(document)) is not None:
-        return f"config.invalid: {key}: this value needs state format 6; upgrade every member first"
+    if (too_new := format_problem(document, state.format)) is not None:
+        return f"config.invalid: {too_new}"
     try:
         policy = read_policy(document)
     except ConfigError as error:

@@ -18,7 +18,7 @@ from appliance.cluster.backup import policy as backup_policy
 from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.citus import policy as citus_policy
 from appliance.cluster.citus.policy import CitusPolicy
-from appliance.cluster.config_parsers import ConfigError, duration_s, size_bytes
+from appliance.cluster.config_parsers import ConfigError, LaterValues, Setting, duration_s, size_bytes
 from appliance.cluster.declared import policy as declared_policy
 from appliance.cluster.declared.values import Database, Role
 from appliance.cluster.integrity import policy as integrity_policy
@@ -185,56 +185,69 @@ class Policy:
         return self.lease_s - 0.6 * self.ttl_s
 
 
-_TOP: Mapping[str, tuple[str, read.Reader]] = {
-    "ttl": ("ttl_s", duration_s),
-    "failure_timeout": ("failure_timeout_s", duration_s),
-    "loop_wait": ("loop_wait_s", duration_s),
-    "renew_interval": ("renew_interval_s", duration_s),
-    "guard_margin": ("guard_margin_s", duration_s),
-    "clock_drift": ("clock_drift", read.share),
-    "primary_start_timeout": ("primary_start_timeout_s", duration_s),
-    "primary_stop_timeout": ("primary_stop_timeout_s", duration_s),
-    "maximum_lag_on_failover": ("maximum_lag_on_failover_bytes", size_bytes),
-    "synchronous_mode": ("synchronous_mode", read.choice("off", "on", "quorum")),
-    "synchronous_mode_strict": ("synchronous_mode_strict", read.flag),
-    "synchronous_node_count": ("synchronous_node_count", read.count),
-    "commit_wait": ("commit_wait", read.choice("auto", "required", "off")),
-    "pooled_sessions": ("pooled_sessions", read.choice("pin", "refuse", "report", "off")),
-    "drain_timeout": ("drain_timeout_s", read.drain_timeout_s),
-    "api_certificates": ("api_certificates", read.choice("members", "any")),
-    "maximum_lag_on_syncnode": ("maximum_lag_on_syncnode_bytes", read.lag),
-    "zones": ("zones", read.zones),
-    "synchronous_cross_site": ("synchronous_cross_site", read.choice("any", "prefer_remote", "prefer_local")),
-    "failsafe_mode": ("failsafe_mode", read.flag),
-    "slots": ("slots", read.slots),
-    "ignore_slots": ("ignore_slots", read.ignored),
-    "member_slots_ttl": ("member_slots_ttl_s", duration_s),
+def _pinning(key: str, value: object) -> Iterator[str]:
+    if value == "pin":
+        yield key
+
+
+def _logical_slots(key: str, slots: object) -> Iterator[str]:
+    if isinstance(slots, Mapping):
+        yield from (f"{key}.{name}" for name, slot in slots.items() if _has_type_logical(slot))
+
+
+_TOP: Mapping[str, Setting] = {
+    "ttl": Setting("ttl_s", duration_s, since_format=1),
+    "failure_timeout": Setting("failure_timeout_s", duration_s, since_format=1),
+    "loop_wait": Setting("loop_wait_s", duration_s, since_format=1),
+    "renew_interval": Setting("renew_interval_s", duration_s, since_format=1),
+    "guard_margin": Setting("guard_margin_s", duration_s, since_format=1),
+    "clock_drift": Setting("clock_drift", read.share, since_format=1),
+    "primary_start_timeout": Setting("primary_start_timeout_s", duration_s, since_format=1),
+    "primary_stop_timeout": Setting("primary_stop_timeout_s", duration_s, since_format=1),
+    "maximum_lag_on_failover": Setting("maximum_lag_on_failover_bytes", size_bytes, since_format=1),
+    "synchronous_mode": Setting("synchronous_mode", read.choice("off", "on", "quorum"), since_format=1),
+    "synchronous_mode_strict": Setting("synchronous_mode_strict", read.flag, since_format=1),
+    "synchronous_node_count": Setting("synchronous_node_count", read.count, since_format=1),
+    "commit_wait": Setting("commit_wait", read.choice("auto", "required", "off"), since_format=4),
+    "pooled_sessions": Setting(
+        "pooled_sessions", read.choice("pin", "refuse", "report", "off"), since_format=5, later=LaterValues(6, _pinning)
+    ),
+    "drain_timeout": Setting("drain_timeout_s", read.drain_timeout_s, since_format=5),
+    "api_certificates": Setting("api_certificates", read.choice("members", "any"), since_format=5),
+    "maximum_lag_on_syncnode": Setting("maximum_lag_on_syncnode_bytes", read.lag, since_format=1),
+    "zones": Setting("zones", read.zones, since_format=1),
+    "synchronous_cross_site": Setting(
+        "synchronous_cross_site", read.choice("any", "prefer_remote", "prefer_local"), since_format=2
+    ),
+    "failsafe_mode": Setting("failsafe_mode", read.flag, since_format=1),
+    "slots": Setting("slots", read.slots, since_format=1, later=LaterValues(2, _logical_slots)),
+    "ignore_slots": Setting("ignore_slots", read.ignored, since_format=1),
+    "member_slots_ttl": Setting("member_slots_ttl_s", duration_s, since_format=1),
     **declared_policy.SETTINGS,
 }
-_FAILOVER: Mapping[str, tuple[str, read.Reader]] = {"fencing": ("fencing", read.choice("quorum", "lease"))}
-_SINCE_FORMAT_2: Mapping[str, tuple[str, read.Reader]] = {
-    "pg_hba_primary": ("pg_hba_primary", read.lines),
-    "pg_hba_standby": ("pg_hba_standby", read.lines),
-    "pg_hba_replica": ("pg_hba_standby", read.lines),
-    "pg_ident_primary": ("pg_ident_primary", read.lines),
-    "pg_ident_standby": ("pg_ident_standby", read.lines),
-    "pg_ident_replica": ("pg_ident_standby", read.lines),
-    "basebackup": ("basebackup", read.basebackup),
-    "parameters_standby_leader": ("parameters_standby_leader", read.parameters),
-    "pg_hba_standby_leader": ("pg_hba_standby_leader", read.lines),
-    "pg_ident_standby_leader": ("pg_ident_standby_leader", read.lines),
+_FAILOVER: Mapping[str, Setting] = {
+    "fencing": Setting("fencing", read.choice("quorum", "lease"), since_format=1),
 }
-_POSTGRESQL: Mapping[str, tuple[str, read.Reader]] = {
-    "parameters": ("parameters", read.parameters),
-    "parameters_tuned": ("parameters_tuned", read.parameters),
-    "parameters_primary": ("parameters_primary", read.parameters),
-    "parameters_standby": ("parameters_standby", read.parameters),
-    "parameters_replica": ("parameters_standby", read.parameters),
-    "pg_hba": ("pg_hba", read.lines),
-    "pg_ident": ("pg_ident", read.lines),
-    **_SINCE_FORMAT_2,
-    "recovery_conf": ("restore_command", read.recovery_conf),
-    "use_pg_rewind": ("use_pg_rewind", read.flag),
+_POSTGRESQL: Mapping[str, Setting] = {
+    "parameters": Setting("parameters", read.parameters, since_format=1),
+    "parameters_tuned": Setting("parameters_tuned", read.parameters, since_format=4),
+    "parameters_primary": Setting("parameters_primary", read.parameters, since_format=1),
+    "parameters_standby": Setting("parameters_standby", read.parameters, since_format=1),
+    "parameters_replica": Setting("parameters_standby", read.parameters, since_format=1),
+    "pg_hba": Setting("pg_hba", read.lines, since_format=1),
+    "pg_ident": Setting("pg_ident", read.lines, since_format=1),
+    "pg_hba_primary": Setting("pg_hba_primary", read.lines, since_format=2),
+    "pg_hba_standby": Setting("pg_hba_standby", read.lines, since_format=2),
+    "pg_hba_replica": Setting("pg_hba_standby", read.lines, since_format=2),
+    "pg_ident_primary": Setting("pg_ident_primary", read.lines, since_format=2),
+    "pg_ident_standby": Setting("pg_ident_standby", read.lines, since_format=2),
+    "pg_ident_replica": Setting("pg_ident_standby", read.lines, since_format=2),
+    "basebackup": Setting("basebackup", read.basebackup, since_format=2),
+    "parameters_standby_leader": Setting("parameters_standby_leader", read.parameters, since_format=2),
+    "pg_hba_standby_leader": Setting("pg_hba_standby_leader", read.lines, since_format=2),
+    "pg_ident_standby_leader": Setting("pg_ident_standby_leader", read.lines, since_format=2),
+    "recovery_conf": Setting("restore_command", read.recovery_conf, since_format=1),
+    "use_pg_rewind": Setting("use_pg_rewind", read.flag, since_format=1),
 }
 _SECTIONS = {
     "": _TOP,
@@ -257,22 +270,16 @@ _PLAIN_SECTIONS = {
     site_policy.SECTION: SiteFailover,
 }
 SECTIONS = frozenset(_SECTIONS) - {""}
-KNOWN_KEYS = tuple(f"{section}.{key}".removeprefix(".") for section, keys in _SECTIONS.items() for key in keys)
-_TOP_SINCE_FORMAT_2 = frozenset(
-    {
-        "backup",
-        "logical_slots",
-        "synchronous_cross_site",
-        zone_policy.SECTION,
-        standby_policy.SECTION,
-        site_policy.SECTION,
-        citus_policy.SECTION,
-        *declared_policy.SETTINGS,
-    }
-)
+SETTINGS = {
+    f"{section}.{name}".removeprefix("."): setting
+    for section, table in _SECTIONS.items()
+    for name, setting in table.items()
+}
+"""All settings by dotted key."""
+KNOWN_KEYS = tuple(SETTINGS)
 
 
-def _settings(document: Mapping[str, object]) -> Iterator[tuple[str, object]]:
+def given_settings(document: Mapping[str, object]) -> Iterator[tuple[str, object]]:
     """Yield every setting by dotted key. `parameters` counts as one setting."""
     for key, value in document.items():
         if key in _SECTIONS and isinstance(value, Mapping):
@@ -292,14 +299,13 @@ def read_setting(key: str, value: object) -> tuple[str, object]:
     for below in (f"{key}.{inner}" for inner in value) if isinstance(value, Mapping) else ():
         if below in patroni.REFUSED:
             raise ConfigError(unknown_setting(below))
-    field_name, reader = table[name]
-    return field_name, reader(key, value)
+    return table[name].field, table[name].read(key, value)
 
 
 def field_of(key: str) -> str:
     """Return the dotted name of the `Policy` field for a known key."""
     section, _, name = key.rpartition(".")
-    return _SECTIONS[section][name][0]
+    return _SECTIONS[section][name].field
 
 
 _TYPO_SIMILARITY = 0.85
@@ -334,46 +340,6 @@ def _resembles_parameter(name: str) -> bool:
     return "_" in name or name.lower() in _ONE_WORD_PARAMETERS
 
 
-def needing_format_2(document: Mapping[str, object]) -> str | None:
-    """Return the first key that a replica of format 1 would refuse, or None."""
-    if sections := sorted(document.keys() & _TOP_SINCE_FORMAT_2):
-        return sections[0]
-    keys = flat(document)
-    later = (f"postgresql.{name}" for name in _SINCE_FORMAT_2 if f"postgresql.{name}" in keys)
-    logical = (f"slots.{name}" for name, slot in sorted(_slots(document).items()) if _has_type_logical(slot))
-    return next(later, None) or next(logical, None)
-
-
-def needing_format_3(document: Mapping[str, object]) -> str | None:
-    """Return the first setting that a replica of format 2 would refuse, such as several times of day."""
-    for key, value in _settings(document):
-        several_times = key in backup_policy.DEFAULT_SCHEDULES and "," in str(value).partition(":")[2]
-        if several_times or key.startswith(("backup.verify", "backup.second")):
-            return key
-    return "integrity" if "integrity" in document else None
-
-
-def needing_format_4(document: Mapping[str, object]) -> str | None:
-    """Return the first setting that a replica of format 3 would refuse."""
-    return next((key for key, _ in _settings(document) if key in {"postgresql.parameters_tuned", "commit_wait"}), None)
-
-
-def needing_format_5(document: Mapping[str, object]) -> str | None:
-    """Return the first setting that a replica of format 4 would refuse."""
-    if "activity" in document:
-        return "activity"
-    later = {"pooled_sessions", "drain_timeout", "api_certificates"}
-    keys = (key for key, _ in _settings(document) if key in later)
-    return next(keys, None) or declared_policy.needing_format_5(document)
-
-
-def needing_format_6(document: Mapping[str, object]) -> str | None:
-    """Return the first setting that a replica of format 5 would refuse."""
-    if document.get("pooled_sessions") == "pin":
-        return "pooled_sessions"
-    return next((key for key, _ in _settings(document) if key.startswith("activity.exempt_")), None)
-
-
 def _slots(document: Mapping[str, object]) -> Mapping[str, object]:
     named = document.get("slots")
     return named if isinstance(named, Mapping) else {}
@@ -398,7 +364,7 @@ def read_policy(
     """
     values: dict[str, object] = {}
     problems: list[str] = []
-    for key, value in _settings(document):
+    for key, value in given_settings(document):
         try:
             name, meant = read_setting(key, value)
             values[name] = meant
@@ -466,7 +432,7 @@ def merged(document: Mapping[str, object], patch: Mapping[str, object], *, any_c
 
 def flat(document: Mapping[str, object]) -> dict[str, object]:
     """Return the document's settings by dotted key."""
-    return dict(_settings(document))
+    return dict(given_settings(document))
 
 
 OF_A_LEASE = frozenset({"ttl", "clock_drift", "guard_margin"})

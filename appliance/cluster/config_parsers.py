@@ -1,8 +1,8 @@
 """Parsers for cluster configuration values: units, choices and lists. Each error suggests a valid value."""
 
 import re
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, NamedTuple
 
 from appliance.cluster import spelling
 
@@ -33,6 +33,25 @@ _PROBLEMS_SHOWN = 5
 _MOST_STANDBYS = 8
 
 Reader = Callable[[str, object], object]
+
+
+class LaterValues(NamedTuple):
+    """Values of a setting that need a later state format than the setting itself."""
+
+    since_format: int
+    keys: Callable[[str, object], Iterable[str]]
+    """takes the setting's key and its unparsed value, and yields the keys that have such a value"""
+
+
+class Setting(NamedTuple):
+    """One row in a table of settings."""
+
+    field: str
+    """its dotted name in `Policy`"""
+    read: Reader
+    since_format: int
+    """the first state format that has it; a new setting takes a format that no release uses yet"""
+    later: LaterValues | None = None
 
 
 class ConfigError(ValueError):

@@ -69,8 +69,8 @@ CLUSTER_TYPES = {
     backup.schedule: "schedule",
     citus._databases: "list",
     citus._group: "integer",
-    citus.SETTINGS["database"][1]: "string",
-    **{reader: "mapping" for _, reader in declared.SETTINGS.values()},
+    citus.SETTINGS["database"].read: "string",
+    **{setting.read: "mapping" for setting in declared.SETTINGS.values()},
     readers.basebackup: "options",
     readers.count: "integer",
     readers.duration_s: "duration",
@@ -159,9 +159,9 @@ def cluster_keys() -> list[Key]:
     """List the keys of the cluster configuration, with the defaults of an empty one."""
     policy, keys = replace(cluster.read_policy({}), zone_failover=ZoneFailover(), site_failover=SiteFailover()), []
     policy = replace(policy, citus=citus.CitusPolicy(0, ()))
-    for key in cluster.KNOWN_KEYS:
-        section, _, name = key.rpartition(".")
-        field, reader = cluster._SECTIONS[section][name]
+    for key, setting in cluster.SETTINGS.items():
+        section = key.rpartition(".")[0]
+        field, reader = setting.field, setting.read
         allowed = inspect.getclosurevars(reader).nonlocals.get("allowed")
         kind = _choices(allowed) if allowed else CLUSTER_TYPES[reader]
         value = DEFAULTS.get(key) if key in DEFAULTS or section == standby.SECTION else attrgetter(field)(policy)

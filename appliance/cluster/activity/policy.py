@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 from appliance.cluster import config_parsers as read
 from appliance.cluster.activity import exemptions
-from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.config_parsers import ConfigError, Setting
 from appliance.frozen import frozen
 
 _PERCENT = re.compile(r"([0-9]{1,3}(?:\.[0-9]{1,6})?) ?%")
@@ -52,15 +52,15 @@ def _share(key: str, value: object) -> float | None:
     return float(found[1]) / 100
 
 
-SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
-    "enabled": ("activity.enabled", read.flag),
-    "lock_wait": ("activity.lock_wait_s", _duration_s),
-    "failed_transactions": ("activity.failed_transactions_share", _share),
-    "old_transaction": ("activity.old_transaction_s", _duration_s),
-    "prepared_transaction": ("activity.prepared_transaction_s", _duration_s),
-    "failing_subscription": ("activity.failing_subscription_s", _duration_s),
-    "sequence_used": ("activity.sequence_used_share", _share),
-    "exempt_databases": ("activity.exempt_databases", exemptions.databases),
-    "exempt_sequences": ("activity.exempt_sequences", exemptions.sequences),
-    "exempt_subscriptions": ("activity.exempt_subscriptions", exemptions.subscriptions),
+SETTINGS: Mapping[str, Setting] = {
+    "enabled": Setting("activity.enabled", read.flag, since_format=5),
+    "lock_wait": Setting("activity.lock_wait_s", _duration_s, since_format=5),
+    "failed_transactions": Setting("activity.failed_transactions_share", _share, since_format=5),
+    "old_transaction": Setting("activity.old_transaction_s", _duration_s, since_format=5),
+    "prepared_transaction": Setting("activity.prepared_transaction_s", _duration_s, since_format=5),
+    "failing_subscription": Setting("activity.failing_subscription_s", _duration_s, since_format=5),
+    "sequence_used": Setting("activity.sequence_used_share", _share, since_format=5),
+    "exempt_databases": Setting("activity.exempt_databases", exemptions.databases, since_format=6),
+    "exempt_sequences": Setting("activity.exempt_sequences", exemptions.sequences, since_format=6),
+    "exempt_subscriptions": Setting("activity.exempt_subscriptions", exemptions.subscriptions, since_format=6),
 }

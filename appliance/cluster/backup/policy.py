@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from appliance.cluster import config_parsers as read
-from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.config_parsers import ConfigError, LaterValues, Setting
 from appliance.frozen import frozen
 
 DAY_S = 86400
@@ -55,6 +55,15 @@ def schedule(key: str, value: object) -> Schedule:
     return Schedule(tuple(sorted(_DAYS.index(day) * DAY_S + time_s for day in days for time_s in times_s)))
 
 
+def _with_several_times(key: str, value: object) -> Iterator[str]:
+    if "," in str(value).partition(":")[2]:
+        yield key
+
+
+SEVERAL_TIMES = LaterValues(3, _with_several_times)
+"""A schedule with more than one time of day."""
+
+
 def _days(key: str, value: object) -> int:
     days, rest_s = divmod(read.duration_s(key, value), DAY_S)
     if rest_s or not 1 <= days <= _MOST_KEPT_DAYS:
@@ -84,18 +93,18 @@ class BackupPolicy:
     second_keep_days: int = 14
 
 
-SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
-    "enabled": ("backup.enabled", read.flag),
-    "full": ("backup.full", schedule),
-    "incremental": ("backup.incremental", schedule),
-    "drill": ("backup.drill", schedule),
-    "verify": ("backup.verify", schedule),
-    "keep": ("backup.keep_days", _days),
-    "second": ("backup.second", read.flag),
-    "second_keep": ("backup.second_keep_days", _days),
-    "from": ("backup.source", read.choice("primary", "standby")),
-    "archive_timeout": ("backup.archive_timeout_s", _archive_timeout_s),
-    "when_full": ("backup.when_full", read.choice("drop_wal", "refuse_writes")),
+SETTINGS: Mapping[str, Setting] = {
+    "enabled": Setting("backup.enabled", read.flag, since_format=2),
+    "full": Setting("backup.full", schedule, since_format=2, later=SEVERAL_TIMES),
+    "incremental": Setting("backup.incremental", schedule, since_format=2, later=SEVERAL_TIMES),
+    "drill": Setting("backup.drill", schedule, since_format=2, later=SEVERAL_TIMES),
+    "verify": Setting("backup.verify", schedule, since_format=3),
+    "keep": Setting("backup.keep_days", _days, since_format=2),
+    "second": Setting("backup.second", read.flag, since_format=3),
+    "second_keep": Setting("backup.second_keep_days", _days, since_format=3),
+    "from": Setting("backup.source", read.choice("primary", "standby"), since_format=2),
+    "archive_timeout": Setting("backup.archive_timeout_s", _archive_timeout_s, since_format=2),
+    "when_full": Setting("backup.when_full", read.choice("drop_wal", "refuse_writes"), since_format=2),
 }
 
 

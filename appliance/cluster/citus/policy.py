@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from appliance.cluster import config_parsers as read
-from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.config_parsers import ConfigError, Setting
 from appliance.cluster.spelling import pg_integer
 from appliance.frozen import frozen
 
@@ -59,14 +59,14 @@ def _databases(key: str, value: object) -> tuple[str, ...]:
     return tuple(value)
 
 
-SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
-    "group": (f"{SECTION}.group", _group),
-    "database": (f"{SECTION}.database", lambda key, value: _databases(key, [value])),
-    "databases": (f"{SECTION}.databases", _databases),
-    "secondaries": (f"{SECTION}.secondaries", read.flag),
-    "hold": (f"{SECTION}.hold", read.choice("all", "writes", "none")),
-    "hold_timeout": (f"{SECTION}.hold_timeout_s", read.duration_s),
-    "cooldown": (f"{SECTION}.cooldown_s", read.duration_s),
+SETTINGS: Mapping[str, Setting] = {
+    "group": Setting(f"{SECTION}.group", _group, since_format=2),
+    "database": Setting(f"{SECTION}.database", lambda key, value: _databases(key, [value]), since_format=2),
+    "databases": Setting(f"{SECTION}.databases", _databases, since_format=2),
+    "secondaries": Setting(f"{SECTION}.secondaries", read.flag, since_format=2),
+    "hold": Setting(f"{SECTION}.hold", read.choice("all", "writes", "none"), since_format=2),
+    "hold_timeout": Setting(f"{SECTION}.hold_timeout_s", read.duration_s, since_format=2),
+    "cooldown": Setting(f"{SECTION}.cooldown_s", read.duration_s, since_format=2),
 }
 
 

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from appliance.cluster import config_parsers as read
 from appliance.cluster.citus.policy import CitusPolicy
-from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.config_parsers import ConfigError, LaterValues, Setting
 from appliance.cluster.declared.values import (
     FLAGS,
     GENERATED,
@@ -92,8 +92,14 @@ def _role(**settings: Any) -> Role:
     return Role(flags=flags, **settings)
 
 
-SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
-    "roles": (
+def _with_default_role(key: str, roles: object) -> Iterator[str]:
+    for name, role in sorted(roles.items()) if isinstance(roles, Mapping) else ():
+        if isinstance(role, Mapping) and "default_role" in role:
+            yield f"{key}.{name}.default_role"
+
+
+SETTINGS: Mapping[str, Setting] = {
+    "roles": Setting(
         "roles",
         _objects(
             _role,
@@ -104,8 +110,10 @@ SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
             member_of=_objects(Membership),
             default_role=_name,
         ),
+        since_format=2,
+        later=LaterValues(5, _with_default_role),
     ),
-    "databases": (
+    "databases": Setting(
         "databases",
         _objects(
             Database,
@@ -116,17 +124,9 @@ SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
             schemas=_objects(Schema, owner=_name),
             extensions=_objects(Extension, schema=_name, version=_name),
         ),
+        since_format=2,
     ),
 }
-
-
-def needing_format_5(document: Mapping[str, object]) -> str | None:
-    """Return the first key that a replica of format 4 would refuse."""
-    roles = document.get("roles")
-    for name, role in sorted(roles.items()) if isinstance(roles, Mapping) else ():
-        if isinstance(role, Mapping) and "default_role" in role:
-            return f"roles.{name}.default_role"
-    return None
 
 
 def absent_paths(roles: Mapping[str, Role], databases: Mapping[str, Database]) -> Iterator[ObjectPath]:
@@ -146,7 +146,7 @@ def absent_keys(roles: Mapping[str, Role], databases: Mapping[str, Database]) ->
 def absent_in(document: Mapping[str, object]) -> frozenset[ObjectPath]:
     """Return the entries of a configuration that have `absent: true`; none if its declarations are invalid."""
     try:
-        parsed: dict[str, Any] = {key: parse(key, document.get(key) or {}) for key, (_, parse) in SETTINGS.items()}
+        parsed: dict[str, Any] = {key: each.read(key, document.get(key) or {}) for key, each in SETTINGS.items()}
     except ConfigError:
         return frozenset()
     return frozenset(absent_paths(**parsed))

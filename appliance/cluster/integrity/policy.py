@@ -3,7 +3,8 @@
 from collections.abc import Mapping
 
 from appliance.cluster import config_parsers as read
-from appliance.cluster.backup.policy import Schedule, schedule
+from appliance.cluster.backup.policy import SEVERAL_TIMES, Schedule, schedule
+from appliance.cluster.config_parsers import Setting
 from appliance.frozen import frozen
 
 WEEKLY = "wed 03:00"
@@ -17,8 +18,8 @@ class IntegrityPolicy:
     rate_bytes: int = 20 << 20
 
 
-SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
-    "verify": ("integrity.verify", schedule),
-    "repair": ("integrity.repair", read.choice("manual", "auto")),
-    "rate": ("integrity.rate_bytes", read.size_bytes),
+SETTINGS: Mapping[str, Setting] = {
+    "verify": Setting("integrity.verify", schedule, since_format=3, later=SEVERAL_TIMES),
+    "repair": Setting("integrity.repair", read.choice("manual", "auto"), since_format=3),
+    "rate": Setting("integrity.rate_bytes", read.size_bytes, since_format=3),
 }

@@ -4,14 +4,18 @@ from collections.abc import Mapping
 from dataclasses import field
 
 from appliance.cluster import config_parsers as read
+from appliance.cluster.config_parsers import Setting
 from appliance.cluster.slots.values import SlotSpec
 from appliance.frozen import frozen
 
 _FIELD = "logical"
 RESERVED = ("appliance_", "citus_shard_")
 """Slots with these prefixes are never adopted."""
-SETTINGS: Mapping[str, tuple[str, read.Reader]] = {
-    name: (f"{_FIELD}.{name}", read.flag) for name in ("adopt", "hold_back", "restart_standbys", "sync_subscriptions")
+SETTINGS: Mapping[str, Setting] = {
+    "adopt": Setting(f"{_FIELD}.adopt", read.flag, since_format=2),
+    "hold_back": Setting(f"{_FIELD}.hold_back", read.flag, since_format=2),
+    "restart_standbys": Setting(f"{_FIELD}.restart_standbys", read.flag, since_format=2),
+    "sync_subscriptions": Setting(f"{_FIELD}.sync_subscriptions", read.flag, since_format=2),
 }
 
 

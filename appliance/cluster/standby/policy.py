@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 
 from appliance.cluster.addresses import join_address, parse_address
-from appliance.cluster.config_parsers import SLOT_NAME, ConfigError, Reader, duration_s, split_section
+from appliance.cluster.config_parsers import SLOT_NAME, ConfigError, Setting, duration_s, split_section
 from appliance.cluster.standby.values import Source
 
 SECTION = "standby_cluster"
@@ -72,17 +72,14 @@ def _methods(key: str, value: object) -> tuple[str, ...]:
     return ("basebackup",)
 
 
-SETTINGS: Mapping[str, tuple[str, Reader]] = {
-    key: (f"{SECTION}.{name}", reader)
-    for key, (name, reader) in {
-        "host": ("hosts", _hosts),
-        "port": ("ports", _ports),
-        "primary_slot_name": ("slot", _slot),
-        "restore_command": ("restore_command", _restore_command),
-        "archive_cleanup_command": ("archive_cleanup_command", _command),
-        "recovery_min_apply_delay": ("apply_delay_s", _delay_s),
-        "create_replica_methods": ("methods", _methods),
-    }.items()
+SETTINGS: Mapping[str, Setting] = {
+    "host": Setting(f"{SECTION}.hosts", _hosts, since_format=2),
+    "port": Setting(f"{SECTION}.ports", _ports, since_format=2),
+    "primary_slot_name": Setting(f"{SECTION}.slot", _slot, since_format=2),
+    "restore_command": Setting(f"{SECTION}.restore_command", _restore_command, since_format=2),
+    "archive_cleanup_command": Setting(f"{SECTION}.archive_cleanup_command", _command, since_format=2),
+    "recovery_min_apply_delay": Setting(f"{SECTION}.apply_delay_s", _delay_s, since_format=2),
+    "create_replica_methods": Setting(f"{SECTION}.methods", _methods, since_format=2),
 }
 
 

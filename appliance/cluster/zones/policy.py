@@ -2,13 +2,13 @@
 
 from collections.abc import Mapping
 
-from appliance.cluster.config_parsers import Reader, duration_s, size_bytes
+from appliance.cluster.config_parsers import Setting, duration_s, size_bytes
 from appliance.frozen import frozen
 
 SECTION = "zone_failover"
-SETTINGS: Mapping[str, tuple[str, Reader]] = {
-    "after": (f"{SECTION}.after_s", duration_s),
-    "maximum_loss": (f"{SECTION}.maximum_loss_bytes", size_bytes),
+SETTINGS: Mapping[str, Setting] = {
+    "after": Setting(f"{SECTION}.after_s", duration_s, since_format=2),
+    "maximum_loss": Setting(f"{SECTION}.maximum_loss_bytes", size_bytes, since_format=2),
 }
 
 

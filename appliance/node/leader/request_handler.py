@@ -10,7 +10,8 @@ from appliance.cluster.archive_replay.values import ArchiveEnd
 from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command, Requested, RevokeToken
-from appliance.cluster.config import ELECTION_MAX_S, needing_format_2, read_policy
+from appliance.cluster.config import ELECTION_MAX_S, read_policy
+from appliance.cluster.config_formats import needing_format
 from appliance.cluster.defects import COMMAND_FAILED, Defect
 from appliance.cluster.receipts import RECEIPTS_KEPT
 from appliance.cluster.records import Order
@@ -234,7 +235,7 @@ class RequestHandler:
             # A bootstrap is validated against all connected nodes, which may have only just started.
             awaited = up if isinstance(wish, requests.Bootstrap) else up & known
             # Backups and some settings need the state format, which is raised after the last member's first report.
-            early = isinstance(wish, requests.Bootstrap) and (wish.reads_repository or needing_format_2(wish.document))
+            early = isinstance(wish, requests.Bootstrap) and (wish.reads_repository or needing_format(wish.document, 2))
             early = early and self._replica.view().state.format < BACKUPS_SINCE_FORMAT
             if isinstance(wish, requests.Bootstrap) and status.members.names <= heard:
                 supported = min(seen.report.format for seen in self._reports().values())

@@ -1,9 +1,11 @@
 """What each format of the log is: the shapes of its commands, and a log with what it came to.
 
 `python -m tests.unit.cluster.recorded_formats` records the newest format. It refuses a released format: every later
-change belongs to the next one (docs/decisions/0013).
+change belongs to the next one (docs/decisions/0013). With `--shapes` it leaves the log alone, which is enough for a new
+setting.
 """
 
+import argparse
 import json
 import types
 from dataclasses import MISSING, fields, is_dataclass, replace
@@ -14,14 +16,7 @@ from typing import Literal, get_args, get_origin, get_type_hints
 
 from appliance.cluster.codec import THIS, encode_command, encode_state
 from appliance.cluster.commands import RaiseFormat
-from appliance.cluster.config import (
-    KNOWN_KEYS,
-    needing_format_2,
-    needing_format_3,
-    needing_format_4,
-    needing_format_5,
-    needing_format_6,
-)
+from appliance.cluster.config import SETTINGS
 from appliance.cluster.records import PAGE_CHECKS, REPOSITORY_TASKS, JoinToken
 from appliance.cluster.slots.values import LogicalSlots, SlotSpec
 from appliance.cluster.state import FORMAT, ClusterState
@@ -112,20 +107,8 @@ def shapes(number):
         _describe(kind, described)
         found |= {f"{name} in a request": shape for name, shape in described.items()}
     found["OperationKind"] = [kind for kind in found["OperationKind"] if ADDED_IN.get(kind, 1) <= number]
-    keys = sorted(key for key in KNOWN_KEYS if _since(key) <= number)
+    keys = sorted(key for key, setting in SETTINGS.items() if setting.since_format <= number)
     return {"types": dict(sorted(found.items())), "configuration": keys}
-
-
-def _since(key):
-    section, _, name = key.partition(".")
-    document = {section: {name: "off"}}
-    if needing_format_6(document):
-        return 6
-    if needing_format_5(document):
-        return 5
-    if needing_format_4(document):
-        return 4
-    return 3 if needing_format_3(document) else 2 if needing_format_2(document) else 1
 
 
 def _describe(kind, found):
@@ -151,9 +134,9 @@ def _describe(kind, found):
 def walks():
     """Logs that mostly fit the state they meet, each as where it begins, its entries, and where it ends.
 
-    Only those that try something that none before them tried.
+    Only those that try something that none before them tried, in this log or in that of an earlier format.
     """
-    tried = set()
+    tried = tried_before()
     ordinary = ((seed, STARTS[seed % len(STARTS)], next_command) for seed in range(SEEDS))
     features = (adoptions, upgrades, zones, standbys, sites, citus, format_3, format_4, format_5, format_6)
     special = ((seed, start, each.next_step) for each in features for seed, start in enumerate(each.phases() * 30))
@@ -171,19 +154,48 @@ def _walk(start, tape, choose):
         if isinstance(command, RaiseFormat) and command.format > FORMAT:
             continue
         entry = encode_command(command)
-        present, verdict = machine.apply(present, entry)
+        present, verdict, trial = _try(machine, present, entry)
         steps.append([entry.decode(), verdict.refused is None])
-        by_reason = present.reached or THIS.format_of(type(command).__name__) > 1
-        tried.add((type(command), (verdict.refused or "").partition(":")[0] if by_reason else verdict.refused is None))
+        tried.add(trial)
     return {"begin": encode_state(start).decode(), "steps": steps, "end": encode_state(present).decode()}, tried
 
 
-def write(number=FORMAT):
+def tried_before():
+    """What the logs of the earlier formats try."""
+    return {trial for number in range(1, FORMAT) for walk in read(number, "log") for trial in trials_of(walk)}
+
+
+def trials_of(walk):
+    """What a recorded walk tries."""
+    machine, tried = ClusterMachine(), set()
+    present = machine.load(walk["begin"].encode())
+    for entry, _ in walk["steps"]:
+        present, _, trial = _try(machine, present, entry.encode())
+        tried.add(trial)
+    return tried
+
+
+def _try(machine, before, entry):
+    """The next state, the verdict, and what was tried: the command, its outcome, and whether that is new."""
+    name = json.loads(entry)["type"]
+    after, verdict = machine.apply(before, entry)
+    by_reason = after.reached or THIS.format_of(name) > 1
+    outcome = (verdict.refused or "").partition(":")[0] if by_reason else verdict.refused is None
+    # A condition that checks `state.format` can change an old command's effect without a new outcome.
+    changed = False
+    if before.format == FORMAT and THIS.format_of(name) < FORMAT:
+        formerly, former_verdict = machine.apply(replace(before, format=FORMAT - 1), entry)
+        changed = (replace(formerly, format=FORMAT), former_verdict.refused) != (after, verdict.refused)
+    return after, verdict, (name, outcome, changed)
+
+
+def write(number=FORMAT, *, with_log=True):
     if released := [release.version for release in RELEASES if release.state_format >= number]:
         raise SystemExit(f"format {number} was released with {released[0]} and is frozen; raise FORMAT first")
     DIRECTORY.mkdir(exist_ok=True)
     (DIRECTORY / f"format_{number}_shapes.json").write_text(json.dumps(shapes(number), indent=1) + "\n")
-    (DIRECTORY / f"format_{number}_log.json").write_text(json.dumps(list(walks()), indent=0) + "\n")
+    if with_log:
+        (DIRECTORY / f"format_{number}_log.json").write_text(json.dumps(list(walks()), indent=0) + "\n")
 
 
 def read(number, what):
@@ -191,4 +203,6 @@ def read(number, what):
 
 
 if __name__ == "__main__":
-    write()
+    parser = argparse.ArgumentParser(description="Record the newest state format.")
+    parser.add_argument("--shapes", action="store_true", help="leave the log alone")
+    write(with_log=not parser.parse_args().shapes)

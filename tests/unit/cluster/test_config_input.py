@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from appliance.cluster import patroni_keys
-from appliance.cluster.config import PARAMETER_SECTIONS, needing_format_2, permanent_slots, read_policy
+from appliance.cluster.config import PARAMETER_SECTIONS, permanent_slots, read_policy
+from appliance.cluster.config_formats import needing_format
 from appliance.cluster.config_input import changed, convert, problems
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.records import Right
@@ -42,7 +43,7 @@ def test_the_output_of_show_config_is_valid_in_the_first_format():
         "parameters.cluster_name", "parameters.listen_addresses", "parameters.port", "parameters.wal_keep_segments",
         "primary_stop_timeout", "retry_timeout", "use_slots",
     ]  # fmt: skip
-    assert needing_format_2(converted.document) is None
+    assert needing_format(converted.document, 2) is None
     assert failed(state(), converted.document) == []
     assert (convert(converted.document).document, convert(converted.document).notes) == (converted.document, ())
 
@@ -97,7 +98,7 @@ def test_a_logical_slot_is_never_physical(slot):
     for document in (given, converted.document):
         assert (read_policy(document).slots, read_policy(document).ignore_slots) == (("feed",), frozenset())
     assert permanent_slots(converted.document) == ("feed",)
-    assert needing_format_2(converted.document) == "slots.cdc"
+    assert needing_format(converted.document, 2) == "slots.cdc"
     assert list(read_policy(converted.document).logical.declared) == ["cdc"]
     assert not converted.notes
 

@@ -12,7 +12,7 @@ from appliance.cluster.state import FORMAT, ClusterState
 from appliance.node.runtime.state_machine import ClusterMachine
 from tests.unit.cluster.backups import backup, refusal
 from tests.unit.cluster.building import AT, PLAN, STANZA, state
-from tests.unit.cluster.recorded_formats import ADDED_IN, read, shapes
+from tests.unit.cluster.recorded_formats import ADDED_IN, read, shapes, trials_of, tried_before
 
 FORMATS = range(1, FORMAT + 1)
 
@@ -53,6 +53,13 @@ def test_the_recorded_log_tries_every_command_of_the_second_format_in_both_ways(
 def test_the_recorded_log_applies_every_command_of_a_later_format(later):
     applied = {json.loads(entry)["type"] for walk in read(later, "log") for entry, was in walk["steps"] if was}
     assert applied >= {name for name, number in SINCE.items() if number == later}
+
+
+def test_each_walk_in_the_newest_log_tries_something_new():
+    tried = tried_before()
+    for walk in read(FORMAT, "log"):
+        assert trials_of(walk) - tried
+        tried |= trials_of(walk)
 
 
 @pytest.mark.parametrize("kind", ADDED_IN)

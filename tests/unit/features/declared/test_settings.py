@@ -8,7 +8,8 @@ import pytest
 
 from appliance.cli.handlers.declared import dropped_by
 from appliance.cluster import config_input
-from appliance.cluster.config import needing_format_2, read_policy
+from appliance.cluster.config import read_policy
+from appliance.cluster.config_formats import needing_format
 from appliance.cluster.declared.policy import absent_keys
 from appliance.cluster.declared.values import Database, Extension, Membership, Role
 from appliance.cluster.records import Right
@@ -35,7 +36,7 @@ def test_names_and_versions_stay_as_typed_and_flags_may_be_spelled():
     assert policy.roles == {"007": Role(), "no": Role(False, flags, 5, "2028-02-29", "generated", groups)}
     extensions = {"a": Extension(version="1.10"), "b": Extension(version="1.5"), "c": Extension()}
     assert policy.databases == {"2024": Database(owner="no", extensions=extensions)}
-    assert (hidden_setting("", document), needing_format_2(document)) == (document, "databases")
+    assert (hidden_setting("", document), needing_format(document, 2)) == (document, "databases")
 
 
 @pytest.mark.parametrize(
