@@ -177,7 +177,7 @@ def _application(dispatcher: Dispatcher) -> ASGIApp:
         from appliance.api.app import create
 
         return create(dispatcher)
-    except (ImportError, OSError) as error:
+    except Exception as error:  # noqa: BLE001  a damaged or mismatched package can raise anything on import
         hint = "restart the node process; if that does not help, reinstall pg-appliance"
         return respond(problem(503, "api.unavailable", f"cannot load the API: {error}", hint=hint))
 

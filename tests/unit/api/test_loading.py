@@ -3,12 +3,17 @@
 import sys
 
 import httpx2
+import pytest
 
+import appliance.api
 from appliance.api.server import ApiServer
 
 
-def test_an_api_that_cannot_be_loaded_is_reported_and_health_checks_still_work(node, monkeypatch):
-    monkeypatch.setitem(sys.modules, "appliance.api.app", None)
+@pytest.mark.parametrize("source", ["import missing_package", "def truncated(", "raise TypeError('other version')"])
+def test_an_api_that_cannot_be_loaded_is_reported_and_health_checks_still_work(node, monkeypatch, tmp_path, source):
+    (tmp_path / "app.py").write_text(source)
+    monkeypatch.delitem(sys.modules, "appliance.api.app", raising=False)
+    monkeypatch.setattr(appliance.api, "__path__", [str(tmp_path), *appliance.api.__path__])
     server = ApiServer(node, "127.0.0.1:0", None, "token")
     server.start()
     try:
