@@ -3,6 +3,10 @@
 SIGHUP reloads node.yml (agent/reload.py).
 SIGTERM stops the node process and leaves PostgreSQL to the guard. A new node process adopts it within the lease.
 SIGINT stops the whole node: a primary switches over, PostgreSQL stops, the lease is released and the guard exits.
+A second SIGINT skips the waits of that shutdown, and kills PostgreSQL if it still runs.
+
+The process exits with code 1 if the control loop fails, a VIP helper exits, or the thread of Raft, the API, the
+certificates or the pooler stops. PostgreSQL then stays with the guard, as after SIGTERM.
 """
 
 import gc
@@ -346,7 +350,7 @@ class _Node:
             api=self._api,
         )
 
-        # The control loop: acting. A slow action must not cost the lease, so this comes after the reporting.
+        # The control loop: acting. The executor needs the renewer, because a slow action must not cost the lease.
         renewer = Renewer(
             self._policy,
             keeper,
@@ -407,7 +411,7 @@ class _Node:
         try:
             with starting(self._config):  # turns an error of the system into a message for the operator
                 self._begin()
-            while not (self._signals.stop or self._fatal_failure() or self._router.failure):
+            while not self._must_stop():
                 self._iterate()
                 self._reload_node_file()
                 self._announce_ready()
@@ -460,6 +464,9 @@ class _Node:
             self._events.emit("raft.unencrypted", "warning", hint=hint)
         notify("READY=1", f"MAINPID={os.getpid()}")
 
+    def _must_stop(self) -> bool:
+        return bool(self._signals.stop or self._fatal_failure() or self._router.failure)
+
     def _fatal_failure(self) -> str:
         """Return why a thread that the node cannot run without has stopped, or an empty string."""
         return self._certificates.failure or self._api.failure or self._raft_events.failure
@@ -471,12 +478,13 @@ class _Node:
             return FAILED
         shutdown = self._shutdown()
         if self._signals.stop is None:
-            # Only the routing of clients has failed. The next process repairs that, so no failover is needed.
+            # Without a signal, the router has failed. The next process repairs that, so no failover is needed.
             announce_restart(shutdown)
             _print_error(self._router.failure)
             return FAILED
         notify("STOPPING=1")
-        if self._signals.stop == signal.SIGINT and not shutdown.loop.leaves_server():
+        is_foreign_server = shutdown.loop.leaves_server()  # it is not adopted yet, or is being returned
+        if self._signals.stop == signal.SIGINT and not is_foreign_server:
             stop_everything(shutdown)
             self._router.leave(self._signals.is_hurried)
         else:

@@ -1,6 +1,11 @@
 """The control loop. Each iteration observes, decides, acts, reports and publishes. Then it waits.
 
 It runs in the main thread, which is the only user of the parts below. Other threads only wake it.
+
+A primary's report requests the renewal of its lease. The Raft leader's response arrives later, and is applied:
+* by the next iteration, before it observes;
+* by `wait`, without an iteration, if nothing is in progress and the response brings no other news;
+* by an iteration that waits for SQL or a disk. It also sends the last report again, for at most one ttl.
 """
 
 from collections.abc import Callable
@@ -94,23 +99,23 @@ class ControlLoop:
         """Wait at most `limit_s` for an event that needs an iteration."""
         until_s = boottime_s() + limit_s
         descriptors = (self.guard.fileno(), self.local.jobs.fileno())  # readable when PostgreSQL or a job exits
-        while self.wakeups.wait_for_response(until_s - boottime_s(), descriptors):
-            # Most responses of the Raft leader only renew the lease, which needs no new observation.
-            if self.pace.is_busy or not self.renewer.renew_quietly():
+        while True:
+            only_a_response = self.wakeups.wait_for_response(until_s - boottime_s(), descriptors)
+            if not only_a_response or self.pace.is_busy:
                 break
-            until_s = min(until_s, self.reporter.due_s())
+            if not self.renewer.renew_quietly():  # the response brings more than a renewal
+                break
+            until_s = min(until_s, self.reporter.due_s())  # the next report needs an iteration
         self.wakeups.clear()
 
     def _observe(self, state: ClusterState, policy: Policy) -> Observation:
         """Bring the lease up to date first, so that no rule decides by an outdated one."""
-        self.guard.watchdog = watchdog.asked(self.config, policy)
+        self.guard.watchdog = watchdog.asked(self.config, policy)  # sent to the guard with each deadline
         self.keeper.hear_guard()
         self.keeper.hear_leader(policy)
-        self.keeper.hear_members(policy)
+        self.keeper.hear_members(policy)  # the failsafe's promises
         seen = self.observe_host(state, policy)
-        failed = seen.failed_start
-        if failed is not None and failed.crashed and not failed.seconds:  # its age is 0 in the first observation only
-            self.events.emit("postgres.crashed", "error", error=failed.error or "see `appliance logs --postgres`")
+        self._log_crash(seen)
         self.failsafe.settle(state, seen, policy)  # may store a promise in the notes
         seen = replace(
             seen,
@@ -120,6 +125,12 @@ class ControlLoop:
         )
         ineffective = self.executor.remedies.ineffective(state, seen, boottime_s())
         return replace(seen, ineffective=ineffective) if ineffective else seen
+
+    def _log_crash(self, seen: Observation) -> None:
+        """Log a crash of PostgreSQL once: its age is 0 only in the observation that finds it."""
+        failed = seen.failed_start
+        if failed is not None and failed.crashed and failed.seconds == 0:
+            self.events.emit("postgres.crashed", "error", error=failed.error or "see `appliance logs --postgres`")
 
     def observe_host(self, state: ClusterState, policy: Policy) -> Observation:
         """Observe PostgreSQL and its data directory. A shutdown also calls this, after the last iteration."""
@@ -146,8 +157,9 @@ class ControlLoop:
             if has_acted and decision.rule not in IDLE_RULE_NAMES:
                 self.pace.note_action(boottime_s())
         # The files that reserve disk space are created only beside a PostgreSQL that this node manages.
-        is_managed = not seen.directory.stray_pid and (seen.adoption is None or view.state.initialised)
-        if is_managed:
+        awaits_adoption = seen.adoption is not None and not view.state.initialised
+        runs_without_guard = bool(seen.directory.stray_pid)
+        if not awaits_adoption and not runs_without_guard:
             self.local.reserves.renew(seen.storage, self.local.desired.conditions.failed_start)
         self.failsafe.tell(view.state, seen, policy)  # a primary whose renewal is late asks its standbys for promises
 
@@ -172,7 +184,7 @@ class ControlLoop:
         self.publish(self.snapshots.build(began_s, done))
 
     def _pause_s(self, state: ClusterState, seen: Observation, policy: Policy, decision: Decision) -> float:
-        """Return the time until the next poll, the next report or the Raft leader's next timeout."""
+        """Return the time until the next poll, the next report or, on the Raft leader, the primary's timeout."""
         poll_s = self.pace.poll_s(
             state,
             seen,
@@ -180,7 +192,7 @@ class ControlLoop:
             decision,
             now_s=boottime_s(),
             guard_responds=self.keeper.guard_status is not None,
-            has_pledged=self.notes.value.pledge > seen.notes.pledge,
+            has_pledged=self.notes.value.pledge > seen.notes.pledge,  # an action has stored it since the observation
         )
         report_s = max(0.0, self.reporter.due_s() - boottime_s())
         return min(poll_s, report_s, self.coordinator.silence_left_s)
