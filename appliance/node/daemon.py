@@ -63,6 +63,7 @@ from appliance.node.instance.manager import LocalPostgres
 from appliance.node.instance.observer import Observer
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.probe_client import ProbeClient
+from appliance.node.instance.reader import Reader
 from appliance.node.instance.space_keeper import SpaceKeeper
 from appliance.node.instance.upgrade_steps import UpgradeSteps
 from appliance.node.instance.witness import NoGuard, NoPostgres
@@ -299,8 +300,8 @@ class _Node:
         )
 
         # The control loop: observing.
-        observer = Observer(
-            member_of(config),
+        reader = Reader(
+            config.name,
             local,
             pending_actions,
             watchdog.section_of(config),
@@ -310,6 +311,7 @@ class _Node:
             linked=site_lease.observe,
             health=health,
         )
+        observer = Observer(member_of(config), reader, local.desired, pending_actions)
         self._reloader = Reloader(path, config, local, observer, events, wake)
 
         # The control loop: reporting, which also renews the lease.

@@ -16,11 +16,10 @@ from appliance.config.model import NodeConfig
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.model.observation import Notes
 from appliance.node.instance.manager import LocalPostgres
-from appliance.node.instance.observer import Observer
-from appliance.node.instance.pending_actions import PendingActions
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.ssl import Certificate
 from tests.harness.certificates import Certificates
+from tests.harness.observer import observer_of
 
 STATE = ClusterState()
 
@@ -250,7 +249,7 @@ def observed(primary):
     guard = SimpleNamespace(reload=lambda: primary.process.send_signal(signal.SIGHUP))
     local = LocalPostgres(config, primary.binaries, guard, primary.monitor)
     me = Member(primary.name, NodeRole.DATA, "127.0.0.1:7400", "http://127.0.0.1:8008", f"127.0.0.1:{primary.port}")
-    observer = Observer(me, local, PendingActions())
+    observer = observer_of(me, local)
     status = GuardStatus(
         1, 1, True, Postmaster(primary.process.pid, 0.0, primary.data_dir), False, None, None, None, None
     )

@@ -18,7 +18,7 @@ from appliance.ha.agent.upstream import SILENT_LIMIT_S
 from appliance.ha.model.actions import Checkpoint
 from appliance.ha.model.observation import Notes, PlaceSeen, StorageSeen
 from appliance.node.instance.manager import LocalPostgres
-from appliance.node.instance.observer import LOOK_LIMIT_S, Observer
+from appliance.node.instance.observer import LOOK_LIMIT_S
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import ORDER_LIMIT_S
@@ -28,6 +28,7 @@ from appliance.postgres.datadir.directory import inspect, processes_in
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.log_errors import plain
 from appliance.postgres.wal.segments import oldest_lsn
+from tests.harness.observer import observer_of
 from tests.postgres.instance.commits import stopped
 from tests.postgres.instance.test_rewind import remove_old_wal
 
@@ -65,7 +66,7 @@ def observed(primary, probe=None):
     local.files.settings_differ = lambda *_: settings_differ(primary.data_dir, primary.settings)
     local.files.pending = lambda *_: {}
     pending_actions = PendingActions()
-    observer = Observer(ME, local, pending_actions, probe=probe)
+    observer = observer_of(ME, local, pending_actions, probe=probe)
 
     def look(state=UNINITIALISED):
         return observer.look(state, Policy(), guard, Notes(), None, None, {})

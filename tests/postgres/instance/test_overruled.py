@@ -15,12 +15,11 @@ from appliance.config.model import NodeConfig
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.model.observation import Notes
 from appliance.node.instance.manager import LocalPostgres
-from appliance.node.instance.observer import Observer
-from appliance.node.instance.pending_actions import PendingActions
 from appliance.postgres.datadir.logical_slots import logical_slots
 from appliance.postgres.datadir.tablespaces import make_missing
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.log_errors import last_words
+from tests.harness.observer import observer_of
 
 NAMES = 'ANY 1 ("pg2", "pg3")'
 STATE = ClusterState(
@@ -41,7 +40,7 @@ class Node:
         self.one, self.reloads = one, 0
         self.local = LocalPostgres(config, one.binaries, guard, one.monitor)
         me = Member(one.name, NodeRole.DATA, "127.0.0.1:7400", "http://127.0.0.1:8008", f"127.0.0.1:{one.port}")
-        self.observer = Observer(me, self.local, PendingActions())
+        self.observer = observer_of(me, self.local)
         postmaster = Postmaster(one.process.pid, 0.0, one.data_dir)
         self.status = GuardStatus(1, 1, True, postmaster, False, None, None, None, None)
 

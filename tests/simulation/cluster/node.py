@@ -25,7 +25,7 @@ from appliance.ha.model.storage import Room, may_hang, refusing, successors
 from appliance.node.agent import executor, failsafe, loop, publish, renewer, report_builder, reporter
 from appliance.node.agent import slot_actions as slots
 from appliance.node.agent.snapshots import Snapshots
-from appliance.node.instance import desired_settings, observer, probe_client, settings_files
+from appliance.node.instance import assembly, desired_settings, observer, probe_client, settings_files
 from appliance.node.instance.observer import ROUND_LIMIT_S
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.watches import latent_faults
@@ -465,7 +465,6 @@ class Observer:
     """What `observe.Observer` makes of directory, guard and PostgreSQL's answer, of the simulated ones."""
 
     answer = None
-    _with_wal_end = observer.Observer._with_wal_end
 
     def __init__(self, world, host, local, pending_actions, probe):
         self.world, self.host, self._local, self._pending_actions, self._probe = (
@@ -546,6 +545,11 @@ class Observer:
         if instance is not None and not instance.in_recovery and may_hang(stored):
             seen = replace(seen, sync_names_changed=self._local.conf(state, "").names != server.session_conf.names)
         return replace(seen, settings_changed=instance is not None and self._differ(state, notes, instance))
+
+    def _with_wal_end(self, seen, state, now_s):
+        told, detached = self._local.told, self._local.started_detached and seen.postmaster is not None
+        wal_end = self._wal.wal_end(now_s, needed=assembly.needs_wal_end(state, seen, started_detached=detached))
+        return replace(seen, wal_end=wal_end, started_detached=detached, told_admits=told and told.admits)
 
     def _with_features(self, seen, state, policy, reports):
         return seen

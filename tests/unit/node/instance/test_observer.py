@@ -18,11 +18,11 @@ from appliance.ha.model.observation import Notes
 from appliance.ha.model.predicates import strange
 from appliance.ha.model.source import NO_SOURCE
 from appliance.node.instance import observer as module
+from appliance.node.instance import reader
 from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.configuration import Configuration
 from appliance.node.instance.convert import directory_seen, identified, instance_seen, upstream_address
 from appliance.node.instance.desired_settings import Conditions
-from appliance.node.instance.observer import Observer
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.instance.session_module import SessionModule
 from appliance.node.instance.watches import replay
@@ -31,6 +31,7 @@ from appliance.postgres.config.pending_restart import FixedParameter
 from appliance.postgres.datadir.control import ControlData, ControlState
 from appliance.postgres.datadir.directory import Directory
 from appliance.postgres.datadir.incarnation import INCARNATION_FILE, NONE, Incarnation, write_incarnation
+from tests.harness.observer import observer_of
 from tests.unit.cluster.building import state, vacant
 from tests.unit.ha.building import primary
 from tests.unit.node.building import STATUS, Clock
@@ -203,7 +204,7 @@ def test_r6_positions_hold_when_the_look_before_showed_that_no_more_wal_comes(tm
     local.files.pending = lambda *_: {}
     for question in ("look_at_loaded", "settings_differ", "refuses_reload"):
         setattr(local.files, question, lambda *_: None)
-    observer = Observer(primary().me, local, PendingActions())
+    observer = observer_of(primary().me, local)
     runs = replace(STATUS, postmaster=Postmaster(99, 0.0, tmp_path))
 
     def moving(*changes):
@@ -223,8 +224,8 @@ def test_r6_positions_hold_when_the_look_before_showed_that_no_more_wal_comes(tm
 
 
 def test_an_election_is_as_old_as_this_process_has_seen_one_open_without_a_pause(tmp_path, monkeypatch):
-    clock = Clock.of(monkeypatch, module)
-    observer = Observer(primary().me, nothing_there(tmp_path), PendingActions())
+    clock = Clock.of(monkeypatch, module, reader)
+    observer = observer_of(primary().me, nothing_there(tmp_path))
 
     def electing_s(present, later_s):
         clock.now_s += later_s
@@ -237,9 +238,9 @@ def test_an_election_is_as_old_as_this_process_has_seen_one_open_without_a_pause
 
 
 def test_r12_a_replaced_directory_is_no_older_than_it_was_seen_whatever_the_wall_clock_says(tmp_path, monkeypatch):
-    clock = Clock.of(monkeypatch, module)
+    clock = Clock.of(monkeypatch, module, reader)
     local = nothing_there(tmp_path)
-    observer = Observer(primary().me, local, PendingActions())
+    observer = observer_of(primary().me, local)
 
     def kept_s(by_the_wall_clock_s):
         local.builder.replaced_kept_s = lambda: by_the_wall_clock_s
@@ -255,12 +256,12 @@ def test_r12_a_replaced_directory_is_no_older_than_it_was_seen_whatever_the_wall
 
 
 def test_idle_replay_is_measured_for_one_startup_process_at_a_time(tmp_path, monkeypatch):
-    clock, used = Clock.of(monkeypatch, module), [(7, 1, 1)]
+    clock, used = Clock.of(monkeypatch, module, reader), [(7, 1, 1)]
     monkeypatch.setattr(replay, "_used_by_startup", lambda _: used[0])
-    monkeypatch.setattr(module, "inspect", lambda *_, **__: replace(FOUND, standby_signal=True))
+    monkeypatch.setattr(reader, "inspect", lambda *_, **__: replace(FOUND, standby_signal=True))
     local, pending_actions = nothing_there(tmp_path), PendingActions()
     local.monitor.look = lambda _: None
-    observer = Observer(primary().me, local, pending_actions)
+    observer = observer_of(primary().me, local, pending_actions)
     runs = replace(STATUS, postmaster=Postmaster(99, 0.0, tmp_path))
 
     def still_s(guard, later_s=1.0):
@@ -281,7 +282,7 @@ def test_r11_a_bad_pid_file_is_no_crash_while_the_guard_is_silent(tmp_path, faul
     local = nothing_there(tmp_path)
     local.data_dir.mkdir()
     local.monitor.look = lambda _: None
-    observer, file = Observer(primary().me, local, PendingActions()), local.data_dir / "postmaster.pid"
+    observer, file = observer_of(primary().me, local), local.data_dir / "postmaster.pid"
 
     def runs():
         return observer.look(ClusterState(), Policy(), None, Notes(), None, None, {}).postmaster is not None
