@@ -31,7 +31,8 @@ def unsafe_settings(monitor: Monitor) -> dict[str, str]:
 
 def exceptions(monitor: Monitor) -> tuple[tuple[str, ...], tuple[tuple[str, str], ...]]:
     """Return all exceptions as text, and the subscriptions among them by database and name. Raises PostgresError."""
-    rows = [[value or "" for value in row] for row in monitor.execute(_EXCEPTIONS, limit_s=ASIDE_LIMIT_S)]
+    found = monitor.execute_prepared(_EXCEPTIONS, (), limit_s=ASIDE_LIMIT_S)
+    rows = [[value or "" for value in row] for row in found]
     weak = [(kind, name, database) for kind, name, database, value in rows if not waits_for_flush(value)]
     subscriptions = tuple((database, name) for kind, name, database in weak if kind == "subscription")
     return tuple(_described(*row) for row in weak), subscriptions
