@@ -89,6 +89,7 @@ FROM (SELECT) AS one LEFT JOIN (
   UNION ALL (SELECT * FROM shares WHERE NOT exhausted ORDER BY share DESC, seqrelid LIMIT $3::int)
 ) AS fullest ON true
 """
+_ANY_AFTER = "SELECT 1 FROM pg_sequence WHERE seqrelid > $1::oid LIMIT 1"
 _TYPE_LIMITS = frozenset(limit for bits in (15, 31, 63) for limit in (2**bits - 1, -(2**bits)))
 _BY_NAME = "SELECT seqrelid FROM pg_sequence WHERE seqrelid = to_regclass($1)"
 _UNTRANSLATABLE = "22"
@@ -146,7 +147,7 @@ def read_sequences(
         wire.ask("SET jit = off", (), time.monotonic() + _BATCH_LIMIT_S)
         oids = {name: _oid_of(wire, name) for name in exempted if name[0] == database}
         skipped = [*filter(None, oids.values()), *_closed_by_citus(wire)]
-        while after is not None and is_current():
+        while after is not None and is_current() and _has_more(wire, after):
             until_s = time.monotonic() + _BATCH_LIMIT_S
             try:
                 rows = wire.ask(_SEQUENCES, [after, array(skipped + locked), str(_NEAREST_KEPT)], until_s)
@@ -160,6 +161,11 @@ def read_sequences(
     nearest = sorted(each for each in found if not each.exhausted)[-_NEAREST_KEPT:]
     exhausted = [each for each in found if each.exhausted]
     return Sequences(nearest + exhausted, [name for name, oid in oids.items() if not oid])
+
+
+def _has_more(wire: SqlConnection, after: str) -> bool:
+    """Planning the query for a batch costs more than running it, so an empty batch is not worth asking for."""
+    return bool(wire.ask(_ANY_AFTER, [after], time.monotonic() + _BATCH_LIMIT_S))
 
 
 def _oid_of(wire: SqlConnection, name: Name) -> int:
