@@ -59,7 +59,7 @@ class Reporter:
 
         # Sending.
         self._sent: _Sent | None = None
-        """The only outstanding request. A response therefore always belongs to its send time (R3)."""
+        """The only awaited request. The response to an abandoned one is ignored, so each has its own send time (R3)."""
         self._last: Report | None = None
         """The report of the newest request, answered or not. It is `_sent.report` while there is one."""
         self._next_s = 0.0
@@ -85,7 +85,7 @@ class Reporter:
         self._serials: Mapping[str, int] = {}
         """By member: the serial number of its entry in `_reports`. They are valid only in the term of `_said`."""
         self._new_leader_until_s = 0.0
-        """Until then, `_reports` may have entries from the previous Raft leader, which have no serial number."""
+        """Until the first response after this time, `_reports` may have entries of the previous Raft leader."""
 
         # Contact with a quorum. A response counts only when this node has applied the log up to its index.
         self._awaited: Confirmed | None = None
