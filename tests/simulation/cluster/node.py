@@ -1,4 +1,4 @@
-"""A simulated node process: the real control loop, executor, reporter and coordinator around simulated surroundings.
+"""A simulated node process: the real control loop, observer, executor and coordinator in simulated surroundings.
 
 What they read by name (clocks, the file of the incarnation) is lent to them for the time of a run: see `lent`.
 """
@@ -9,28 +9,22 @@ from functools import partial
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from appliance.cluster import progress, synchronous
-from appliance.cluster.values import Member, NodeRole, Position
+from appliance.cluster import synchronous
+from appliance.cluster.values import Member, NodeRole
 from appliance.frozen import replace
 from appliance.ha.agent import busy_disk
-from appliance.ha.agent.connection_gate import admits
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
 from appliance.ha.agent.upstream import upstream
 from appliance.ha.leader import failover
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.links import UNLINKED
-from appliance.ha.model.observation import Durability, JobSeen, Observation, PostmasterSeen
+from appliance.ha.model.observation import JobSeen
 from appliance.ha.model.reports import ClockReading
-from appliance.ha.model.storage import Room, may_hang, refusing, successors
 from appliance.node.agent import executor, failsafe, loop, publish, renewer, report_builder, reporter
 from appliance.node.agent import slot_actions as slots
 from appliance.node.agent.snapshots import Snapshots
-from appliance.node.instance import assembly, desired_settings, observer, probe_client, settings_files
-from appliance.node.instance.observer import ROUND_LIMIT_S
+from appliance.node.instance import desired_settings, observer, probe_client, settings_files
 from appliance.node.instance.pending_actions import PendingActions
-from appliance.node.instance.watches import latent_faults
-from appliance.node.instance.watches.senders import SenderWatch
-from appliance.node.instance.watches.upkeep import CrashWatch
 from appliance.node.leader import coordinator
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S
 from appliance.node.runtime import defect_log
@@ -45,18 +39,17 @@ from appliance.node.runtime.rpc import (
 )
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.postgres.config.credentials import Credentials
-from appliance.postgres.config.settings import NOBODY
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot, RaftSeen, ReplicaSeen
 from tests.harness.control_loop import control_loop
+from tests.simulation.cluster import reader
 from tests.simulation.cluster.effects import WatchedExecutor
 from tests.simulation.cluster.guard import GuardPort
 from tests.simulation.cluster.probe import Probe
 from tests.simulation.cluster.replica import Replica, is_applied
 from tests.simulation.cluster.server import Server
-from tests.simulation.cluster.wal import Conf, lsn_of
-from tests.simulation.raft.checks import Violation
+from tests.simulation.cluster.wal import Conf
 from tests.simulation.raft.virtual_disk import Crash
 from tests.suite.defects import raised
 
@@ -80,6 +73,8 @@ def lent(clock):
     """The real modules read their time from the simulation, and pass messages as they are, not as JSON."""
     with ExitStack() as stack:
         stack.enter_context(raised())
+        stack.enter_context(reader.lent(clock))
+        stack.enter_context(patch.object(observer, "boottime_s", clock))
         for module in (coordinator, defect_log, executor, failsafe, loop, probe_client, renewer, reporter, slots):
             stack.enter_context(patch.object(module, "boottime_s", clock))
         stack.enter_context(patch.object(coordinator, "wall_s", clock))
@@ -218,8 +213,7 @@ class Job:
         self.host.directory.copy_from(source.directory, source.sendable, incarnation, short=short)
 
     def seen(self):
-        now_s = self.world.now_s
-        seconds = now_s - (self.began_s if self.running else self.ended_s)
+        seconds = (self.world.now_s if self.running else self.ended_s) - self.began_s
         return JobSeen(
             self.kind, self.running, self.failed, seconds, needs_clone=self.needs_clone, source_away=self.source_away
         )
@@ -232,9 +226,9 @@ class Local:
     clone_source = ""
     conditions = desired_settings.Conditions()
     credentials = Credentials("replicates", "rewinds")
-    admits = True
-    room = Room()
     started_detached = False
+    checkpointed = None
+    """the server that was last asked for a checkpoint"""
 
     def __init__(self, world, host, guard, mortal):
         self.logical = SimpleNamespace(end_consumers_soon=lambda: None)
@@ -273,13 +267,15 @@ class Local:
     def conf(self, state, source):
         wanted = to_load(state, self.host.name)
         version = wanted.version if wanted is not None else NOT_APPOINTED
-        waited_for = waits_for(state, self.host.name, in_recovery=self.host.directory.standby_signal)
+        names = self.sync_names(state, in_recovery=self.host.directory.standby_signal)
         name = synchronous.own_standby_name(state, self.host.name, self.host.directory.incarnation) if source else ""
-        return Conf(
-            desired_settings._names(waited_for, state), version, source, self.admits, self.room.refuses_writes, name
-        )
+        return Conf(names, version, source, self.conditions.admits, self.conditions.room.refuses_writes, name)
 
-    def differ(self, state, source):
+    def sync_names(self, state, *, in_recovery):
+        return desired_settings._names(waits_for(state, self.host.name, in_recovery=in_recovery), state)
+
+    def differ(self, state, pledge, *, in_recovery):
+        source = upstream(state, self.host.name, pledge) if in_recovery else ""
         conf = self.conf(state, source)
         return conf != self.loaded or conf != self.host.directory.conf or self._reload_refused()
 
@@ -424,7 +420,8 @@ class Local:
         return self._server().commits_wait()
 
     def checkpoint(self, limit_s, **_):
-        return self._server().checkpoint()
+        self.checkpointed = self._server()
+        return self.checkpointed.checkpoint()
 
     def end_applications(self):
         """Every read of a client is a session of its own."""
@@ -436,181 +433,10 @@ class Local:
         return paused
 
     def create_slot(self, name):
-        """All members have one from the beginning."""
+        self.host.dropped_slots -= {name}
 
     def drop_slot(self, name):
-        """It is made again before it is missed."""
-
-
-class WalFiles:
-    """`WalWatch`: reads the end of WAL from the files, after a delay."""
-
-    READING_S = 1.2
-    problem = ""
-
-    def __init__(self, host):
-        self._host, self._since_s = host, None
-
-    def wal_end(self, now_s, *, needed):
-        if not needed or self._since_s is None:
-            self._since_s = now_s if needed else None
-            return None
-        wal = self._host.directory.wal
-        if now_s - self._since_s < self.READING_S or not wal.records or wal.flushed < len(wal.records):
-            return None
-        return Position(wal.timeline, wal.end_lsn)
-
-
-class Observer:
-    """What `observe.Observer` makes of directory, guard and PostgreSQL's answer, of the simulated ones."""
-
-    answer = None
-
-    def __init__(self, world, host, local, pending_actions, probe):
-        self.world, self.host, self._local, self._pending_actions, self._probe = (
-            world,
-            host,
-            local,
-            pending_actions,
-            probe,
-        )
-        self._answered_s = self._elected_s = host.clock()
-        self._senders, self._crashes = SenderWatch(), CrashWatch()
-        self.me, self._wal = member_of(host.name), WalFiles(host)
-        self._seen_s = self._checked_s = host.clock()
-        self._bad_line = ""
-
-    def look(self, state, policy, guard, notes, lease, contact_s, reports, log_incarnation=0):
-        host, pending_actions, now_s = self.host, self._pending_actions, self.host.clock()
-        server = host.server
-        runs = guard.postmaster is not None if guard is not None else server is not None
-        stray = server.pid if guard is not None and guard.postmaster is None and server is not None else 0
-        instance = server.look(state) if runs and server is not None else None
-        if instance is not None or not state.initialised:
-            self._answered_s = now_s
-        if instance is not None or not runs:
-            self._seen_s = now_s
-        if state.election is None:
-            self._elected_s = now_s
-        if not runs:
-            pending_actions.stop_s = pending_actions.promote_s = None
-            pending_actions.sync = type(pending_actions.sync)()
-        pending_actions.look_at_gate(instance, runs=runs)
-        self._settle_checkpoint(server, now_s)
-        if instance is not None and not instance.in_recovery:
-            pending_actions.promote_s = None
-        directory = self._directory(state, stray)
-        replication = server.replication() if instance is not None else None
-        stored = self._probe.look(max(policy.failure_timeout_s, ROUND_LIMIT_S))
-        self._local.room = refusing(instance, self._local.room, stored)
-        seen = Observation(
-            me=member_of(host.name),
-            directory=directory,
-            notes=notes,
-            lease=lease,
-            postmaster=PostmasterSeen(server.age_s if server is not None else 1.0) if runs else None,
-            instance=instance,
-            job=self._local.job.seen() if self._local.job is not None else None,
-            answer_age_s=now_s - self._answered_s,
-            stopping_s=_age(pending_actions.stop_s, now_s),
-            promoting_s=_age(pending_actions.promote_s, now_s),
-            role_changed_s=pending_actions.role_changed_s(now_s, primary=runs and not directory.standby_signal),
-            contact_s=_age(contact_s, now_s),
-            switch=self._switch(state),
-            guarded=None if guard is None else guard.deadline_s is not None,
-            checkpointing=pending_actions.checkpointing,
-            checkpointed_operation=pending_actions.checkpointed_operation,
-            sync=pending_actions.sync,
-            admitted=pending_actions.admitted,
-            opened_lsn=pending_actions.opened_lsn,
-            told_upstream=self._told_upstream(),
-            log_incarnation=log_incarnation,
-            electing_s=now_s - self._elected_s,
-            storage=stored,
-            successors=successors(state, reports, policy, host.name),
-            unseen_s=now_s - self._seen_s,
-            replay_still_s=self._replay_still_s(state, server if runs else None, instance),
-            unfit=self._unfit(server, instance, now_s),
-            durability=self._durability(server, instance),
-            foreign_senders=self._senders.observe(state, policy, replication, reports, now_s),
-            recent_crashes=self._crashes.count(
-                state,
-                now_s,
-                primary_runs=runs and state.primary == host.name,
-                stopping=pending_actions.stop_s is not None,
-            ),
-        )
-        seen = self._with_features(self._with_wal_end(seen, state, now_s), state, policy, reports)
-        self._local.admits = admits(state, seen)
-        if instance is not None and not instance.in_recovery and may_hang(stored):
-            seen = replace(seen, sync_names_changed=self._local.conf(state, "").names != server.session_conf.names)
-        return replace(seen, settings_changed=instance is not None and self._differ(state, notes, instance))
-
-    def _with_wal_end(self, seen, state, now_s):
-        told, detached = self._local.told, self._local.started_detached and seen.postmaster is not None
-        wal_end = self._wal.wal_end(now_s, needed=assembly.needs_wal_end(state, seen, started_detached=detached))
-        return replace(seen, wal_end=wal_end, started_detached=detached, told_admits=told and told.admits)
-
-    def _with_features(self, seen, state, policy, reports):
-        return seen
-
-    def _replay_still_s(self, state, server, instance):
-        """As the real observer, watch the startup process only without SQL and before a promotion."""
-        if server is None or not server.standby or not server.ready:
-            return 0.0
-        still_s = self.world.now_s - server.replayed_s
-        if instance is None:
-            return max(0.0, min(still_s, self.host.clock() - self._seen_s - observer.SILENT_LIMIT_S))
-        return still_s if state.primary == self.host.name else 0.0
-
-    def _unfit(self, server, instance, now_s):
-        """A refused line is found by a periodic check."""
-        if instance is None or not instance.in_recovery:
-            return ""
-        if now_s - self._checked_s >= latent_faults.LOOK_AGAIN_S or not server.bad_line:
-            self._checked_s, self._bad_line = now_s, server.bad_line
-        return self._bad_line and "a line in postgresql.auto.conf is invalid"
-
-    def _durability(self, server, instance):
-        if instance is None or instance.in_recovery:
-            return None
-        return Durability(waits=instance.sync_version > 0 and server.session_conf.names not in {"", NOBODY})
-
-    def _directory(self, state, stray_pid):
-        """R13b: compare the WAL with the logged position, as `WalWatch.checked` does."""
-        directory = self.host.directory
-        seen = directory.seen(stray_pid)
-        reverted = progress.reached_lsn(state, self.host.name, seen.incarnation) > directory.wal.end_lsn
-        if reverted and not self.host.was_reverted:
-            raise Violation(f"{self.host.name} counts as reverted, but has never lost flushed WAL")
-        return replace(seen, reverted=True) if reverted else seen
-
-    def _told_upstream(self):
-        told = self._local.loaded
-        return None if told is None else self.world.address(told.upstream) if told.upstream else ""
-
-    def _differ(self, state, notes, instance):
-        source = upstream(state, self.host.name, notes.pledge) if instance.in_recovery else ""
-        return self._local.differ(state, source)
-
-    def _switch(self, state):
-        held, wal = state.appointment, self.host.directory.wal
-        if held is None or held.opened or held.node != self.host.name or held.timeline not in wal.parents:
-            return {}
-        switch, timeline = {}, held.timeline
-        while timeline in wal.parents:
-            parent, count = wal.parents[timeline]
-            switch[timeline], timeline = Position(parent, lsn_of(count)), parent
-        return switch
-
-    def _settle_checkpoint(self, server, now_s):
-        pending_actions = self._pending_actions
-        if not pending_actions.checkpointing or (server is not None and server.checkpoint_running):
-            return
-        pending_actions.checkpointing = False
-        if server is None or server is not pending_actions.checkpoint_server:
-            return
-        pending_actions.checkpoint_ended(self.host.clock())
+        self.host.dropped_slots |= {name}
 
 
 class LazySnapshots(Snapshots):
@@ -635,7 +461,7 @@ class LazySnapshots(Snapshots):
 
 
 class Node:
-    make_local, make_observer = Local, Observer
+    make_local, make_reader = Local, reader.Reader
 
     def __init__(self, world, host):
         self.world, self.host, self.alive = world, host, True
@@ -649,6 +475,7 @@ class Node:
         notes = NotesOnDisk(host, self._mortal)
         self.local = self.make_local(world, host, self._guard, self._mortal)
         self._pending_actions, self._probe = PendingActions(), Probe(world, host)
+        readings = self.make_reader(world, host, self.local, self._pending_actions, self._probe)
         self.loop = control_loop(
             host.name,
             "simulated",
@@ -656,7 +483,7 @@ class Node:
             guard=self._guard,
             local=self.local,
             notes=notes,
-            observer=self.make_observer(world, host, self.local, self._pending_actions, self._probe),
+            observer=observer.Observer(member_of(host.name), readings, self.local, self._pending_actions),
             pending_actions=self._pending_actions,
             events=SimpleNamespace(emit=self._emit),
             wakeups=SimpleNamespace(wake=self.wake, note_response=self.wake),
@@ -713,15 +540,12 @@ class Node:
             return
         self._due_s, self._last_s = None, self.world.now_s
         self.world.clock.host = self.host
-        began = self._pending_actions.checkpointing
         try:
             pause_s = self._iterate()
         except Crash:
             self.world.tell(self.host.name, "node process dies in the middle of a step")
             self.world.kill_node(self.host)
             return
-        if self._pending_actions.checkpointing and not began:
-            self._pending_actions.checkpoint_server = self.host.server
         self._at(self.world.now_s + pause_s / self.host.rate)
 
     def _iterate(self):
@@ -778,7 +602,3 @@ class Node:
             self.world.tell(self.host.name, f"{fields['rule']}: {fields['because']}")
         elif event in {"action.failed", "proposal.refused"}:
             self.world.tell(self.host.name, f"{event}: {fields}")
-
-
-def _age(since_s, now_s):
-    return None if since_s is None else now_s - since_s

@@ -6,12 +6,9 @@ its own time; a backend waits if the checkpointer's flag says so; a walsender re
 
 from dataclasses import dataclass, field
 from math import inf
-from types import SimpleNamespace
 
 from appliance.cluster.names import slot_name
-from appliance.ha.model.observation import InstanceSeen, SenderSeen
-from appliance.node.instance.convert import served_member
-from appliance.postgres.client.status_query import Slot, WalSender
+from appliance.postgres.client.status_query import ServerStatus, Slot, WalSender
 from appliance.postgres.config.credentials import REPLICATION_ROLE
 from appliance.postgres.util.errors import PostgresError
 from tests.simulation.cluster.wal import Record, lsn_of
@@ -103,7 +100,6 @@ class Server:
     checkpoint_error: str | None = None
     target: int = 0
     """recoveryTargetTLI of a standby"""
-    silent_since_s: float = 0.0
     by_hand: bool = False
     """an operator started it as a primary, or promoted it, with pg_ctl"""
     replay_blocked: str = ""
@@ -123,7 +119,7 @@ class Server:
         """the startup process's own primary_conninfo"""
         self.application_name = directory.conf.application_name
         self.target = max([self.wal.timeline, *self.wal.parents])
-        self.began_s = self.silent_since_s = self.replayed_s = world.now_s
+        self.began_s = self.replayed_s = world.now_s
         self.flag = self.conf.waits
         """the checkpointer's: whether commits wait at all (T7)"""
         self.commits = []
@@ -308,7 +304,6 @@ class Server:
         conf = self.files
         if (conf.upstream, conf.application_name) != (self.upstream, self.application_name):
             self.upstream, self.application_name = conf.upstream, conf.application_name
-            self.silent_since_s = self.world.now_s
             self._end_receiver()
             self._connect()
 
@@ -481,48 +476,61 @@ class Server:
 
     # -- what the node orders ----------------------------------------------------------------------------
 
-    def replication(self):
-        """Return the part of the monitor's answer that `SenderWatch` reads."""
-        return SimpleNamespace(
-            in_recovery=self.standby,
-            walsenders=tuple(link.row for link in self.links),
-            slots=tuple(Slot(li.slot, True, True, "reserved", active_pid=li.pid) for li in self.links if li.slot),
-        )
-
-    def look(self, state):
+    def status(self):
+        """Answer the status query; None if it does not."""
         if not self.answers:
             return None
-        conf, wal = self.session_conf, self.wal
-        end = lsn_of(wal.flushed)
-        source = self.receiver
-        files = self.files.upstream if self.standby else ""
-        if source is not None or not files:
-            self.silent_since_s = self.world.now_s
-        return InstanceSeen(
+        conf, wal, source = self.session_conf, self.wal, self.receiver
+        conninfo = ""
+        if self.standby and conf.upstream and self.files.upstream:
+            conninfo = "host={} port={}".format(*self.world.address(conf.upstream).split(":"))
+        receiver = None
+        if source is not None:
+            receiver = "streaming"
+        elif self.standby and wal.flushed < len(wal.records):
+            receiver = "stopping"
+        return ServerStatus(
             in_recovery=self.standby,
             timeline=wal.timeline,
-            lsn=end,
-            received_lsn=end if self.standby else 0,
-            replayed_lsn=lsn_of(self.replayed) if self.standby else 0,
-            receiver_running=source is not None or (self.standby and wal.flushed < len(wal.records)),
-            upstream=self.world.address(conf.upstream) if conf.upstream and files else "",
-            checkpoint_timeline=self.directory.control_timeline,
-            slots=self.world.slots,
-            streaming=source is not None,
-            replay_waits=self.replayed == len(wal.records),
-            senders=tuple(
-                SenderSeen(member, lsn_of(link.flushed), link.streaming, link.pid)
-                for link in self.links
-                if (member := served_member(state, link.row)) is not None
-            ),
+            flushed_lsn=None if self.standby else lsn_of(wal.flushed),
+            received_lsn=lsn_of(wal.flushed) if self.standby else None,
+            replayed_lsn=lsn_of(self.replayed) if self.standby else None,
+            replay_timestamp=None,
+            replay_paused=self.replay_blocked == "paused",
+            replay_waits=self.replay_waits,
+            receiver=receiver,
+            walsenders=tuple(link.row for link in self.links),
+            slots=self._slot_rows(),
+            server_version=self.directory.major * 10000,
+            postmaster_start_time=self.pid,
+            fixed=(),
+            primary_conninfo=conninfo,
             sync_version=conf.version,
-            receiver_pid=source.pid if source is not None else 0,
-            received_whole=self.standby and source is None and not conf.upstream and self.replayed < wal.flushed,
-            admits=conf.admits,
+            checkpoint_timeline=self.directory.control_timeline,
             refuses_writes=conf.refuses_writes,
-            silent_s=self.world.now_s - self.silent_since_s if self.standby else 0.0,
-            histories=frozenset(n for n in wal.parents if n > wal.timeline) if self.standby else frozenset(),
+            admits=conf.admits,
+            synchronous_standby_names=conf.names,
+            receiver_pid=source.pid if source is not None else 0,
         )
+
+    @property
+    def replay_waits(self):
+        return self.replayed == len(self.wal.records)
+
+    def _slots(self):
+        """Return the restart position of each slot; None if it retains no WAL."""
+        return dict.fromkeys(sorted(self.world.slots - self.host.dropped_slots))
+
+    def _slot_rows(self):
+        holders = {link.slot: link.pid for link in self.links if link.slot}
+        slots = dict.fromkeys(holders) | self._slots()
+        return tuple(
+            Slot(name, True, name in holders, "reserved", lsn, holders.get(name, 0)) for name, lsn in slots.items()
+        )
+
+    def used_by_startup(self):
+        """Return a value that changes whenever the startup process works; None if that cannot be told."""
+        return (self.pid, self.replayed_s) if self.standby and self.ready else None
 
     def _must_answer(self):
         if not self.answers:

@@ -75,6 +75,8 @@ class Host:
     dies_in: int | None = None
     format: int = FORMAT
     """the highest state format that its node reports"""
+    dropped_slots: frozenset = frozenset()
+    """every host begins with a slot for each member"""
     standby_refuses_sql: bool = False
     replay_record_s: float = 0.0
     """how long a standby takes to replay one record"""

@@ -21,6 +21,7 @@ from appliance.node.runtime.cluster_access import ClusterAccess
 from appliance.node.source import watch
 from appliance.status.findings import findings
 from tests.simulation.cluster import node as core
+from tests.simulation.cluster import reader
 from tests.simulation.features import remote, services
 from tests.simulation.raft.checks import Violation
 
@@ -86,6 +87,7 @@ class Local(core.Local):
         super()._begin(kind, self._named(source), timeline)
 
     def create_slot(self, name):
+        super().create_slot(name)
         self.world.slots |= {name}
 
     def mend_roles(self, credentials):
@@ -95,21 +97,23 @@ class Local(core.Local):
         """Simulated servers remove no WAL."""
 
 
-class Observer(core.Observer):
-    def _with_features(self, seen, state, policy, reports):
-        node, wal, server = self.host.node, self.host.directory.wal, self.host.server
-        seen = replace(
-            seen,
-            upgrade=node.upgrades.observe(),
-            archived=Archived(wal.timeline, wal.end_lsn) if policy.backup.enabled else None,
-            postmaster=seen.postmaster and replace(seen.postmaster, started=str(server.pid) if server else ""),
-        )
-        source = self._local.source.observe(state, policy, seen, reports, 16 << 20, "")
-        return replace(seen, source=source, linked=node.site_lease.observe(state, seen, reports))
+class Reader(reader.Reader):
+    def server(self, state, guard, limit_s):
+        return replace(super().server(state, guard, limit_s), upgrade=self.host.node.upgrades.observe())
+
+    def upkeep(self, context, seen):
+        wal = self.host.directory.wal
+        archived = Archived(wal.timeline, wal.end_lsn) if context.policy.backup.enabled else None
+        return replace(super().upkeep(context, seen), archived=archived)
+
+    def with_features(self, context, seen):
+        state, reports = context.state, context.reports
+        seen = replace(seen, linked=self.host.node.site_lease.observe(state, seen, reports))
+        return replace(seen, source=self._local.source.observe(state, context.policy, seen, reports, 16 << 20, ""))
 
 
 class Node(core.Node):
-    make_local, make_observer = Local, Observer
+    make_local, make_reader = Local, Reader
 
     def __init__(self, world, host):
         super().__init__(world, host)
@@ -145,11 +149,7 @@ class Node(core.Node):
         self.world.schedule.after(delay_s, run)
 
     def _amend(self, report):
-        server = self.host.server if report.in_recovery is not None else None
-        known = (
-            {"server_version": server.directory.major * 10000, "postmaster_start": str(server.pid)} if server else {}
-        )
-        return replace(report, certificate=CertificateSeen("2099-01-01T00:00:00Z"), **known)
+        return replace(report, certificate=CertificateSeen("2099-01-01T00:00:00Z"))
 
     def _publish(self, snapshot):
         step, self._pending_actions.upgrade_step = self._pending_actions.upgrade_step, None

@@ -76,18 +76,11 @@ class Server(slow.Server):
         self.host.redo_lsn = max(self.host.redo_lsn, source.host.redo_lsn) if self.standby else self.wal.end_lsn
         super()._checkpointed(timeline)
 
-    def look(self, state):
-        seen = super().look(state)
-        if seen is None:
-            return None
+    def status(self):
+        status = super().status()
+        return status and replace(status, redo_lsn=self.host.redo_lsn)
+
+    def _slots(self):
         slots = self.host.slots
-        active = frozenset(link.slot for link in self.links if link.slot in slots)
-        slots.update(dict.fromkeys(active, seen.lsn))
-        return replace(
-            seen,
-            redo_lsn=self.host.redo_lsn,
-            slots=frozenset(slots),
-            active_slots=active,
-            idle_slots=frozenset(slots) - active,
-            slot_wal={name: max(0, seen.lsn - lsn) for name, lsn in slots.items()},
-        )
+        slots.update({link.slot: lsn_of(self.wal.flushed) for link in self.links if link.slot in slots})
+        return slots

@@ -6,7 +6,6 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from appliance.frozen import replace
-from appliance.ha.agent.stop import with_peers
 from appliance.node import shutdown
 from appliance.node.agent import pace, stop_control
 from appliance.node.instance.watches import activity, lag
@@ -97,44 +96,27 @@ class Job(core.Job):
         return replace(super().seen(), done_bytes=done_bytes, total_bytes=total_bytes)
 
 
-class Observer(features.Observer):
+class Reader(features.Reader):
     def __init__(self, *parts):
         super().__init__(*parts)
-        self._activity, self._lag, self._shut_down_s = activity.ActivityWatch(Path()), lag.LagWatch(None), None
+        self._activity, self._lag = activity.ActivityWatch(Path()), lag.LagWatch(None)
         self._activity._is_stopping = lambda _: self.host.server.stopping
 
-    def look(self, state, *arguments, **options):
-        stopped = self.host.server is None and self._pending_actions.stop_s is not None
-        if state.frozen or (stopped and self.host.directory.shut_down):
-            self._answered_s = self.host.clock()
-        return super().look(state, *arguments, **options)
+    @property
+    def reached_lsn(self):
+        return self.host.directory.wal.end_lsn
 
-    def _replay_still_s(self, state, server, instance):
-        if server is not None and server.standby and "startup" in server.hung:
-            return server.tasks["startup"].stalled_s
-        return super()._replay_still_s(state, server, instance)
-
-    def _with_features(self, seen, state, policy, reports):
-        seen, server, now_s = super()._with_features(seen, state, policy, reports), self.host.server, self.host.clock()
-        ended = seen.stopping_s is not None and seen.directory.shut_down
-        self._shut_down_s = (self._shut_down_s or now_s) if ended else None
-        seen = replace(seen, shut_down_s=now_s - self._shut_down_s if ended else None)
+    def with_activity(self, seen, now_s):
+        server = self.host.server
         pid, dirty_bytes = (server.pid, int(server.dirty_s * BYTES_PER_S)) if server else (0, None)
-        if server is not None and server.promoting and server.standby and seen.instance is not None:
-            seen = replace(seen, instance=replace(seen.instance, replay_waits=False))
-        answer = SimpleNamespace(
-            postmaster_start_time=pid, apply_delay_s=0.0, replay_paused=False, replay_delayed=False
-        )
-        seen = replace(
-            seen,
-            activity=self._activity.observe(seen, pid, now_s, dirty_bytes, 0),
-            lag=self._lag.observe(state, seen, answer, reports, now_s),
-        )
-        return with_peers(self._pending_actions.with_stop(seen, now_s), state, reports, self.host.directory.wal.end_lsn)
+        return replace(seen, activity=self._activity.observe(seen, pid, now_s, dirty_bytes, 0))
+
+    def with_diagnostics(self, context, seen):
+        return replace(seen, lag=self._lag.observe(context.state, seen, self._answer, context.reports, context.now_s))
 
 
 class Node(features.Node):
-    make_observer = Observer
+    make_reader = Reader
 
     def _amend(self, report):
         return replace(super()._amend(report), config_version=self.replica.view().state.config.version)

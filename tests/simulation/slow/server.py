@@ -49,6 +49,15 @@ class Server(core.Server):
         size = self.host.size
         return min(size.checkpoint_s, (self.world.now_s - self.clean_s) * size.dirtying)
 
+    @property
+    def replay_waits(self):
+        return super().replay_waits and not (self.promoting and self.standby)
+
+    def used_by_startup(self):
+        if self.standby and "startup" in self.hung:
+            return (self.pid,)
+        return super().used_by_startup()
+
     def processes(self):
         replays = self.standby and not self.stopping
         return [name for name in PROCESSES if name != "startup" or replays or name in self.tasks]
