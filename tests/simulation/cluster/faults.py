@@ -43,6 +43,10 @@ class Faults:
             "stall": self._stall_primary,
             "heir": self._hang_heir,
             "journal": self._hang_journal,
+            "failed starts": self._fail_starts,
+            "failed checkpoints": self._fail_checkpoints,
+            "refused promotions": self._refuse_promotions,
+            "refused slots": self._refuse_slots,
             **world.outside.kinds,
         }
 
@@ -65,6 +69,8 @@ class Faults:
             host.postgres_stands_until_s = host.disk_stands_until_s = host.disk_slow_until_s = world.now_s
             host.journal_stands_until_s = world.now_s
             host.disk_full_until_s = world.now_s
+            host.starts_fail_until_s = host.checkpoints_fail_until_s = world.now_s
+            host.promotions_refused_until_s = host.slots_refused_until_s = world.now_s
             host.dies_in = None
             host.set_rate(1.0)
             world.start(host.name)
@@ -128,6 +134,22 @@ class Faults:
     def _kill_postgres(self, host, long_s):
         if host.server is not None:
             host.server.end()
+
+    def _fail_starts(self, host, long_s):
+        host.starts_fail_until_s = self.world.now_s + long_s
+        self._kill_postgres(host, long_s)
+
+    def _fail_checkpoints(self, host, long_s):
+        host.checkpoints_fail_until_s = self.world.now_s + 2 * long_s
+
+    def _refuse_promotions(self, host, long_s):
+        """On a standby, because the chosen host is mostly the primary's."""
+        self.world.hosts[self._other(host)].promotions_refused_until_s = self.world.now_s + 2 * long_s
+
+    def _refuse_slots(self, host, long_s):
+        """Its slots are dropped, and other clients take their places."""
+        host.dropped_slots = self.world.slots
+        host.slots_refused_until_s = self.world.now_s + 2 * long_s
 
     def _kill_guard(self, host, long_s):
         if self._alone(host):

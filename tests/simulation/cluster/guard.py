@@ -64,7 +64,7 @@ class Guard:
         if server is self.server:
             self.server = None
             self._held.hold(None)
-            self.last_exit = Exited(server.pid, 0, None, clean=True)
+            self.last_exit = Exited(server.pid, server.exit_code, None, clean=server.exit_code == 0)
 
 
 def kept(deadline):

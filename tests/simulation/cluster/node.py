@@ -433,10 +433,28 @@ class Local:
         return paused
 
     def create_slot(self, name):
+        if self.world.now_s < self.host.slots_refused_until_s:
+            self.world.count("slot refused")
+            raise PostgresError("psql", None, ["all replication slots are in use"])
         self.host.dropped_slots -= {name}
 
     def drop_slot(self, name):
         self.host.dropped_slots |= {name}
+
+
+class PrePromote:
+    """The operator's script. Like `Hook`, it runs once per epoch."""
+
+    def __init__(self, world, host):
+        self._world, self._host = world, host
+        self._epoch, self._problem = None, ""
+
+    def run(self, epoch):
+        if epoch != self._epoch:
+            refuses = self._world.now_s < self._host.promotions_refused_until_s
+            self._epoch, self._problem = epoch, "pre_promote: exit code 1" if refuses else ""
+            self._world.count("promotion refused", int(refuses))
+        return self._problem
 
 
 class LazySnapshots(Snapshots):
@@ -492,7 +510,7 @@ class Node:
             linked=self._linked,
             lease_limit_s=self._lease_limit_s,
             amend=self._amend,
-            make_executor=partial(WatchedExecutor, world, host),
+            make_executor=partial(WatchedExecutor, world, host, pre_promote=PrePromote(world, host)),
             make_snapshots=LazySnapshots,
         )
         self.reporter, self.failsafe, self.coordinator = self.loop.reporter, self.loop.failsafe, self.loop.coordinator

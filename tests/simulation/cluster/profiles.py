@@ -73,6 +73,7 @@ PROFILES = (
     "operators",
     "idle",
     "members",
+    "refusals",
 )
 
 
@@ -105,6 +106,8 @@ def draw(name, random):
         hosts, document["ttl"] = random.choice((3, 3, 4)), "5s"
     if name == "operators":
         faults = {kind: _OPERATORS[kind] for kind in random.sample(sorted(_OPERATORS), 5)} | _FAILOVERS
+    if name == "refusals":
+        document["synchronous_mode"], faults = random.choice(("off", "on", "quorum")), _REFUSALS | _FAILOVERS
     lies = name == "clocks"
     if lies:
         faults["clock"] = 0.3
@@ -167,6 +170,7 @@ _OPERATORS = {
     "pg_ctl promote": 0.05,
     "pause": 0.05,
 }
+_REFUSALS = {"failed starts": 0.06, "failed checkpoints": 0.15, "refused promotions": 0.1, "refused slots": 0.1}
 _FAILOVERS = {"host": 0.06, "postgres": 0.06, "cut": 0.05, "switchover": 0.03}
 _FAILSAFE = (
     {"failsafe_mode": True},

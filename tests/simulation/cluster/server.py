@@ -98,6 +98,7 @@ class Server:
     """the startup process has heard of it: it asks nobody for WAL any more"""
     checkpoint_running: bool = False
     checkpoint_error: str | None = None
+    exit_code: int = 0
     target: int = 0
     """recoveryTargetTLI of a standby"""
     by_hand: bool = False
@@ -171,6 +172,11 @@ class Server:
     def _become_ready(self):
         if self._waits_for_disk(self._become_ready):
             self.ready_s = inf
+            return
+        if self.world.now_s < self.host.starts_fail_until_s:
+            self.world.count("start failed")
+            self.exit_code = 1
+            self.end()
             return
         self.ready_s = min(self.ready_s, self.world.now_s)
         self.wal.flushed = self.replayed = len(self.wal.records)
@@ -568,8 +574,12 @@ class Server:
     def _checkpoint(self):
         if self._waits_for_disk(self._checkpoint):
             return
-        self.checkpoint_running = False
-        self.directory.checkpoint()
+        self.checkpoint_running, self.checkpoint_error = False, None
+        if self.world.now_s < self.host.checkpoints_fail_until_s:
+            self.world.count("checkpoint failed")
+            self.checkpoint_error = "checkpoint request failed"
+        else:
+            self.directory.checkpoint()
         self.world.woken(self.host)
 
     def end_clients(self):

@@ -57,6 +57,14 @@ def test_every_fault_comes_and_primaries_change():
     assert not missing
 
 
+def test_starts_checkpoints_promotions_and_slots_are_refused():
+    missing = Counter(["start failed", "checkpoint failed", "promotion refused", "slot refused"])
+    for seed in range(12):
+        if missing:
+            missing -= checked(seed, "refusals").counts
+    assert not missing
+
+
 def test_the_rules_of_storage_act_where_disks_hang_and_fill_up():
     missing = {f"rule {rule}" for rule in ("give_up_stalled", "await_disk", "refuse_writes")}
     missing |= {"put off for the disk", "writes refused for want of room", "elections between unlike disks"}

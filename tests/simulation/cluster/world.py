@@ -72,6 +72,10 @@ class Host:
     disk_full_until_s: float = 0.0
     full_floors: float = 0.0
     """what is free until then, in what has to be free for writes"""
+    starts_fail_until_s: float = 0.0
+    checkpoints_fail_until_s: float = 0.0
+    promotions_refused_until_s: float = 0.0
+    slots_refused_until_s: float = 0.0
     dies_in: int | None = None
     format: int = FORMAT
     """the highest state format that its node reports"""
