@@ -68,7 +68,8 @@ class Server(core.Server):
     def process_io(self, process):
         task = self.tasks.get(process)
         works = task is not None and process not in self.hung
-        waits_in = "ep_poll" if task is None else ""
+        begins_recovery = process == "startup" and self._recovers  # it does not wait for WAL before that
+        waits_in = "ep_poll" if task is None and not begins_recovery else ""
         return ProcessIo(0, int(self.worked_s[process] * BYTES_PER_S), "D" if works else "S", 0, waits_in, 0)
 
     def _work(self, process, name, seconds, then):

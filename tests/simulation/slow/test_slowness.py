@@ -69,7 +69,11 @@ def test_hung_work_is_ended(work, member):
 
 @pytest.mark.parametrize(
     ("profile", "seed"),
-    [("busy", 1), *(slow(profile, seed) for profile in ("busy", "large", "hangs") for seed in (0, 2, 3))],
+    [
+        ("busy", 1),
+        slow("hangs", 1),
+        *(slow(profile, seed) for profile in ("busy", "large", "hangs") for seed in (0, 2, 3)),
+    ],
 )
 def test_random_operations_and_faults(profile, seed):
     result = World(seed, profile).run()
