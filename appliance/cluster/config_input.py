@@ -63,11 +63,13 @@ def convert(given: Document) -> Converted:
 def changed(present: Document, given: Document, *, whole: bool) -> Converted:
     """Return the document that replaces `present`. Unless `whole` is set, `given` is a merge patch."""
     found: list[str] = []
+    present, given = _nested(present), _nested(given)
     if not whole and given.get("standby_cluster") == {}:
         # An empty patch changes nothing, as in Patroni. Without this section, a standby cluster would be promoted.
         given = {name: value for name, value in given.items() if name != "standby_cluster"}
     section = _section("", _with_hold_back(given, found), found)
-    document = _without_nulls("", section) if whole else merged(present, section)
+    # Once more, for a dotted key whose section is given as null.
+    document = _nested(_without_nulls("", section) if whole else merged(present, section))
     if whole:  # a document for an earlier release cannot have these keys, and must not turn their protection off
         document |= {key: present[key] for key in _KEPT_IF_OMITTED if key in present and key not in given}
     for key in sorted(DECLARED.keys() & section.keys()):
@@ -82,6 +84,21 @@ def changed(present: Document, given: Document, *, whole: bool) -> Converted:
             del document[key]
             found.append(f"{key}: left out, because it needs synchronous replication, and synchronous_mode is off")
     return Converted(document, tuple(found))
+
+
+def _nested(document: Document) -> dict[str, object]:
+    """Move each key like `backup.enabled` into its section, where it replaces a value of that name.
+
+    `read_policy` accepts such a key, but it would escape the check of the state format, and override later changes.
+    """
+    result = dict(document)
+    for key, value in document.items():
+        section, _, name = str(key).rpartition(".")
+        others = result.get(section, {})
+        if section and key in KNOWN_KEYS and isinstance(others, Mapping):
+            del result[key]
+            result[section] = {**others, name: value}
+    return result
 
 
 def _with_hold_back(given: Document, found: list[str]) -> Document:
@@ -224,6 +241,7 @@ def problems(document: Document) -> tuple[str, ...]:
 def ambiguities(document: Document) -> Iterator[str]:
     """Yield what would be dropped or cannot work. `read_policy` must accept every document that was ever stored."""
     settings = flat(document)
+    yield from _in_unnamed_section(settings)
     for key in sorted(_PARAMETERS):
         names = section if isinstance(section := settings.get(key), Mapping) else {}
         for twice in (name for name, count in Counter(map(str.lower, names)).items() if count > 1):
@@ -243,6 +261,12 @@ def ambiguities(document: Document) -> Iterator[str]:
     for slot in ignored if isinstance(ignored, list) else ():
         if isinstance(slot, Mapping) and slot.get("type") not in (None, "physical", "logical"):
             yield f"ignore_slots: {slot['type']!r} is not a slot type; use physical or logical"
+
+
+def _in_unnamed_section(settings: Document) -> Iterator[str]:
+    for key in settings:
+        if key.startswith(".") and key[1:] in KNOWN_KEYS:
+            yield f"{key}: a section without a name; write {key[1:]} at the top level"
 
 
 def _slot_problems(key: str, slot: Document) -> Iterator[str]:

@@ -179,3 +179,31 @@ def test_an_empty_patch_does_not_promote_a_standby_cluster():
 @pytest.mark.parametrize("key", ["primary_start_timeout", "master_start_timeout"])
 def test_a_timeout_of_zero_does_not_leave_the_stored_one_in_force(key):
     assert changed({"primary_start_timeout": 300}, {key: 0}, whole=False).document == {}
+
+
+@pytest.mark.parametrize("whole", [False, True])
+@pytest.mark.parametrize("beside", [{}, {"backup": None}, {"backup": {"enabled": False}}])
+def test_a_dotted_key_is_stored_in_its_section_and_needs_its_format(beside, whole):
+    document = changed({}, {"backup.enabled": "on", **beside}, whole=whole).document
+    assert document == {"backup": {"enabled": True}}
+    assert needing_format(document, 2) == "backup"
+
+
+@pytest.mark.parametrize(
+    ("patch", "expected"),
+    [
+        ({"backup": {"keep": "3d"}}, {"backup": {"keep": "3d"}}),
+        ({"backup.keep": None}, {}),
+        ({"ttl": "40s"}, {"backup": {"keep": "9d"}, "ttl": "40s"}),
+    ],
+)
+def test_a_stored_dotted_key_stays_in_force_until_it_is_changed(patch, expected):
+    stored = {"backup": {"keep": "5d"}, "backup.keep": "9d"}
+    assert read_policy(stored).backup.keep_days == 9
+    assert changed(stored, patch, whole=False).document == expected
+
+
+@pytest.mark.parametrize("given", [{".commit_wait": "off"}, {"": {"commit_wait": "off"}}])
+def test_a_section_without_a_name_is_refused(given):
+    (problem,) = problems(convert(given).document)
+    assert problem == ".commit_wait: a section without a name; write commit_wait at the top level"
