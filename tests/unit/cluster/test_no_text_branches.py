@@ -17,7 +17,7 @@ WORD = re.compile(r"[a-z]{3}", re.IGNORECASE)
 EXCEPTIONS = {
     # Phrases of other programs.
     "cli/handlers/query.py": {"valid client certificate"},
-    "features/activity/rules/error_kinds.py": {"current transaction is aborted", 'role ".*" does not exist'},
+    "features/activity/rules/error_kinds.py": {"current transaction is aborted", 'role ".*" does not exist', '_pkey"'},
     "features/backup/recovery/load.py": {"EVENT TRIGGER ", "; it is incomplete: "},  # the last is a stored marker
     "features/integrity/task.py": {"heap table"},
     "features/router/process/refusals.py": {'database ".*" does not exist'},
