@@ -15,11 +15,13 @@ from tests.unit.cluster import recorded_formats
 
 RECORDED = {file.stem for file in stable_names.RECORDS.iterdir()}
 FROZEN = [line.split() for line in (Path(__file__).parent / "frozen.sha256").read_text().splitlines()]
+NEVER_A_CODE = {"code postgresql.parameters_tuned"}
+"""The scan took this key for a reason code. It is also recorded, and checked, as a key of the configuration."""
 
 
 @pytest.mark.parametrize("version", sorted({release.version for release in RELEASES} | RECORDED))
 def test_every_name_of_a_release_still_exists(version):
-    missing = stable_names.recorded(version) - stable_names.current()
+    missing = stable_names.recorded(version) - stable_names.current() - NEVER_A_CODE
     assert not missing, f"programs written against {version} rely on:\n" + "\n".join(sorted(missing))
 
 
