@@ -97,7 +97,7 @@
       ansible.builtin.include_tasks: verify.yml
       when: not ansible_check_mode
 
-- name: Warn that alerts reach nobody
+- name: Warn that alerts have no receiver
   ansible.builtin.debug:
     msg: "WARNING: Prometheus sends its alerts nowhere; set alerting.alertmanagers in appliance_prometheus_config"
   when: not appliance_prometheus_config.alerting.alertmanagers | d([])

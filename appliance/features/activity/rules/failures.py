@@ -194,7 +194,7 @@ class Transactions:
             return failure.kind.name != MISSING_DATABASE
         if failure.kind.nature is not Nature.LOGIN:
             return False
-        if database in {home, "template0", "template1"}:  # the names that everybody knows
+        if database in {home, "template0", "template1"}:  # these names are well known
             return failure.role == _SUPERUSER or (database, failure.role) not in self._users
         return database == _UNKNOWN and failure.role == _SUPERUSER
 

@@ -207,7 +207,7 @@ def _advisory_purpose(wait: Wait, intent: Intent, blocker: Blocker, ahead: Mappi
     if wait.blocker == blocker.pid and not blocker.is_in_transaction:
         # Candidates for a leadership ask for the leader's kind of lock. Transactions wait for one that has leaked.
         return Purpose.UNCLEAR if intent.locks_for_transaction else Purpose.PLANNED
-    # A leader holds a session's lock for good, and its driver may have opened a transaction for that.
+    # A leader holds a session's lock permanently, and its driver may have opened a transaction for that.
     return Purpose.UNCLEAR if intent.locks_for_session else Purpose.REQUEST
 
 
