@@ -37,9 +37,9 @@ def tenant_seen_by_another_client(lab):
         return second.execute("SELECT nullif(current_setting('app.tenant', true), '')").fetchone()[0]
 
 
-def test_the_old_playbooks_build_the_members_and_a_router(own_lab, tmp_path):
-    lab = own_lab
-    subprocess.run(["tar", "-x", "-C", tmp_path], input=source_archive(OLD), check=True)
+def deploy(lab, release, checkout):
+    """Build members and a router with the release's own playbooks, and back up a table that is then dropped."""
+    subprocess.run(["tar", "-x", "-C", checkout], input=source_archive(release), check=True)
     lab.hosts["n4"].boot()
     lab.hosts["n4"].run("DEBIAN_FRONTEND=noninteractive apt-get -qq purge 'postgresql*' pgbouncer")
     offer_pgbouncer(lab, members_install=True)
@@ -50,25 +50,24 @@ def test_the_old_playbooks_build_the_members_and_a_router(own_lab, tmp_path):
         "appliance_postgres_memory_mb": 512,
         "appliance_backup_path": f"{SHARED}/backups",
     }
-    lab.play("site", checkout=tmp_path)
-    lab.play("routers", checkout=tmp_path)
+    lab.play("site", checkout=checkout)
+    lab.play("routers", checkout=checkout)
     primary = lab.healthy()
     primary.sql(f"SET ROLE app; {TABLE}")
     primary.sql("CREATE TABLE precious AS SELECT generate_series(1, 1000) AS n")
     primary.run("appliance backup now")
     primary.sql("CREATE TABLE moment AS SELECT clock_timestamp()")
     primary.sql("DROP TABLE precious")
-    assert versions(lab) == {router(lab)["version"]} == {OLD.version}
-    assert tenant_seen_by_another_client(lab) == "first", "the fault that the upgrade must end"
+    assert versions(lab) == {router(lab)["version"]} == {release.version}
 
 
-def test_applications_see_no_error_in_the_upgrade_of_the_members_and_their_router(own_lab):
-    lab, host = own_lab, own_lab.hosts["n4"]
+def upgrade_under_load(lab, release):
+    host = lab.hosts["n4"]
     servers, children = starts(lab), poolers(host)
     with clients(lab) as running:
         lab.play("upgrade_appliance")
         running.await_progress()
-        assert (versions(lab), router(lab)["version"]) == ({__version__}, OLD.version)
+        assert (versions(lab), router(lab)["version"]) == ({__version__}, release.version)
         lab.play("routers")
         wait_until(lambda: router(lab)["version"] == __version__, 30, "the router runs the new release")
         running.await_progress()
@@ -78,6 +77,24 @@ def test_applications_see_no_error_in_the_upgrade_of_the_members_and_their_route
     assert running.errors == []
     assert set().union(*running.printed("write").values()) <= set(lab.healthy().sql("TABLE written").split())
     assert poolers(host) == children
+
+
+def restore_old_backup(lab):
+    primary = lab.healthy()
+    moment = primary.sql("TABLE moment")
+    primary.run(f"appliance restore --to '{moment}' --yes")
+    wait_until(lambda: all(h.sql("SELECT count(*) FROM precious") == "1000" for h in lab), 300, "the table is back")
+    with connect(lab) as connection:
+        assert connection.execute("SELECT count(*) FROM written").fetchone() == (0,)
+
+
+def test_the_old_playbooks_build_the_members_and_a_router(own_lab, tmp_path):
+    deploy(own_lab, OLD, tmp_path)
+    assert tenant_seen_by_another_client(own_lab) == "first", "the fault that the upgrade must end"
+
+
+def test_applications_see_no_error_in_the_upgrade_of_the_members_and_their_router(own_lab):
+    upgrade_under_load(own_lab, OLD)
 
 
 def test_a_restart_of_the_router_protects_its_sessions(own_lab):
@@ -92,9 +109,4 @@ def test_a_restart_of_the_router_protects_its_sessions(own_lab):
 
 
 def test_the_upgraded_cluster_restores_the_old_backup(own_lab):
-    lab, primary = own_lab, own_lab.healthy()
-    moment = primary.sql("TABLE moment")
-    primary.run(f"appliance restore --to '{moment}' --yes")
-    wait_until(lambda: all(h.sql("SELECT count(*) FROM precious") == "1000" for h in lab), 300, "the table is back")
-    with connect(lab) as connection:
-        assert connection.execute("SELECT count(*) FROM written").fetchone() == (0,)
+    restore_old_backup(own_lab)
