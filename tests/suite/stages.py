@@ -29,6 +29,7 @@ class Stage:
     every_major: bool = False
     """Outside the gate it needs every supported PostgreSQL major version."""
     needs_citus: bool = False
+    needs_lab: bool = False
     hypothesis: bool = False
     """Outside the gate its property tests get a random seed."""
     background: int | None = None
@@ -140,9 +141,19 @@ STAGES = (
     Stage("image", "the router's image, built and run with buildah", ("image",), None, options=_SERIAL),
     Stage("newcomer", "README and the tutorials without root on Debian 13", ("newcomer",), None, options=_SERIAL),
     Stage("playbooks", "playbooks and Vagrantfile, without hosts", _PLAYBOOKS, OPT_OUT, background=0),
-    Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, _PLAYBOOKS, _SERIAL),
-    Stage("vagrant", "`vagrant up` on the lab's hosts and on emulated machines", ("vagrant",), None, options=_SERIAL),
+    Stage("lab", "playbooks and packages on hosts with systemd", ("lab",), None, _PLAYBOOKS, _SERIAL, needs_lab=True),
+    Stage(
+        "vagrant",
+        "`vagrant up` on the lab's hosts and on emulated machines",
+        ("vagrant",),
+        None,
+        options=_SERIAL,
+        needs_lab=True,
+    ),
 )
+
+FINAL = ("lab/test_production.py", "lab/test_last_release.py")
+"""A release run always repeats these on the final sources."""
 
 _SERVICES = "unit/features/services"
 _LIFECYCLES = "simulation/features/test_lifecycles.py"
@@ -297,4 +308,4 @@ AREA_SOURCES = {
     "ansible": ("ansible/", "vagrant/"),
     "harness": ("tests/suite/", "tests/harness/", "tests/chaos/"),
 }
-"""After a change to these, a release run repeats the area's tests before the others."""
+"""After a change to these, a release run repeats all tests of the area."""

@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 from tests.compatibility.releases import CHECKOUT, RELEASES
@@ -19,7 +20,7 @@ from tests.suite.release.progress import Case
 from tests.suite.release.record import FAILED, Record
 from tests.suite.release.run import LINT, Project, Run, StoppedError, path_of
 from tests.suite.release.summary import summary
-from tests.suite.stages import AREA_SOURCES, AREAS, STAGES, within
+from tests.suite.stages import AREA_SOURCES, AREAS, FINAL, STAGES, within
 
 RECORD = Path(CHECKOUT, "docs/evidence/release.jsonl")
 UNFINISHED = 3
@@ -30,11 +31,14 @@ def parse(arguments: Sequence[str], project: Project) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="./dev test release",
         description=__doc__,
-        epilog=f"exit codes: 0 every test has passed on these sources, 1 a test fails, {UNFINISHED} tests are left",
+        epilog=f"exit codes: 0 both tiers are complete, 1 a test fails, {UNFINISHED} tests are left",
     )
     parser.add_argument("only", nargs="*", metavar="NAME", help="run only these stages, areas or paths below tests/")
     parser.add_argument(
         "--minutes", type=float, default=math.inf, help="start no test after this time; 0 only prints what is left"
+    )
+    parser.add_argument(
+        "--first-tier", action="store_true", help="run only the tests without a pass, while more fixes may follow"
     )
     parser.add_argument(
         "--seed", type=int, default=len(RELEASES), help="choose the sampled cases (default: the number of releases)"
@@ -76,7 +80,8 @@ def release(project: Project, options: argparse.Namespace, work: Path) -> int:
         run = Run(project, record, work, options.seed)
         try:
             if options.minutes:
-                run.resume(lambda case: is_selected(case, options.only), deadline_s, commit())
+                is_wanted = partial(is_selected, only=options.only)
+                run.resume(is_wanted, deadline_s, commit(), first_tier=options.first_tier)
         except (StoppedError, KeyboardInterrupt) as error:
             print(f"dev: stopped: {str(error) or 'interrupted'}", flush=True)
         progress = run.progress()
@@ -84,15 +89,16 @@ def release(project: Project, options: argparse.Namespace, work: Path) -> int:
     print(f"\nSeed {options.seed} leaves out {run.not_sampled} cases of the version and kill matrices.")
     left = progress.left()
     if not left:
-        print(f"Every test has passed on the sources {run.sources.key}.")
+        print(f"Every test has passed, and the second tier has passed on the sources {run.sources.key}.")
         return 0
-    print(f"{len(left)} tests are left. Call `./dev test release` again to run them.")
+    first = sum(map(progress.needs_first_pass, left))
+    print(f"{len(left)} tests are left, {first} of them in the first tier. Call `./dev test release` again.")
     latest = (progress.latest(case) for case in left)
     return 1 if any(result is not None and result.outcome == FAILED for result in latest) else UNFINISHED
 
 
 def main(arguments: Sequence[str]) -> int:
-    project = Project(REPOSITORY, STAGES, AREAS, AREA_SOURCES, lint)
+    project = Project(REPOSITORY, STAGES, AREAS, AREA_SOURCES, lint, FINAL)
     options = parse(arguments, project)
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     try:

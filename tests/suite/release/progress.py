@@ -1,4 +1,7 @@
-"""Decide from the record which tests are left, and in which order they run."""
+"""Decide from the record which tests are left, and in which order they run.
+
+In the first tier, every test passes once, on any sources. The second tier repeats a part of them on the final sources.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -9,6 +12,8 @@ from tests.suite.release.record import FAILED, PASSED, History, Result
 from tests.suite.release.sources import Sources
 
 MANUAL_AREA = "docs"
+SHORT_S = 20.0
+"""The second tier repeats every faster test that needs no lab."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,15 +27,18 @@ class Case:
     file: str
     """The digest of its file."""
     areas: tuple[str, ...]
+    needs_lab: bool = False
+    is_final: bool = False
+    """The second tier always repeats it."""
 
 
 class Turn(IntEnum):
     """Why a test is left, in the order of the run."""
 
     FAILED_BEFORE_A_CHANGE = 1
-    TOUCHED = 2
-    NO_RESULT = 3
-    OLDER_PASS = 4
+    NO_RESULT = 2
+    TOUCHED = 3
+    SECOND_TIER = 4
     FAILED_ON_THESE_SOURCES = 5
     """It comes last, so that a failure without a fix does not use up every call. A skipped test counts as this."""
 
@@ -40,8 +48,6 @@ class Progress:
         self.cases = cases
         self.history = history
         self._now = now
-        earlier = [each for each in history.sources.values() if each.code != now.code]
-        self._previous = earlier[-1] if earlier else now
 
     def results(self, case: Case) -> list[Result]:
         return self.history.results.get(case.name, [])
@@ -57,8 +63,13 @@ class Progress:
         current = [each for each in results if self.is_current(case, each)]
         return (current or results or [None])[-1]
 
+    def needs_first_pass(self, case: Case) -> bool:
+        """A pass that a failure or a skip has followed does not count."""
+        result = self.latest(case)
+        return result is None or result.outcome != PASSED
+
     def left(self) -> dict[Case, Turn]:
-        """Return the tests without a pass on these sources, and the other tests of their groups."""
+        """Return the tests that either tier still needs, and the other tests of their groups."""
         turns = defaultdict(list)
         for case in self.cases:
             if (turn := self._turn(case)) is not None:
@@ -68,14 +79,22 @@ class Progress:
     def _turn(self, case: Case) -> Turn | None:
         result = self.latest(case)
         if result is None:
-            return Turn.TOUCHED if self._is_touched(case, self._previous) else Turn.NO_RESULT
+            return Turn.NO_RESULT
         if self.is_current(case, result):
             return None if result.outcome == PASSED else Turn.FAILED_ON_THESE_SOURCES
         if result.outcome == FAILED:
             return Turn.FAILED_BEFORE_A_CHANGE
+        if result.outcome != PASSED:
+            return Turn.NO_RESULT
         if result.file != case.file or self._is_touched(case, self.history.sources[result.sources]):
             return Turn.TOUCHED
-        return Turn.OLDER_PASS if result.outcome == PASSED else Turn.NO_RESULT
+        return Turn.SECOND_TIER if self._is_always_repeated(case) else None
+
+    def _is_always_repeated(self, case: Case) -> bool:
+        results = self.results(case)
+        if case.is_final or any(each.outcome == FAILED for each in results):
+            return True
+        return not case.needs_lab and any(each.outcome == PASSED and each.seconds < SHORT_S for each in results)
 
     def _is_touched(self, case: Case, since: Sources) -> bool:
         if MANUAL_AREA in case.areas and since.manual != self._now.manual:

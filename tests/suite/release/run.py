@@ -43,6 +43,8 @@ class Project:
     """The tests of each area."""
     area_sources: Mapping[str, tuple[str, ...]]
     lint: Callable[[], tuple[int, str]]
+    final: tuple[str, ...] = ()
+    """The long tests that the second tier always repeats."""
 
 
 class Run:
@@ -61,12 +63,11 @@ class Run:
         }
         listed = [(name, group, is_sampled or group in has_failed) for name, group, is_sampled in listed]
         self.not_sampled = sum(not is_sampled for _, _, is_sampled in listed)
-        self._cases = [Case(LINT, LINT, LINT, "", (MANUAL_AREA,))]
+        self._cases = [Case(LINT, LINT, LINT, "", (MANUAL_AREA,), is_final=True)]
         describe = cache(self._describe)
         for name, group, is_sampled in listed:
-            stage, digest, areas = describe(path_of(name))
             if is_sampled:
-                self._cases.append(Case(name, stage, group, digest, areas))
+                self._cases.append(replace(describe(path_of(name)), name=name, group=group))
 
     def _list_tests(self, seed: int) -> list[tuple[str, str, bool]]:
         installed = zlib.crc32(ascii([os.environ.get(name) for name in (servers.VARIABLE, servers.CITUS)]).encode())
@@ -82,24 +83,27 @@ class Run:
             new.rename(file)
         return json.loads(file.read_text())
 
-    def _describe(self, path: str) -> tuple[str, str, tuple[str, ...]]:
-        (stage,) = (each.name for each in self._project.stages if each.holds(path))
+    def _describe(self, path: str) -> Case:
+        """Return what all tests of a file have in common."""
+        (stage,) = (each for each in self._project.stages if each.holds(path))
         areas = tuple(area for area, paths in self._project.areas.items() if within(path, paths))
         file = self._project.root / "tests" / path
         if MANUAL_AREA not in areas and _READS_MANUAL.search(file.read_text()):
             areas += (MANUAL_AREA,)
-        return stage, sources.file_digest(file), areas
+        is_final = within(path, self._project.final)
+        return Case(path, stage.name, path, sources.file_digest(file), areas, stage.needs_lab, is_final)
 
     def progress(self) -> Progress:
         return Progress(self._cases, self._record.read(), self.sources)
 
-    def resume(self, is_wanted: Callable[[Case], bool], deadline_s: float, commit: str) -> None:
-        """Try each wanted test that is left once. Raises StoppedError."""
+    def resume(self, is_wanted: Callable[[Case], bool], deadline_s: float, commit: str, *, first_tier: bool) -> None:
+        """Try each wanted test that is left once, or only those of the first tier. Raises StoppedError."""
         progress = self.progress()
         if self.sources.key not in progress.history.sources:
             self._record.add_sources(self.sources, commit)
         left = progress.left()
-        groups = {case.group for case in left if is_wanted(case)}
+        wanted = (case for case in left if is_wanted(case))
+        groups = {case.group for case in wanted if not first_tier or progress.needs_first_pass(case)}
         for turn in Turn:
             cases = [case for case in left if left[case] is turn and case.group in groups]
             if any(case.stage == LINT for case in cases) and time.monotonic() < deadline_s:

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import time
+from dataclasses import replace
 
 import pytest
 
@@ -15,7 +16,7 @@ from tests.suite.release.progress import Case, Progress, Turn
 from tests.suite.release.record import FAILED, PASSED, SKIPPED, History, Record, Result
 from tests.suite.release.sampling import sample
 from tests.suite.release.sources import Sources, measure
-from tests.suite.stages import AREA_SOURCES, AREAS
+from tests.suite.stages import AREA_SOURCES, AREAS, FINAL
 
 DRIVER = """
 import sys
@@ -198,9 +199,10 @@ OTHER_MANUAL = Sources("new", "earlier manual", NOW.areas)
         ("docs", [(OTHER_MANUAL, PASSED)], Turn.TOUCHED),
         ("api", [(OLD, FAILED)], Turn.FAILED_BEFORE_A_CHANGE),
         ("raft", [(OLD, PASSED)], Turn.TOUCHED),
-        ("raft", [], Turn.TOUCHED),
+        ("raft", [], Turn.NO_RESULT),
+        ("raft", [(OLD, SKIPPED)], Turn.NO_RESULT),
         ("api", [], Turn.NO_RESULT),
-        ("api", [(OLD, PASSED)], Turn.OLDER_PASS),
+        ("api", [(OLD, PASSED)], Turn.SECOND_TIER),
         ("api", [(NOW, PASSED), (NOW, FAILED)], Turn.FAILED_ON_THESE_SOURCES),
         ("api", [(NOW, SKIPPED)], Turn.FAILED_ON_THESE_SOURCES),
     ],
@@ -210,6 +212,43 @@ def test_the_results_of_a_test_decide_when_it_runs(area, results, turn):
     history = History(sources={each.key: each for each in (OLD, OTHER_MANUAL, NOW)})
     history.results["test"] = [Result("test", outcome, 1.0, sources.key, "file") for sources, outcome in results]
     assert Progress([case], history, NOW).left().get(case) is turn
+
+
+@pytest.mark.parametrize(
+    ("differences", "results", "turn"),
+    [
+        ({}, [(PASSED, 20.0)], None),
+        ({}, [(PASSED, 19.9)], Turn.SECOND_TIER),
+        ({}, [(PASSED, 19.9), (PASSED, 60.0)], Turn.SECOND_TIER),
+        ({}, [(SKIPPED, 0.0), (PASSED, 60.0)], None),
+        ({"needs_lab": True}, [(PASSED, 1.0)], None),
+        ({"needs_lab": True, "is_final": True}, [(PASSED, 600.0)], Turn.SECOND_TIER),
+        ({"needs_lab": True}, [(FAILED, 600.0), (PASSED, 600.0)], Turn.SECOND_TIER),
+        ({"needs_lab": True, "areas": ("api", "raft")}, [(PASSED, 600.0)], Turn.TOUCHED),
+        ({"file": "edited"}, [(PASSED, 600.0)], Turn.TOUCHED),
+    ],
+)
+def test_the_second_tier_repeats_short_failed_touched_and_final_tests(differences, results, turn):
+    case = replace(Case("test", "stage", "test", "file", ("api",)), **differences)
+    history = History(sources={OLD.key: OLD})
+    history.results["test"] = [Result("test", outcome, seconds, OLD.key, "file") for outcome, seconds in results]
+    assert Progress([case], history, NOW).left().get(case) is turn
+
+
+@pytest.mark.slow
+def test_the_first_tier_repeats_no_pass_and_does_not_complete_the_release(small):
+    small.tests("one/test_first.py", "ab")
+    small.write("fail-b")
+    assert small.call("--first-tier") == (1, "ab")
+    (small.root / "fail-b").unlink()
+    small.write("appliance/a.py", "fixed = True")
+    assert small.call("--first-tier") == (3, "b")
+    assert "2 tests are left, 0 of them in the first tier" in small.output
+    assert small.call() == (0, "a")
+
+
+def test_the_final_tests_exist():
+    assert all((REPOSITORY / "tests" / path).is_file() for path in FINAL)
 
 
 @pytest.mark.parametrize(
