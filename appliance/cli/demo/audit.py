@@ -12,7 +12,7 @@ import psycopg
 
 from appliance.cli.demo.session import Session, reason
 from appliance.cli.demo.table import TIMELINE, LoadTable, Timeline, timeline_in
-from appliance.cli.demo.target import Parameters, address, each_server, listed_addresses
+from appliance.cli.demo.target import Parameters, address, each_server, silent_addresses
 from appliance.cli.demo.writer import Ledger
 from appliance.cli.term.exits import Code
 
@@ -47,13 +47,17 @@ def audit(parameters: Parameters, table: LoadTable, ledger: Ledger, written: lis
 
 
 def unless_doubtful(outcome: Checked | Unchecked, ledger: Ledger) -> Checked | Unchecked:
-    """Withdraw "nothing lost" if a host is silent and the writer saw no failover: that host may be the new primary.
+    """Withdraw "nothing lost" if a silent host may be the new primary. Only the last replaced primary is excused.
 
     The other standbys cannot tell. They show a new timeline only once they have flushed pages of it.
     """
-    if isinstance(outcome, Unchecked) or outcome.lost or not outcome.silent or ledger.timelines != [outcome.timeline]:
+    if isinstance(outcome, Unchecked) or outcome.lost:
         return outcome
-    found = f"{outcome.address} has all rows, but {', '.join(outcome.silent)} did not answer"
+    replaced = [spellings for timeline, spellings in ledger.primaries.items() if timeline != outcome.timeline]
+    doubtful = [each for each in outcome.silent if not replaced or each not in replaced[-1]]
+    if not doubtful:
+        return outcome
+    found = f"{outcome.address} has all rows, but {', '.join(doubtful)} did not answer"
     return Unchecked(Code.UNKNOWN, f"{found}; check that {outcome.address} is still your cluster's primary")
 
 
@@ -63,12 +67,13 @@ def _ask_all(
     """Ask every address, because libpq would stop at the first that accepts writes. Add their timelines to `seen`."""
     answers: list[Checked] = []
     problems: list[str] = []
-    heard: set[str] = set()
-    for server in each_server(parameters):
+    heard: list[Parameters] = []
+    asked = each_server(parameters)
+    for server in asked:
         try:
             with closing(Session(server)) as session:
                 seen.add(timeline_in(session.run(TIMELINE)[0]))
-                heard.add(address(server))
+                heard.append(server)
                 # One transaction, so that a proxy cannot send its parts to different servers.
                 write = (table.create_if_missing(), table.insert(next(table.numbers)))
                 *_, rows, timeline = session.run(*write, table.select(), TIMELINE)
@@ -82,7 +87,7 @@ def _ask_all(
     seen.update(answer.timeline for answer in answers)
     current = [answer for answer in answers if not any(map(answer.timeline.precedes, seen))]
     if current:
-        silent = tuple(each for each in listed_addresses(parameters) if each not in heard)
+        silent = tuple(silent_addresses(parameters, asked, heard))
         return replace(max(current, key=lambda answer: answer.lost), silent=silent)
     if answers:
         stale = answers[0]

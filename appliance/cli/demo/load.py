@@ -1,5 +1,6 @@
 """`demo load`: commit one row per transaction, then verify that every acknowledged row exists."""
 
+import math
 import signal
 import time
 from collections.abc import Iterator
@@ -43,7 +44,7 @@ def load(directory: str, seconds: float | None, output: Format) -> int:
 def load_own(dsn: str, seconds: float | None, output: Format) -> int:
     """Run the load on any PostgreSQL, in a table that exists only meanwhile."""
     parameters = target.parse(dsn)
-    outcome: Checked | Unchecked | None = None
+    verdict: Checked | Unchecked | None = None
     written: list[Parameters] = []
     with _signals_interrupt(), closing(drill.connect(parameters)) as session:
         table = drill.announce(session)
@@ -53,12 +54,13 @@ def load_own(dsn: str, seconds: float | None, output: Format) -> int:
             session.close()
             ledger = _write(parameters, table, seconds)
             outcome = _check(parameters, table, ledger, written)
+            verdict = unless_doubtful(outcome, ledger)
         finally:
             session.close()
-            is_removed = drill.remove(written or [parameters], table, is_current=isinstance(outcome, Checked))
+            is_removed = drill.remove(written or [parameters], table, is_current=isinstance(verdict, Checked))
     silent = list(outcome.silent) if isinstance(outcome, Checked) else None
     fields = {"table": table.name, "table_removed": is_removed, "not_checked": silent}
-    return _conclude(ledger, unless_doubtful(outcome, ledger), output, fields, list(_details(ledger, outcome)))
+    return _conclude(ledger, verdict, output, fields, list(_details(ledger, outcome)))
 
 
 @contextmanager
@@ -92,8 +94,9 @@ def _prepare_demo(parameters: Parameters, statement: str) -> None:
 def _write(parameters: Parameters, table: LoadTable, seconds: float | None) -> Ledger:
     began_s = time.monotonic()
     ledger = Ledger(began_s, last_s=began_s)  # the wait for the first row counts too
-    with suppress(KeyboardInterrupt), closing(Writer(parameters, table, ledger)) as writer:
-        while seconds is None or time.monotonic() < began_s + seconds:
+    until_s = math.inf if seconds is None else began_s + seconds
+    with suppress(KeyboardInterrupt), closing(Writer(parameters, table, ledger, until_s)) as writer:
+        while time.monotonic() < until_s:
             writer.write()
     ledger.end(time.monotonic())
     return ledger

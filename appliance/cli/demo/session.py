@@ -3,13 +3,15 @@
 It sends simple queries and keeps no session state, so a pooler in transaction mode can serve it.
 """
 
+import math
 import select
+import time
 
 import psycopg
 from psycopg import pq
 from psycopg.conninfo import make_conninfo
 
-from appliance.cli.demo.target import Parameters
+from appliance.cli.demo.target import Parameters, spellings
 
 SILENCE_LIMIT_S = 10.0
 """TCP's timeouts notice neither a frozen server nor a dead one behind a proxy."""
@@ -21,13 +23,15 @@ class SilenceError(psycopg.OperationalError):
 
 
 class Session:
-    """Connecting and `run` raise psycopg.Error. `patience` multiplies SILENCE_LIMIT_S."""
+    """Connecting and `run` raise psycopg.Error. `patience` multiplies SILENCE_LIMIT_S, but not beyond `until_s`."""
 
-    def __init__(self, parameters: Parameters, patience: int = 1) -> None:
+    def __init__(self, parameters: Parameters, patience: int = 1, until_s: float = math.inf) -> None:
         self.patience = patience
+        self._until_s = until_s
         self._connection = psycopg.connect(make_conninfo(**{**parameters, "client_encoding": "UTF8"}), autocommit=True)
         info = self._connection.info
         self.address = f"{info.host}:{info.port}"
+        self.spellings = spellings((info.host, info.hostaddr), info.port)
         self.database = info.dbname
 
     def run(self, *statements: str) -> list[Rows]:
@@ -60,9 +64,9 @@ class Session:
     def _wait(self, event: int) -> None:
         poll = select.poll()
         poll.register(self._connection.pgconn.socket, event)
-        limit_s = SILENCE_LIMIT_S * self.patience
+        limit_s = max(SILENCE_LIMIT_S, min(SILENCE_LIMIT_S * self.patience, self._until_s - time.monotonic()))
         if not poll.poll(limit_s * 1000):
-            raise SilenceError(f"no answer for {limit_s:g} s")
+            raise SilenceError(f"no answer for {round(limit_s, 1):g} s")
 
     def close(self) -> None:
         self._connection.close()

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 import psycopg
@@ -21,6 +21,7 @@ _DEFAULTS = {
     "keepalives_interval": "1",
 }
 _ADDRESS = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT"}
+_DEFAULT_PORT = 5432
 _PORTS = re.compile(r"[0-9, ]*")
 _INVALID = (
     "--dsn: not a valid connection string; write postgresql://USER@HOST:PORT/DATABASE or 'host=HOST user=USER',"
@@ -69,12 +70,33 @@ def address(server: Parameters) -> str:
     return f"{host}:{server['port']}" if server.get("port") else host
 
 
+def spellings(hosts: Iterable[str], port: int) -> frozenset[str]:
+    """Return each `address` that a server with these names can have."""
+    ports = (str(port), "") if port == _DEFAULT_PORT else (str(port),)
+    return frozenset(address({"host": host, "port": each}) for host in hosts if host for each in ports)
+
+
 def listed_addresses(parameters: Parameters) -> list[str]:
     """Return the `address` of each host as the string names it, whether it resolves to no address or to several."""
     lists = {key: parameters.get(key, "").split(",") for key in _ADDRESS}
     count = max(map(len, lists.values()))
     # A single port applies to all hosts.
     return [address({key: each[index % len(each)] for key, each in lists.items()}) for index in range(count)]
+
+
+def silent_addresses(parameters: Parameters, asked: Sequence[Parameters], heard: Sequence[Parameters]) -> list[str]:
+    """Return the hosts that did not answer.
+
+    A name's IPv4 and IPv6 addresses may be one host, but two addresses of one family count as two.
+    """
+
+    def name_and_family(server: Parameters) -> tuple[str, bool]:
+        return address(server), ":" in server.get("hostaddr", "")
+
+    names, families = set(map(address, heard)), set(map(name_and_family, heard))
+    silent = [each for each in listed_addresses(parameters) if each not in names]
+    hidden = [each for each in asked if each not in heard and name_and_family(each) in families]
+    return silent + [address({**each, "host": ""}) for each in hidden]
 
 
 def each_server(parameters: Parameters) -> list[Parameters]:

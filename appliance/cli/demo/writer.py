@@ -28,11 +28,16 @@ class Ledger:
     longest_gap_s: float = 0.0
     errors: Counter[str] = field(default_factory=Counter)
     """failed attempts to connect or to write, by message"""
-    timelines: list[Timeline] = field(default_factory=list)
-    """those that have acknowledged a row, in the order of their first"""
+    primaries: dict[Timeline, frozenset[str]] = field(default_factory=dict)
+    """the spellings of the address that acknowledged each timeline's last row"""
     ended_s: float = 0.0
     open_gap_s: float = 0.0
     """from the last acknowledgement to the end"""
+
+    @property
+    def timelines(self) -> list[Timeline]:
+        """Return those that have acknowledged a row, in the order of their first."""
+        return list(self.primaries)
 
     def note(self, number: int, now_s: float) -> float:
         """Record an acknowledgement and return the seconds since the previous one."""
@@ -52,10 +57,11 @@ class Ledger:
 class Writer:
     """Inserts rows one at a time, and reconnects after an error."""
 
-    def __init__(self, parameters: Parameters, table: LoadTable, ledger: Ledger) -> None:
+    def __init__(self, parameters: Parameters, table: LoadTable, ledger: Ledger, until_s: float) -> None:
         self._parameters = parameters
         self._table = table
         self._ledger = ledger
+        self._until_s = until_s
         self._reported_s = ledger.began_s
         self._session: Session | None = None
         self._lacks_table = False
@@ -66,7 +72,7 @@ class Writer:
         # A failover can lose the table too. Its rows count as lost, and the wait must still be measured.
         create = [self._table.create_if_missing()] if self._lacks_table else []
         try:
-            self._session = self._session or Session(self._parameters, self._patience)
+            self._session = self._session or Session(self._parameters, self._patience, self._until_s)
             results = self._session.run(*create, self._table.insert(number), TIMELINE)
         except psycopg.Error as error:
             self._lacks_table |= isinstance(error, psycopg.errors.UndefinedTable)
@@ -81,8 +87,7 @@ class Writer:
             return
         self._lacks_table = False
         self._patience = self._session.patience = 1
-        if (timeline := timeline_in(results[-1])) not in ledger.timelines:
-            ledger.timelines.append(timeline)
+        ledger.primaries[timeline_in(results[-1])] = self._session.spellings
         if (gap_s := ledger.note(number, time.monotonic())) >= TELL_GAP_S:
             self._say(f"no acknowledged write for {gap_s:.2f} s")
         self._report(f"{len(ledger.acknowledged)} rows, longest gap {ledger.longest_gap_s:.2f} s")

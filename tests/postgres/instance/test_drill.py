@@ -162,6 +162,36 @@ def test_a_host_that_does_not_answer_may_be_the_new_primary(pair):
 
     assert (code, result["lost"], result["not_checked"]) == (5, None, [f"127.0.0.1:{standby.port}"])
     assert f"127.0.0.1:{standby.port} did not answer" in errors
+    assert (result["table_removed"], len(sql(standby, TABLES))) == (False, 1)
+
+
+def test_an_earlier_failover_explains_only_the_silence_of_its_own_primary(pair, member):
+    first, second = pair
+    third = member("pg3")
+    with load(first, dsn(first, second, third)) as process:
+        await_rows(second)
+        first.stop()
+        second.promote(2)
+        await_rows(second)
+        assert third.clone(second).ok
+        third.follow(second)
+        third.start(standby=True)
+        third.until(lambda seen: seen.streaming)
+        third.promote(3)
+        sql(third, "ALTER ROLE app CONNECTION LIMIT 0")
+        await_rows(second)
+        code, result, errors = finish(process)
+
+    assert (code, result["lost"], result["timelines"]) == (5, None, [1, 2])
+    assert f"but 127.0.0.1:{third.port} did not answer" in errors
+
+
+def test_a_name_with_several_addresses_hides_no_silent_host(primary):
+    target = f"host=db,db hostaddr=127.0.0.1,127.0.0.2 port={primary.port} user=app"
+    with load(primary, target, "--seconds", "1") as process:
+        code, result, _ = finish(process, None)
+
+    assert (code, result["not_checked"]) == (5, [f"127.0.0.2:{primary.port}"])
 
 
 def test_the_table_of_a_killed_load_is_named_and_kept(primary):
@@ -188,6 +218,17 @@ def test_commits_that_wait_for_a_standby_are_repeated_ever_more_rarely(primary):
         sql(primary, "ALTER SYSTEM SET synchronous_standby_names = 'absent'")
         sql(primary, "SELECT pg_reload_conf()")
         assert next(failures) == "no answer for 3 s\n"
+
+
+def test_the_longer_waits_do_not_outlast_the_load(primary):
+    with load(primary, dsn(primary), "--seconds", "13") as process:
+        await_rows(primary)
+        sql(primary, "ALTER SYSTEM SET synchronous_standby_names = 'absent'")
+        sql(primary, "SELECT pg_reload_conf()")
+        _, result, _ = finish(process, None)
+
+    assert "no answer for 3 s" in result["error_messages"]
+    assert "no answer for 12 s" not in result["error_messages"]
 
 
 def test_a_former_primary_alone_proves_nothing(pair):

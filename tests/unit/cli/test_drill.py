@@ -74,6 +74,18 @@ def test_each_listed_host_is_recognized_when_it_answers(dsn):
     assert set(target.listed_addresses(parameters)) == set(map(target.address, target.each_server(parameters)))
 
 
+def test_a_name_that_answers_in_one_address_family_is_not_silent():
+    parameters = target.parse("host=db,db hostaddr=::1,127.0.0.1")
+    asked = target.each_server(parameters)
+    assert target.silent_addresses(parameters, asked, asked[1:]) == []
+    assert set(target.silent_addresses(parameters, asked, [])) == {"db"}
+
+
+def test_a_host_without_a_port_is_recognized_only_on_the_default_port():
+    assert target.spellings(("db", "10.0.0.1"), 5432) == {"db", "db:5432", "10.0.0.1", "10.0.0.1:5432"}
+    assert target.spellings(("/tmp", ""), 5433) == {"/tmp:5433"}
+
+
 def test_an_interruption_counts_although_it_is_not_over():
     ledger = Ledger(began_s=100.0)
     ledger.note(1, 101.0)
