@@ -61,6 +61,8 @@ class Cluster:
         if network is not None:
             network.build()
         self.name = name
+        self.expected_problems: set[str] = set()
+        """The codes that the test causes on purpose, and that `wait_whole` does not wait for."""
         places = places or (network.places if network is not None else _loopback(size))
         members = {f"n{i}": f"{place.host}:{place.raft_port}" for i, place in enumerate(places, first)}
         self.certificates = Certificates(self.directory / "tls", name)
@@ -202,7 +204,8 @@ class Cluster:
         return primary if streaming and all(node.writable() is (node is primary) for node in self.data()) else None
 
     def _is_healthy(self, view: Document) -> bool:
-        return view["verdict"] == "healthy"
+        codes = {each["code"] for each in view["problems"]}
+        return view["verdict"] == "healthy" or (bool(codes) and codes <= self.expected_problems)
 
     def _waited_for(self, sync: Document, others: Sequence[Document]) -> bool:
         """By the defaults commits wait for any of all standbys, and no election asks for an older set (R8)."""
