@@ -62,11 +62,6 @@ class StallHistory:
                 self._longest = (today, _merged(list(_recent(self._days, today).values())))
             return self._longest[1]
 
-    @property
-    def is_settled(self) -> bool:
-        """Whether no read or write of the file is due or in progress."""
-        return not self._is_busy
-
     def _today(self) -> int:
         return int(self._clock() // _DAY_S)
 

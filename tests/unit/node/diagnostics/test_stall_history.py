@@ -13,7 +13,7 @@ DAY_S = 86400
 
 def settled(history):
     until_s = time.monotonic() + 10
-    while not history.is_settled:
+    while history._is_busy:
         assert time.monotonic() < until_s
         time.sleep(0.005)
     return history
@@ -83,7 +83,7 @@ def test_a_read_that_hangs_holds_up_no_call_and_loses_no_record(tmp_path):
     history = StallHistory(tmp_path, lambda: 100 * DAY_S)
     history.add(Stalls((1.5,)))
     assert history.longest() == Stalls((1.5,))
-    assert not history.is_settled
+    assert history._is_busy
 
     (tmp_path / FILE_NAME).write_text('[{"number": 99, "stalls": {"fsyncs_s": [4.0]}}]')
 
