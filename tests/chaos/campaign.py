@@ -20,15 +20,17 @@ from tests.chaos.checks import CALM_S, OFF, Contents, Verdict, Window, check, lo
 from tests.chaos.clients import Clients, Lists, Role, appends, inserts, loads, reads, retried_inserts, transfers
 from tests.chaos.faults import FAULTS, OPERATIONS, Fault
 from tests.chaos.field import BEFORE, HEAL_LIMIT_S, SLOW_S, Field, keep_logs
+from tests.chaos.holders import KINDS, holders
 from tests.chaos.ledger import Kind, Operation, acknowledged, read
 from tests.chaos.operations import ROUTINES
 from tests.chaos.recoveries import FindingLog, Recovery
 from tests.chaos.repository import BURST, BURST_SHARE, SHARES
 from tests.chaos.restores import BackupTally, Restores, Segment
 from tests.chaos.schedule import FaultKind, Round, Strike, once_each, rounds, with_extras, with_scenarios
+from tests.chaos.state_checks import SessionTally, check_coverage
 from tests.chaos.subscribers import subscribed
 from tests.chaos.tables import Tables
-from tests.chaos.tenants import SessionTally, routed, tenants
+from tests.chaos.tenants import routed, tenants
 from tests.chaos.tolerance import HOST_LOSS, Claims, HostLoss
 from tests.harness.cluster import Cluster
 from tests.harness.node import Node
@@ -114,7 +116,7 @@ class Plan:
     subscribers: bool = False
     """one subscriber reads on the primary and one on a standby, and both must end with the primary's rows"""
     router: bool = False
-    """further clients keep their own role and settings behind a router"""
+    """further clients keep their own role, settings and session state behind a router"""
 
     def schedule(self) -> Iterator[Round]:
         if self.only:
@@ -165,6 +167,8 @@ class Campaign:
                         routed(field) if plan.router else nullcontext() as self._router,
                     ):
                         restores = self._segments(field, findings)
+                    if plan.router and (violations := list(check_coverage(list(KINDS), self.tally.sessions.holders))):
+                        raise BrokenPromiseError("\n".join(violations))
                     # After the subscribers are compared, because a restore in place removes rows that they have.
                     if restores is not None and (violations := restores.verify(Random(f"restores {plan.seed}"))):
                         raise BrokenPromiseError("\n".join(violations))
@@ -369,6 +373,7 @@ class Campaign:
             roles.append(Role(f"reader-{node.name}", _any(dsn), reads(tables, lists), 0.2, inside))
         if self._router is not None:
             roles += tenants(self._router, tables, lists, rng, self.tally.sessions)
+            roles += holders(self._router, tables, lists, self.tally.sessions)
         return roles
 
     # What is kept

@@ -1,8 +1,10 @@
-"""Clients that keep their own role and settings behind a router, and check them in every transaction."""
+"""Clients that keep their own role and settings behind a router, and check them in every transaction.
 
-from collections.abc import Iterator
+Each transaction also checks that its backend has no session state but the client's own.
+"""
+
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from functools import partial
 from random import Random
 
@@ -10,20 +12,17 @@ import psycopg
 
 from tests.chaos.clients import Client, Lists, Role, appends, inserts, reads, retried_inserts, transfers
 from tests.chaos.field import Field
+from tests.chaos.session_state import LISTEN, PROBE
+from tests.chaos.state_checks import Session, SessionTally, check_notifications, check_pin, check_session
 from tests.chaos.tables import Tables
 from tests.harness.router import Router, current_pgbouncer
 
 ROLES = ("tenant_a", "tenant_b", "tenant_c")
 ZONES = ("Asia/Tokyo", "America/Lima", "Europe/Oslo", "UTC")
 LAST_WRITE = "app.last_write"
-
-
-@dataclass(slots=True)
-class SessionTally:
-    checked: int = 0
-    """transactions that found the settings of their client"""
-    moved: int = 0
-    """those of them that ran on another member than the previous one of the same connection"""
+PIN_PARAMETER = "appliance.pinned"
+LISTEN_NOTICE = "this client keeps its server connection while it listens"
+"""The session module sends it instead of the parameter."""
 
 
 class Tenant(Client):
@@ -35,9 +34,20 @@ class Tenant(Client):
         self._tally = tally
         self._expected = {}
         self._member = None
+        self._session = Session()
+        self._pin = ""
+        """the reason that the server must report"""
+        self._listen_pinned = False
+        self._notified = []
 
     def connect(self):
+        self._session = Session()
+        self._pin = ""
+        self._listen_pinned = False
+        self._notified.clear()
         connection = super().connect()
+        connection.add_notice_handler(self._note_pin)
+        connection.add_notify_handler(lambda notification: self._notified.append(notification.channel))
         self._expected = {**self._settings, LAST_WRITE: "none"}
         self._member = None
         try:
@@ -50,7 +60,11 @@ class Tenant(Client):
     def execute(self, connection, request):
         columns = ", ".join(f"current_setting('{name}', true)" for name in ("cluster_name", *self._expected))
         change = f"SET {LAST_WRITE} = '{request.operation.id}'"
-        cursor = connection.execute(f"SELECT {columns}; {change}; {request.statement}")
+        cursor = connection.execute(f"{PROBE}; SELECT {columns}; {change}; {request.statement}")
+        self._expect_session(cursor.fetchone())
+        self._expect_pin(connection)
+        self._expect_notifications([])
+        cursor.nextset()
         member, *values = cursor.fetchone()
         found = dict(zip(self._expected, values, strict=True))
         assert found == self._expected, f"it found {found} on {member}, and not its own {self._expected}"
@@ -61,6 +75,39 @@ class Tenant(Client):
         cursor.nextset()
         cursor.nextset()
         return cursor.fetchone()
+
+    def _expect_session(self, row):
+        backend, objects = row
+        found = Session(backend, frozenset(objects))
+        expect_none(check_session(self._session, found))
+        return found
+
+    def _expect_pin(self, connection):
+        """The report follows the answer, so it has certainly arrived only one transaction after the state was taken."""
+        reported = LISTEN.reason if self._listen_pinned else connection.info.parameter_status(PIN_PARAMETER)
+        expect_none(check_pin(self._pin, reported or ""))
+
+    def _expect_notifications(self, channels):
+        expect_none(check_notifications(channels, self._notified))
+        self._notified.clear()
+
+    def _note_pin(self, notice):
+        self._listen_pinned |= notice.message_primary == LISTEN_NOTICE
+
+
+def expect_none(violations: Iterable[str]) -> None:
+    found = list(violations)
+    assert not found, "; ".join(found)
+
+
+def settings_of(name: str, number: int) -> dict[str, str]:
+    return {
+        "role": ROLES[number % len(ROLES)],
+        "app.tenant": name,
+        "search_path": f"schema_{number}",
+        "TimeZone": ZONES[number % len(ZONES)],
+        "synchronous_commit": "off" if name.startswith("reader") else "on",
+    }
 
 
 @contextmanager
@@ -86,13 +133,6 @@ def tenants(router: Router, tables: Tables, lists: Lists, rng: Random, tally: Se
     }
     roles = []
     for number, (name, (port, requests, options)) in enumerate(work.items()):
-        settings = {
-            "role": ROLES[number % len(ROLES)],
-            "app.tenant": name,
-            "search_path": f"schema_{number}",
-            "TimeZone": ZONES[number % len(ZONES)],
-            "synchronous_commit": "off" if name.startswith("reader") else "on",
-        }
-        client = partial(Tenant, settings=settings, tally=tally)
+        client = partial(Tenant, settings=settings_of(name, number), tally=tally)
         roles.append(Role(name, router.dsn(port), requests, 0.05, router.enter, client=client, **options))
     return roles

@@ -10,9 +10,12 @@ from tests.chaos.campaign import Campaign, Plan
 from tests.chaos.clients import IMPATIENCE_S, Clients, Role, inserts
 from tests.chaos.faults import FAULTS
 from tests.chaos.field import Field, go_on, stop
+from tests.chaos.holders import Holder
 from tests.chaos.ledger import Outcome, read
+from tests.chaos.session_state import PREPARE, STATES
+from tests.chaos.state_checks import HolderTally, SessionTally
 from tests.chaos.tables import Tables
-from tests.chaos.tenants import SessionTally, Tenant
+from tests.chaos.tenants import Tenant
 
 ONE_MINUTE = Plan(4, nodes=3, mode="quorum", limit_s=0, min_rounds=4, machine_only=True)
 """Counted in rounds, so that a slow machine runs the same faults."""
@@ -66,6 +69,8 @@ def test_clients_behind_a_router_keep_their_settings_through_faults():
     broken = campaign.run()
     assert not broken, f"{broken}\nkept: {campaign.directory}"
     assert campaign.tally.sessions.moved >= 4, "the pooled connections follow a switchover"
+    holders = campaign.tally.sessions.holders
+    assert sum(each.ended for each in holders.values()) >= 4, f"the faults hit clients that held state: {holders}"
 
 
 def test_a_tenant_fails_the_run_if_its_settings_change(tmp_path):
@@ -79,6 +84,30 @@ def test_a_tenant_fails_the_run_if_its_settings_change(tmp_path):
         clients = Clients([role], tmp_path / "ledger", enter)
         with pytest.raises(AssertionError, match=r"it found .*'other'"), clients:
             field.cluster.wait_until(lambda: clients.clients[0].died, 20, "the client notices")
+
+
+def test_a_holder_fails_the_run_if_its_state_changes_or_does_not_pin(tmp_path):
+    tables = Tables("holder")
+    session = {"states": STATES, "pooled": False}
+    cases = [
+        ("DISCARD TEMP", session, r"it lost \['temporary_object held_"),
+        ("SELECT pg_advisory_unlock_all()", session, r"it lost \['advisory_lock held_"),
+        ("UNLISTEN *", session, r"it lost \['listen held_"),
+        ("CLOSE ALL", session, r"it lost \['held_cursor held_"),
+        ("DEALLOCATE ALL", session, r"it lost \['prepare held_"),
+        ("LISTEN other", session, r"it found \['listen other'\]"),
+        ("SELECT", {"states": (PREPARE,), "pooled": True}, "reports the pin none"),  # a direct connection has none
+    ]
+    with Field(3, "quorum") as field:
+        primary, enter = field.cluster.primary(), field.network.enter()
+        primary.sql(tables.make())
+        for number, (damage, kind, message) in enumerate(cases):
+            requests = (replace(each, statement=f"{each.statement}; {damage}") for each in inserts(tables))
+            client = partial(Holder, settings={}, tally=SessionTally(), counts=HolderTally(), **kind)
+            role = Role("holder", field.cluster.dsn([primary]), requests, 0.01, enter, client=client)
+            clients = Clients([role], tmp_path / f"ledger{number}", enter)
+            with pytest.raises(AssertionError, match=message), clients:
+                field.cluster.wait_until(lambda clients=clients: clients.clients[0].died, 20, "the client notices")
 
 
 def test_a_cancelled_commit_is_acknowledged_only_after_its_wait(tmp_path):
