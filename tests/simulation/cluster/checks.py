@@ -7,7 +7,7 @@ from appliance.cluster.apply import apply
 from appliance.cluster.commands import Appoint, FinishBootstrap
 from appliance.cluster.config import read_policy
 from appliance.ha.election import ranking
-from appliance.ha.model import storage
+from appliance.ha.model import slow_disk, storage
 from tests.simulation.cluster.wal import lsn_of
 from tests.simulation.raft.checks import Violation
 
@@ -61,10 +61,10 @@ class Checks:
         return applied
 
     def chosen(self, now, winner):
-        """Never one whose disk is fuller, or hangs, where another one that may win has the same WAL."""
+        """Never one whose disk is fuller, slow or hung, where another one that may win has the same WAL."""
         if now.state.election.target or now.state.running_operation() is not None:
             return
-        fitness = {name: storage.steps(seen.report.storage, now.policy) for name, seen in now.reports.items()}
+        fitness = {name: disk_fitness(seen.report.storage, now.policy) for name, seen in now.reports.items()}
         for vote in ranking.counted_votes(now):
             if fitness[vote.node] == fitness[winner.node]:
                 continue
@@ -197,6 +197,11 @@ class Checks:
 
     def missing_on_disk(self, wal):
         return [it for it in self.kept if it[0] > wal.flushed or wal.records[it[0] - 1] is not it[1]]
+
+
+def disk_fitness(seen, policy):
+    """A slow disk loses to a fuller one, unless that has no room."""
+    return storage.level(seen, policy) != storage.NO_ROOM, not slow_disk.why_slow(seen), storage.steps(seen, policy)
 
 
 def failed(now, vote):
