@@ -112,6 +112,36 @@ def test_a_replaced_and_a_removed_host_lose_raft_and_the_api(tmp_path):
         assert https(primary, certificate=former) == 401
 
 
+def test_a_replaced_primary_that_the_election_needs_joins_again_with_its_data(tmp_path):
+    with Cluster() as cluster:
+        primary, standbys = bound(cluster).primary(), cluster.standbys()
+        cluster.entrust(standbys[0])
+        for standby in standbys:
+            do(primary, "members", "tag", standby.name, "nosync=true")
+        cluster.wait_until(lambda: not primary.view()["sync"]["members"], 30, "commits wait for no standby")
+        primary.sql("CREATE TABLE precious AS SELECT 1 AS n")
+        old = saved(primary, tmp_path / "old")
+        primary.lose_host()
+        cluster.wait_until(lambda: standbys[0].view()["primary"] is None, 30, "the election waits")
+
+        def join_as_primary():
+            do_plain(primary, "join", "--token", do_plain(standbys[0], "members", "add", primary.name).split()[3])
+
+        copy(cluster.certificates.member(primary.name), tls_of(primary))
+        (primary.directory / "raft").rename(primary.directory / "raft.old")
+        join_as_primary()
+        shutil.rmtree(primary.directory / "raft", ignore_errors=True)
+        (primary.directory / "raft.old").rename(primary.directory / "raft")
+        copy(old, tls_of(primary))
+        primary.start()
+        cluster.wait_until(lambda: "revoked key" in refusals(standbys[0]), 20, "the old host is refused")
+
+        primary.end(signal.SIGINT)
+        join_as_primary()
+        primary.start()
+        cluster.wait_until(lambda: cluster.primary().sql("TABLE precious") == [(1,)], 90, "writes resume")
+
+
 def test_new_keys_from_a_new_ca_are_accepted_without_a_quorum():
     """As after the expiry of the CA: no node can reach another, and every file is replaced by hand."""
     with Cluster() as cluster:

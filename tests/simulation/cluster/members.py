@@ -58,6 +58,12 @@ class Waiting:
         return answered
 
 
+def _waits_for(state, name):
+    """Return whether the election needs this primary, because it may have committed without a standby (R7)."""
+    is_alone = any(version.wanted.k == 0 for version in state.sync)
+    return state.election is not None and state.appointment.node == name and is_alone
+
+
 class Operator:
     """Changes one member at a time, as the manual asks, but whether or not the others are up."""
 
@@ -152,6 +158,8 @@ class Operator:
             self._pending = None  # the request with the unknown outcome had no effect
         elif bound is None or bound.key != key or host.name not in leader.status().members.names:
             self._join(host.name, key)
+        elif host.key != key and _waits_for(state, host.name):
+            self._readmit(host, key)
         elif host.key != key:
             self._exchange(host, key, state)
         elif self._is_bound(host) and host.name in leader.status().members.voters and known and known.incarnation:
@@ -169,6 +177,14 @@ class Operator:
         world.wipe(host)
         host.medium, host.notes, host.fenced_epoch, host.key = Medium(), Notes(), 0, key
         world.start(host.name)
+
+    def _readmit(self, host, key):
+        """The old host joins again with its data, and takes the place of its successor."""
+        self.world.tell("operator", f"the old host of {host.name} joins again")
+        self.world.count("readmitted")
+        self.world.power_off(host, restart=False)
+        host.key = key
+        self.world.start(host.name)
 
     def _is_bound(self, host):
         """Record the identity of a running host, as its `KeyBinder` does."""
