@@ -18,6 +18,7 @@ from tests.harness.operating import do
 from tests.nodes.access.clients import checks, https, logs_in, tls_of
 
 pytestmark = pytest.mark.timeout(400)
+HOST_FILES = ("raft", "data", "credentials.json", "pgpass", "notes.json")
 
 
 def bound(cluster):
@@ -39,7 +40,7 @@ def saved(node, directory):
 
 
 def wipe(node):
-    for name in ("raft", "data", "credentials.json", "pgpass", "notes.json"):
+    for name in HOST_FILES:
         path = node.directory / name
         shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)
 
@@ -128,10 +129,17 @@ def test_a_replaced_primary_that_the_election_needs_joins_again_with_its_data(tm
             do_plain(primary, "join", "--token", do_plain(standbys[0], "members", "add", primary.name).split()[3])
 
         copy(cluster.certificates.member(primary.name), tls_of(primary))
-        (primary.directory / "raft").rename(primary.directory / "raft.old")
+        own = [path for name in HOST_FILES if (path := primary.directory / name).exists()]
+        for path in own:
+            path.rename(f"{path}.old")
         join_as_primary()
-        shutil.rmtree(primary.directory / "raft", ignore_errors=True)
-        (primary.directory / "raft.old").rename(primary.directory / "raft")
+        primary.start()
+        cluster.wait_until(lambda: primary.view()["quorum"], 60, "the new host has the Raft log")
+        cluster.wait_until(lambda: primary.view()["raft"]["members"][primary.name]["role"] == "voter", 60, "it votes")
+        primary.end(signal.SIGINT)
+        wipe(primary)
+        for path in own:
+            path.with_name(f"{path.name}.old").rename(path)
         copy(old, tls_of(primary))
         primary.start()
         cluster.wait_until(lambda: "revoked key" in refusals(standbys[0]), 20, "the old host is refused")
