@@ -41,6 +41,8 @@ class Cluster:
     living: ClassVar[list["Cluster"]] = []
     last_words: ClassVar[list[tuple[str, str]]] = []
     """of clusters that a failure ended; both for the failure's report"""
+    expected_problems: frozenset[str] = frozenset()
+    """the codes that the test causes on purpose, and that `wait_whole` does not wait for"""
 
     def __init__(
         self,
@@ -61,8 +63,6 @@ class Cluster:
         if network is not None:
             network.build()
         self.name = name
-        self.expected_problems: set[str] = set()
-        """The codes that the test causes on purpose, and that `wait_whole` does not wait for."""
         places = places or (network.places if network is not None else _loopback(size))
         members = {f"n{i}": f"{place.host}:{place.raft_port}" for i, place in enumerate(places, first)}
         self.certificates = Certificates(self.directory / "tls", name)

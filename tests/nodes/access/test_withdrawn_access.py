@@ -26,7 +26,7 @@ STOLEN = "stolen-secret"
 def never_logs_in(cluster, logins):
     """Keep trying on every member, without a pause for the moment in which a server opens."""
     over, entered = threading.Event(), []
-    cluster.expected_problems.add("transactions.failing")  # the refused logins are the only requests
+    cluster.expected_problems |= {"transactions.failing"}  # the refused logins are the only requests
 
     def attempt(node):
         while not over.wait(0.02):

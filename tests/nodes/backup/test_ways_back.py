@@ -35,9 +35,8 @@ def add_ballast(primary, count=BALLAST_ROWS, database="postgres"):
 
 
 class SmallDisks(Cluster):
-    def _is_healthy(self, view):
-        """A disk of this size gets its warning when it is half full."""
-        return view["verdict"] == "healthy" or {each["code"] for each in view["problems"]} == {"storage.filling"}
+    expected_problems = frozenset({"storage.filling"})
+    """A disk of this size gets its warning when it is half full."""
 
 
 @pytest.fixture(scope="module")
