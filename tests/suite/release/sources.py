@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,6 +11,8 @@ CODE = ("appliance", "raft", "ansible", "vagrant", "tests", ".ci", "pyproject.to
 MANUAL = ("docs", "README.md", "CHANGELOG.md")
 _OUTPUT = ("__pycache__", "evidence", "ca.crt", "appliance-logs")
 """The names of what tests and playbooks write into a checkout."""
+_COLLECTION = "ansible/galaxy.yml"
+_RELEASE_VERSION = re.compile(rb"^version: [0-9.]+$", re.MULTILINE)
 _NAME_LENGTH = 12
 
 
@@ -32,11 +35,15 @@ def measure(root: Path, area_sources: Mapping[str, tuple[str, ...]]) -> Sources:
     manual = [name for name in digests if _is_manual(name)]
     code = sorted(digests.keys() - set(manual))
 
-    def combined(names: Iterable[str]) -> str:
-        return _digest("".join(f"{name} {digests[name]}\n" for name in names).encode())
-
-    areas = {area: combined(name for name in code if name.startswith(tops)) for area, tops in area_sources.items()}
-    return Sources(code=combined(code), manual=combined(manual), areas=areas)
+    for_areas = {name: digests[name] for name in code}
+    if _COLLECTION in for_areas:
+        # Setting the release's version is no fix of the playbooks, so it does not repeat the whole lab.
+        for_areas[_COLLECTION] = _digest(_RELEASE_VERSION.sub(rb"\g<0>-dev0", (root / _COLLECTION).read_bytes()))
+    areas = {
+        area: _combined((name for name in code if name.startswith(tops)), for_areas)
+        for area, tops in area_sources.items()
+    }
+    return Sources(code=_combined(code, digests), manual=_combined(manual, digests), areas=areas)
 
 
 def file_digest(path: Path) -> str:
@@ -69,6 +76,10 @@ def _below(root: str, name: str) -> Iterator[str]:
                 yield from _below(root, f"{name}/{entry}")
     elif os.path.lexists(path):
         yield name
+
+
+def _combined(names: Iterable[str], digests: Mapping[str, str]) -> str:
+    return _digest("".join(f"{name} {digests[name]}\n" for name in names).encode())
 
 
 def _digest(content: bytes) -> str:

@@ -272,6 +272,17 @@ def test_the_key_follows_the_contents(small, file, changes):
     assert {name for name, digest in digests().items() if digest != before[name]} == changes
 
 
+def test_the_version_of_the_release_changes_the_code_but_no_area(small):
+    def sources(collection):
+        small.write("ansible/galaxy.yml", collection)
+        return measure(small.root, AREA_SOURCES)
+
+    before, release = sources("name: a\nversion: 0.6.0-dev0\n"), sources("name: a\nversion: 0.6.0\n")
+    assert release.code != before.code
+    assert release.areas == before.areas
+    assert sources("name: b\nversion: 0.6.0\n").areas["ansible"] != before.areas["ansible"]
+
+
 def test_every_source_package_belongs_to_an_area():
     tops = tuple(top for tops in AREA_SOURCES.values() for top in tops)
     packages = (path for parent in ("appliance", "appliance/features") for path in (REPOSITORY / parent).iterdir())
