@@ -65,7 +65,6 @@ def test_without_the_right_nothing_happens_even_if_the_buttons_are_forced(cluste
     assert (node.get("operations"), node.view()["pause"]) == (before, None)
 
 
-@pytest.mark.gate
 def test_a_switchover_by_the_keyboard_alone(cluster, page):
     old, target = cluster.primary(), cluster.standbys()[1]
     page.keyboard.press("Enter")

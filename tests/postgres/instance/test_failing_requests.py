@@ -74,8 +74,11 @@ def run(connect, workload, over):
     "logging",
     [
         {},
-        {"log_line_prefix": "%m [%p] "},
-        {"logging_collector": "on", "log_destination": "stderr,csvlog", "log_line_prefix": ""},
+        pytest.param({"log_line_prefix": "%m [%p] "}, marks=pytest.mark.slow),
+        pytest.param(
+            {"logging_collector": "on", "log_destination": "stderr,csvlog", "log_line_prefix": ""},
+            marks=pytest.mark.slow,
+        ),
     ],
     ids=["our prefix", "PostgreSQL's prefix", "csvlog"],
 )
