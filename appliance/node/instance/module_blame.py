@@ -15,6 +15,8 @@ _OMISSIONS = (frozenset({SESSIONS}), frozenset({COMMIT_WAIT}), frozenset({SESSIO
 _FAILURES_BEFORE_BLAME = 2
 _REMEMBERED = 100
 """Failed starts. A cleared module is tried again when they are forgotten, because two causes can have one error."""
+_CAUSED_BY_THE_HOST = re.compile(r"could not create any .* sockets|No space left on device|lock file .*already exists")
+"""Such a cause often ends within a few starts. A module that is left out just then would be lost for nothing."""
 
 
 @frozen
@@ -37,7 +39,8 @@ class ModuleBlame:
             self._failed.clear()
         if failed is not None and self._last is not None and failures == self._last.failures_before + 1:
             without_numbers = re.sub(r"\d+", "", failed.error)  # such as process IDs
-            self._failed.append(replace(self._last, error=without_numbers))
+            if not _CAUSED_BY_THE_HOST.search(failed.error):
+                self._failed.append(replace(self._last, error=without_numbers))
         omitted = _next_omission([start for start in self._failed if start.inputs == inputs])
         self._last = _Start(inputs, omitted, failures)
         return omitted

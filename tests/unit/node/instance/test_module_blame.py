@@ -16,9 +16,15 @@ from appliance.postgres.util.errors import PostgresError
 
 BOTH = {SESSIONS, COMMIT_WAIT}
 GOOD, TYPO = {"shared_preload_libraries": "auto_explain"}, {"shared_preload_libraries": "auto_explian"}
+UNKNOWN_CAUSE = "could not map anonymous shared memory of {} bytes"
+HOST_CAUSES = [
+    "FATAL:  could not create any TCP/IP sockets",
+    'FATAL:  lock file "postmaster.pid" already exists: is another postmaster (PID {}) running?',
+    'FATAL:  could not write lock file "postmaster.pid": No space left on device',
+]
 
 
-def start_until_running(directory, parameters, *, broken=frozenset(), outage=0):
+def start_until_running(directory, parameters, *, broken=frozenset(), outage=0, cause=UNKNOWN_CAUSE):
     """Return the parameters and the omitted modules of the start that succeeds, with the real fallback."""
     last_good, blame, failed = LastGood(directory / "last_start.json", directory), ModuleBlame(), None
     last_good.before_start(GOOD, 0, "")
@@ -32,7 +38,7 @@ def start_until_running(directory, parameters, *, broken=frozenset(), outage=0):
         elif used == TYPO:
             error = "could not access file"
         elif number < outage:
-            error = f"lock file already exists: is another postmaster (PID {number}) running?"
+            error = cause.format(number)
         else:
             return used, omitted
         failed = FailedStart(0.0, number + 1, error)
@@ -52,9 +58,21 @@ def test_a_cause_elsewhere_costs_no_module_once_they_are_cleared(tmp_path, outag
     assert start_until_running(tmp_path, GOOD, outage=outage) == (GOOD, set())
 
 
+@pytest.mark.parametrize("outage", range(1, 6))
+@pytest.mark.parametrize("cause", HOST_CAUSES)
+def test_a_busy_port_or_a_full_disk_never_costs_a_module(tmp_path, outage, cause):
+    assert start_until_running(tmp_path, GOOD, outage=outage, cause=cause) == (GOOD, set())
+
+
 @pytest.mark.parametrize("outage", range(20))
 def test_a_broken_module_is_left_out_also_after_another_cause_has_ended(tmp_path, outage):
     assert SESSIONS in start_until_running(tmp_path, GOOD, broken={SESSIONS}, outage=outage)[1]
+
+
+def test_a_broken_module_is_left_out_after_starts_that_failed_because_of_the_host():
+    blame, errors = ModuleBlame(), [*HOST_CAUSES, "terminated by signal 11", "terminated by signal 11"]
+    failures = [None, *(FailedStart(0.0, number, error) for number, error in enumerate(errors, 1))]
+    assert [blame.before_start("same", failed) for failed in failures] == [set()] * 5 + [{SESSIONS}]
 
 
 @pytest.mark.parametrize("failures", range(1, 12))
