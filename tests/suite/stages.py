@@ -197,6 +197,7 @@ AREAS = {
     "router": (
         *("unit/features/router", "nodes/router", "netns/test_router.py", "netns/drivers/test_router.py"),
         *("postgres/instance/test_pooler.py", "postgres/instance/sessions", "unit/features/sessions"),
+        *("compatibility/test_router.py", "nodes/test_pooled_clients.py"),
     ),
     "commit-wait": tuple(
         f"{each}/test_commit_wait.py" for each in ("model", "postgres/instance", "nodes", "netns/drivers")
@@ -264,6 +265,7 @@ AREAS = {
     "image": ("image",),
     "newcomer": ("newcomer",),
     "ansible": ("lab", "vagrant"),
+    "packages": ("lab/test_packages.py", "lab/test_installs.py", "image"),
     "docs": (
         *("unit/docs", "unit/config/test_node_yml.py", "unit/cli/test_help.py"),
         *("nodes/test_tutorial.py", "nodes/test_plain_postgresql.py", "nodes/test_move_a_database.py"),
@@ -286,11 +288,11 @@ AREA_SOURCES = {
     "postgres": ("appliance/postgres/", *_feature("prewarm")),
     **{name: _feature(name) for name in ("integrity", "slots", "zones", "standby", "declared")},
     "backup": _feature("backup", "archive_replay"),
-    "router": _feature("router", "sessions"),
+    "router": (*_feature("router", "sessions"), "appliance/node/routing/"),
     "adopt": _feature("adopt", "adoption"),
     "access": (*_feature("withdrawals", "access"), "appliance/node/tls/", "appliance/node/audit/"),
     "activity": _feature("activity"),
-    "drivers": ("appliance/node/routing/",),
+    "drivers": ("appliance/node/routing/", *_feature("router", "sessions")),
     "commit-wait": _feature("commit_wait"),
     "upgrade": _feature("upgrade", "joint"),
     "health": ("appliance/node/health/",),
@@ -306,6 +308,7 @@ AREA_SOURCES = {
     "image": (".ci/image/", *_feature("router")),
     "newcomer": ("appliance/cli/", "appliance/lock/"),
     "ansible": ("ansible/", "vagrant/"),
+    "packages": (".ci/deb/", ".ci/package", "appliance/lock/", "pyproject.toml"),
     "harness": ("tests/suite/", "tests/harness/", "tests/chaos/"),
 }
 """After a change to these, a release run repeats all tests of the area."""

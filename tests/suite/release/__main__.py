@@ -63,9 +63,14 @@ def is_selected(case: Case, only: Sequence[str]) -> bool:
 
 
 def commit() -> str:
+    """Return the checked-out commit, with `+` if the files differ from it."""
+
+    def git(*arguments: str) -> str:
+        return subprocess.run(["git", "-C", CHECKOUT, *arguments], capture_output=True, text=True, check=True).stdout
+
     try:
-        describe = ["git", "-C", CHECKOUT, "rev-parse", "--short", "HEAD"]
-        return subprocess.run(describe, capture_output=True, text=True, check=True).stdout.strip()
+        changes = git("status", "--porcelain", "--", ".", ":!docs/evidence")
+        return git("rev-parse", "--short", "HEAD").strip() + ("+" if changes else "")
     except (OSError, subprocess.CalledProcessError):
         return "unknown"
 
@@ -90,6 +95,7 @@ def release(project: Project, options: argparse.Namespace, work: Path) -> int:
     left = progress.left()
     if not left:
         print(f"Every test has passed, and the second tier has passed on the sources {run.sources.key}.")
+        print(f"Commit: {commit()}. PostgreSQL: {os.environ.get(servers.VARIABLE)}.")
         return 0
     first = sum(map(progress.needs_first_pass, left))
     print(f"{len(left)} tests are left, {first} of them in the first tier. Call `./dev test release` again.")
@@ -101,6 +107,7 @@ def main(arguments: Sequence[str]) -> int:
     project = Project(REPOSITORY, STAGES, AREAS, AREA_SOURCES, lint, FINAL)
     options = parse(arguments, project)
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    os.environ.pop("PYTEST_ADDOPTS", None)  # it could deselect tests
     try:
         is_chosen = bool(os.environ.get(servers.VARIABLE))
         servers.provide()  # the versions are part of the tests' names

@@ -61,7 +61,8 @@ def change_marker(root: Path) -> str:
 
 
 def _is_manual(name: str) -> bool:
-    return name.endswith(".md") or name.startswith("docs/")
+    """The alert rules and the dashboard count as code, because users run them."""
+    return name.endswith(".md") or (name.startswith("docs/") and not name.startswith("docs/monitoring/"))
 
 
 def _files(root: Path) -> list[str]:

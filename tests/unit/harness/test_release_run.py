@@ -254,7 +254,9 @@ def test_the_final_tests_exist():
 @pytest.mark.parametrize(
     ("file", "changes"),
     [
-        ("appliance/lock/runtime.txt", {"code", "newcomer"}),
+        ("appliance/lock/runtime.txt", {"code", "newcomer", "packages"}),
+        ("appliance/node/routing/sessions.py", {"code", "node", "drivers", "router"}),
+        ("docs/monitoring/alerts.yml", {"code"}),
         ("tests/harness/node.py", {"code", "harness"}),
         ("raft/api.py", {"code", "raft"}),
         ("raft/DESIGN.md", {"manual"}),
