@@ -27,7 +27,7 @@ from tests.chaos.recoveries import FindingLog, Recovery
 from tests.chaos.repository import BURST, BURST_SHARE, SHARES
 from tests.chaos.restores import BackupTally, Restores, Segment
 from tests.chaos.schedule import FaultKind, Round, Strike, once_each, rounds, with_extras, with_scenarios
-from tests.chaos.state_checks import SessionTally, check_coverage
+from tests.chaos.state_checks import SessionTally, check_coverage, check_server_log
 from tests.chaos.subscribers import subscribed
 from tests.chaos.tables import Tables
 from tests.chaos.tenants import routed, tenants
@@ -167,7 +167,7 @@ class Campaign:
                         routed(field) if plan.router else nullcontext() as self._router,
                     ):
                         restores = self._segments(field, findings)
-                    if plan.router and (violations := list(check_coverage(list(KINDS), self.tally.sessions.holders))):
+                    if plan.router and (violations := list(self._check_pins(field))):
                         raise BrokenPromiseError("\n".join(violations))
                     # After the subscribers are compared, because a restore in place removes rows that they have.
                     if restores is not None and (violations := restores.verify(Random(f"restores {plan.seed}"))):
@@ -375,6 +375,14 @@ class Campaign:
             roles += tenants(self._router, tables, lists, rng, self.tally.sessions)
             roles += holders(self._router, tables, lists, self.tally.sessions)
         return roles
+
+    def _check_pins(self, field: Field) -> Iterator[str]:
+        yield from check_coverage(list(KINDS), self.tally.sessions.holders)
+        if not self.tally.sessions.unnamed:
+            yield "no unnamed statement was ever checked"
+        for node in field.cluster:
+            for log in node.directory.glob("postgres.log*"):
+                yield from check_server_log(node.name, log.read_text(errors="replace"))
 
     # What is kept
 

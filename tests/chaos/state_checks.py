@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 
 MISSING_OBJECT = frozenset({"42P01", "34000", "26000"})
 """SQLSTATEs for a table, a cursor and a prepared statement that does not exist"""
+LOST_PIN = "the pooler has separated a pinned client from its server connection"
+"""The session module's last defence. Its client sees only a lost connection, as in any fault."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +36,8 @@ class SessionTally:
     """transactions that found the settings of their client, and no state of another"""
     moved: int = 0
     """those of them that ran on another member than the previous one of the same connection"""
+    unnamed: int = 0
+    """unnamed statements that returned their client's own value, one round trip after they were parsed"""
     holders: dict[str, HolderTally] = field(default_factory=dict)
     """by kind of client"""
 
@@ -67,6 +71,11 @@ def check_error(sqlstate: str | None, message: str) -> Iterator[str]:
     """Judge the error of a statement that names the client's own state. A fault can cause any other error."""
     if sqlstate in MISSING_OBJECT:
         yield f"it lost its state on an open connection: {message}"
+
+
+def check_server_log(member: str, log: str) -> Iterator[str]:
+    if LOST_PIN in log:
+        yield f"{member} has logged that {LOST_PIN}"
 
 
 def check_coverage(kinds: Sequence[str], holders: Mapping[str, HolderTally]) -> Iterator[str]:

@@ -3,6 +3,7 @@
 Each transaction also checks that its backend has no session state but the client's own.
 """
 
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -13,7 +14,15 @@ import psycopg
 from tests.chaos.clients import Client, Lists, Role, appends, inserts, reads, retried_inserts, transfers
 from tests.chaos.field import Field
 from tests.chaos.session_state import LISTEN, PROBE
-from tests.chaos.state_checks import Session, SessionTally, check_notifications, check_pin, check_session
+from tests.chaos.state_checks import (
+    Session,
+    SessionTally,
+    check_contents,
+    check_error,
+    check_notifications,
+    check_pin,
+    check_session,
+)
 from tests.chaos.tables import Tables
 from tests.harness.router import Router, current_pgbouncer
 
@@ -95,6 +104,31 @@ class Tenant(Client):
         self._listen_pinned |= notice.message_primary == LISTEN_NOTICE
 
 
+class UnnamedTenant(Tenant):
+    """Before each operation, it parses an unnamed statement and runs it in a later round trip, as lib/pq does."""
+
+    def execute(self, connection, request):
+        id_ = request.operation.id
+        _succeeded(connection.pgconn.prepare(b"", f"SELECT {id_}".encode()))
+        self.between(connection)
+        result = _succeeded(connection.pgconn.exec_prepared(b"", []))
+        expect_none(check_contents("unnamed statement", id_, [(int(result.get_value(0, 0)),)]))
+        self._tally.unnamed += 1
+        return super().execute(connection, request)
+
+    def between(self, _connection):
+        """Give other clients time to take the server connection, if it is free."""
+        time.sleep(0.02)
+
+
+def _succeeded(result):
+    if result.status == psycopg.pq.ExecStatus.FATAL_ERROR:
+        error = psycopg.errors.error_from_result(result)
+        expect_none(check_error(error.sqlstate, str(error)))
+        raise error
+    return result
+
+
 def expect_none(violations: Iterable[str]) -> None:
     found = list(violations)
     assert not found, "; ".join(found)
@@ -128,11 +162,14 @@ def tenants(router: Router, tables: Tables, lists: Lists, rng: Random, tally: Se
         "tenant-bank": ("writes", transfers(tables, Random(rng.random())), {}),
         "tenant-append": ("writes", appends(tables, lists), {}),
         "tenant-session": ("sessions", appends(tables, lists), {}),
+        "tenant-unnamed-1": ("writes", inserts(tables), {}),
+        "tenant-unnamed-2": ("writes", inserts(tables), {}),
         "reader-writes": ("writes", reads(tables, lists), {}),
         "reader-reads": ("reads", reads(tables, lists), {}),
     }
     roles = []
     for number, (name, (port, requests, options)) in enumerate(work.items()):
-        client = partial(Tenant, settings=settings_of(name, number), tally=tally)
+        kind = UnnamedTenant if name.startswith("tenant-unnamed") else Tenant
+        client = partial(kind, settings=settings_of(name, number), tally=tally)
         roles.append(Role(name, router.dsn(port), requests, 0.05, router.enter, client=client, **options))
     return roles

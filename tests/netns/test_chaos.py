@@ -15,7 +15,7 @@ from tests.chaos.ledger import Outcome, read
 from tests.chaos.session_state import PREPARE, STATES
 from tests.chaos.state_checks import HolderTally, SessionTally
 from tests.chaos.tables import Tables
-from tests.chaos.tenants import Tenant
+from tests.chaos.tenants import Tenant, UnnamedTenant
 
 ONE_MINUTE = Plan(4, nodes=3, mode="quorum", limit_s=0, min_rounds=4, machine_only=True)
 """Counted in rounds, so that a slow machine runs the same faults."""
@@ -83,6 +83,20 @@ def test_a_tenant_fails_the_run_if_its_settings_change(tmp_path):
         role = Role("tenant", field.cluster.dsn([primary]), leaking, 0.01, enter, client=client)
         clients = Clients([role], tmp_path / "ledger", enter)
         with pytest.raises(AssertionError, match=r"it found .*'other'"), clients:
+            field.cluster.wait_until(lambda: clients.clients[0].died, 20, "the client notices")
+
+
+def test_a_tenant_fails_the_run_if_it_runs_another_unnamed_statement(tmp_path):
+    class Replaced(UnnamedTenant):
+        def between(self, connection):
+            connection.pgconn.prepare(b"", b"SELECT 0")
+
+    with Field(3, "quorum") as field:
+        primary, enter = field.cluster.primary(), field.network.enter()
+        client = partial(Replaced, settings={}, tally=SessionTally())
+        role = Role("tenant", field.cluster.dsn([primary]), inserts(Tables("unused")), 0.01, enter, client=client)
+        clients = Clients([role], tmp_path / "ledger", enter)
+        with pytest.raises(AssertionError, match=r"unnamed statement returned \[\(0,\)\]"), clients:
             field.cluster.wait_until(lambda: clients.clients[0].died, 20, "the client notices")
 
 

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.chaos import state_checks
 from tests.chaos.__main__ import _line, _report
 from tests.chaos.campaign import Campaign, Plan
 from tests.chaos.holders import KINDS
@@ -19,6 +20,7 @@ from tests.chaos.state_checks import (
     check_pin,
     check_session,
 )
+from tests.harness.sweeper import REPOSITORY
 
 HELD = Session("n1/100", listed(STATES, 7))
 COMPLETE = HolderTally(taken=3, checked=50, released=2, ended=1)
@@ -108,3 +110,10 @@ def test_the_record_and_the_summary_have_the_counts():
     counts = {"session": {"taken": 3, "checked": 50, "released": 2, "ended": 1}}
     assert report["sessions"]["holders"] == counts
     assert str(counts) in _line(report)
+
+
+def test_a_lost_pin_in_a_servers_log_is_a_violation():
+    source = (REPOSITORY / "appliance/features/sessions/module/carrier.c").read_text()
+    assert f'errmsg("{state_checks.LOST_PIN}")' in source
+    assert list(state_checks.check_server_log("n1", f"LOG:  checkpoint starting\nFATAL:  {state_checks.LOST_PIN}\n"))
+    assert not list(state_checks.check_server_log("n1", "FATAL:  the database system is starting up\n"))
