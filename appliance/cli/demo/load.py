@@ -60,7 +60,7 @@ def load_own(dsn: str, seconds: float | None, output: Format) -> int:
             is_removed = drill.remove(written or [parameters], table, is_current=isinstance(verdict, Checked))
     silent = list(outcome.silent) if isinstance(outcome, Checked) else None
     fields = {"table": table.name, "table_removed": is_removed, "not_checked": silent}
-    return _conclude(ledger, verdict, output, fields, list(_details(ledger, outcome)))
+    return _conclude(ledger, verdict, output, fields, list(_details(ledger, outcome)), _condition(verdict))
 
 
 @contextmanager
@@ -120,8 +120,20 @@ def _details(ledger: Ledger, outcome: Checked | Unchecked) -> Iterator[str]:
             yield f"not checked        {', '.join(outcome.silent)}"
 
 
+def _condition(outcome: Checked | Unchecked) -> str:
+    """A replaced primary can have become the primary again, out of the writer's reach."""
+    if isinstance(outcome, Checked) and outcome.silent and not outcome.lost:
+        return f", unless {' or '.join(outcome.silent)} is the primary"
+    return ""
+
+
 def _conclude(
-    ledger: Ledger, outcome: Checked | Unchecked, output: Format, fields: dict[str, object], details: list[str]
+    ledger: Ledger,
+    outcome: Checked | Unchecked,
+    output: Format,
+    fields: dict[str, object],
+    details: list[str],
+    condition: str = "",
 ) -> int:
     lost = outcome.lost if isinstance(outcome, Checked) else None
     is_ongoing = ledger.open_gap_s >= _ONGOING_S
@@ -141,7 +153,7 @@ def _conclude(
         f"rows acknowledged  {document['acknowledged']}",
         f"longest gap        {ledger.longest_gap_s:.2f} s{' or more: writes had not resumed' if is_ongoing else ''}",
         *details,
-        f"acknowledged rows lost  {'unknown' if lost is None else lost}",
+        f"acknowledged rows lost  {'unknown' if lost is None else lost}{condition}",
     ]
     cells = ["unknown" if document[key] is None else str(document[key]) for key in _COLUMNS]
     emit(document, Table([key.upper() for key in _COLUMNS], [cells]), output, text=text)

@@ -2,6 +2,7 @@
 
 import os
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
@@ -93,9 +94,9 @@ def silent_addresses(parameters: Parameters, asked: Sequence[Parameters], heard:
     def name_and_family(server: Parameters) -> tuple[str, bool]:
         return address(server), ":" in server.get("hostaddr", "")
 
-    names, families = set(map(address, heard)), set(map(name_and_family, heard))
+    names, families = set(map(address, heard)), Counter(map(name_and_family, asked))
     silent = [each for each in listed_addresses(parameters) if each not in names]
-    hidden = [each for each in asked if each not in heard and name_and_family(each) in families]
+    hidden = [each for each in asked if each not in heard and families[name_and_family(each)] > 1]
     return silent + [address({**each, "host": ""}) for each in hidden]
 
 

@@ -4,10 +4,12 @@ import random
 
 import pytest
 
-from appliance.cli.demo import target
+from appliance.cli.demo import load, target
+from appliance.cli.demo.audit import Checked
 from appliance.cli.demo.writer import Ledger
 from appliance.cli.main import run
 from appliance.cli.term.exits import CommandError
+from appliance.cli.term.output import Format
 
 
 @pytest.mark.parametrize(
@@ -79,6 +81,24 @@ def test_a_name_that_answers_in_one_address_family_is_not_silent():
     asked = target.each_server(parameters)
     assert target.silent_addresses(parameters, asked, asked[1:]) == []
     assert set(target.silent_addresses(parameters, asked, [])) == {"db"}
+
+
+def test_each_address_of_a_silent_name_counts_as_a_host():
+    parameters = target.parse("host=db,db hostaddr=127.0.0.1,127.0.0.2")
+    asked = target.each_server(parameters)
+    assert set(target.silent_addresses(parameters, asked, [])) == {
+        "db",
+        "127.0.0.1",
+        "127.0.0.2",
+    }
+
+
+@pytest.mark.parametrize(("silent", "ending"), [((), "lost  0\n"), (("a:1",), "lost  0, unless a:1 is the primary\n")])
+def test_no_loss_is_stated_with_its_condition_if_a_host_was_not_checked(capsys, silent, ending):
+    ledger = Ledger(0.0, acknowledged=[1])
+    outcome = Checked(0, "b:1", None, silent)
+    assert load._conclude(ledger, outcome, Format.TABLE, {}, [], load._condition(outcome)) == 0
+    assert capsys.readouterr().out.endswith(ending)
 
 
 def test_a_host_without_a_port_is_recognized_only_on_the_default_port():
